@@ -44,7 +44,8 @@ MAY_IMPORT = {
     "web": {"scheduler", "backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "untrusted"},
     "simulator": JUDGING | {"client", "errors", "scheduler", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
-    "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"},
+    "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"}
+    | {"environment", "kv", "version"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
     "verifier": JUDGING
     | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "sync", "testbed"}

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import signal
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from concurrent import futures
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
+from pathlib import Path
+
+import msgspec
 
 from paxoskv.embedded import addresses
-from paxoskv.embedded.control import Greeting, Options, from_json
+from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json
 from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.workers import Workers
+from paxoskv.environment.secret import node_files
+from paxoskv.kv.gate import PREVIOUS_FEATURES
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.main import run
@@ -30,16 +36,13 @@ from paxoskv.storage.errors import StorageError
 log = logging.getLogger("paxoskv.embedded")
 
 
-def main(options: Options, workers: Workers) -> int:
-    """Run the node, and return its exit code."""
+def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -> int:
+    """Run the node, and return its exit code. certificates: the settings that follow from a secret."""
     with structured_logs(options.given.get("log_level", "info"), "json"):
         try:
             me, chosen = addresses.choose(options, former_address(options.path))
-            listen_client = chosen["listen_client"]
-            greet = partial(
-                workers.greet, Greeting(options, listen_client, chosen.get("advertise_client", listen_client))
-            )
-            replica = Replica(options, me, {**options.values, **chosen, "log_format": "json"}, greet)
+            greet = partial(workers.greet, _greeting(options, chosen))
+            replica = Replica(options, me, {**options.values, **certificates, **chosen, "log_format": "json"}, greet)
             config = replica.config()
         except ConfigError as error:
             return _failed(NodeFailure(USAGE, str(error)))
@@ -61,6 +64,21 @@ def main(options: Options, workers: Workers) -> int:
 
         extra_ports.insert(0, http_port)
     return run(config, extra_ports)
+
+
+def _greeting(options: Options, chosen: Mapping[str, str]) -> Greeting:
+    listen_client, told = chosen["listen_client"], msgspec.structs.replace(options, secrets=())
+    return Greeting(told, listen_client, chosen.get("advertise_client", listen_client), options.generation)
+
+
+@contextmanager
+def _certificates(options: Options) -> Iterator[dict[str, Path]]:
+    """Yield the settings that follow from a secret, if there is one."""
+    if not options.secrets:
+        yield {}
+        return
+    with node_files(options.secrets, addresses.hosts(options)) as files:
+        yield dict(zip(TLS_FILES, filter(None, files), strict=True))
 
 
 def _failed(failure: NodeFailure) -> int:
@@ -99,6 +117,7 @@ async def _following(
     def follow(node: NodeApi) -> None:
         workers.on_absent = partial(hand_over, node)
         workers.on_present = node.admin.stand
+        workers.can_downgrade = lambda: node.state.features <= PREVIOUS_FEATURES
         node.on_serving.append(partial(on_serving, node))
 
     try:
@@ -112,9 +131,10 @@ if __name__ == "__main__":
     # The application may have ignored or blocked the signal by which the node stops.
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    asked = from_json(sys.argv[2], Options)
-    connected = Workers(socket.socket(fileno=int(sys.argv[3])), asked.path)
+    asked = from_json(os.environ.pop(OPTIONS_VARIABLE, sys.argv[2]), Options)  # a worker of 0.3.0 sets no variable
+    connected = Workers(socket.socket(fileno=int(sys.argv[3])), asked.path, asked.generation)
     try:
-        sys.exit(main(asked, connected))
+        with _certificates(asked) as derived:
+            sys.exit(main(asked, connected, derived))
     finally:
         connected.remove_socket()

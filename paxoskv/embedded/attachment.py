@@ -8,10 +8,8 @@ import logging
 import os
 import socket
 import subprocess
-import sys
 import threading
 import time
-import traceback
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
@@ -23,17 +21,21 @@ import msgspec
 from paxoskv.embedded.control import (
     GREETING,
     LOCK_NAME,
+    OPTIONS_VARIABLE,
     SOCKET_NAME,
     STAYS,
+    YIELDS,
     Greeting,
+    Hello,
     Options,
     from_json,
     socket_path,
     to_json,
 )
-from paxoskv.interpreter import module_command
+from paxoskv.embedded.masters import master_pid
+from paxoskv.interpreter import module_command, search_path, why_no_python
 from paxoskv.launcher.process import Child, NodeProcess
-from paxoskv.node.runtime.exits import BUG, NOT_YET, USAGE, NodeFailure, as_failure
+from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE, NodeFailure, as_failure
 from paxoskv.node.runtime.logs import render_text
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.directory import FILE_MODE, make_directory, usable
@@ -47,8 +49,13 @@ LOCKED_S = 30.0
 """How long a worker waits for a node that holds the lock but has no socket. Normally that node is stopping."""
 _POLL_S = 0.01
 
-_WORKER_MODULES = ("gunicorn.workers.", "uvicorn._subprocess")
-"""The code in which the main thread of a server's worker process runs."""
+_OF_THE_MACHINE = (QUARANTINED, JOURNAL_FAILED, NOT_YET)
+"""The exit codes of a node whose disk, port or name fails. The nodes of other replicas may well run."""
+
+_NO_MASTER = b"%d\n" % ((1 << 31) - 1)
+"""A process that cannot exist. With this master, a node of 0.3.0 stops as soon as its last worker has left."""
+_VISIT_S = 0.25
+"""The pause between two visits to such a node."""
 
 _ENVIRONMENT = {"PYTHONOPTIMIZE": "", "NOTIFY_SOCKET": ""}
 """A node needs its assertions, and must not tell systemd that the application is stopping."""
@@ -77,8 +84,9 @@ class _EmbeddedProcess(NodeProcess):
         try:
             for fd in (listener, lock):  # in a daemon, they may have the numbers of closed standard streams
                 self._inherited.append(fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 3))
-            arguments = [to_json(options), str(self._inherited[0])]
-            super().__init__(arguments, Path(os.devnull), module_command("paxoskv.embedded"), _ENVIRONMENT)
+            arguments = [to_json(options.public()), str(self._inherited[0])]
+            environment = {**_ENVIRONMENT, "PYTHONPATH": search_path(), OPTIONS_VARIABLE: to_json(options)}
+            super().__init__(arguments, Path(os.devnull), module_command("paxoskv.embedded"), environment)
         finally:
             for fd in self._inherited:
                 os.close(fd)
@@ -105,7 +113,18 @@ class _Run:
     connection: socket.socket
     process: _EmbeddedProcess | None = None
     stays: bool = False
+    yields: bool = False  # the node stops for a successor, which is no failure
     last_words: list[str] = field(default_factory=list)
+
+    def send(self, line: bytes) -> None:
+        """Send a line. If the node has ended, reading will show that."""
+        with suppress(OSError):
+            self.connection.sendall(line)
+
+    def leave(self) -> None:
+        """Stop holding the node."""
+        with suppress(OSError):
+            self.connection.shutdown(socket.SHUT_WR)
 
     def failure(self) -> Exception:
         """Return the error for a node that has ended by itself."""
@@ -120,17 +139,20 @@ class _Run:
 class Attachment:
     """Keeps a node running until `release`. It uses a thread, so it also works while the application's loop is blocked.
 
-    started: the node's first greeting, or the reason why it cannot start. ended: done when the node has answered
-    `release`, or has stopped.
+    is_required: if not, a node that this machine cannot run is only logged, and tried again.
+    greeting: the node's first one. started: done when the worker may go on, or with the reason why the node cannot
+    start. ended: done when the node has answered `release`, or has stopped.
     """
 
-    def __init__(self, options: Options) -> None:
-        self.started: Future[Greeting] = Future()
+    def __init__(self, options: Options, is_required: bool, finishes_upgrade: bool) -> None:
+        self.greeting: Greeting | None = None
+        self.started: Future[None] = Future()
         self.ended: Future[None] = Future()
         for future in (self.started, self.ended):
             future.set_running_or_notify_cancel()  # a caller that stops waiting must not cancel it
         self._options = options
-        self._master = _master()
+        self._is_required = is_required
+        self._hello = to_json(Hello(os.getpid(), master_pid(), options.generation, finishes_upgrade)).encode() + b"\n"
         self._released = threading.Event()
         self._run: _Run | None = None
         with _descriptors:
@@ -142,8 +164,7 @@ class Attachment:
         with _descriptors:
             self._released.set()
             if self._run is not None:
-                with suppress(OSError):  # the node has just ended
-                    self._run.connection.shutdown(socket.SHUT_WR)
+                self._run.leave()
 
     def disown(self) -> None:
         """Close the connection in a forked child, which has no thread for it."""
@@ -173,12 +194,19 @@ class Attachment:
                 self._follow_one_run()
             except (ConfigError, NodeFailure) as failure:
                 if not self.started.done():
-                    raise
+                    self._go_on_without_node(failure)
                 if time.monotonic() - began_s > RESTART_S_MAX:
                     pause_s = RESTART_S_MIN
                 log.warning("the node in %s starts again in %g s: %s", self._options.directory, pause_s, failure)
                 self._released.wait(pause_s)
                 pause_s = min(2 * pause_s, RESTART_S_MAX)
+
+    def _go_on_without_node(self, failure: ConfigError | NodeFailure) -> None:
+        """Raises: the failure, unless the program has asked to use the other replicas."""
+        if self._is_required or not isinstance(failure, NodeFailure) or failure.code not in _OF_THE_MACHINE:
+            raise failure
+        log.error("this replica has no node, and uses those of the others: %s", failure)
+        self.started.set_result(None)
 
     def _follow_one_run(self) -> None:
         """Stay with a node until the connection ends. Raises: ConfigError, NodeFailure, if the node has ended."""
@@ -194,8 +222,10 @@ class Attachment:
                 run.connection.close()
         if run.process is not None and not run.stays:
             run.process.reaper.join()
+        if run.yields:
+            self._released.wait(_VISIT_S if run.stays else 0)
         # If another worker's node has failed to start, this worker starts its own, and so gets its own error.
-        if not self._released.is_set() and (run.process is not None or self.started.done()):
+        elif not self._released.is_set() and (run.process is not None or self.started.done()):
             raise run.failure()
 
     def _reach(self) -> _Run | None:
@@ -209,8 +239,8 @@ class Attachment:
                         return None
                     self._run = run = _connect(path) or self._start(path)
                     if run is not None:
-                        with suppress(OSError):  # the node has ended, and reading will show that
-                            run.connection.sendall(b"%d\n" % self._master)
+                        if run.process is not None:
+                            run.send(self._hello)
                         return run
             except StorageError as error:
                 raise as_failure(error) from error
@@ -220,7 +250,12 @@ class Attachment:
         )
 
     def _start(self, path: str) -> _Run | None:
-        """Start the node, or return None if one holds the lock. Other workers can connect at once. Raises: OSError."""
+        """Start the node, or return None if one holds the lock. Other workers can connect at once.
+
+        Raises: OSError, NodeFailure.
+        """
+        if why_not := why_no_python():
+            raise NodeFailure(USAGE, f"the node cannot be started: {why_not}")
         with ExitStack() as handed_over, ExitStack() as on_error:
             lock = os.open(self._options.path / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
             handed_over.callback(os.close, lock)
@@ -244,18 +279,18 @@ class Attachment:
 
     def _options_of_next_start(self) -> Options:
         """Return the options, plus the client address of the earlier runs, which the client keeps dialling."""
-        if not self.started.done():
+        if (first := self.greeting) is None:
             return self._options
-        first = self.started.result()
         same = {"listen_client": first.listen_client, "advertise_client": first.advertise_client}
         return msgspec.structs.replace(self._options, given={**self._options.given, **same})
 
     def _on_line(self, run: _Run, line: bytes) -> None:
         if line == STAYS:
             run.stays = True
+        elif line == YIELDS:
+            run.yields = True
         elif line.startswith(GREETING):
-            if not self.started.done():
-                self.started.set_result(from_json(line.removeprefix(GREETING), Greeting))
+            self._on_greeting(run, from_json(line.removeprefix(GREETING), Greeting))
         elif line.strip():
             record = _to_record(line.decode(errors="replace"), self._options.given.get("log_format") == "json")
             if words := getattr(record, "last_words", ""):
@@ -265,6 +300,18 @@ class Attachment:
             logger = logging.getLogger(record.name)
             if logger.isEnabledFor(record.levelno):
                 logger.handle(record)
+
+    def _on_greeting(self, run: _Run, greeting: Greeting) -> None:
+        if run.process is None and greeting.generation.build:
+            run.send(self._hello)
+        elif run.process is None:
+            # A node of 0.3.0 runs while any worker holds it. This one only visits it, until the old workers are gone.
+            run.yields = True
+            run.send(_NO_MASTER)
+            run.leave()
+        self.greeting = self.greeting or greeting
+        if not self.started.done():
+            self.started.set_result(None)
 
 
 def _connect(path: str) -> _Run | None:
@@ -304,10 +351,3 @@ def _to_record(line: str, as_json: bool) -> logging.LogRecord:
     record = logging.getLogger(name).makeRecord(name, level, "", 0, text, (), None)
     vars(record).update(fields=fields, last_words=last_words)
     return record
-
-
-def _master() -> int:
-    """Return the process id of the server that replaces this worker at a reload, or 0 if there is none."""
-    frame = sys._current_frames().get(threading.main_thread().ident or 0)
-    modules = [] if frame is None else [one.f_globals.get("__name__") for one, _ in traceback.walk_stack(frame)]
-    return os.getppid() if any(str(name).startswith(_WORKER_MODULES) for name in modules) else 0

@@ -11,11 +11,12 @@ from ssl import CERT_REQUIRED, SSLContext
 from types import TracebackType
 from typing import Self
 
-from paxoskv.client.arguments import parse_endpoints
+from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.client import Client, connect
 from paxoskv.client.tls import tls_context
 from paxoskv.embedded.attachment import Attachment
 from paxoskv.embedded.control import DEFAULT_ADDRESS, STOP_S, Greeting, Options, to_options
+from paxoskv.embedded.routes import ReplicaRoutes, endpoints_of_others
 from paxoskv.errors import BadRequest
 from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.settings import ConfigError
@@ -30,6 +31,9 @@ def serve(
     *,
     me: str | None = None,
     members: str | Iterable[str] | None = None,
+    secret: str | Iterable[str] | None = None,
+    require_node: bool = True,
+    finish_upgrade: bool = False,
     timeout_s: float = 5.0,
     max_in_flight: int = 1024,
     ssl: SSLContext | None = None,
@@ -43,21 +47,30 @@ def serve(
     replicas. The node stops when the last worker has left or died.
 
     me: the peer address of this replica, "host:port". members: those of all replicas, including `me`.
+    secret: at least 32 random characters, which give the replicas and their clients TLS. Of several secrets, the first
+    is used and all are accepted.
+    require_node: with False, the client uses the other replicas while this one's node cannot start, as on a full disk.
+    finish_upgrade: finish an upgrade as soon as all members run this version. That closes the way back.
     timeout_s, max_in_flight, ssl, user, password: as in `connect`. By default the client uses the node's certificate.
     settings: those of the node, by their names in a configuration file.
     Raises: ConfigError, BadRequest, TypeError. Entering raises ConfigError or NodeFailure, with the node's message.
     """
-    options = to_options(directory, me, members, settings)
+    for name, switch in (("require_node", require_node), ("finish_upgrade", finish_upgrade)):
+        if not isinstance(switch, bool):  # "false" from the environment must not close the way back
+            raise TypeError(f"{name} must be True or False, not {type(switch).__name__}")
+    options = to_options(directory, me, members, settings, secret)
     ssl = _node_context(options) if ssl is None else ssl
     # This checks the client's arguments. The real endpoint is known when the node has started.
     model = connect(
         DEFAULT_ADDRESS, timeout_s=timeout_s, max_in_flight=max_in_flight, ssl=ssl, user=user, password=password
     )
-    return EmbeddedClient(options, model)
+    return EmbeddedClient(options, model, require_node, finish_upgrade)
 
 
 def _node_context(options: Options) -> SSLContext | None:
     """Return a context with the node's certificate, or None without TLS. Raises: ConfigError."""
+    if options.secrets:
+        return tls_context(secret=options.secrets)
     tls = options.provisional().tls
     if tls is None:
         return None
@@ -75,26 +88,36 @@ def _node_context(options: Options) -> SSLContext | None:
 class EmbeddedClient(Client):
     """A `Client` that keeps a node running while it is open. `serve` creates it."""
 
-    def __init__(self, options: Options, model: Client) -> None:
+    def __init__(
+        self, options: Options, model: Client, require_node: bool = True, finish_upgrade: bool = False
+    ) -> None:
         super().__init__(DEFAULT_ADDRESS, model._timeout_s, model._max_in_flight, model._state.security, wait=False)
         self._options = options
+        self._peers = () if require_node else endpoints_of_others(options)
+        self._finishes_upgrade = finish_upgrade
         self._attachment: Attachment | None = None
 
     @property
     def endpoint(self) -> str:
         """The client address of this replica's node, for `connect` and `--endpoints`. Raises: RuntimeError."""
-        if self._parts is None:
+        if self._parts is None or self._attachment is None:
             raise RuntimeError("the node has no address until the client is open")
-        return str(self._endpoints[0])
+        if self._attachment.greeting is None:
+            raise RuntimeError("the node of this replica has not started: the log says why")
+        return str(parse_endpoint(self._attachment.greeting.advertise_client))
 
     async def __aenter__(self) -> Self:
         if self._attachment is not None:
             raise RuntimeError("a client can only be entered once: call serve again")
-        self._attachment = attachment = Attachment(self._options)
+        self._attachment = attachment = Attachment(self._options, not self._peers, self._finishes_upgrade)
         try:
-            greeting = await asyncio.wrap_future(attachment.started)
-            _compare(self._options, greeting)
-            self._endpoints = parse_endpoints(greeting.advertise_client)
+            await asyncio.wrap_future(attachment.started)
+            if attachment.greeting is not None:
+                _compare(self._options, attachment.greeting)
+            security = self._state.security
+            routes = ReplicaRoutes(self._options, attachment, security.context, self._timeout_s)
+            self._state.security = security._replace(routes=routes)
+            self._endpoints = tuple(filter(None, (routes.own, *self._peers)))
             await super().__aenter__()
         except BaseException:
             await _leave(attachment)
@@ -136,11 +159,18 @@ def _compare(wanted: Options, greeting: Greeting) -> None:
             f"the node in {wanted.directory} runs with me={running.me or None!r}, not {wanted.me or None!r}: give each"
             " replica its own directory, or stop all workers to change the address"
         )
+    if wanted.generation != greeting.generation:
+        log.info(
+            "the node in %s (version %s) was started for other workers: it restarts when they have stopped",
+            wanted.directory,
+            greeting.generation.build or "0.3.0",
+        )
+        return
     chosen = {"listen_client": greeting.listen_client, "advertise_client": greeting.advertise_client}
     ours, theirs = chosen | wanted.given, chosen | running.given
     if differing := sorted(key for key in ours.keys() | theirs.keys() if ours.get(key) != theirs.get(key)):
         log.warning(
-            "the node in %s keeps the settings that it was started with: stop all workers to change %s",
+            "the node in %s keeps the settings that it was started with: restart the application to change %s",
             wanted.directory,
             ", ".join(differing),
         )

@@ -1,13 +1,19 @@
 """What a node and the workers of its application exchange: the options of `serve`, and the messages of their socket.
 
-A worker sends one line: the process id of its server's master, or 0. It leaves by closing its half of the connection.
+A worker sends one line, its `Hello`: at once if it has started the node, and otherwise after the greeting. It leaves by
+closing its half of the connection.
 
 The node sends lines. `Greeting` comes once, when the worker may go on. `STAYS` answers a worker that leaves, unless the
-node stops. All other lines are the node's standard error, which goes to the oldest worker alone.
+node stops. `YIELDS` says that the node stops for a successor. All other lines are the node's standard error, which goes
+to the oldest worker alone.
+
+Workers and nodes of different releases meet here. A worker of 0.3.0 sends only the process id of its master, and a node
+of 0.3.0 understands nothing else.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import tempfile
@@ -19,10 +25,13 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from paxoskv.environment.secret import to_secrets
+from paxoskv.errors import BadRequest
 from paxoskv.net.addresses import is_wildcard, why_no_address
 from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.settings import NODE_MAX, ConfigError, parse_address
 from paxoskv.untrusted import shown
+from paxoskv.version import build
 
 DEFAULT_ADDRESS = "127.0.0.1:7401"
 
@@ -35,7 +44,13 @@ _DECIDED_BY_SERVE = {
     "rejoin": "a replica with an empty directory always replaces itself",
 }
 
+TLS_FILES = ("tls_ca", "tls_cert", "tls_key")
+"""The settings that a secret replaces, in the order of `paxoskv.net.tls.Files`."""
+
 T = TypeVar("T")
+
+OPTIONS_VARIABLE = "PAXOSKV_SERVE_OPTIONS"
+"""Gives the node all its options. Its command line has only the public ones, because every user can read that."""
 
 SOCKET_NAME = "serve.sock"
 LOCK_NAME = "serve.lock"
@@ -43,6 +58,7 @@ LOCK_NAME = "serve.lock"
 
 GREETING = b"greeting "
 STAYS = b"stays"
+YIELDS = b"yields"
 
 STOP_S = 10.0
 """The longest time that a node takes to stop. After it, the node exits as if it had been killed."""
@@ -51,17 +67,43 @@ _PATH_BYTES_MAX = 100
 """macOS allows 104 bytes for the path of a socket, and Linux 108."""
 
 
+class Generation(msgspec.Struct, frozen=True):
+    """What a reload changes in a node. build: the version of paxoskv. digest: of the members and the secrets."""
+
+    build: str = ""
+    digest: str = ""
+
+
 class Options(msgspec.Struct, frozen=True):
     """What an application asks of its node.
 
     me: the node's peer address, or "" if it may choose one. members: all peer addresses, sorted. given: further
-    settings by key, as a configuration file would hold them.
+    settings by key, as a configuration file would hold them. secrets: see `paxoskv.environment.secret`.
     """
 
     directory: str
     me: str
     members: tuple[str, ...]
     given: dict[str, Any]
+    secrets: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"<Options of {self.directory}>"
+
+    @property
+    def others(self) -> list[str]:
+        """The peer addresses of the other replicas."""
+        return [address for address in self.members if address != self.me]
+
+    @property
+    def generation(self) -> Generation:
+        """The generation of a process with these options."""
+        return Generation(build(), hashlib.sha256(json.dumps([self.members, self.secrets]).encode()).hexdigest())
+
+    def public(self) -> Options:
+        """Return the options without the secrets and the token."""
+        given = {key: value for key, value in self.given.items() if key != "cluster_token"}
+        return msgspec.structs.replace(self, given=given, secrets=())
 
     @property
     def path(self) -> Path:
@@ -81,11 +123,17 @@ class Options(msgspec.Struct, frozen=True):
 
     def provisional(self) -> NodeConfig:
         """Return the configuration with placeholders for what the node will choose. Raises: ConfigError."""
-        return made({"listen_client": "localhost:1", **self.values, **self.as_founder(self.me or DEFAULT_ADDRESS)})
+        derived = dict.fromkeys(TLS_FILES if self.secrets else (), Path("secret"))
+        later = {"listen_client": "localhost:1", "advertise_client": "localhost:1", **derived}
+        return made({**later, **self.values, **self.as_founder(self.me or DEFAULT_ADDRESS)})
 
 
 def to_options(
-    directory: str | os.PathLike[str], me: str | None, members: str | Iterable[str] | None, given: Mapping[str, object]
+    directory: str | os.PathLike[str],
+    me: str | None,
+    members: str | Iterable[str] | None,
+    given: Mapping[str, object],
+    secret: str | Iterable[str] | None = None,
 ) -> Options:
     """Check the arguments of `serve`. Relative paths are resolved now. Raises: ConfigError, TypeError."""
     own = "" if me is None else _address("me", me)
@@ -103,9 +151,22 @@ def to_options(
             raise ConfigError(f"members has {len(listed)} addresses: at most {NODE_MAX} are allowed")
     path = settings()["directory"].from_toml(os.fspath(directory))
     values = {key: _setting(key, value) for key, value in given.items() if value is not None}
-    options = Options(str(path.absolute()), own, tuple(sorted(listed, key=parse_address)), values)
+    options = Options(
+        str(path.absolute()), own, tuple(sorted(listed, key=parse_address)), values, _secrets(secret, values)
+    )
     options.provisional()
     return options
+
+
+def _secrets(secret: str | Iterable[str] | None, values: Mapping[str, object]) -> tuple[str, ...]:
+    if secret is None:
+        return ()
+    if file := next((key for key in (*TLS_FILES, "tls_client_ca") if key in values), None):
+        raise ConfigError(f"secret and {file} are both set: the secret replaces all certificate files")
+    try:
+        return to_secrets(secret)
+    except BadRequest as error:
+        raise ConfigError(str(error)) from None
 
 
 def _address(name: str, given: object) -> str:
@@ -136,14 +197,24 @@ def _setting(key: str, value: object) -> object:
 
 
 class Greeting(msgspec.Struct, frozen=True):
-    """options: those that the node was started with. listen_client, advertise_client: its settings of that name."""
+    """options: those that the node was started with, but no secrets. listen_client, advertise_client: its settings."""
 
     options: Options
     listen_client: str
     advertise_client: str
+    generation: Generation = Generation()
 
 
-def to_json(message: Options | Greeting) -> str:
+class Hello(msgspec.Struct, frozen=True):
+    """What a worker tells its node."""
+
+    pid: int = 0
+    master: int = 0  # the process that replaces this worker at a reload, if there is one
+    generation: Generation = Generation()
+    finishes_upgrade: bool = False
+
+
+def to_json(message: Options | Greeting | Hello) -> str:
     """Return a message as one line of ASCII. The JSON of msgspec cannot hold a path that is not UTF-8."""
     return json.dumps(msgspec.to_builtins(message))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from functools import cache
 from ssl import SSLContext
 from typing import Any, NamedTuple
@@ -13,6 +14,8 @@ VARIABLES = {"ca": "PAXOSKV_CA", "cert": "PAXOSKV_CERT", "key": "PAXOSKV_KEY", "
 """The environment variable for each field of `Access`."""
 PASSWORD_VARIABLE = "PAXOSKV_PASSWORD"
 """There is no password flag, because all users of a machine can see command lines."""
+SECRET_VARIABLE = "PAXOSKV_SECRET"
+"""The shared secret of `serve`, which replaces the PEM files. It has no flag either."""
 
 
 class BadEnvironment(BadRequest):
@@ -23,7 +26,7 @@ class Access(NamedTuple):
     """The PEM files and the login. Without `ca`, connections use plain text. cert, key: the client's own.
 
     user: the user name, whose password is in the environment. token: saved by `paxoskv login`, and used instead of the
-    password.
+    password. uses_secret: whether TLS comes from the secret in the environment, instead of from files.
     """
 
     ca: str | None = None
@@ -31,6 +34,7 @@ class Access(NamedTuple):
     key: str | None = None
     user: str | None = None
     token: str | None = None
+    uses_secret: bool = False
 
     def arguments(self) -> dict[str, Any]:
         """Return the TLS and login arguments of `connect`. Raises: BadRequest, LoginFailed."""
@@ -55,6 +59,8 @@ class Access(NamedTuple):
                 "--cert and --key need --ca, the CA that issued the nodes' certificates. In the environment they are"
                 " PAXOSKV_CERT, PAXOSKV_KEY and PAXOSKV_CA"
             )
+        if self.uses_secret:
+            return {"ssl": _context_of(environment_secret())}
         return {"ssl": None if self.ca is None else _context(self.ca, self.cert, self.key)}
 
     def variables(self) -> dict[str, str]:
@@ -73,21 +79,34 @@ class Access(NamedTuple):
         return [part for name, value in named.items() for part in (f"--{name}", value)]
 
     def _named(self) -> dict[str, str]:
-        return {name: value for name, value in self._replace(token=None)._asdict().items() if value is not None}
+        return {name: value for name in VARIABLES if (value := getattr(self, name)) is not None}
 
 
 def tls_context(
-    ca: str | os.PathLike[str], cert: str | os.PathLike[str] | None = None, key: str | os.PathLike[str] | None = None
+    ca: str | os.PathLike[str] | None = None,
+    cert: str | os.PathLike[str] | None = None,
+    key: str | os.PathLike[str] | None = None,
+    *,
+    secret: str | Iterable[str] | None = None,
 ) -> SSLContext:
-    """Return a context for the `ssl` argument of `connect`, created from PEM files.
+    """Return a context for the `ssl` argument of `connect`, created from PEM files or from a secret.
 
     ca: the authorities to trust. cert, key: the client's own certificate, if the nodes require one.
-    New connections use the new files after a renewal. Raises: BadRequest, TypeError.
+    New connections use the new files after a renewal.
+    secret: that of replicas that use `serve(secret=...)`.
+    Raises: BadRequest, TypeError.
     """
     from pathlib import Path  # imported late, so that commands without TLS start faster
 
+    from paxoskv.environment.secret import client_context, to_secrets
     from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext
 
+    if secret is not None:
+        if ca or cert or key:
+            raise BadRequest("give either files or a secret")
+        return client_context(to_secrets(secret))
+    if ca is None:
+        raise TypeError("tls_context needs ca or secret")
     if (cert is None) != (key is None):
         raise BadRequest("give both a certificate and its key, or neither")
     files = Files(Path(ca), None if cert is None else Path(cert), None if key is None else Path(key))
@@ -99,3 +118,20 @@ def tls_context(
 
 _context = cache(tls_context)
 """One context for the same files is enough, because it reloads them when they change."""
+
+
+def environment_secret() -> str:
+    """Return the shared secret in the environment. Raises: BadEnvironment."""
+    from paxoskv.environment.secret import to_secrets
+
+    if not os.environ.get(SECRET_VARIABLE):
+        raise BadEnvironment(f"{SECRET_VARIABLE} is not set: give it the secret of the replicas")
+    try:
+        return to_secrets(os.environ[SECRET_VARIABLE], SECRET_VARIABLE)[0]
+    except BadRequest as error:
+        raise BadEnvironment(str(error)) from None
+
+
+@cache
+def _context_of(secret: str) -> SSLContext:
+    return tls_context(secret=secret)

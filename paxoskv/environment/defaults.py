@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from paxoskv.environment import choices
-from paxoskv.environment.access import PASSWORD_VARIABLE, Access, BadEnvironment
+from paxoskv.environment.access import PASSWORD_VARIABLE, SECRET_VARIABLE, Access, BadEnvironment
 from paxoskv.textfiles import to_utf8
 
 ENDPOINTS_VARIABLE = "PAXOSKV_ENDPOINTS"
@@ -31,7 +31,8 @@ def completed(endpoints: str | None, access: Access, how_to_name: str) -> tuple[
             raise type(error)(f"{error}. Pass {how_to_name} to ignore this file") from None
         endpoints = LOCAL_ENDPOINTS if cluster is None else ",".join(cluster.endpoints)
     if not (access.ca or access.cert or access.key):
-        access = _local_access(endpoints)._replace(user=access.user)
+        found = Access(uses_secret=True) if os.environ.get(SECRET_VARIABLE) else _local_access(endpoints)
+        access = found._replace(user=access.user)
     return endpoints, remembered(access, endpoints)
 
 

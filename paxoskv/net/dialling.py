@@ -45,14 +45,15 @@ class Target(NamedTuple):
 class Dialler:
     """Connects to one host and port repeatedly, and adapts its timeouts and its order of addresses to the results.
 
-    tls: the TLS context, or None for plain text.
+    tls: the TLS context, or None for plain text. tls_host: the host that the certificate has to name, if not `host`.
     """
 
-    def __init__(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, host: str, port: int, tls: ssl.SSLContext | None = None, tls_host: str | None = None) -> None:
         self._patience_s = PATIENCE_S_MIN
         self.host = host
         self.port = port
         self._tls = tls
+        self._tls_host = tls_host or host
         self._lookup: asyncio.Future[list[Target]] | None = None
         self._known: list[Target] = []
         self._silent: Target | None = None
@@ -75,7 +76,7 @@ class Dialler:
                 raise
             raise ConnectionError("connection refused at the last known address of its host name") from error
         self._silent = target
-        named: dict[str, Any] = {} if self._tls is None else {"server_hostname": self.host}
+        named: dict[str, Any] = {} if self._tls is None else {"server_hostname": self._tls_host}
         connecting = hand_over(sock, make, ssl=self._tls, **named)
         await self.step("it accepts connections but does not answer the TLS handshake", connecting, answer_s)
 

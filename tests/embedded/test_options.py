@@ -82,6 +82,8 @@ def claims(monkeypatch: pytest.MonkeyPatch):
 )
 def test_ports_follow_from_the_peer_port(monkeypatch: pytest.MonkeyPatch, me, given: dict, chosen: tuple) -> None:
     monkeypatch.setattr(addresses, "_is_taken", lambda host, port, kind: False)
+    monkeypatch.setattr(addresses, "_why_not_local", lambda host: None)
+    monkeypatch.setattr(addresses, "_check_reachable", lambda listen_peer, options: None)
     _, found = addresses.choose(to_options("d", me, None, {**given, "insecure": True}), former="")
     assert tuple(map(found.get, ("listen_peer", "listen_client", "advertise_client", "listen_http"))) == chosen
 

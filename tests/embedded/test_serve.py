@@ -73,7 +73,7 @@ async def test_a_node_is_a_real_node_that_keeps_its_data_and_leaves_nothing(data
 
 async def test_workers_share_a_node_which_returns_after_a_crash(data, members, caplog) -> None:
     first, second = await asyncio.gather(serve(data, members).open(), serve(data, members, window=16).open())
-    assert "keeps the settings that it was started with: stop all workers to change window" in caplog.text
+    assert "keeps the settings that it was started with: restart the application to change window" in caplog.text
     with pytest.raises(paxoskv.ConfigError, match="give each replica its own directory"):
         await serve(data, members, me=members[0]).open()
     await first.incr("n")
@@ -108,7 +108,7 @@ def test_the_node_ends_when_its_last_worker_is_killed(data, members) -> None:
 
 async def test_the_node_waits_for_new_workers_while_their_master_lives(data, members, monkeypatch) -> None:
     master = await asyncio.create_subprocess_exec("sleep", "600")
-    monkeypatch.setattr(attachment, "_master", lambda: master.pid)
+    monkeypatch.setattr(attachment, "master_pid", lambda: master.pid)
     try:
         pids = []
         for _ in range(2):

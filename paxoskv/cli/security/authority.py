@@ -9,7 +9,6 @@ Keys have mode 0600. Only `renew` overwrites files. It keeps the keys, and repla
 
 from __future__ import annotations
 
-import ipaddress
 import os
 import re
 from collections.abc import Iterable, Sequence
@@ -21,9 +20,11 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.oid import NameOID
 
 from paxoskv.cli.common.failures import UsageFailure, unwritable
+from paxoskv.environment import certificates
+from paxoskv.environment.certificates import Key, Pair, Validity
 
 AUTHORITY = "ca"
 _CLUSTER = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
@@ -52,101 +53,70 @@ class Authority:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._certificate = _read(
-            directory / f"{AUTHORITY}.pem", f"create a CA with `paxoskv certs init --dir {directory}`"
-        )
-        self._key = _read_key(directory / f"{AUTHORITY}.key")
+        certificate = _read(directory / f"{AUTHORITY}.pem", f"create a CA with `paxoskv certs init --dir {directory}`")
+        self._pair = Pair(certificate, _read_key(directory / f"{AUTHORITY}.key"))
 
     @classmethod
-    def found(cls, directory: Path, cluster: str, days: int) -> Authority:
-        """Create the CA of a cluster, and its directory if necessary. Raises: Failure."""
+    def found(cls, directory: Path, cluster: str, days: int, key: Key | None = None) -> Authority:
+        """Create the CA of a cluster, and its directory if necessary. key: by default a new one. Raises: Failure."""
         if not _CLUSTER.fullmatch(cluster):
             raise UsageFailure(
                 f"{cluster!r} is not a valid cluster name: use up to 40 lowercase letters, digits and dashes"
             )
-        key = ec.generate_private_key(ec.SECP256R1())
-        subject = _subject(f"{cluster} authority", cluster)
-        builder = (
-            _valid(x509.CertificateBuilder(), days)
-            .subject_name(subject)
-            .issuer_name(subject)
-            .public_key(key.public_key())
-            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(_usage(signs_certificates=True), critical=True)
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        )
+        pair = certificates.for_authority(key or certificates.new_key(), cluster, _validity(days))
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
             raise unwritable(directory, error) from None
-        _write_pair(directory / AUTHORITY, builder.sign(key, hashes.SHA256()), key)
+        _write_pair(directory / AUTHORITY, pair)
         return cls(directory)
 
     @property
     def cluster(self) -> str:
         """The cluster that the authority was made for."""
-        return str(self._certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)[0].value)
+        return self._pair.cluster
 
     def node(self, number: int | str, hosts: Iterable[str], days: int) -> Certificate:
         """Make the certificate of a node that clients reach at `hosts`, names or addresses. Raises: Failure.
 
         number: `ANY` for a certificate that is valid for all nodes.
         """
-        names: list[x509.GeneralName] = [x509.DNSName(f"node-{number}.{self.cluster}")]
-        names += [_general_name(host) for host in dict.fromkeys(hosts)]
-        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        return self._certify(f"node-{number}", f"node-{number}.{self.cluster}", usages, days, names)
+        try:
+            pair = certificates.for_node(self._pair, number, list(hosts), _validity(days, self._pair.certificate))
+        except ValueError as error:
+            raise UsageFailure(str(error)) from None
+        return self._save(f"node-{number}", pair)
 
     def client(self, name: str, days: int) -> Certificate:
         """Make the certificate of a client. Raises: Failure."""
         if not _CLIENT.fullmatch(name):
             raise UsageFailure(f"{name!r} is not a valid client name: use up to 48 letters, digits and _ . @ -")
-        return self._certify(f"client-{name}", name, [ExtendedKeyUsageOID.CLIENT_AUTH], days)
+        pair = certificates.for_client(self._pair, name, _validity(days, self._pair.certificate))
+        return self._save(f"client-{name}", pair)
 
     def renew(self, name: str, days: int) -> Certificate:
         """Replace a certificate, or the CA's own, with a new one that has the same key and names."""
         file = self._directory / f"{name}.pem"
         old = _read(file, f"`paxoskv certs show --dir {self._directory}` lists them")
         try:
-            old.verify_directly_issued_by(self._certificate)
+            old.verify_directly_issued_by(self._pair.certificate)
         except (ValueError, TypeError, InvalidSignature):
             raise UsageFailure(f"{file} was not issued by the CA in {self._directory}: nothing was renewed") from None
-        builder = _valid(x509.CertificateBuilder(), days, None if name == AUTHORITY else self._certificate)
+        builder = _validity(days, None if name == AUTHORITY else self._pair.certificate).builder()
         builder = builder.subject_name(old.subject).issuer_name(old.issuer).public_key(old.public_key())
         for extension in old.extensions:
             builder = builder.add_extension(extension.value, extension.critical)
         draft = file.with_suffix(".pem.new")
         try:
-            draft.write_bytes(builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+            draft.write_bytes(builder.sign(self._pair.key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
             draft.replace(file)
         except OSError as error:
             raise unwritable(file, error) from None
         return read_certificate(file)
 
-    def _certify(
-        self,
-        file: str,
-        name: str,
-        usages: list[x509.ObjectIdentifier],
-        days: int,
-        names: Sequence[x509.GeneralName] = (),
-    ) -> Certificate:
-        key = ec.generate_private_key(ec.SECP256R1())
-        builder = (
-            _valid(x509.CertificateBuilder(), days, self._certificate)
-            .subject_name(_subject(name, self.cluster))
-            .issuer_name(self._certificate.subject)
-            .public_key(key.public_key())
-            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_usage(signs_certificates=False), critical=True)
-            .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
-        )
-        if names:
-            builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-        _write_pair(self._directory / file, builder.sign(self._key, hashes.SHA256()), key)
-        return read_certificate(self._directory / f"{file}.pem")
+    def _save(self, name: str, pair: Pair) -> Certificate:
+        _write_pair(self._directory / name, pair)
+        return read_certificate(self._directory / f"{name}.pem")
 
 
 def read_certificate(file: Path) -> Certificate:
@@ -168,10 +138,8 @@ def certificates_in(directory: Path) -> list[Certificate]:
     return [read_certificate(file) for file in files]
 
 
-def _valid(
-    builder: x509.CertificateBuilder, days: int, issuer: x509.Certificate | None = None
-) -> x509.CertificateBuilder:
-    """Return a builder for `days` from now on, but not beyond the end of the issuer. Raises: Failure."""
+def _validity(days: int, issuer: x509.Certificate | None = None) -> Validity:
+    """Return `days` from now on, but not beyond the end of the issuer. Raises: Failure."""
     now = datetime.now(UTC)
     end = now + timedelta(days=days)
     if issuer is not None:
@@ -180,48 +148,14 @@ def _valid(
                 "the CA has expired: run `paxoskv certs renew ca`, then copy ca.pem to all nodes and clients"
             )
         end = min(end, issuer.not_valid_after_utc)
-    return builder.serial_number(x509.random_serial_number()).not_valid_before(now - _EARLIER).not_valid_after(end)
+    return Validity(now - _EARLIER, end)
 
 
-def _subject(name: str, cluster: str) -> x509.Name:
-    return x509.Name(
-        [x509.NameAttribute(NameOID.ORGANIZATION_NAME, cluster), x509.NameAttribute(NameOID.COMMON_NAME, name)]
-    )
-
-
-def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
-    return x509.KeyUsage(
-        digital_signature=not signs_certificates,
-        key_cert_sign=signs_certificates,
-        crl_sign=signs_certificates,
-        content_commitment=False,
-        key_encipherment=False,
-        data_encipherment=False,
-        key_agreement=False,
-        encipher_only=False,
-        decipher_only=False,
-    )
-
-
-def _general_name(host: str) -> x509.GeneralName:
-    try:
-        return x509.IPAddress(ipaddress.ip_address(host))
-    except ValueError:
-        pass
-    try:
-        return x509.DNSName(host.encode("idna").decode())
-    except UnicodeError:
-        raise UsageFailure(f"{host!r} is not a host name or an IP address") from None
-
-
-def _write_pair(stem: Path, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
+def _write_pair(stem: Path, pair: Pair) -> None:
     """Write a new key and its certificate, both or none. Raises: Failure if one of them exists."""
-    text = key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
     parts = (
-        (stem.with_name(f"{stem.name}.key"), text, 0o600),
-        (stem.with_name(f"{stem.name}.pem"), certificate.public_bytes(serialization.Encoding.PEM), 0o644),
+        (stem.with_name(f"{stem.name}.key"), pair.key_pem, 0o600),
+        (stem.with_name(f"{stem.name}.pem"), pair.certificate_pem, 0o644),
     )
     written: list[Path] = []
     try:

@@ -8,11 +8,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import print_document, table
+from paxoskv.environment.access import environment_secret
+from paxoskv.environment.secret import authority_of
 from paxoskv.net.node_names import ANY
 
 if TYPE_CHECKING:
@@ -72,13 +75,24 @@ def certs_command() -> None:
 
 @certs_command.command("init", short_help="Create the CA.")
 @click.option("--name", default="paxoskv", metavar="CLUSTER", help="Cluster name in certificates (default: paxoskv).")
+@click.option(
+    "--from-secret",
+    is_flag=True,
+    help="Create the CA of replicas that use the secret in PAXOSKV_SECRET, for clients that need files.",
+)
 @_days_option(AUTHORITY_DAYS)
 @_directory_option
 @output_option
-def init_command(name: str, days: int, directory: Path, as_json: bool) -> int:
+def init_command(name: str, from_secret: bool, days: int, directory: Path, as_json: bool) -> int:
     """Create the CA. Its certificate ca.pem is public. Keep its key ca.key on this machine."""
     authority = load_authority()
-    authority.Authority.found(directory, name, days)
+    if from_secret:
+        if click.get_current_context().get_parameter_source("name") is not ParameterSource.DEFAULT:
+            raise click.UsageError("Give --name or --from-secret, not both.")
+        derived = authority_of(environment_secret())
+        authority.Authority.found(directory, derived.cluster, days, derived.key)
+    else:
+        authority.Authority.found(directory, name, days)
     return _print([authority.read_certificate(directory / "ca.pem")], as_json)
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.client.arguments import to_int
+from paxoskv.client.arguments import parse_endpoint, to_int
 from paxoskv.client.calls.base import Calls
 from paxoskv.client.results import TransferResult, WriteResult
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.probe import node_status
+from paxoskv.client.transport.probe import status_at
 from paxoskv.errors import BadRequest
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
@@ -26,7 +26,7 @@ class ClusterCalls(Calls):
     async def status(self, endpoint: str | None = None) -> dict[str, Any]:
         """Return the status of the node at `endpoint`, or by default of the node that this client is connected to."""
         if endpoint is not None:
-            return await node_status(endpoint, timeout_s=self._timeout_s, ssl=self._state.security.context)
+            return await status_at(parse_endpoint(endpoint), self._timeout_s, self._state.security)
         fields: dict[str, Any] = await self._read(answers.status_answer, protocol.STATUS)
         return fields
 

@@ -303,7 +303,7 @@ async def dial(
     Raises: Unavailable, if the connection or the hello is refused; its subclass Silence; ProtocolMismatch; LoginFailed.
     """
     connection, loop = Connection(endpoint, listener), asyncio.get_running_loop()
-    dialler = dialler or Dialler(endpoint.host, endpoint.port, security.context)
+    dialler = dialler or Dialler(*security.routes.dialled(endpoint), security.context, endpoint.host)
     begun_s = loop.time()
     try:
         async with Patience(timeout_s):

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from ssl import SSLContext
 from typing import NamedTuple
 
+from paxoskv.client.transport.routes import Routes
 from paxoskv.errors import BadRequest
 
 
@@ -29,6 +30,7 @@ class Security(NamedTuple):
 
     context: SSLContext | None = None
     login: Login | None = None
+    routes: Routes = Routes()
 
 
 PLAIN = Security()

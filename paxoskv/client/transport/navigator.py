@@ -246,7 +246,9 @@ class Navigator:
     async def _dial(self, endpoint: Endpoint, timeout_s: float) -> Connection | None:
         """Make a connection; note what was wrong if that fails."""
         try:
-            new = Dialler(endpoint.host, endpoint.port, self._security.context)
+            if self.cluster is None:
+                await self._security.routes.check(endpoint)
+            new = Dialler(*self._security.routes.dialled(endpoint), self._security.context, endpoint.host)
             dialler = self._diallers.setdefault(endpoint, new)
             connection = await dial(endpoint, self._channel, timeout_s, self._security, dialler, self.cluster)
         except PaxoskvError as problem:

@@ -100,9 +100,13 @@ async def node_status(endpoint: str, *, timeout_s: float = 1.0, ssl: SSLContext 
     Raises: Unavailable if it cannot be reached or does not answer within `timeout_s`; ProtocolMismatch; BadRequest;
     TypeError.
     """
-    where, timeout_s = parse_endpoint(endpoint), to_timeout_s(timeout_s)
+    return await status_at(parse_endpoint(endpoint), to_timeout_s(timeout_s), Security(to_context(ssl)))
+
+
+async def status_at(where: Endpoint, timeout_s: float, security: Security) -> dict[str, Any]:
+    """Return the status of a node, like `node_status`. It needs no login, so none is sent."""
     try:
-        async with asyncio.timeout(timeout_s), probing(where, timeout_s, Security(to_context(ssl))) as probe:
+        async with asyncio.timeout(timeout_s), probing(where, timeout_s, security._replace(login=None)) as probe:
             status: dict[str, Any] = await probe.ask(timeout_s, answers.status_answer, protocol.STATUS)
             return status
     except TimeoutError:

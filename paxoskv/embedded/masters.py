@@ -1,0 +1,23 @@
+"""Finds the master process of the server that runs this worker. The node runs while that master lives."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import traceback
+
+_WORKER_MODULES = ("gunicorn.workers.", "uvicorn._subprocess", "billiard.pool")
+"""The code in which the main thread of a worker process runs. billiard is Celery's pool of processes."""
+
+
+def master_pid() -> int:
+    """Return the process id of the server that replaces this worker at a reload, or 0 if there is none."""
+    if masterpid := getattr(sys.modules.get("uwsgi"), "masterpid", None):
+        return int(masterpid())
+    return os.getppid() if any(name.startswith(_WORKER_MODULES) for name in _modules_of_main_thread()) else 0
+
+
+def _modules_of_main_thread() -> list[str]:
+    frame = sys._current_frames().get(threading.main_thread().ident or 0)
+    return [] if frame is None else [str(one.f_globals.get("__name__")) for one, _ in traceback.walk_stack(frame)]

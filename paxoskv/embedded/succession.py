@@ -1,0 +1,32 @@
+"""Decides when a node makes room for another one, because a deploy has replaced the workers that it was started for."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+
+from paxoskv.embedded.control import Generation
+
+
+def successor(own: Collection[Generation], present: Collection[Generation | None]) -> Generation | None:
+    """Return the oldest generation that may start a node in place of this one, or None while this one has a worker.
+
+    own: that of the node, and that of the worker that has started it. They differ if the package was replaced under a
+    running worker. Such a worker would only start the same node again.
+    present: those of the connected workers. None is a worker that has not introduced itself yet.
+    """
+    known = [generation for generation in present if generation is not None]
+    if len(known) < len(present) or any(generation in own for generation in known):
+        return None
+    return min(known, key=lambda generation: _release(generation.build), default=None)
+
+
+def is_downgrade(running: str, following: str) -> bool:
+    """Return whether the second build belongs to an earlier release. "" is a build that does not tell its version."""
+    return _release(following) < _release(running)
+
+
+def _release(build: str) -> tuple[int, ...]:
+    """Return the major and the minor version. Builds that agree in them understand the same log."""
+    found = re.match(r"(\d{1,9})\.(\d{1,9})", build)
+    return () if found is None else tuple(map(int, found.groups()))
