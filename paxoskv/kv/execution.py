@@ -76,16 +76,19 @@ def execute(change: Change, operation: schema.Operation) -> Result:
     return operation.outcome(result)
 
 
+def is_met(packed: bytes | None, command: schema.Cas) -> bool:
+    """Whether the condition of a cas holds for a packed record."""
+    condition, operand = command.condition, command.operand
+    if packed is None or condition == commands.ABSENT:
+        return packed is None and condition == commands.ABSENT
+    if isinstance(operand, bytes):
+        return value_head(packed, len(operand) + 1) == operand
+    return bool(header(packed)[MODIFIED] == operand)
+
+
 def cas(store: Store, command: schema.Cas) -> Result:
     """Carry out a cas. Returns the reply's code, and its fields after revision and slot."""
-    packed, condition, operand = store.packed(command.key), command.condition, command.operand
-    if packed is None or condition == commands.ABSENT:
-        is_met = packed is None and condition == commands.ABSENT
-    elif isinstance(operand, bytes):
-        is_met = value_head(packed, len(operand) + 1) == operand
-    else:
-        is_met = header(packed)[MODIFIED] == operand
-    if not is_met:
+    if not is_met(store.packed(command.key), command):
         return COMPARE_FAILED, store.lend(command.key)
     store.put(command.key, command.value)
     return (APPLIED,)

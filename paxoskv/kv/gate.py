@@ -28,6 +28,7 @@ from paxoskv.kv.operations import (
     EXPIRING,
     LARGE_STORE,
     PUT_WITH,
+    SET_QUOTA,
     STRICT_EXPIRY,
     BadCommand,
     CommandTooLarge,
@@ -53,6 +54,7 @@ FEATURES: Final = frozenset(
         *(feature for kind in OPERATIONS.values() for feature in kind.newer_options.values()),
         STRICT_EXPIRY,
         LARGE_STORE,
+        SET_QUOTA,
         rights.HARD_PASSWORDS,
         *rights.NEWER_ACTIONS.values(),
     }

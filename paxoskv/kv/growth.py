@@ -6,11 +6,12 @@ from collections import ChainMap
 from itertools import islice
 
 from paxoskv.kv import lines, schema
+from paxoskv.kv.execution import holds_for, is_met
 from paxoskv.kv.leases import origin_bytes
 from paxoskv.kv.operations import IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, MUST_EXIST
 from paxoskv.kv.quota import INDEX_BYTES, KEY_BYTES, LEASE_BYTES, MEMBERSHIP_BYTES, OWNER_BYTES, PERMISSION_BYTES
 from paxoskv.kv.records import HEADER_BYTES, LEASE, header
-from paxoskv.kv.rights import ADMIN, ALLOW, GIVE, Action, Rights
+from paxoskv.kv.rights import ADMIN, ALLOW, GIVE, WRITE, Action, Rights
 from paxoskv.kv.store import Store
 
 GROWTH_MAX = 64
@@ -21,6 +22,9 @@ _CREDITED_KEYS_MAX = 1000
 
 ESSENTIAL_TTL_MS_MAX = 300_000
 """A longer lease could occupy the reserve long after its holder has died."""
+
+SMALL_CHANGE_BYTES = 128
+"""A full store lets a value grow by this much at a time. Any new key takes more."""
 
 _ESSENTIAL_DIRECTORIES = (
     *(b"/.%b/" % kind for kind in (*lines.KINDS, b"barrier", b"partitioner", b"job.done")),
@@ -52,20 +56,67 @@ def is_essential(command: schema.Command) -> bool:
             return isinstance(command, schema.Delete | schema.DeleteRange | schema.Get | schema.Range)
 
 
+def is_small_change(command: schema.Command, size_bytes: int) -> bool:
+    """Whether a command that adds so many bytes only edits keys, as switching a flag off does. Appends never stop."""
+    if isinstance(command, schema.Txn):
+        return all(is_small_change(one, size_bytes) for one in command.then + command.otherwise)
+    return size_bytes <= SMALL_CHANGE_BYTES and not isinstance(command, schema.Append)
+
+
 class Growth:
     """The estimates for a sequence of commands that will be applied to a store.
 
-    It is not known yet which conditions will hold. So a command counts with the branch that adds most, and every key
-    with the least size that earlier commands may leave. Two transactions cannot both offset a put by the same delete.
+    A condition is decided now if nothing can change its key first. Otherwise a command counts with the branch that adds
+    most, and every key with the least size that earlier commands may leave. Two transactions cannot both offset a put
+    by the same delete.
     """
 
     def __init__(self, store: Store, rights: Rights) -> None:
         self._store = store
         self._rights = rights
         self._sizes: _Sizes = ChainMap()
+        self._written: set[bytes] = set()  # by the earlier commands
+        self._has_deleted_range = False
 
     def of(self, command: schema.Command) -> int:
         """Return the most that the next command adds, in bytes. It is 0 for one that cannot grow the state."""
+        size_bytes = self._estimate(command)
+        for access, start, end in command.needs():
+            if access == WRITE and end == start + b"\0":
+                self._written.add(start)
+            elif access == WRITE:
+                self._has_deleted_range = True
+        return size_bytes
+
+    def _is_settled(self, key: bytes) -> bool:
+        """Whether the next command is sure to find a key as it is now. One with a lease or a TTL may end first."""
+        packed = self._store.packed(key)
+        if packed is not None and (self._has_deleted_range or header(packed)[LEASE]):
+            return False
+        return key not in self._written
+
+    def _is_futile(self, command: schema.Command) -> bool:
+        """Whether a conditional write is sure to fail."""
+        if not isinstance(command, schema.Cas | schema.PutWith) or not self._is_settled(command.key):
+            return False
+        packed = self._store.packed(command.key)
+        if isinstance(command, schema.Cas):
+            return not is_met(packed, command)
+        return bool(command.options & (IF_PRESENT | MUST_EXIST if packed is None else IF_ABSENT))
+
+    def _branches(self, txn: schema.Txn) -> tuple[tuple[schema.Step, ...], ...]:
+        """Return the branches that a transaction may take."""
+        is_sure = True
+        for target, relation, key, end, operand in txn.compares:
+            if end is not None or not self._is_settled(key):  # an interval would take as long as the transaction
+                is_sure = False
+            elif not holds_for(self._store.packed(key), target, relation, operand):
+                return (txn.otherwise,)
+        return (txn.then,) if is_sure else (txn.then, txn.otherwise)
+
+    def _estimate(self, command: schema.Command) -> int:
+        if self._is_futile(command):
+            return 0
         if isinstance(command, schema.Grant):
             return _lease_size(command)
         if isinstance(command, schema.Acquire):
@@ -124,9 +175,7 @@ class Growth:
         return max(0, change) if put.options & (IF_ABSENT | IF_PRESENT | MUST_EXIST) else change
 
     def _transaction(self, txn: schema.Txn, sizes: _Sizes) -> int:
-        branches = [(txn.then, sizes.new_child())]
-        if txn.compares:
-            branches.append((txn.otherwise, sizes.new_child()))
+        branches = [(branch, sizes.new_child()) for branch in self._branches(txn)]
         most = max(sum(self._change(one, own) for one in branch) for branch, own in branches)
         for _, own in branches:
             for key, size in own.maps[0].items():

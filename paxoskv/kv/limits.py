@@ -19,6 +19,7 @@ STORE_PASSES_MAX = 4
 LEASES_DEFAULT, SESSIONS_DEFAULT = 50_000, 10_000
 COUNT_MAX = 1 << 24
 """The highest value of `leases_max` and `sessions_max`. LARGE_STORE replaces their defaults by it."""
+QUOTA_BYTES_MIN, QUOTA_BYTES_MAX = 1_000_000, 1 << 44
 SORTED_BYTES_PER_KEY = 512
 """Sorting by value copies the values, so this many bytes count as one more key."""
 
@@ -118,8 +119,8 @@ class KvLimits:
                 raise ValueError(f"{name} is {getattr(self, name)}: it must be at most {most}")
 
 
-Settable = Literal["leases_max", "sessions_max"]
-"""The fields of `Caps` that SET_LIMIT changes."""
+Settable = Literal["leases_max", "sessions_max", "quota_bytes"]
+"""What SET_LIMIT changes: two fields of `Caps`, and the quota. With 0, the quota follows the members again."""
 
 
 class Caps(NamedTuple):

@@ -220,7 +220,10 @@ class Machine(MachineState):
         return self._reply(APPLIED)
 
     def _set_limit(self, command: schema.SetLimit) -> Reply:
-        self.caps = Caps(**self.caps._asdict() | {command.limit: command.value})
+        if command.limit == "quota_bytes":
+            self.set_quota_bytes = command.value
+        else:
+            self.caps = Caps(**self.caps._asdict() | {command.limit: command.value})
         return self._reply(APPLIED)
 
     # Leases

@@ -73,6 +73,8 @@ No command needs it: see `paxoskv.node.members.upgrade`.
 """
 LARGE_STORE = "large-store"
 """The feature that lifts the limits on leases, on the keys of a lease, and on the keys that one write deletes."""
+SET_QUOTA: Final = "set quota"
+"""The feature of a SET_LIMIT that changes the quota."""
 LEASED_TXNS = "leased transactions"
 """The feature for ACQUIRE and RELEASE. Recipes use it unasked, so it is refused until an upgrade is finished."""
 

@@ -64,6 +64,19 @@ def megabytes(size_bytes: int) -> str:
     return f"{size_bytes / 1e6:,.1f} MB"
 
 
+def data_room_bytes(quota_bytes: int) -> int:
+    """Return how much data fills a store with this quota."""
+    return quota_bytes * 7 // 8
+
+
+def is_too_small(quota_bytes: int, least_bytes: int, data_bytes: int) -> bool:
+    """Whether the data would fill a new member. least_bytes: the smallest quota of the voters.
+
+    A node that is about as large as those is never too small, or a dead member of a full store could not be replaced.
+    """
+    return data_room_bytes(quota_bytes) <= data_bytes and quota_bytes < least_bytes * 15 // 16
+
+
 class Usage(NamedTuple):
     """The estimated memory of each part of a state, in bytes. sessions_bytes includes the kept replies."""
 
@@ -73,6 +86,7 @@ class Usage(NamedTuple):
     sessions_bytes: int
     history_bytes: int
     users_bytes: int = 0
+    is_short_of_memory: bool = False  # the real memory of a voter has run short before the quota was reached
 
     @property
     def data_bytes(self) -> int:
@@ -87,7 +101,7 @@ class Usage(NamedTuple):
     @property
     def room_bytes(self) -> int:
         """How much the data may still grow. It is 0 or less in a full store."""
-        return self.quota_bytes * 7 // 8 - self.data_bytes
+        return 0 if self.is_short_of_memory else data_room_bytes(self.quota_bytes) - self.data_bytes
 
     @property
     def reserve_bytes(self) -> int:
@@ -119,7 +133,7 @@ class Usage(NamedTuple):
     @property
     def history_room_bytes(self) -> int:
         """The size beyond which the history forgets its oldest changes."""
-        return self._share(self.data_bytes + self.sessions_bytes)
+        return self._share(self.quota_bytes if self.is_short_of_memory else self.data_bytes + self.sessions_bytes)
 
     def _share(self, others_bytes: int) -> int:
         """Return a sixteenth to a quarter of the quota. It gives way before it would cause a warning."""

@@ -13,7 +13,7 @@ from typing import Annotated, Any, ClassVar, Final, Literal, TypeVar
 from msgspec import Meta, Raw, Struct
 
 from paxoskv.kv import commands, operations as ops, rights
-from paxoskv.kv.limits import COUNT_MAX, DEPTH_MAX, ITEMS_MAX, Settable
+from paxoskv.kv.limits import COUNT_MAX, DEPTH_MAX, ITEMS_MAX, QUOTA_BYTES_MAX, QUOTA_BYTES_MIN, Settable
 from paxoskv.kv.members import MemberList, check_members
 from paxoskv.kv.operations import ETCD, EXPIRING, NUMBER_MAX, BadCommand
 from paxoskv.kv.records import DEADLINE, is_deadline
@@ -472,11 +472,21 @@ class RaiseRevision(Command, tag=commands.RAISE_REVISION, kw_only=True):
 
 @register
 class SetLimit(Command, tag=commands.SET_LIMIT, kw_only=True):
-    """Change a limit. Leases and sessions above a lowered limit stay."""
+    """Change a limit. Whatever is above a lowered limit stays."""
 
     name, feature = "set limit", ops.LARGE_STORE
     limit: Settable
-    value: Annotated[int, Meta(ge=1, le=COUNT_MAX)]
+    value: Number
+
+    def __post_init__(self) -> None:
+        if self.limit != "quota_bytes":
+            if not 1 <= self.value <= COUNT_MAX:
+                raise BadCommand(f"{self.limit} must be 1 to {COUNT_MAX:,}, not {self.value:,}")
+        elif self.value and not QUOTA_BYTES_MIN <= self.value <= QUOTA_BYTES_MAX:
+            raise BadCommand(f"the quota must be {QUOTA_BYTES_MIN:,} to {QUOTA_BYTES_MAX:,} bytes, not {self.value:,}")
+
+    def features(self) -> Iterable[str]:
+        return (ops.SET_QUOTA,) if self.limit == "quota_bytes" else (self.feature,)
 
 
 @register

@@ -38,7 +38,9 @@ class MachineState:
     milestones: the digests of much older slots (see `paxoskv.kv.milestones`). They are saved with the state.
     founding: the state that the log continues. features: those that the log has used, which all members support.
     rights: users and permissions. Every command is checked against them when it is applied. caps: see `Caps`.
-    quota_bytes: the cluster's quota, as this node knows it. It is not part of the state.
+    set_quota_bytes: the quota that an operator has set, or 0. It replaces that of the members.
+    quota_bytes: the members' quota, as this node knows it. is_short_of_memory: whether a voter has no memory for more
+    data. These two are not part of the state.
     """
 
     __slots__ = (
@@ -56,11 +58,13 @@ class MachineState:
         "features",
         "founding",
         "has_resumed",
+        "is_short_of_memory",
         "marks",
         "milestones",
         "now_ms",
         "quota_bytes",
         "rights",
+        "set_quota_bytes",
     )
 
     def __init__(self, limits: KvLimits) -> None:
@@ -74,6 +78,8 @@ class MachineState:
         self.milestones: dict[int, str] = {}
         self._limits = limits
         self.quota_bytes = limits.quota_bytes
+        self.set_quota_bytes = 0
+        self.is_short_of_memory = False
         self.caps = Caps(limits.leases_max, limits.sessions_max)
         self.rights = Rights()
         self._users_size = UsersSize()
@@ -165,12 +171,13 @@ class MachineState:
         """Return the estimated memory of the state."""
         leases, owners = len(self._leases), len(self.rights.owners)
         return Usage(
-            quota_bytes=self.quota_bytes,
+            quota_bytes=self.set_quota_bytes or self.quota_bytes,
             keys_bytes=self._store.memory_bytes,
             leases_bytes=LEASE_BYTES * leases + self._leases.origin_bytes + OWNER_BYTES * min(owners, leases),
             sessions_bytes=self._sessions.memory_bytes + OWNER_BYTES * min(owners, len(self._sessions)),
             history_bytes=self._store.history.memory_bytes,
             users_bytes=self._users_size.of(self.rights),
+            is_short_of_memory=self.is_short_of_memory,
         )
 
     # The whole state
@@ -185,6 +192,8 @@ class MachineState:
         head |= {"milestones": tuple(self.milestones.items()), "cluster": self.cluster}
         if self.caps.are_lifted:
             head |= {"caps": self.caps, "paused_until_ms": self._leases.paused_until_ms}
+        if self.set_quota_bytes:
+            head["quota"] = self.set_quota_bytes
         if store.history.cutoffs:
             head["cutoffs"] = tuple(store.history.cutoffs)
         return Snapshot(head, store, self._leases, self._sessions, self._members, self.rights, form)
@@ -216,6 +225,7 @@ class MachineState:
             if self.digest() != head["digest"]:
                 raise BadSnapshot(f"its digest is {shown(head['digest'])}, that of its contents {self.digest()}")
             self.caps = Caps(*head.get("caps", self.caps))
+            self.set_quota_bytes = head.get("quota", 0)
             self._leases.paused_until_ms = head.get("paused_until_ms", 0)
             self.founding = founding_of(head)
             self.cluster = self.cluster or head.get("cluster", "")

@@ -33,8 +33,11 @@ CLAIMS: Final = "claims"
 """The node, as a leader, logs which directory a learner's number belongs to when a follower asks for that."""
 MEMBER_LISTS: Final = "member lists"
 """The node receives the member lists of embedded replicas."""
+MEMORY_REPORTS: Final = "memory reports"
+"""The node can be told that a member is short of memory, and the quota of a node that waits to join."""
 
 FEATURES = gate.FEATURES | {
+    MEMORY_REPORTS,
     CLAIMS,
     COPY_PROGRESS,
     RESUME,

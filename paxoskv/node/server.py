@@ -55,7 +55,7 @@ from paxoskv.node.state.health import SLOTS_SHOWN, Health
 from paxoskv.node.state.loading import load
 from paxoskv.node.state.scrubber import Scrubber
 from paxoskv.node.state.state_transfer import StateTransfer
-from paxoskv.node.status.recent import Recent, Times
+from paxoskv.node.status.recent import Recent, Times, Totals
 from paxoskv.node.status.report import Status
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.log import Log
@@ -213,7 +213,9 @@ class Node:
         self.resizer = Resizer(config, engine, mesh, journal, self.changes, self._health, service.freshness, supervisor)
 
         times = Times(service.proposals.times, service.gate.times, writer.times)
-        self.recent = Recent(config.directory, lambda: (machine.revision, service.counts.reads), times, clock)
+        self.recent = Recent(
+            config.directory, lambda: Totals(machine.revision, service.counts.reads, machine.usage()), times, clock
+        )
         admin = Admin(service, self.changes, Backups(checkpointer.copy, supervisor.spawn), self._shrinker)
         metrics = Metrics(config, service, mesh, writer, checkpointer, self.recent, credentials)
         self.api = NodeApi(config, service, handshake, admin, metrics)

@@ -102,7 +102,8 @@ def _summary(survey: Survey) -> str:
     members = f"{len(there)} of {len(survey.rows)} members answer"
     keys = newest["keys"]
     size = f"{keys:,} {'key' if keys == 1 else 'keys'}, revision {newest['revision']:,}"
-    return ". ".join(filter(None, (leads, members, size, advice.quota_use(survey)))) + "."
+    pair = (advice.pair_of_voters(survey) or "").replace("a", "A", 1)
+    return ". ".join(filter(None, (leads, members, size, advice.quota_use(survey), pair))) + "."
 
 
 def _member(row: Mapping[str, Any], survey: Survey, found: list[advice.Problem]) -> dict[str, Any]:

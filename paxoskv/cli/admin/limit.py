@@ -1,7 +1,9 @@
-"""`limit`: show and change the limits on counts."""
+"""`limit`: show and change the quota and the limits on counts."""
 
 from __future__ import annotations
 
+import re
+from decimal import Decimal
 from typing import get_args
 
 import click
@@ -10,18 +12,23 @@ from msgspec.structs import asdict
 from paxoskv.cli.common.failures import DONE, UNAVAILABLE, Failure
 from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import ClientOptions, client_options
-from paxoskv.cli.common.output import print_result, table
+from paxoskv.cli.common.output import print_message, print_result, table
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.diagnose.surveys import remote_target
-from paxoskv.client.admin import advice
+from paxoskv.client.admin import advice, quota
 from paxoskv.client.transport import answers
 from paxoskv.kv import commands
-from paxoskv.kv.limits import COUNT_MAX, Settable
+from paxoskv.kv.limits import COUNT_MAX, QUOTA_BYTES_MAX, QUOTA_BYTES_MIN, Settable
+
+QUOTA = "quota_bytes"
+_NUMBER = re.compile(
+    r"(?P<number>[0-9][0-9,_]{0,24}(\.[0-9]{1,9})?) ?(?P<unit>[kmgt]i?b?|b|)", re.ASCII | re.IGNORECASE
+)
 
 
-@click.group("limit", cls=HelpfulGroup, short_help="Show and raise the limits on leases and sessions.")
+@click.group("limit", cls=HelpfulGroup, short_help="Show and change the quota and other limits.")
 def limit_command() -> None:
-    """Show the limits on counts, and change those of the whole cluster. `paxoskv docs limits` lists all limits."""
+    """Show the quota and the limits on counts, and change them. `paxoskv docs limits` lists all limits."""
 
 
 @limit_command.command("list")
@@ -31,7 +38,10 @@ def list_command(client: ClientOptions) -> int:
 
     A limit with a NODE is a setting of each node. It is shown for the node that is nearest to it.
     """
-    found = advice.limits(remote_target(client).survey(client.timeout_s))
+    survey = remote_target(client).survey(client.timeout_s)
+    found = advice.limits(survey)
+    if row := quota.row_of(survey):
+        found.append(advice.Limit(QUOTA, row["quota_used_bytes"], row["quota_bytes"]))
     if not found:
         raise Failure(UNAVAILABLE, "unavailable", "no node has reported its limits: run `paxoskv doctor` to see why")
     rows = [(one.name, f"{one.used:,}", f"{one.limit:,}", str(one.node or "")) for one in found]
@@ -43,18 +53,53 @@ def list_command(client: ClientOptions) -> int:
 
 @limit_command.command("set", short_help="Change a limit of the whole cluster.")
 @click.argument("name", type=click.Choice(get_args(Settable)))
-@click.argument("number", type=click.IntRange(1, COUNT_MAX))
+@click.argument("number")
 @client_options()
-def set_command(client: ClientOptions, name: str, number: int) -> int:
+def set_command(client: ClientOptions, name: str, number: str) -> int:
     """Change a limit of the whole cluster to NUMBER, while it runs.
 
-    Leave the setting of that name in the nodes' configuration as it is: it only gives the first value. Leases and
-    sessions above a lowered limit stay. In an upgraded cluster, this closes the way back to the previous release.
+    The quota takes a unit, as in 500MB or 2GiB. It replaces the quotas of the members, and `auto` returns to the
+    smallest of those. A warning names each member whose memory does not hold it.
+
+    Leave the setting of that name in the nodes' configuration as it is. Whatever is above a lowered limit stays. In an
+    upgraded cluster, this closes the way back to the previous release.
+
+    \b
+      paxoskv limit set quota_bytes 2GB
+      paxoskv limit set leases_max 100000
     """
+    value = parse_quota(number) if name == QUOTA else click.IntRange(1, COUNT_MAX).convert(number, None, None)
     _, (_, revision, slot, *_) = perform(
-        client, lambda kv: kv._write(answers.write_answer, commands.set_limit, name, number)
+        client, lambda kv: kv._write(answers.write_answer, commands.set_limit, name, value)
     )
+    warnings = _doubts(client, value) if name == QUOTA and value else []
+    for warning in warnings:
+        print_message(f"warning: {warning}")
+    text = f"{name} is now {value:,}" if value else "the quota follows the members again"
     print_result(
-        client.as_json, {"name": name, "limit": number, "revision": revision, "slot": slot}, f"{name} is now {number:,}"
+        client.as_json, {"name": name, "limit": value, "revision": revision, "slot": slot, "warnings": warnings}, text
     )
     return DONE
+
+
+def parse_quota(text: str) -> int:
+    """Return the bytes that a size stands for, or 0 for "auto". Raises: UsageError."""
+    if text.lower() == "auto":
+        return 0
+    found = _NUMBER.fullmatch(text.strip())
+    # A comma that does not group thousands is a decimal comma, and would make the quota ten times as large.
+    if found is None or re.search(r",(?![0-9]{3}(?![0-9]))", found["number"]):
+        raise click.UsageError(f"{text!r:.40} is no size: write it as in 500MB, 1.5GB or 2GiB, or `auto`.")
+    unit = found["unit"].lower()
+    factor = (1024 if "i" in unit else 1000) ** "bkmgt".index(unit[:1] or "b")
+    size = int(Decimal(re.sub("[,_]", "", found["number"])) * factor)
+    if not QUOTA_BYTES_MIN <= size <= QUOTA_BYTES_MAX:
+        raise click.UsageError(f"a quota of {size:,} bytes is not possible: give 1MB to 16TiB, or `auto`.")
+    return size
+
+
+def _doubts(client: ClientOptions, quota_bytes: int) -> list[str]:
+    """Return what an operator should know about the quota that was just set."""
+    survey = remote_target(client).survey(client.timeout_s)
+    full = ["The store is full with this quota: writes that add data are refused"] if quota.is_full(survey) else []
+    return [*quota.doubts(survey, quota_bytes), *full]

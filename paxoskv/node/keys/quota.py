@@ -1,7 +1,7 @@
-"""Keeps the state within the cluster's quota, which is the smallest that a member has announced (P60).
+"""Keeps the state within the cluster's quota: the one that an operator has set, or the smallest of the voters (P60).
 
-The leader decides, before a command enters the log. So the quota needs no new kind of command, and also protects
-members that run an earlier release. `paxoskv.kv.quota` says how it is divided.
+The leader decides, before a command enters the log. So the quota also protects members that run an earlier release.
+`paxoskv.kv.quota` says how it is divided.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from typing import Any
 
 from paxoskv.kv.commands import NUMBER_MAX, close_session
 from paxoskv.kv.gate import Entry, admit
-from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential
-from paxoskv.kv.members import FORMER
-from paxoskv.kv.quota import WARNING_SHARE, Usage, megabytes
+from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential, is_small_change
+from paxoskv.kv.members import VOTER
+from paxoskv.kv.quota import WARNING_SHARE, Usage, is_too_small, megabytes
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Command
 from paxoskv.net import protocol
@@ -23,6 +23,7 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.replication.engine import Engine
+from paxoskv.paxos.ballot import NodeId
 
 CLOSED_SESSIONS_MAX = 2000
 """The most sessions that are closed at once."""
@@ -41,6 +42,8 @@ class Quota:
         self._engine = engine
         self._handshake = handshake
         self._smallest = engine.replica.node  # the member whose quota applies
+        self._applied = (0, False)  # the quota from which `unchecked_bytes` was counted, and whether memory was short
+        self.short_of_memory: list[NodeId] = []  # the voters that have no memory for more data; see `Headroom`
         self._level = logging.INFO
         self._log_s = 0.0
         self._reserve_end_bytes: int | None = None  # the size of the data at which the reserve is used up
@@ -49,13 +52,14 @@ class Quota:
     def check(self) -> None:
         """Follow the announcements of the members, and log when the store fills up or has room again."""
         machine = self._engine.machine
-        announced, own = self._handshake.announcements.of, (self._limits.quota_bytes, self._engine.replica.node)
-        members = [one.node for one in self._handshake.roster.members if one.part != FORMER and one.node in announced]
-        others = [(announced[node].quota_bytes, node) for node in members if announced[node].quota_bytes]
-        quota_bytes, self._smallest = min([own, *others])
-        if quota_bytes != machine.quota_bytes:
-            machine.quota_bytes, self.unchecked_bytes = quota_bytes, 0
+        voters = [one.node for one in self._handshake.roster.members if one.part == VOTER]
+        quotas = [(size, node) for node in voters if (size := self._announced(node))]
+        machine.quota_bytes, self._smallest = min(quotas, default=(self._limits.quota_bytes, self._engine.replica.node))
+        machine.is_short_of_memory = bool(self.short_of_memory)
         usage = machine.usage()
+        quota_bytes = usage.quota_bytes
+        if self._applied != (quota_bytes, usage.is_short_of_memory):
+            self._applied, self.unchecked_bytes = (quota_bytes, usage.is_short_of_memory), 0
         if not usage.is_full:
             self._reserve_end_bytes = None
         level, message = logging.INFO, "the store has room again"
@@ -66,6 +70,24 @@ class Quota:
         if level != self._level and self._engine.clock() >= self._log_s:
             self._level, self._log_s = level, self._engine.clock() + LOG_S
             log.log(level, message, extra={"used_bytes": usage.used_bytes, "quota_bytes": quota_bytes, **usage.parts})
+
+    def _announced(self, node: NodeId) -> int:
+        """Return a member's own quota, or 0 if it is unknown or its release has none."""
+        if node == self._engine.replica.node:
+            return self._limits.quota_bytes
+        announcement = self._handshake.announcements.of.get(node)
+        return 0 if announcement is None else announcement.quota_bytes
+
+    def why_too_small(self, who: str, quota_bytes: int) -> str | None:
+        """Return why a node with this quota cannot be a member, or None if it can. 0 stands for an unknown one."""
+        machine = self._engine.machine
+        data_bytes = machine.usage().data_bytes
+        if not quota_bytes or not is_too_small(quota_bytes, machine.quota_bytes, data_bytes):
+            return None
+        return (
+            f"{who} is too small: its quota is {megabytes(quota_bytes)}, and the present data needs more than"
+            f" {megabytes(data_bytes * 8 // 7)}. Give it more memory or a higher quota_bytes, or delete keys"
+        )
 
     def recount(self, bytes_in_flight: int, is_behind: bool) -> bool:
         """Set `unchecked_bytes` from the present state. Return whether all the commands in flight fit into its room.
@@ -97,17 +119,21 @@ class Quota:
                 yield None
             elif is_behind or (room_bytes <= 0 and not usage.is_full):
                 yield Refusal(protocol.OVERLOADED, "the writes in flight may use up the quota")
-            elif usage.is_full and not (size_bytes <= room_bytes and is_essential(command)):
-                why = (
-                    "the store is full, so this attempt was not applied. It has reached the quota of"
-                    f" {megabytes(usage.quota_bytes)} that node {self._smallest} sets. Delete keys, or give the nodes"
-                    " more memory or a higher quota_bytes"
-                )
+            elif usage.is_full and size_bytes > _allowance_bytes(command, size_bytes, room_bytes, usage):
+                why = f"the store is full, so this attempt was not applied. {self._why_full(usage)}"
                 yield Refusal(protocol.NOT_CHANGED, why, 0, protocol.OVER_QUOTA)
             else:
                 room_bytes -= size_bytes
                 admitted.add(numbers)
                 yield None
+
+    def _why_full(self, usage: Usage) -> str:
+        if self.short_of_memory:
+            cause = f"Node {self.short_of_memory[0]} has no memory for more data"
+        else:
+            who = "`paxoskv limit` has set" if self._engine.machine.set_quota_bytes else f"node {self._smallest} sets"
+            cause = f"It has reached the quota of {megabytes(usage.quota_bytes)} that {who}"
+        return f"{cause}. Delete keys, or run `paxoskv doctor` for other ways out"
 
     def refuse(self, waiter: Waiter, refusal: Refusal) -> None:
         """Send a refusal. A follower without a quota is told of a full disk, which it can report to etcd's clients."""
@@ -156,7 +182,16 @@ class Quota:
         return {
             "quota_bytes": lambda: usage().quota_bytes,
             "quota_node": lambda: self._smallest,
+            "quota_is_set": lambda: bool(self._engine.machine.set_quota_bytes),
+            "short_of_memory": lambda: self.short_of_memory,
             "quota_used_bytes": lambda: usage().used_bytes,
             "quota_exceeded": lambda: usage().is_full,
             "quota_parts": lambda: usage().parts,
         }
+
+
+def _allowance_bytes(command: Command, size_bytes: int, reserve_bytes: int, usage: Usage) -> int:
+    """Return how much a command may take from what is left of the reserve. Small changes leave half of it to locks."""
+    if is_essential(command):
+        return reserve_bytes
+    return reserve_bytes - usage.reserve_bytes // 2 if is_small_change(command, size_bytes) else 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import logging
+import math
 import os
 import resource
 from pathlib import Path
@@ -53,21 +54,45 @@ def limits(root: Path = Path("/")) -> list[Limit]:
     return found
 
 
-def quota(configured_bytes: int) -> int:
-    """Return this node's quota: the configured one, or with 0 the one that its tightest limit allows.
+def safe_quota(limit_bytes: int) -> int:
+    """Return the largest quota that fits into so much memory.
 
     A state can take two and a half times its size, and the quota leaves a little more. A checkpoint keeps the old
     values of the keys that change while it is written. And small objects have an allocator of their own, so they cannot
     reuse what large values have freed.
     """
+    return max(limit_bytes // 8, (limit_bytes - BASE_BYTES) * 3 // 8)
+
+
+def quota(configured_bytes: int) -> int:
+    """Return this node's quota, and log it: the configured one, or with 0 the one that its tightest limit allows."""
     limit = min(limits(), key=lambda one: one.size_bytes)
-    safe_bytes = max(limit.size_bytes // 8, (limit.size_bytes - BASE_BYTES) * 3 // 8)
+    safe_bytes = safe_quota(limit.size_bytes)
     facts = {"quota_bytes": configured_bytes or safe_bytes, "memory_bytes": limit.size_bytes, "limited_by": limit.name}
     if configured_bytes > safe_bytes:
         log.warning("with this quota the node may run out of memory", extra={**facts, "safe_bytes": safe_bytes})
     else:
         log.info("quota", extra=facts)
     return configured_bytes or safe_bytes
+
+
+class Gauge:
+    """Measures the real memory of this process against its limits."""
+
+    def __init__(self, found: list[Limit]) -> None:
+        self._limits = found
+        self.safe_quota_bytes = safe_quota(min(limit.size_bytes for limit in found))
+
+    def spare_bytes(self) -> float:
+        """Return how much more the data may take. A tenth of each limit is kept for checkpoints, reads and deletes."""
+        used = _sizes(Path("/proc/self/status"))
+        spare = (size - size // 10 - MARGIN_BYTES - used[field] for size, _, field in self._limits if field in used)
+        return min(spare, default=math.inf)
+
+    def give_back(self) -> None:
+        """Return glibc's free pages to the kernel. It keeps those between live objects otherwise."""
+        if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+            malloc_trim(0)
 
 
 def tune_heap() -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from paxoskv.histogram import Histogram
+from paxoskv.kv.quota import Usage
 from paxoskv.storage.checkpoints import NEWEST
 
 STEP_S = 2.0
@@ -42,6 +43,7 @@ class Sample(NamedTuple):
     memory_bytes: int
     disk_bytes: int
     disk_free_bytes: int
+    quota_used_percent: float
 
 
 class Times(NamedTuple):
@@ -52,12 +54,18 @@ class Times(NamedTuple):
     syncs: Histogram
 
 
-class Recent:
-    """The samples of one node. totals: returns the number of writes applied and of reads answered. clock: seconds."""
+class Totals(NamedTuple):
+    """The writes that a node has applied and the reads that it has answered so far, and the use of the quota now."""
 
-    def __init__(
-        self, directory: Path, totals: Callable[[], tuple[int, int]], times: Times, clock: Callable[[], float]
-    ) -> None:
+    writes: int
+    reads: int
+    usage: Usage
+
+
+class Recent:
+    """The samples of one node. clock: seconds."""
+
+    def __init__(self, directory: Path, totals: Callable[[], Totals], times: Times, clock: Callable[[], float]) -> None:
         self._directory = directory
         self._totals = totals
         self._clock = clock
@@ -78,7 +86,7 @@ class Recent:
         """Take a sample of what happened since the last one."""
         now = self._now()
         step_s, writes, reads = (this - former for this, former in zip(now, self._former, strict=True))
-        self._former = now
+        self._former, usage = now, self._totals().usage
         self._minute.append(self._syncs.since_last())
         write_p50_ms, write_p99_ms = _percentiles(self._writes.since_last())
         read_p50_ms, read_p99_ms = _percentiles(self._reads.since_last())
@@ -94,6 +102,7 @@ class Recent:
                 taken.memory_bytes,
                 taken.disk_bytes,
                 taken.free_bytes,
+                round(100 * usage.used_bytes / usage.quota_bytes, 1),
             )
         )
 
@@ -110,7 +119,8 @@ class Recent:
         return getattr(self._samples[-1], name) if self._samples else None
 
     def _now(self) -> tuple[float, int, int]:
-        return (self._clock(), *self._totals())
+        totals = self._totals()
+        return self._clock(), totals.writes, totals.reads
 
     def _sync_p99_ms(self) -> float | None:
         minute = Histogram()

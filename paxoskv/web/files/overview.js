@@ -100,6 +100,7 @@ function curves({ step_s, series }) {
     one("Reads per second", count, "reads_per_s"),
     two("A write takes", "write_p50_ms", "write_p99_ms"),
     two("A read takes", "read_p50_ms", "read_p99_ms"),
+    one("Use of the quota", (value) => `${count(value)} %`, "quota_used_percent"),
     one("Memory of this node", size, "memory_bytes"),
     one("Disk of this node", size, "disk_bytes"),
   ];

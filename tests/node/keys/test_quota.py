@@ -16,6 +16,7 @@ from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.untrusted import unpack
+from tests.kv.snapshots import reloaded
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 
 QUOTA_BYTES = 1_000_000
@@ -32,6 +33,7 @@ class Leader:
         self.announced = lab.mesh.handshake.announcements.of = {}
         upgrade = Upgrade(lab.engine, lab.mesh.handshake)
         self.proposals = Proposals(configured(kv_limits=limits), lab.engine, lab.mesh, lab.scheduler, upgrade)
+        self.proposals.who_lacks = lambda feature: None
         lab.seat.listeners.append(self.proposals)
         self.answers, self.numbers, self.seqs = Answers(), count(1), count(1)
         lab.elect()
@@ -123,6 +125,84 @@ def test_locks_have_a_reserve_even_far_above_the_quota_and_it_is_bounded(leader)
         assert is_over_quota(answers[-1])
         assert leader.machine.usage().data_bytes <= before.data_bytes + before.reserve_bytes
         leader.run(leader.next(ops.delete_range(b"", b"")))
+
+
+def test_a_full_store_takes_small_changes_of_keys_from_half_of_its_reserve(leader):
+    leader.fill()
+    assert is_applied(leader.run(leader.next(ops.put(b"0", VALUE + b"!"))))
+    assert is_over_quota(leader.run(leader.next(ops.put(b"1", VALUE + bytes(200)))))
+    assert is_over_quota(leader.run(leader.next(ops.txn((), [ops.append(b"1", b"!")]))))
+    answers = [leader.run(leader.next(ops.put(b"1", VALUE + bytes(100 * step)))) for step in range(1, 90)]
+    assert (is_applied(answers[70]), is_over_quota(answers[-1])) == (True, True)
+    assert is_applied(leader.run(leader.next(ops.put(b"name/.lock/1", bytes(7000)))))
+
+
+def conditional_writes(leader, key):
+    """Large writes that happen only if a key is absent."""
+    seq = next(leader.seqs)
+    yield commands.cas(1, seq, seq - 1, key, 2 * VALUE, commands.ABSENT, None)
+    yield leader.next(ops.put_with(key, 2 * VALUE, options=ops.IF_ABSENT))
+    yield leader.next(ops.txn([(ops.ABSENT, ops.EQUAL, key, None, None)], [ops.put(b"other", VALUE)]))
+
+
+def test_a_full_store_answers_a_conditional_write_that_is_sure_to_fail(leader):
+    leader.fill()
+    revision = leader.machine.revision
+    assert [leader.run(command)[0] for command in conditional_writes(leader, b"0")] == [protocol.OK] * 3
+    assert all(is_over_quota(leader.run(command)) for command in conditional_writes(leader, b"absent"))
+    assert leader.machine.revision == revision
+
+
+@pytest.mark.parametrize("earlier", [ops.delete(b"a"), ops.delete_range(b"a", b"b"), None])
+def test_a_condition_is_not_decided_ahead_if_its_key_may_go_first(leader, earlier):
+    options = {"lease": 60_000, "options": ops.EXPIRES} if earlier is None else {}
+    assert is_applied(leader.run(leader.next(ops.put_with(b"a", b"", **options))))
+    leader.fill()
+    for command in conditional_writes(leader, b"a"):
+        proposed = [] if earlier is None else [admit_own(leader.next(earlier))[1]]
+        [refusal] = leader.proposals.quota.refusals([admit_own(command)[1]], proposed, is_behind=False)
+        assert refusal.detail == protocol.OVER_QUOTA
+
+
+def test_a_quota_that_is_set_applies_at_once_and_outlasts_a_checkpoint(leader):
+    def set_quota(size_bytes):
+        seq = next(leader.seqs)
+        assert is_applied(leader.run(commands.set_limit(1, seq, seq - 1, "quota_bytes", size_bytes)))
+        leader.proposals.quota.check()
+        return leader.run(leader.next(ops.put(b"%d" % seq * 3, VALUE)))
+
+    leader.fill()
+    assert is_applied(set_quota(2 * QUOTA_BYTES))
+    assert reloaded(leader.machine, KvLimits()).usage().quota_bytes == 2 * QUOTA_BYTES
+    assert "that `paxoskv limit` has set" in set_quota(QUOTA_BYTES)[1]
+    assert "that node 1 sets" in set_quota(0)[1]
+
+
+def test_the_quota_has_a_feature_of_its_own_and_the_other_limits_keep_theirs():
+    def features(*limit):
+        return tuple(admit_own(commands.set_limit(1, 1, 0, *limit))[1].features())
+
+    assert (features("quota_bytes", 0), features("leases_max", 5)) == ((ops.SET_QUOTA,), (ops.LARGE_STORE,))
+    for wrong in (("quota_bytes", 5), ("leases_max", 0), ("leases_max", 1 << 30)):
+        with pytest.raises(ops.BadCommand, match="must be"):
+            features(*wrong)
+
+
+def test_a_voter_that_is_short_of_memory_stops_growth_at_once(leader):
+    leader.machine.quota_bytes = 1 << 30
+    assert is_applied(leader.run(leader.next(ops.put(b"a", b""))))
+    leader.proposals.quota.short_of_memory = [2]
+    leader.proposals.quota.check()
+    assert "Node 2 has no memory" in leader.run(leader.next(ops.put(b"b", b"")))[1]
+    assert is_applied(leader.run(leader.next(ops.delete(b"a"))))
+
+
+def test_a_newcomer_is_too_small_only_if_the_data_fills_it_and_the_voters_are_larger(leader):
+    why = leader.proposals.quota.why_too_small
+    assert why("it", QUOTA_BYTES // 2) is None
+    leader.fill()
+    assert "its quota is 0.5 MB, and the present data needs more than 1.0 MB" in why("it", QUOTA_BYTES // 2)
+    assert (why("it", QUOTA_BYTES - 1000), why("it", 0)) == (None, None)
 
 
 def test_permissions_fill_a_store_in_which_rights_can_still_be_enforced_and_revoked(leader):
