@@ -38,13 +38,13 @@ began_with_previous: 1 if the cluster is known to have run nothing older than th
 
 A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 
-    request  newcomer -> member     [PEER_MAGIC, JOIN, address, node]       node: 0 if it is known by its address alone
+    request  newcomer -> member     [PEER_MAGIC, JOIN, address, node, incarnation]   node: 0 if it has none yet
     answer   member -> newcomer     [PEER_MAGIC, JOIN, node, settings, roster]   settings: the cluster-wide ones
 
-A node that has lost its directory asks to rejoin as a new member at the same address. It repeats the request until it
-gets the answer above:
+A node that has lost its directory asks to rejoin as a new member at the same address. Either request is repeated until
+the log names the incarnation that the newcomer's directory will have. Earlier versions neither send nor accept that.
 
-    request  newcomer -> member     [PEER_MAGIC, REJOIN, address]
+    request  newcomer -> member     [PEER_MAGIC, REJOIN, address, incarnation]
     not yet  member -> newcomer     [PEER_MAGIC, REJOIN, reason, leader]    leader: whom to ask instead, "" if not known
 
 A node that listens on a wildcard address gets the members' addresses with its port, and asks again with its own:
@@ -116,11 +116,15 @@ class Announcement(NamedTuple):
 
 
 class Request(NamedTuple):
-    """A request to join from `address`. node: its number, if it was given one. has_lost: it was a member before."""
+    """A request to join from `address`. node: its number, if it was given one. has_lost: it was a member before.
+
+    incarnation: the one that its directory will have, or "" from an earlier version.
+    """
 
     address: str
     node: int
     has_lost: bool = False
+    incarnation: str = ""
 
 
 class Refused(Exception):
@@ -252,11 +256,12 @@ def decode_request(payload: bytes) -> Request | None:
     """Decode a request to join, or return None if the payload is something else. Raises: ProtocolError."""
     fields = decode(payload, items_max=256)
     if fields[:2] == (PEER_MAGIC, REJOIN):
-        return Request(_name(items(fields, 3)[2], ENDPOINT_CHARS_MAX), 0, has_lost=True)
+        _, _, address = items(fields[:3], 3)
+        return Request(_name(address, ENDPOINT_CHARS_MAX), 0, True, *map(_name, fields[3:4]))
     if fields[:2] != (PEER_MAGIC, JOIN):
         return None
-    _, _, address, node = items(fields, 4)
-    return Request(_name(address, ENDPOINT_CHARS_MAX), number(node))
+    _, _, address, node = items(fields[:4], 4)
+    return Request(_name(address, ENDPOINT_CHARS_MAX), number(node), False, *map(_name, fields[4:5]))
 
 
 def decode_roster(raw: Any) -> RosterSnapshot:

@@ -25,6 +25,8 @@ __all__ = ["ConfigError", "NodeConfig", "load", "settings"]
 
 CLIENT_PORT_BASE = 7300
 HTTP_PORT_BASE = 7500
+PORT_OFFSET_MAX = 255
+"""A default port is its base plus the node's number. Of a higher number, only the last two digits count."""
 NO_HTTP = "none"
 _ANY_HOST = ("0.0.0.0", "::")
 _MISSPELT_CUTOFF = 0.9
@@ -48,7 +50,7 @@ class NodeConfig(ConfigFields):
             if (value := getattr(self, name)) is not None:
                 setting.check(value)
         self._check_membership()
-        self._fill_in("listen_client", f"127.0.0.1:{CLIENT_PORT_BASE + self.node}")
+        self._fill_in("listen_client", f"127.0.0.1:{CLIENT_PORT_BASE + self._port_offset}")
         self._fill_in("listen_peer", self.cluster.get(self.node, ""))
         self._fill_in("advertise_client", self.listen_client)
         self._check_tls()
@@ -89,7 +91,7 @@ class NodeConfig(ConfigFields):
         """The address of the HTTP port, or None if there is none."""
         if self.listen_http == NO_HTTP:
             return None
-        return self.listen_http or f"127.0.0.1:{HTTP_PORT_BASE + self.node}"
+        return self.listen_http or f"127.0.0.1:{HTTP_PORT_BASE + self._port_offset}"
 
     @property
     def etcd_url(self) -> str:
@@ -162,6 +164,10 @@ class NodeConfig(ConfigFields):
         if self.lease_reads:
             agreed += [self.lease_s, self.clock_drift_max]
         return blake2b(json.dumps(agreed).encode(), digest_size=16).hexdigest()
+
+    @property
+    def _port_offset(self) -> int:
+        return self.node if self.node <= PORT_OFFSET_MAX else self.node % 100
 
     def _fill_in(self, name: str, address: str) -> None:
         if not getattr(self, name):

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
 from paxoskv.errors import PaxoskvError
+from paxoskv.kv.members import NODE_MAX
 from paxoskv.net.addresses import split_address
 from paxoskv.textfiles import NotText, quotes_hint, to_utf8
 from paxoskv.untrusted import shown
 
-NODE_MAX = 255
 VARIABLE_PREFIX = "PAXOSKV_"
 _TRUE = ("1", "true", "yes", "on")
 _FALSE = ("0", "false", "no", "off", "")
@@ -164,7 +164,7 @@ def parse_members(text: str, key: str = "cluster") -> dict[int, str]:
     members: dict[int, str] = {}
     for part in text.split(","):
         number, _, address = (piece.strip() for piece in part.partition("="))
-        if not (number.isascii() and number.isdigit() and len(number) <= 3 and 1 <= int(number) <= NODE_MAX):
+        if not (number.isascii() and number.isdigit() and len(number) <= 10 and 1 <= int(number) <= NODE_MAX):
             raise ConfigError(
                 f"{key}: member {shown(part.strip())} is not NODE=HOST:PORT with NODE from 1 to {NODE_MAX}"
             )

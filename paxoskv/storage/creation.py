@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import sqlite3
-from contextlib import closing
+import uuid
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
 from paxoskv.paxos.ballot import NO_BALLOT
 from paxoskv.storage.connection import corrupt, existing_uri, translated, translated_os
-from paxoskv.storage.directory import FILE_MODE, create_marker, sync, usable
+from paxoskv.storage.directory import FILE_MODE, create_marker, replace_file, sync, usable
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.identity import FORMAT_TRIMMED, Identity, decode_identity, encode_identity
 from paxoskv.storage.pieces import Head
@@ -32,6 +34,8 @@ from paxoskv.storage.records import (
 from paxoskv.storage.salvage import NoEnd, rows_after
 
 NEW_NAME = "journal.new"
+RESERVED_NAME = "incarnation"
+"""Holds the incarnation for the next journal, while a node asks to join. It is gone before that node talks to peers."""
 
 FAILED_NAME = "journal.failed"
 DRAFT_NAME = "journal.rebuild"
@@ -60,6 +64,26 @@ def create_journal(directory: Path, identity: Identity, continues: Head = NOTHIN
             _fill(unborn, identity, continues)
         sync(unborn)
         unborn.rename(directory / JOURNAL_NAME)
+        sync(directory)
+
+
+def next_incarnation(directory: Path) -> str:
+    """Return the incarnation that is reserved for the next journal, or else a new one. Raises: DirectoryUnusable."""
+    with usable(directory), suppress(FileNotFoundError), (directory / RESERVED_NAME).open("rb") as file:
+        if re.fullmatch(b"[0-9a-f]{32}", reserved := file.read(33)):
+            return reserved.decode()
+    return uuid.uuid4().hex  # a damaged reservation only costs a node number
+
+
+def reserve_incarnation(directory: Path, incarnation: str) -> None:
+    """Save the incarnation for the next journal. Raises: DirectoryUnusable, DiskFull."""
+    replace_file(directory / RESERVED_NAME, incarnation.encode())
+
+
+def end_reservation(directory: Path) -> None:
+    """Make sure that no later journal gets the reserved incarnation (P3). Raises: DirectoryUnusable."""
+    with usable(directory), suppress(FileNotFoundError):
+        (directory / RESERVED_NAME).unlink()
         sync(directory)
 
 

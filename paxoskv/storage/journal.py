@@ -13,7 +13,7 @@ from typing import Any
 from paxoskv.paxos.ballot import Ballot, Slot, Vote
 from paxoskv.paxos.effects import SavePromise, SaveVote, Write
 from paxoskv.storage.connection import Connection, rows_max, translated_os
-from paxoskv.storage.creation import create_journal, mark_failed, rebuild_if_needed
+from paxoskv.storage.creation import create_journal, end_reservation, mark_failed, next_incarnation, rebuild_if_needed
 from paxoskv.storage.directory import make_directory
 from paxoskv.storage.errors import DiskFull, JournalCorrupt, JournalFailed, VoteDamaged
 from paxoskv.storage.files import Ballast, PageCache
@@ -140,7 +140,8 @@ class Journal:
         check_sqlite()
         make_directory(directory)
         if not has_journal(directory):
-            await asyncio.to_thread(create_journal, directory, Identity.new(cluster, node))
+            await asyncio.to_thread(create_journal, directory, Identity(cluster, node, next_incarnation(directory)))
+        end_reservation(directory)
         return await cls.open(directory, cluster, node, ballast_bytes, may_skim)
 
     @classmethod

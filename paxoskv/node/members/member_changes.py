@@ -26,10 +26,11 @@ from paxoskv.node.members.tolerance import is_able, is_heard
 from paxoskv.node.peers import newcomers
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Mesh, Newcomer
-from paxoskv.node.peers.messages import CopyProgress, Settled
+from paxoskv.node.peers.messages import Claim, CopyProgress, Settled
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.membership import (
     ADD,
+    CLAIM,
     MOVE,
     PROMOTE,
     ChangeRequest,
@@ -112,6 +113,7 @@ class MemberChanges:
         mesh.on(CopyProgress, self._on_copy_progress)
         mesh.on(Settled, self._on_settled)
         mesh.on(Newcomer, self._on_newcomer)
+        mesh.on(Claim, self._on_claim)
 
     # The progress of a change
 
@@ -138,21 +140,45 @@ class MemberChanges:
                 if (why_not := self._why_refused) not in ("", former):
                     log.warning("two members still share an address", extra={"reason": why_not})
 
-    def _on_newcomer(self, _: NodeId, newcomer: Newcomer) -> None:
-        newcomers.answer(newcomer.inbound, newcomer.request, self._handshake, self._config.cluster_settings, self.renew)
+    # Newcomers
 
-    def renew(self, node: NodeId) -> tuple[str, NodeId]:
+    def _on_newcomer(self, _: NodeId, newcomer: Newcomer) -> None:
+        newcomers.answer(newcomer.inbound, newcomer.request, self._handshake, self._config.cluster_settings, self)
+
+    def _on_claim(self, _: NodeId, claim: Claim) -> None:
+        if self._engine.leads:
+            self.claim(claim.node, claim.incarnation)
+
+    @property
+    def leader(self) -> NodeId:
+        """The leader, or 0 if it is unknown."""
+        return self._engine.replica.leader or 0
+
+    def claim(self, node: NodeId, incarnation: str) -> str:
+        """Have the log give a learner's number to a directory (P62). Return why the newcomer has to wait."""
+        if not self.leader:
+            return "no leader is known here, and only the leader gives out numbers"
+        if not self._engine.leads:
+            self._mesh.send(self.leader, Claim(node, incarnation))  # the newcomer may have no route to the leader
+        elif self._is_asking:
+            return "another change of members is under way"
+        else:
+            self._ask(ChangeRequest(CLAIM, node, incarnation=incarnation))
+            if self._why_refused:
+                return self._why_refused
+        return f"the leader is giving it the number {node}"
+
+    def renew(self, node: NodeId, incarnation: str) -> str:
         """Replace `node` with a new member, because the process at its address has lost its directory.
 
-        Return why the new member does not exist yet, and the leader, or 0 if that is unknown. Each call takes the next
-        step, wherever an earlier attempt was interrupted.
+        Return why the new member does not exist yet. Each call takes the next step, wherever an earlier attempt was
+        interrupted. incarnation: that of the new member, or "" if its version sends none.
         """
-        leader = self._engine.replica.leader or 0
         member = next((one for one in self.known().members if one.node == node), None)
         if member is None or self._is_asking:
-            return "another change of members is under way", leader
-        self._ask(ChangeRequest(ADD, 0, member.address, node))
-        return self._why_refused or f"a new member takes the place of node {node}, whose directory is lost", leader
+            return "another change of members is under way"
+        self._ask(ChangeRequest(ADD, 0, member.address, node, incarnation))
+        return self._why_refused or f"a new member takes the place of node {node}, whose directory is lost"
 
     @property
     def predecessor(self) -> NodeId | None:

@@ -278,6 +278,8 @@ class Handshake:
         if own is None:
             return
         if own.incarnation != me.incarnation:
+            if self.roster.incarnation(me.node) == me.incarnation:  # the peer is behind, and gets our member list
+                return
             self.on_forgotten(hello.node, f"it is known there in another incarnation: {self._remedy_for(me.node)}")
             raise Refused(f"node {me.node} has lost its directory and is stopping")
         who = hello.node, hello.incarnation

@@ -12,7 +12,7 @@ from typing import Annotated, Any, ClassVar
 from msgspec import Meta, Struct, ValidationError, convert
 
 from paxoskv.kv.machine import MARKS_MAX
-from paxoskv.kv.members import ADDRESS_CHARS_MAX, MEMBERS_MAX
+from paxoskv.kv.members import ADDRESS_CHARS_MAX, INCARNATION_CHARS_MAX, MEMBERS_MAX
 from paxoskv.net import checks, flow
 from paxoskv.net.codec import Number
 from paxoskv.net.protocol import ProtocolError
@@ -143,6 +143,14 @@ class Listing(PeerMessage, tag=38):
     records: Annotated[tuple[tuple[Address, Number, Number], ...], Meta(max_length=2 * MEMBERS_MAX)]
     intent: Number
     leavers: Annotated[tuple[Number, ...], Meta(max_length=2 * MEMBERS_MAX)]
+
+
+class Claim(PeerMessage, tag=39):
+    """A follower passes on a newcomer's request for the number of a learner (P62)."""
+
+    feature = features.CLAIMS
+    node: Number
+    incarnation: Annotated[str, Meta(min_length=1, max_length=INCARNATION_CHARS_MAX)]
 
 
 _BY_TAG = {kind.__struct_config__.tag: kind for kind in PeerMessage.__subclasses__()}

@@ -1,10 +1,16 @@
-"""Answers the join request of a new member, or of a member that has lost its directory."""
+"""Answers the join request of a new member, or of a member that has lost its directory (P62).
+
+A newcomer draws its incarnation before it asks. The leader logs that incarnation with a learner's number, unless the
+number has one already. A member hands out a number only to the incarnation that its log names. So each number goes to
+one directory, however far that member is behind, and an answer that got lost can be repeated.
+"""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Mapping
+from enum import Enum
+from typing import Any, Protocol
 
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
@@ -14,27 +20,70 @@ from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound
 from paxoskv.paxos.ballot import NodeId
 
-OnLost = Callable[[NodeId], tuple[str, NodeId]]
-"""Replaces a member whose directory is lost. See `MemberChanges.renew`."""
+
+class Changes(Protocol):
+    """The part of `MemberChanges` that newcomers need. Its methods return why the newcomer has to wait."""
+
+    @property
+    def leader(self) -> NodeId:
+        """The leader, or 0 if it is unknown."""
+
+    def claim(self, node: NodeId, incarnation: str) -> str:
+        """Have the log give a learner's number to a directory."""
+
+    def renew(self, node: NodeId, incarnation: str) -> str:
+        """Have the log add a new member at the address of `node`, whose directory is lost."""
+
+
+class Step(Enum):
+    """What a member does with a request."""
+
+    ANSWER = "send the newcomer its number"
+    CLAIM = "wait until the log gives the number to the newcomer"
+    RENEW = "the number belongs to another directory, so the newcomer needs a new one"
+
+
+def next_step(member: Member, met: str | None, incarnation: str, has_leader: bool) -> Step:
+    """Decide on a request for the place of `member`.
+
+    met: the incarnation that is known for it. incarnation: the newcomer's, or "" if its version sends none. Such a one
+    is answered only under a leader, because this node's view is then current or soon will be.
+    A voter is never new. A node that starts afresh under a voter's number would have forgotten its votes (P3).
+    """
+    if member.part == VOTER:
+        return Step.RENEW
+    if incarnation and member.incarnation == incarnation:
+        return Step.ANSWER
+    if member.incarnation or met is not None:
+        return Step.RENEW
+    return Step.ANSWER if has_leader and not incarnation else Step.CLAIM
 
 
 def answer(
-    inbound: Inbound, request: Request, handshake: Handshake, cluster_settings: Mapping[str, Any], on_lost: OnLost
+    inbound: Inbound, request: Request, handshake: Handshake, cluster_settings: Mapping[str, Any], changes: Changes
 ) -> None:
-    """Send a new member its identity, or refuse it.
-
-    A voter is never new. A node that starts afresh under a voter's number would have forgotten its votes (P3).
-    """
+    """Send a new member its identity, tell it to ask again, or refuse it."""
     roster, member = handshake.roster, handshake.roster.find(request.node, request.address)
     if member is None:
         _answer_unknown(inbound, request, handshake)
-    elif member.part == VOTER or handshake.incarnation(member.node) is not None:
-        _answer_lost(inbound, member, request, handshake, on_lost)
-    elif stranger := inbound.is_not(member.node):
+        return
+    step = next_step(member, handshake.incarnation(member.node), request.incarnation, bool(changes.leader))
+    if step is Step.RENEW and not request.has_lost:
+        inbound.refuse_peer(
+            Refused(
+                f"node {member.node} has already started with another directory: put that back, or replace the node"
+                f" with `paxoskv member replace {member.node} {member.address}`"
+            )
+        )
+    elif stranger := inbound.is_not(roster.latest.highest + 1 if step is Step.RENEW else member.node):
         inbound.refuse_peer(stranger)
-    else:
+    elif step is Step.ANSWER:
         inbound.send(protocol.encode(PEER_MAGIC, JOIN, member.node, json.dumps(cluster_settings), roster.latest))
         inbound.close(f"node {member.node} was sent its identity")
+    else:
+        why_not = (changes.claim if step is Step.CLAIM else changes.renew)(member.node, request.incarnation)
+        inbound.send(protocol.encode(PEER_MAGIC, REJOIN, why_not, roster.addresses.get(changes.leader, "")))
+        inbound.close(why_not)
 
 
 def _answer_unknown(inbound: Inbound, request: Request, handshake: Handshake) -> None:
@@ -57,22 +106,3 @@ def _answer_unknown(inbound: Inbound, request: Request, handshake: Handshake) ->
     else:
         reason = f"the address {request.address}: `paxoskv member add {address}` adds it"
     inbound.refuse_peer(Refused(f"{NO_MEMBER} {reason}"))
-
-
-def _answer_lost(inbound: Inbound, member: Member, request: Request, handshake: Handshake, on_lost: OnLost) -> None:
-    """Handle an empty node at the address of a member that has run before. It needs a new number, and so a change."""
-    if not request.has_lost:
-        inbound.refuse_peer(
-            Refused(
-                f"node {member.node} has already started with another directory: put that back, or replace the node"
-                f" with `paxoskv member replace {member.node} {member.address}`"
-            )
-        )
-        return
-    if stranger := inbound.is_not(handshake.roster.latest.highest + 1):
-        inbound.refuse_peer(stranger)
-        return
-    why_not, leader = on_lost(member.node)
-    address = handshake.roster.addresses.get(leader, "")
-    inbound.send(protocol.encode(PEER_MAGIC, REJOIN, why_not, address))
-    inbound.close(why_not)

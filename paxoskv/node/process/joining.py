@@ -36,6 +36,7 @@ from paxoskv.node.process.obsolete import FOLDER_NAME, is_obsolete, set_aside
 from paxoskv.node.process.service_manager import ServiceManager
 from paxoskv.node.runtime.ports import is_local
 from paxoskv.node.settings import ConfigError, Setting, parse_address
+from paxoskv.storage.creation import next_incarnation, reserve_incarnation
 from paxoskv.storage.directory import check_quarantine
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.lockfile import DirectoryLock
@@ -43,6 +44,8 @@ from paxoskv.storage.precheck import has_journal
 
 ANSWER_BYTES_MAX = 1 << 18
 RETRY_S = 0.5
+_TOO_LONG = "expected an array of"
+"""How earlier versions refuse a request that names an incarnation."""
 
 
 class JoinRequest(NamedTuple):
@@ -52,6 +55,7 @@ class JoinRequest(NamedTuple):
     was a member at this address and has lost its directory. founded_at: its address in the cluster list, or "".
     delay_s: how long a lost directory may take to appear. is_obsolete: the directory is there, but its member is gone.
     is_replica: the node is embedded. If no member has its address, it asks to be added, and waits for that.
+    incarnation: the one that its journal will have. The cluster logs it with the number (P62).
     """
 
     address: str
@@ -62,12 +66,14 @@ class JoinRequest(NamedTuple):
     delay_s: float = 0.0
     is_obsolete: bool = False
     is_replica: bool = False
+    incarnation: str = ""
 
     def encode(self) -> bytes:
         """Return the payload of the request."""
+        claim = [self.incarnation] if self.incarnation else []
         if self.has_lost:
-            return encode(PEER_MAGIC, REJOIN, self.address)
-        return encode(PEER_MAGIC, JOIN, self.address, self.node)
+            return encode(PEER_MAGIC, REJOIN, self.address, *claim)
+        return encode(PEER_MAGIC, JOIN, self.address, self.node, *claim)
 
 
 Waiting = Callable[[Mapping[str, Any]], AbstractAsyncContextManager[None]]
@@ -92,11 +98,15 @@ def join(
         return completed(values, settings)
     directory = values["directory"]
     with DirectoryLock(directory):  # only one process waits, and other commands can find it
-        joined = asyncio.run(_wait(wanted._replace(is_replica=is_replica), values, report, waiting))
+        wanted = wanted._replace(is_replica=is_replica, incarnation=next_incarnation(directory))
+        if not wanted.has_lost:  # after a restart, it could not ask for another number
+            reserve_incarnation(directory, wanted.incarnation)
+        joined = asyncio.run(_wait(wanted, values, report, waiting))
         if joined is not None:
             if wanted.is_obsolete:
                 set_aside(directory)
                 report(f"the files of the former member are in {directory / FOLDER_NAME}, and can be deleted")
+            reserve_incarnation(directory, wanted.incarnation)
             save_joined(directory, joined)
             return completed(values, settings)
         if wanted.is_obsolete:
@@ -333,6 +343,10 @@ async def _ask(member: Dialler, wanted: JoinRequest | Offer, is_secure: bool) ->
     try:
         await member.connect(lambda: question)
         return await member.step("it accepts connections but does not answer", question.joined)
+    except Refused as refused:
+        if isinstance(wanted, Offer) or not (wanted.incarnation and str(refused).startswith(_TOO_LONG)):
+            raise
+        return await _ask(member, wanted._replace(incarnation=""), is_secure)
     finally:
         question.abort("answered")
 

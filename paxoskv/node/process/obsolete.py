@@ -20,7 +20,7 @@ _OWN_FILES = ("journal.*", "checkpoint", "checkpoint.*", "joined.json")
 def is_final(reason: str) -> bool:
     """Return whether a reason for a quarantine means that the node can only come back under a new number.
 
-    A new node is in another incarnation if it got its number from a member that had never met its predecessor.
+    A new node is in another incarnation if a member of an earlier release has given out its number twice.
     """
     return "was removed from the cluster" in reason or "in another incarnation" in reason
 

@@ -21,15 +21,21 @@ MOVE: Final = 4
 """Change the address of `node` to `address`."""
 QUORUM: Final = 5
 """Set the phase-2 quorum to `node`, or to a majority if that is 0."""
+CLAIM: Final = 6
+"""Give the number of the learner `node` to the directory with `incarnation`, unless another one has it (P62)."""
 
 
 class ChangeRequest(NamedTuple):
-    """A requested change. kind: one of the constants above, which describe the other fields."""
+    """A requested change. kind: one of the constants above, which describe the other fields.
+
+    incarnation: for ADD, that of the new member's directory, if it is known already.
+    """
 
     kind: int
     node: int = 0
     address: str = ""
     other: int = 0
+    incarnation: str = ""
 
 
 class Membership(NamedTuple):
@@ -96,6 +102,9 @@ def plan(known: Membership, request: ChangeRequest) -> PlannedChange:
         if now[node].address != request.address:
             _check_free(now, request.address)
         now[node] = now[node]._replace(address=request.address)
+    elif request.kind == CLAIM and request.incarnation:
+        if now[node].part == LEARNER and not now[node].incarnation:
+            now[node] = now[node]._replace(incarnation=request.incarnation)
     else:
         raise Refused(f"unknown kind of membership change {request.kind}: upgrade all nodes")
     planned = PlannedChange(phase2, tuple(now[number] for number in sorted(now)), node)
@@ -124,7 +133,7 @@ def _add(now: dict[int, Member], highest: int, request: ChangeRequest) -> int:
         raise Refused(f"a cluster has {MEMBERS_MAX} members at most, with numbers up to {NODE_MAX}")
     if len(here) > 1 and now[here[-1]].part == LEARNER:  # repeated losses must not fill up the cluster
         now[here[-1]] = now[here[-1]]._replace(part=FORMER)
-    now[node] = Member(node, LEARNER, request.address, "")
+    now[node] = Member(node, LEARNER, request.address, request.incarnation)
     return node
 
 

@@ -17,7 +17,8 @@ from paxoskv.proof.simulator.world import World
 from paxoskv.storage.identity import Identity
 
 CLIENT_PORT = 7300
-PEER_PORT = 7400
+PEER_PORT = 3400
+"""A node's number is added to both, so they are far apart."""
 
 
 class Cluster:
@@ -49,9 +50,12 @@ class Cluster:
         for config in configs:
             self._add(config)
 
-    def _add(self, config: NodeConfig) -> SimulatedNode:
+    def _add(self, config: NodeConfig, incarnation: str = "") -> SimulatedNode:
         number = config.node
-        disk = Disk(self.world, Identity(config.cluster_id, number, f"incarnation-{number}-1"), self._marks)
+        if number in self.disks:
+            self.world.fail("P62", f"the number {number} is given out a second time")
+        identity = Identity(config.cluster_id, number, incarnation or f"incarnation-{number}-1")
+        disk = Disk(self.world, identity, self._marks)
         node = SimulatedNode(self.world, self.network, config, disk, self._watcher, self._turn_s)
         node.on_exit = self._on_exit
         self.nodes[number], self.disks[number] = node, disk
@@ -93,10 +97,12 @@ class Cluster:
         some, number = next(iter(self.nodes.values())), max(self.disks) + 1 if joined is None else joined.node
         join = ",".join(f"127.0.0.1:{PEER_PORT + node}" for node in self.nodes)
         address = address or f"127.0.0.1:{PEER_PORT + number}"
+        endpoint = f"127.0.0.1:{CLIENT_PORT + number}"
         config = replace(
-            some.config, node=number, join=join, listen_peer=address, listen_client="", advertise_client=""
+            some.config, node=number, join=join, listen_peer=address, listen_client=endpoint, advertise_client=""
         )
-        node = self._add(config)
+        named = () if joined is None else joined.roster.members
+        node = self._add(config, next((incarnation for node, _, _, incarnation in named if node == number), ""))
         node.joined = None if joined is None else joined.roster
         self.on_node(node)
         node.start()

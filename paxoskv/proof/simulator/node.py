@@ -142,7 +142,8 @@ class SimulatedNode:
         config = self.config
         if config.has_joined and self.joined is None:
             through = tuple(config.join.split(","))
-            joined = await _wait_for_answer(JoinRequest(config.listen_peer, through, self.node), self._world.tell)
+            request = JoinRequest(config.listen_peer, through, self.node, incarnation=self.disk.identity.incarnation)
+            joined = await _wait_for_answer(request, self._world.tell)
             assert joined is not None, "it had no directory that could come back"
             self.joined = joined.roster
         connection = Connection(DIRECTORY, cast("aiosqlite.Connection", self.disk.connect(process)))

@@ -19,7 +19,6 @@ from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, PROMOTE, REMOVE
 from paxoskv.client.client import Client
 from paxoskv.errors import OutcomeUnknown, Overloaded, Unavailable
-from paxoskv.node.peers.roster import Joined
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.process.obsolete import is_final
 from paxoskv.node.runtime.exits import QUARANTINED
@@ -154,7 +153,7 @@ class Rejoins:
     def lose_disk(self, node: SimulatedNode, rng: Random, late_s: float | None = None) -> Rejoin | None:
         """Take a node's disk away, unless the cluster cannot survive that. late_s: when it comes back, if it does."""
         address = node.config.listen_peer
-        if node.retired or not _has_met_all(self.cluster, node):
+        if node.retired:
             return None
         machine = self.unready.get(address)
         if machine is None:
@@ -261,23 +260,16 @@ class Rejoin:
         await self._ask()
 
     async def _ask(self) -> None:
-        """Ask for a number, and start a node with it.
-
-        A member that is behind may name a number that was removed. A real node would be refused, and ask again.
-        """
+        """Ask for a number, and start a node with it."""
         founders = next(iter(self._cluster.nodes.values())).config.cluster
         through = [address for address in founders.values() if address != self._address]
-        joined: Joined | None = None
-        while joined is None or joined.node in self._cluster.disks:
-            self._rng.shuffle(through)
-            joined = await _wait_for_answer(JoinRequest(self._address, tuple(through), has_lost=True), self._world.tell)
-        self.node = self._cluster.let_in(self._address, joined)
+        self._rng.shuffle(through)
+        incarnation = f"incarnation-{self._rng.getrandbits(48):x}"
+        request = JoinRequest(self._address, tuple(through), has_lost=True, incarnation=incarnation)
+        self.node = self._cluster.let_in(self._address, await _wait_for_answer(request, self._world.tell))
 
     def _mount(self) -> None:
         """The late disk hides whatever the machine has stored meanwhile."""
-        if self.node is not None and not _has_met_all(self._cluster, self.node):
-            self._world.after(LOOK_S, self._mount)
-            return
         late, self.late = self.late, None
         assert late is not None, "a disk is mounted once"
         self.stop_waiting()
@@ -324,10 +316,3 @@ class Rejoin:
             self._cluster.vanish(former)
         del rejoins.unready[self._address]
         self.on_ready()
-
-
-def _has_met_all(cluster: Cluster, node: SimulatedNode) -> bool:
-    """Whether all other nodes know this one. Otherwise its number may be given out again, which is not simulated."""
-    return all(
-        other.disk.knows(node.node) for other in cluster.nodes.values() if other is not node and not other.retired
-    )

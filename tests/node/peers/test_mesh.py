@@ -93,7 +93,7 @@ class Node(FakeJournal):
         self.mesh.on(Marked, lambda peer, _: self.heard.append(("room",)))
         self.mesh.on(Disconnected, lambda peer, _: self.heard.append(("broken", peer)))
         self.mesh.on(Gone, lambda peer, _: self.heard.append(("gone", peer)))
-        self.mesh.on(Newcomer, lambda _, new: newcomers.answer(*new, self.mesh.handshake, {}, self.on_lost))
+        self.mesh.on(Newcomer, lambda _, new: newcomers.answer(*new, self.mesh.handshake, {}, self))
         self.port = 0
 
     async def dial(self) -> Wire:
@@ -121,9 +121,11 @@ class Node(FakeJournal):
     def on_forward_all(self, writes, sink):
         self.heard.append(("forwards", writes))
 
-    def on_lost(self, node: int) -> tuple[str, int]:
+    leader = 3
+
+    def renew(self, node: int, incarnation: str) -> str:
         self.heard.append(("lost", node))
-        return "not yet", 3
+        return "not yet"
 
 
 class Peer:
@@ -222,6 +224,7 @@ async def test_messages_of_a_welcomed_peer_are_heard_under_its_number(node: Node
     [
         ((JOIN, "a:2", 0), (0, "node 2 has already started with another directory")),
         ((REJOIN, "a:2"), (REJOIN, "not yet", "a:3")),
+        ((REJOIN, "a:2", "new"), (REJOIN, "not yet", "a:3")),
         ((REJOIN, "a:9"), (0, "no member has the address a:9")),
     ],
 )

@@ -181,7 +181,7 @@ def test_the_files_of_a_replaced_member_are_set_aside(tmp_path, monkeypatch, mov
         (tmp_path / "obsolete/checkpoint.old").write_text("of an earlier time")
     quarantine(tmp_path, REMOVED_REMEDY)
     assert join({**FOUNDER, "directory": tmp_path}, settings(), print)["node"] == 4
-    assert {file.name for file in tmp_path.iterdir()} == {"joined.json", "lock", "node.pem", "obsolete"}
+    assert {file.name for file in tmp_path.iterdir()} == {"incarnation", "joined.json", "lock", "node.pem", "obsolete"}
     assert {file.name for file in (tmp_path / "obsolete").iterdir()} == {*own, "quarantine"}
 
 

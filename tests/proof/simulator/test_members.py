@@ -71,7 +71,7 @@ def test_what_such_lives_are_made_for_happens(kind: str, marks: set[str], monkey
 @pytest.mark.parametrize(
     ("name", "broken", "complaint"),
     [
-        ("renew", lambda self, node: ("never", 0), "no rejoin of"),
+        ("renew", lambda self, node, incarnation: "never", "no rejoin of"),
         ("predecessor", None, "is ready in the place of a voter"),
     ],
 )

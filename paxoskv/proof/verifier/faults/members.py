@@ -71,7 +71,6 @@ async def _rejoin_learner(stage: Stage, random: Random) -> AsyncIterator[str]:
     if not _can_rejoin(stage, newcomers=2) or not await _change(stage, adding):
         yield ""
         return
-    await _wait_until_all_have_met(stage, old)
     new = await _lose_disk(stage, old, "learner")
     yield f"node {old}, in vain" if new is None else f"node {old} as node {new}"
     await _change(stage, partial(changes.remove, stage.cluster, new or old, CATCH_UP_TIMEOUT_S))
@@ -80,12 +79,6 @@ async def _rejoin_learner(stage: Stage, random: Random) -> AsyncIterator[str]:
 def _can_rejoin(stage: Stage, newcomers: int) -> bool:
     """Return whether enough numbers are left, and the nodes report when they have rejoined."""
     return stage.cluster.room >= newcomers and stage.cluster.build in (THIS, NEXT)
-
-
-async def _wait_until_all_have_met(stage: Stage, node: int) -> None:
-    """Wait until a learner is known. A member that has never met it would give its number out again."""
-    for other in stage.others(node):
-        await stage.cluster.member(other).wait_for(CATCH_UP_TIMEOUT_S, lambda status: node in status["peers"])
 
 
 async def _lose_disk(stage: Stage, old: int, part: str) -> int | None:
