@@ -58,13 +58,12 @@ class Reservation:
     def __exit__(self, *_: object) -> None:
         self.release()
 
-    def grow(self, more_bytes: int) -> bool:
-        """Take more if half of the budget stays free, and return whether it did.
+    def grow(self, more_bytes: int, share: float = 1) -> bool:
+        """Take more if no more than a share of the budget is then in use, and return whether it did.
 
         It never waits, because those who hold memory would wait for each other.
         """
-        backlog = self._backlog
-        if has_room := not backlog.is_awaited and backlog.used_bytes + more_bytes <= backlog.bytes_max // 2:
+        if has_room := self._backlog.used_bytes + more_bytes <= share * self._backlog.bytes_max:
             self.take(more_bytes)
         return has_room
 

@@ -260,7 +260,20 @@ def test_the_checker_lets_what_is_pure_pass(package: str, source: str) -> None:
 
 LAYERS = {
     "node": (
-        *("process", "server", "client_port", "api", "admin", "metrics", "browsing", "service", "status", "access"),
+        *(
+            "process",
+            "server",
+            "client_port",
+            "api",
+            "admin",
+            "metrics",
+            "reader",
+            "browsing",
+            "view",
+            "service",
+            "status",
+            "access",
+        ),
         *("members", "keys", "state", "replication", "peers", "config", "config_fields", "runtime", "settings"),
         *("features", "answers"),
     ),
@@ -300,7 +313,7 @@ def test_the_layers_of_a_package_import_only_downward(package: str) -> None:
     assert sorted(upward) == []
 
 
-INTERFACE = ("api", "admin", "answers", "browsing", "metrics")
+INTERFACE = ("api", "admin", "answers", "reader", "browsing", "view", "metrics")
 """The modules of a node that its ports may import."""
 OPENS_A_PORT = ("web/server.py", "web/joining.py")
 """These also need its settings, certificates and sockets."""

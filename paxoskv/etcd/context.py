@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -17,7 +16,6 @@ from paxoskv.grpc.protobuf import BadMessage, Parts, encode, varint
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.operations import Operation
-from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Done, Refusal, result_of
@@ -27,9 +25,6 @@ log = logging.getLogger(__name__)
 
 FIELDS_MAX = 20_000
 """Fields in one request. The largest transaction has a few thousand; this many take some milliseconds (P42)."""
-SCANS_MAX = 4
-"""Large reads at the same time, and as many small ones. Each holds its whole response in memory."""
-_MOVED_LISTS_MAX = 16
 
 T = TypeVar("T")
 
@@ -69,17 +64,13 @@ class Backend:
 
     term: the round of the latest leader, as the last header told it.
     lock_waiters: functions that make the calls that wait for a lock read their queue again.
-    moved_lists: recent reads of many keys at a forgotten revision, each with a later one at which its keys are the
-    same. Without them, each page of a list would examine all remaining keys.
     run: continues a call in a task.
     """
 
     def __init__(self, node: NodeApi, run: Callable[[Context, Awaitable[bytes | None]], None]) -> None:
         self.run = run
         self.node = node
-        self.large_scans, self.small_scans = asyncio.Semaphore(SCANS_MAX), asyncio.Semaphore(SCANS_MAX)
         self.lock_waiters: set[Callable[[], None]] = set()
-        self.moved_lists: deque[tuple[Query, int]] = deque(maxlen=_MOVED_LISTS_MAX)
         self.snapshot_turn = asyncio.Lock()
         self.hashing = ThreadPoolExecutor(1, "passwords")
         self._cluster_id = int.from_bytes(blake2b(node.cluster.encode(), digest_size=8).digest())
@@ -182,19 +173,9 @@ class Context:
         """Whether a login is required, and that of this call does not count."""
         return self.machine.rights.is_enforced and self.user is None
 
-    def check_login(self) -> None:
-        """Raise RpcError if the call lacks a login."""
-        if self.lacks_login:
-            raise self.denial()
-
     def check_read(self, start: bytes, end: bytes) -> None:
         """Raise RpcError unless the user may read an interval."""
         if not self.node.may_read(self.caller, start, end):
-            raise self.denial()
-
-    def check_admin(self) -> None:
-        """Raise RpcError unless the user may do everything."""
-        if not self.node.admin.allows(self.caller):
             raise self.denial()
 
     def denial(self) -> RpcError:

@@ -8,7 +8,7 @@ from functools import partial
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import CompactionRequest, DeleteRangeRequest, PutRequest
-from paxoskv.etcd.ranges import interval, respond, scanning
+from paxoskv.etcd.ranges import Scan, interval
 from paxoskv.grpc.protobuf import MASK_64, Part
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import operations as ops
@@ -63,7 +63,7 @@ def refusal(context: Context, reply: WriteResult, puts: Iterable[PutRequest]) ->
     """
     if reply.code != DENIED:
         return errors.of_reply(reply.code)
-    lacks_lease = any(one.lease and context.machine.lease(one.lease & MASK_64) is None for one in puts)
+    lacks_lease = any(one.lease and not context.node.reader.has_lease(one.lease & MASK_64) for one in puts)
     return errors.lease_not_found() if lacks_lease else context.denial()
 
 
@@ -77,27 +77,30 @@ async def delete_range(context: Context, request: DeleteRangeRequest) -> bytes |
     """Answer DeleteRange."""
     reply = await context.attempt(delete_command(request))
     if reply.code == REPLY_TOO_LARGE:
-        reply = await context.write(delete_command(DeleteRangeRequest(request.key, request.range_end)))
-        count, *_ = reply.values
-        (parts,) = await read_deleted(context, reply.revision, [request]) if count else ([],)
-        return await respond(context, [responses.deleted(context.backend.header(reply.revision), count), *parts])
+        with Scan(context) as scan:
+            await scan.before_delete([interval(request.key, request.range_end)])
+            reply = await context.write(delete_command(DeleteRangeRequest(request.key, request.range_end)))
+            count, *_ = reply.values
+            (parts,) = await read_deleted(scan, reply.revision, [request]) if count else ([],)
+            return await scan.respond([responses.deleted(context.backend.header(reply.revision), count), *parts])
     if reply.code != APPLIED:
         raise refusal(context, reply, ())
     count, _, previous = reply.values
     return responses.deleted(context.backend.header(reply.revision), count) + responses.prev_kvs(previous)
 
 
-async def read_deleted(context: Context, revision: int, deletes: list[DeleteRangeRequest]) -> list[list[Part]]:
+async def read_deleted(scan: Scan, revision: int, deletes: list[DeleteRangeRequest]) -> list[list[Part]]:
     """Return `prev_kvs` for each delete of a revision, from the history. They did not fit in the reply to the write."""
     intervals = [interval(one.key, one.range_end) for one in deletes]
     previous: list[list[Part]] = [[] for _ in deletes]
     try:
-        await context.fresh()
-        async with scanning(context, BULK_KEYS_MAX) as scan:
-            for index in (index for index, one in enumerate(deletes) if one.prev_kv):
-                for start, end in _without(intervals[index], intervals[:index]):
-                    found = await scan.select(Query(start, end, revision=revision - 1))
-                    previous[index] += (await scan.encode(responses.prev_kvs, found.matches))[0]
+        if scan.context.machine.revision < revision:  # a follower may have failed to catch up with its own write
+            await scan.fresh()
+        await scan.begin(BULK_KEYS_MAX)
+        for index in (index for index, one in enumerate(deletes) if one.prev_kv):
+            for start, end in _without(intervals[index], intervals[:index]):
+                found = await scan.select(Query(start, end, revision=revision - 1, is_running=True), keys=0)
+                previous[index] += (await scan.encode(responses.prev_kvs, found.matches))[0]
     except (Refusal, RpcError, Compacted) as error:
         raise errors.own(Code.UNKNOWN, f"the keys were deleted, but cannot be returned: {error}") from None
     return previous
@@ -121,7 +124,8 @@ def _without(bounds: tuple[bytes, bytes], earlier: list[tuple[bytes, bytes]]) ->
 async def compact(context: Context, request: CompactionRequest) -> bytes:
     """Answer Compact. In etcd, a watch can still begin at the compacted revision, so the store keeps one more."""
     await context.fresh()
-    compacted = context.machine.store.history.client_compaction
+    context.node.admin.require(context.caller, "compact")  # before an error tells anything about the history
+    compacted = context.node.reader.client_compaction
     if request.revision > context.machine.revision:
         raise errors.future_revision()
     if request.revision < 0 or (compacted and request.revision <= compacted + 1):

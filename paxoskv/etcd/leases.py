@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import random
+from functools import partial
 
 from paxoskv.etcd import errors, messages as m
 from paxoskv.etcd.context import Context
-from paxoskv.etcd.ranges import Scan, scanning
-from paxoskv.grpc.protobuf import MASK_64, decode, encode, signed
+from paxoskv.etcd.ranges import Scan
+from paxoskv.grpc.protobuf import MASK_64, Part, decode, encode, signed
 from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
 from paxoskv.kv.records import is_deadline
 from paxoskv.net import protocol
+from paxoskv.node.reader import REFERENCE_BYTES, WINDOW_BYTES
 
 TTL_S_MIN = 2
 TTL_S_MAX = 9_000_000_000
 _RENEWALS_MAX = 512
 """Leases that one command renews."""
 _UNREAD_MAX = 10_000
-_PAGE = 2_000
+_PAGE = 250
+"""The keys of a lease in one part of a response. The longest ones make about a megabyte."""
 
 
 def _number(lease_id: int) -> int:
@@ -74,49 +77,47 @@ async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, 
     ttls_ms, *_ = reply.values
     if not all(ttls_ms):  # the store answers the same for a lease that is gone and for one that is not the user's
         for lease in (lease for lease, ttl_ms in zip(leases, ttls_ms, strict=True) if not ttl_ms):
-            if context.machine.lease(lease) is not None and not context.machine.may_use_lease(context.user, lease):
+            if context.node.reader.is_foreign_lease(context.caller, lease):
                 raise errors.rights_changed() if context.lacks_login else errors.denied()
     return context.backend.header(reply.revision), dict(zip(leases, ttls_ms, strict=True))
 
 
-async def time_to_live(context: Context, request: m.LeaseTimeToLiveRequest) -> bytes:
+async def time_to_live(context: Context, request: m.LeaseTimeToLiveRequest) -> bytes | None:
     """Answer LeaseTimeToLive."""
-    await context.fresh()
-    async with scanning(context, len(context.machine.leased(_number(request.ID))) * request.keys) as scan:
-        lease, header = _number(request.ID), context.header()
-        if (view := context.machine.lease(lease)) is None:
-            return header + encode(m.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1))
-        left_ms = max(0, view.remaining_ms - 1 - context.node.freshness.since_applied_ms())
-        parts = [header, encode(m.LeaseTimeToLiveResponse(None, request.ID, left_ms // 1000, view.ttl_ms // 1000))]
-        keys = list(context.machine.leased(lease)) if request.keys else []
+    with Scan(context) as scan:
+        await scan.fresh()
+        found = scan.view.lease(lease := _number(request.ID))
+        await _begin(scan, found.keys if found and request.keys else 0)
+        if (found := scan.view.lease(lease)) is None:
+            return context.header() + encode(m.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1))
+        left_s, ttl_s = max(0, found.remaining_ms - 1) // 1000, found.ttl_ms // 1000
+        parts: list[Part] = [context.header(), encode(m.LeaseTimeToLiveResponse(None, request.ID, left_s, ttl_s))]
+        keys = await scan.run(scan.view.leased(lease)) if request.keys else []
         for at in range(0, len(keys), _PAGE):
-            for key in (page := keys[at : at + _PAGE]):
-                context.check_read(key, key + b"\0")
-            parts.append(encode(m.LeaseTimeToLiveResponse(keys=page)))
-            await scan.count(len(parts[-1]), len(page))
-        return b"".join(parts)
+            page = keys[at : at + _PAGE]
+            parts.append(scan.part(partial(encode, m.LeaseTimeToLiveResponse(keys=page)), len(page)))
+            await scan.spend(len(page), len(parts[-1]))
+        return await scan.respond(parts)
 
 
-async def list_leases(context: Context, _: object) -> bytes:
+async def list_leases(context: Context, _: object) -> bytes | None:
     """Answer LeaseLeases, to a user who may read every key that has a lease."""
-    await context.fresh()
-    async with scanning(context, context.machine.leases) as scan:
-        parts, after = [context.header()], 0
-        while page := context.machine.lease_ids(after, _PAGE):
-            parts.append(encode(m.LeaseLeasesResponse(leases=[m.LeaseId(signed(lease)) for lease in page])))
+    with Scan(context) as scan:
+        await scan.fresh()
+        await _begin(scan, context.machine.leases)
+        parts: list[Part] = [context.header()]
+        after = 0
+        while page := await scan.run(scan.view.lease_ids(after)):
+            parts.append(scan.part(partial(_encode_ids, page), len(page)))
             after = page[-1]
-            await _check_keys(context, scan, page)
-            await scan.count(len(parts[-1]), len(page))
-        return b"".join(parts)
+        return await scan.respond(parts)
 
 
-async def _check_keys(context: Context, scan: Scan, leases: list[int]) -> None:
-    """Raise RpcError unless the user may read all keys of the leases."""
-    if context.node.may_read(context.caller, b"", b""):
-        return
-    for lease in leases:
-        keys = list(context.machine.leased(lease))
-        for at in range(0, len(keys), _PAGE):
-            for key in (page := keys[at : at + _PAGE]):
-                context.check_read(key, key + b"\0")
-            await scan.count(0, len(page))
+async def _begin(scan: Scan, items: int) -> None:
+    await scan.begin(items)
+    if items > _PAGE:
+        await scan.reserve(WINDOW_BYTES + REFERENCE_BYTES * items)
+
+
+def _encode_ids(leases: list[int]) -> bytes:
+    return encode(m.LeaseLeasesResponse(leases=[m.LeaseId(signed(lease)) for lease in leases]))

@@ -13,7 +13,7 @@ from functools import partial
 from paxoskv.etcd import errors, leases, messages as m, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.keys import put_command, refusal
-from paxoskv.etcd.ranges import interval, keys_of, scanning
+from paxoskv.etcd.ranges import Scan, interval
 from paxoskv.etcd.responses import Found
 from paxoskv.etcd.watch import Watcher
 from paxoskv.grpc.status import Code, RpcError
@@ -120,8 +120,9 @@ async def _find(context: Context, name: bytes, before: int = 0) -> tuple[int, Fo
     query = Query(
         *_candidates(name), limit=1, descending=bool(before), created=(0, max(before - 1, 0)), order=ops.BY_CREATED
     )
-    async with scanning(context, keys_of(context, query)) as scan:
-        found = await scan.select(query)
+    with Scan(context) as scan:
+        await scan.begin(scan.view.keys_of(query))
+        found = await scan.run(scan.view.select(query))
     return found.revision, found.records[0] if found.records and before != 1 else None
 
 
@@ -151,8 +152,7 @@ async def _wait_for_turn(context: Context, own: m.LeaderKey) -> None:
         revision, ahead = await _find(context, own.name, own.rev)
         if ahead is None:
             await context.fresh()  # a node that lags must not hand out a lock whose lease has ended
-        record = context.machine.get(own.key)
-        if record is None or record[CREATED] != own.rev:
+        if context.node.reader.created(own.key) != own.rev:
             raise RpcError(Code.UNKNOWN, "mutex: session is expired")
         if ahead is None:
             return

@@ -9,11 +9,12 @@ from zlib_ng.zlib_ng import crc32
 
 from paxoskv.etcd import errors, messages as m, responses
 from paxoskv.etcd.context import Context
-from paxoskv.etcd.ranges import check_revision, scanning
+from paxoskv.etcd.ranges import Scan, check_revision
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.members import FORMER, LEARNER
 from paxoskv.kv.queries import Query
+from paxoskv.kv.records import unpack_all
 from paxoskv.node.api import NodeApi
 
 VERSION = "3.5.30"
@@ -22,7 +23,6 @@ VERSION = "3.5.30"
 From 3.5.13 on, kube-apiserver serves consistent reads from its cache, and relies on the progress of watches for that.
 """
 CLUSTER_VERSION = "3.5.0"
-_HASHED_KEYS = 1_000
 
 
 def _members(context: Context) -> list[m.Member]:
@@ -96,7 +96,7 @@ async def hash_state(context: Context, _: object) -> m.HashResponse:
     """Answer Hash, from the digest that the store keeps of its records."""
     await context.fresh(is_serializable=True)
     context.node.admin.require(context.caller, "hash")
-    return m.HashResponse(hash=context.machine.store.contents & 0xFFFFFFFF)
+    return m.HashResponse(hash=context.node.reader.contents & 0xFFFFFFFF)
 
 
 async def hash_keys(context: Context, request: m.HashKVRequest) -> bytes:
@@ -104,15 +104,14 @@ async def hash_keys(context: Context, request: m.HashKVRequest) -> bytes:
     machine = context.machine
     await context.fresh(is_serializable=request.revision <= machine.revision)
     context.node.admin.require(context.caller, "hash")
-    async with scanning(context, machine.keys):
+    with Scan(context) as scan:
+        await scan.begin(machine.keys)
         check_revision(context, request.revision)
-        header, revision, checksum = context.header(), max(request.revision, 0) or machine.revision, 0
-        start: bytes | None = b""
-        while start is not None:
-            if not machine.prepare_past(revision):
-                page = machine.query(Query(start, b"", limit=_HASHED_KEYS, revision=revision))
-                checksum, start = crc32(responses.kvs(page.records), checksum), page.resume
-            await asyncio.sleep(0)
+        header, revision, checksum = context.header(), max(request.revision, 0) or scan.revision, 0
+        query = Query(b"", b"", revision=revision, is_running=request.revision <= 0)
+        for some in (await scan.select(query, machine.keys)).matches.parts(has_values=True):
+            checksum = crc32(encoded := responses.kvs(unpack_all(some, has_values=True)), checksum)
+            await scan.spend(len(some), len(encoded))
     compacted = machine.compacted_revision + 1 if machine.compacted_revision else -1
     return header + encode(m.HashKVResponse(None, checksum, compacted, revision))
 

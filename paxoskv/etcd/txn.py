@@ -10,13 +10,13 @@ from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.keys import delete_command, put_command, read_deleted, refusal
 from paxoskv.etcd.messages import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
-from paxoskv.etcd.ranges import Scan, interval, is_plain_get, keys_of, query_of, readable, respond, scanning
+from paxoskv.etcd.ranges import Scan, interval, is_plain_get, overtaken, query_of
 from paxoskv.grpc.protobuf import MASK_64, Part
 from paxoskv.grpc.status import Code
 from paxoskv.kv import operations as ops
-from paxoskv.kv.execution import holds, holds_for
 from paxoskv.kv.gate import decode_command
-from paxoskv.kv.queries import PAGE_KEYS_MAX, Query
+from paxoskv.kv.history import Compacted
+from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND, REPLY_TOO_LARGE
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
@@ -53,7 +53,7 @@ def transact(context: Context, request: TxnRequest) -> Awaitable[bytes | None] |
         elif outcome.code == APPLIED:
             context.finish(b"".join(cast("list[bytes]", _response(context, request, outcome, {}))))
         else:
-            context.backend.run(context, _conclude(context, request, command, outcome, {}))
+            context.backend.run(context, _conclude(Scan(context), request, command, outcome, {}))
 
     context.node.write(context.caller, command, context.call, answer)
     return None
@@ -69,29 +69,35 @@ async def _transact(context: Context, request: TxnRequest, operations: list[Requ
         await context.backend.node.scheduler.reserve(len(operations) * _OPERATION_S)
     command = translate(request)
     ranges = [one.request_range for one in operations if one.request_range]
-    if len(ranges) == len(operations):
-        context.kind = protocol.RANGE
-        _, compares, _, _ = command
-        return await _read(context, request, compares, ranges)
-    _written(request)
-    past = await _read_past(context, [one for one in ranges if one.revision > 0])
-    return await _conclude(context, request, command, await context.attempt(command), past)
+    with Scan(context) as scan:
+        if len(ranges) == len(operations):
+            context.kind = protocol.RANGE
+            _, compares, _, _ = command
+            return await _read(scan, request, compares, ranges)
+        _written(request)
+        past = await _read_past(scan, [one for one in ranges if one.revision > 0])
+        return await _conclude(scan, request, command, await context.attempt(command), past)
 
 
 async def _conclude(
-    context: Context, request: TxnRequest, command: ops.Operation, reply: WriteResult, past: Past
+    scan: Scan, request: TxnRequest, command: ops.Operation, reply: WriteResult, past: Past
 ) -> bytes | None:
-    is_large = reply.code == REPLY_TOO_LARGE and any(
-        one.request_delete_range and one.request_delete_range.prev_kv for one in _operations(request)
-    )
-    if is_large:
+    context = scan.context
+    if is_large := reply.code == REPLY_TOO_LARGE and (returned := _returned_by_deletes(request)):
+        await scan.before_delete(returned)
         reply = await context.attempt(command := _without_previous(command))
     if reply.code != APPLIED:
         puts = [one.request_put for one in _operations(request) if one.request_put]
         reply = await _try_without_ended_leases(context, command, reply, puts)
     if is_large and (deletes := list(_deletes(request, *reply.values))):
-        past |= zip(map(id, deletes), await read_deleted(context, reply.revision, deletes), strict=True)
-    return await respond(context, _response(context, request, reply, past))
+        past |= zip(map(id, deletes), await read_deleted(scan, reply.revision, deletes), strict=True)
+    return await scan.respond(_response(context, request, reply, past))
+
+
+def _returned_by_deletes(request: TxnRequest) -> list[Interval]:
+    """Return the intervals whose records a transaction may delete and return."""
+    deletes = (one.request_delete_range for one in _operations(request))
+    return list({interval(one.key, one.range_end): None for one in deletes if one and one.prev_kv})
 
 
 def _without_previous(step: ops.Operation) -> ops.Operation:
@@ -130,18 +136,18 @@ async def _try_without_ended_leases(
     The store denies a transaction if any branch names a lease that has ended, and logs depend on that. In etcd, such a
     lease matters only to a put that runs. The refused attempt has changed nothing, so another one is safe.
     """
-    machine = context.machine
+    reader = context.node.reader
     leases = {put.lease & MASK_64 for put in puts if put.lease}
     ended: set[int] = set()
-    while reply.code == DENIED and (more := {lease for lease in leases - ended if machine.lease(lease) is None}):
+    while reply.code == DENIED and (more := {lease for lease in leases - ended if not reader.has_lease(lease)}):
         needs = decode_command(pack((ops.TXN, 1, 1, 0, *command[1:]))).needs()
-        if not machine.rights.allows_all(context.user, needs):
+        if not context.machine.rights.allows_all(context.user, needs):
             break
         ended |= more
         reply = await context.attempt(_failing_at(ended, command))
     if reply.code == APPLIED:
         return reply
-    lacks_key = any((put.ignore_value or put.ignore_lease) and machine.get(put.key) is None for put in puts)
+    lacks_key = any((put.ignore_value or put.ignore_lease) and not reader.created(put.key) for put in puts)
     if ended and reply.code == KEY_NOT_FOUND and not lacks_key:
         raise errors.lease_not_found()
     raise refusal(context, reply, ())
@@ -245,42 +251,31 @@ def _written_by(one: RequestOp) -> tuple[set[bytes], list[Interval]]:
 
 
 async def _read(
-    context: Context, request: TxnRequest, compares: list[ops.Compare], ranges: list[RangeRequest]
+    scan: Scan, request: TxnRequest, compares: list[ops.Compare], ranges: list[RangeRequest]
 ) -> bytes | None:
     """Answer a transaction that only reads, from one revision."""
+    view = scan.view
     compared = [interval(one.key, one.range_end) for one in request.compare]
     intervals = [*compared, *(interval(one.key, one.range_end) for one in ranges)]
-    await readable(context, bool(ranges) and all(one.serializable for one in ranges), intervals)
-    keys = sum(context.machine.store.stored_count(*bounds) for bounds in compared)
-    async with scanning(context, keys + _keys_of_all(context, ranges)) as scan:
-        store = context.machine.store
-        header, revision = context.header(), store.revision
-        for bounds in intervals:
-            context.check_read(*bounds)
-        if sum(store.stored_count(*bounds) for bounds in compared) > PAGE_KEYS_MAX:
-            succeeded = await _all_hold(scan, compares, compared, revision)
-        else:
-            succeeded = all(holds(store, compare) for compare in compares)
-            await scan.count(0, keys)
-        branch = ranges[: len(request.success)] if succeeded else ranges[len(request.success) :]
-        results = [(_RANGE, [responses.inner_header(revision), *await scan.read(one, revision)]) for one in branch]
-    return await respond(context, responses.txn(header, succeeded, results))
+    await scan.fresh(bool(ranges) and all(one.serializable for one in ranges), intervals)
+    keys = [view.keys_of(query_of(one)) for one in ranges]
+    await scan.begin(sum(keys) + sum(view.keys_of(Query(*bounds)) for bounds in compared))
+    header, revision = scan.context.header(), scan.revision
+    for bounds in intervals:  # also those of the branch that is not taken, as in a transaction that writes
+        view.check(*bounds)
+    try:
+        succeeded = await scan.run(view.all_hold(compares))
+    except Compacted:
+        raise overtaken() from None
+    branch = slice(len(request.success)) if succeeded else slice(len(request.success), None)
+    results = [
+        (_RANGE, [responses.inner_header(revision), *await scan.read(query_of(one, revision), some)])
+        for one, some in zip(ranges[branch], keys[branch], strict=True)
+    ]
+    return await scan.respond(responses.txn(header, succeeded, results))
 
 
-async def _all_hold(scan: Scan, compares: list[ops.Compare], intervals: list[Interval], revision: int) -> bool:
-    """Evaluate compares of many keys, a page at a time. An empty interval counts as an absent key."""
-    for (target, relation, _, _, operand), bounds in zip(compares, intervals, strict=True):
-        found = (await scan.select_present(Query(*bounds, revision=revision))).matches
-        if not found and not holds_for(None, target, relation, operand):
-            return False
-        for part in found.parts(has_values=False):
-            if not all(holds_for(packed, target, relation, operand) for packed in part.packed):
-                return False
-            await scan.count(0, len(part))
-    return True
-
-
-async def _read_past(context: Context, ranges: list[RangeRequest]) -> Past:
+async def _read_past(scan: Scan, ranges: list[RangeRequest]) -> Past:
     """Return the responses for ranges at past revisions, by the `id` of the request.
 
     A command cannot read the past, because replicas keep histories of different lengths. The past does not change, so
@@ -288,13 +283,12 @@ async def _read_past(context: Context, ranges: list[RangeRequest]) -> Past:
     """
     if not ranges:
         return {}
-    await context.fresh()
-    async with scanning(context, _keys_of_all(context, ranges)) as scan:
-        return {id(one): await scan.read(one) for one in ranges}
-
-
-def _keys_of_all(context: Context, ranges: list[RangeRequest]) -> int:
-    return sum(keys_of(context, query_of(one)) for one in ranges)
+    await scan.fresh()
+    keys = [scan.view.keys_of(query_of(one)) for one in ranges]
+    await scan.begin(sum(keys))
+    past = {id(one): await scan.read(query_of(one), some) for one, some in zip(ranges, keys, strict=True)}
+    scan.end_turn()
+    return past
 
 
 # The response

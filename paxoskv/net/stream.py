@@ -105,6 +105,9 @@ class FrameStream(asyncio.Protocol, ABC):
     def on_turn(self) -> None:
         """Called at the end of a turn of the loop in which something was sent."""
 
+    def on_unsent(self, transport: asyncio.Transport) -> None:
+        """Called after a write that leaves more than FLUSH_BYTES in the transport."""
+
     # For the owner
 
     @property
@@ -178,8 +181,10 @@ class FrameStream(asyncio.Protocol, ABC):
     def _write(self, transport: asyncio.Transport, frames: bytes) -> None:
         self.traffic.sent_bytes += len(frames)
         transport.write(frames)
-        if transport.get_write_buffer_size() > self._write_bytes_max:
+        if (unsent_bytes := transport.get_write_buffer_size()) > self._write_bytes_max:
             self.abort(f"more than {self._write_bytes_max} bytes wait to be read by {self.peername}")
+        elif unsent_bytes > FLUSH_BYTES:
+            self.on_unsent(transport)
 
     def hello_done(self, frame_bytes_max: int) -> None:
         """Lift the frame limit and the timeout that apply until the other side has identified itself."""

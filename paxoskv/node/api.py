@@ -33,14 +33,15 @@ from paxoskv.node.access.logins import (
 )
 from paxoskv.node.admin import Admin
 from paxoskv.node.answers import Call, Caller, Done, Refusal, Waiter, result_of
-from paxoskv.node.browsing import Readable
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.read_gates import Scan as Scan, Serve
+from paxoskv.node.keys.read_gates import Serve
 from paxoskv.node.keys.retries import Retries, Write, WriteResult as WriteResult
 from paxoskv.node.keys.watch_groups import Events as Events, Subscriber as Subscriber
 from paxoskv.node.metrics import Metrics
 from paxoskv.node.peers.handshake import Handshake, Lacking
+from paxoskv.node.reader import Reader
 from paxoskv.node.service import Service
+from paxoskv.node.view import Source
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
 
 _CURRENT_S = 0.02
@@ -82,7 +83,7 @@ class NodeApi:
         self._retries = Retries(engine, service.reads, service.scheduler, self.prepare_write)
         self.config = config
         self.cluster = service.status.cluster
-        self.state = engine.machine  # only to be read, and only after a check of the caller's permissions
+        self.state = engine.machine  # for its counters and its users; keys and leases are read through `reader`
         self.leadership: Leadership = engine.replica
         self.freshness = service.freshness  # how old the state is
         self.timekeeper = service.timekeeper  # the times of revisions
@@ -92,8 +93,11 @@ class NodeApi:
         self.metrics = metrics
         self.counts = service.counts  # each port counts the outcome that its client receives
         self.backlog = Backlog(budget_bytes(config.kv_limits.quota_bytes))  # the memory of answers and events
+        source = Source(engine.machine, service.freshness, service.timekeeper, self.backlog, self.denial)
+        self.reader = Reader(service, source, self.when_fresh)
         self.on_serving: list[Callable[[], None]] = []  # the ports are open
         self.on_state_replaced: list[Callable[[str], None]] = [service.watches.on_state_replaced]  # with the reason
+        self.on_state_replaced.append(self.reader.on_state_replaced)
         self.before_retiring: list[Callable[[], Awaitable[None]]] = []
 
     async def close(self) -> None:
@@ -111,15 +115,6 @@ class NodeApi:
         """Return whether a caller may read all keys of an interval."""
         rights = self.state.rights
         return not rights.is_enforced or rights.allows(caller.user_in(rights), READ, start, end)
-
-    def readable(self, caller: Caller, start: bytes, end: bytes) -> Readable:
-        """Return what a caller may see in a listing of an interval. Raises: Refusal, if that is nothing."""
-        if self._engine.distrusted is not None:
-            raise Refusal(protocol.UNAVAILABLE, self._engine.distrusted)
-        readable = Readable.of(self.state.rights, self.user_of(caller), start, end)
-        if readable is None:
-            raise self.denial(caller, (READ, start, end))
-        return readable
 
     def denial(self, caller: Caller, need: Need | None = None, action: str = "read") -> Refusal:
         """Audit a request that is denied, and return its refusal. need: None if the request is for administrators."""
@@ -174,7 +169,7 @@ class NodeApi:
         """Whether a `write` is under way."""
         return not self._retries.is_idle
 
-    # Reads
+    # Freshness. Keys and leases are read through `reader`.
 
     def when_fresh(self, call: Call, is_serializable: bool, done: Done[None]) -> None:
         """Call `done` once `state` has every acknowledged write, also through an election, and the client has room.
@@ -188,10 +183,6 @@ class NodeApi:
     def read(self, mode: int, least: int, serve: Serve, waiter: Waiter) -> None:
         """Make one attempt: call `serve(waiter)` when `state` is fresh enough for `mode`, or fail the waiter."""
         self._reads.read(mode, least, serve, waiter)
-
-    def scan(self, mode: int, least: int, scan: Scan, waiter: Waiter, revision: int = 0) -> None:
-        """Like `read`, for many keys or a past revision. The scan also waits for its turn (P42)."""
-        self._reads.scan(mode, least, scan, waiter, revision)
 
     async def probe(self) -> None:
         """Make one attempt at a linearizable read of nothing. Raises: Refusal."""

@@ -1,19 +1,24 @@
-"""One level of keys, and the history of a key, for clients and for the web page."""
+"""Folders, and the history of keys, for clients and for the web page. A caller sees the part that it may read."""
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator
+from itertools import islice
 from typing import NamedTuple
 
 from paxoskv.kv.history import KeptEvent
-from paxoskv.kv.queries import PAGE_KEYS_MAX
-from paxoskv.kv.records import LEASE, MODIFIED, Record, has_expired, lend
+from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX
+from paxoskv.kv.records import LEASE, MODIFIED, VALUE, Record, has_expired, lend
 from paxoskv.kv.rights import READ, Interval, Rights
 from paxoskv.kv.store import Store
 from paxoskv.net.protocol import prefix_end
+from paxoskv.node.view import PAST_KEYS, Expiring, View
+from paxoskv.scheduler import Steps
 
 SEPARATOR = b"/"
+SEEK_KEYS = 10
+"""Finding or counting the keys of an interval costs about as much as scanning this many."""
 
 
 class Readable:
@@ -48,10 +53,6 @@ class Readable:
 
 def _start(interval: Interval) -> bytes:
     return interval[0]
-
-
-class Expiring(Exception):
-    """Many keys have expired and are not yet removed, so a count would have to visit them."""
 
 
 class Child(NamedTuple):
@@ -102,7 +103,7 @@ def counts(store: Store, readable: Readable, prefix: bytes) -> Iterator[int]:
 def _check_cost(store: Store, prefix: bytes) -> None:
     """Raises: Expiring if seeking and counting below a prefix could take longer than a page of a range (P42)."""
     if store.cutoff and store.stored_count(prefix, prefix_end(prefix)) > PAGE_KEYS_MAX:
-        raise Expiring("many keys are expiring, and cannot be counted until they are removed: try again")
+        raise Expiring
 
 
 class Change(NamedTuple):
@@ -137,3 +138,98 @@ def versions(store: Store, key: bytes, before: int) -> Iterator[Change]:
         record = lend(oldest)
         if not before or record[MODIFIED] < before:
             yield Change(record[MODIFIED], record, has_expired=False)
+
+
+class Listing:
+    """The keys of an interval that the caller of a view may read. Raises: Refusal, if that is none of them."""
+
+    def __init__(self, view: View, start: bytes, end: bytes) -> None:
+        rights = view.machine.rights
+        readable = Readable.of(rights, view.caller.user_in(rights), start, end)
+        if readable is None:
+            raise view.source.denial(view.caller, (READ, start, end))
+        self.view = view
+        self.readable = readable
+        self._machine = view.machine
+
+    def record(self, key: bytes) -> Record | None:
+        """Return the record of a key, or None. A large value is lent, not copied. Raises: Refusal."""
+        self.view.check(key, key + b"\0")
+        return self._machine.store.lend(key)
+
+    # Folders
+
+    def children(self, prefix: bytes, start: bytes, is_flat: bool = False) -> Iterator[Child | None]:
+        """Yield the keys and folders directly below a prefix, as the function `children` does."""
+        for child in children(self._machine.store, self.readable, prefix, start, is_flat):
+            self.view.looked_at += PAGE_KEYS_MAX if self._machine.store.cutoff else SEEK_KEYS
+            yield child
+
+    def folder(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Child], bytes | None]:
+        """Return a page of `children` at one revision, and where the next one starts. Raises: Expiring, NoRoom."""
+        found: list[Child] = []
+        resume, cost, size_bytes = None, 0, 0
+        for child in self.children(prefix, start):
+            cost += SEEK_KEYS
+            if child is None:
+                continue
+            size_bytes += len(child.name)
+            if found and (len(found) == limit or cost > PAGE_KEYS_MAX or size_bytes > PAGE_BYTES_MAX):
+                resume = child.name
+                break
+            found.append(child)
+        self.view.check_room(size_bytes)
+        return found, resume
+
+    def count(self, prefix: bytes) -> Steps[int]:
+        """Return how many keys have a prefix. Raises: Expiring."""
+        count = 0
+        for part in counts(self._machine.store, self.readable, prefix):
+            count += part
+            self.view.looked_at += SEEK_KEYS
+            yield
+        return count
+
+    def names(self, prefix: bytes, start: bytes, chunk: int) -> Iterator[tuple[list[bytes], bytes | None]]:
+        """Yield the keys with a prefix from `start` on, in chunks between which the store may change.
+
+        With a full chunk comes the bound at which the next one begins.
+        """
+        for low, high in self.readable.within(max(prefix, start), prefix_end(prefix)):
+            at: bytes | None = low
+            while at is not None:
+                keys = list(islice(self._machine.store.keys_between(at, high), chunk))
+                at = keys[-1] + b"\0" if len(keys) == chunk else None
+                self.view.looked_at += len(keys)
+                yield keys, at
+
+    # The history
+
+    def changes(self, key: bytes, before: int, limit: int) -> Steps[list[Change]]:
+        """Return the latest changes of a key before a revision, or up to now if that is 0. Raises: Refusal."""
+        yield from self.view.index()
+        self.view.check(key, key + b"\0")
+        return list(islice(changes_of(self._machine.store, key, before), limit))
+
+    def versions(self, key: bytes, before: int, limit: int) -> Steps[tuple[list[Change], bool]]:
+        """Return a page of the function `versions`, and whether more follow. Raises: Refusal, NoRoom."""
+        yield from self.view.index()
+        self.view.check(key, key + b"\0")
+        self.view.source.timekeeper.sample()  # so that the newest change keeps its time in later answers
+        found: list[Change] = []
+        more, size_bytes = False, 0
+        for change in versions(self._machine.store, key, before):
+            size_bytes += 0 if change.record is None else len(change.record[VALUE])
+            is_full = len(found) in (limit, PAGE_KEYS_MAX // PAST_KEYS) or size_bytes > PAGE_BYTES_MAX
+            if more := bool(found) and is_full:
+                break
+            found.append(change)
+        self.view.looked_at += PAGE_KEYS_MAX
+        self.view.check_room(size_bytes)
+        return found, more
+
+    def changes_below(self, prefix: bytes, first: int, before: int, limit: int) -> list[tuple[bytes, Change]]:
+        """Return the latest changes of keys with a prefix, from one revision up to another."""
+        below = self._machine.store.history.changes_below(prefix, first, before)
+        visible = (change for change in below if self.readable.covers(change[1][0], change[1][0] + b"\0"))
+        return [(event[0], Change.of(revision, event)) for revision, event in islice(visible, limit)]

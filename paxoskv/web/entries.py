@@ -60,15 +60,15 @@ def entry(state: State, key: bytes, record: Record | None, value_bytes: int) -> 
     described = version(state, key, record, value_bytes)
     if record is None:
         return described
-    view = state.machine.lease(record[LEASE]) if record[LEASE] else None
-    left_ms = None if view is None else state.left_ms(view.remaining_ms)
+    lease = state.view.lease(record[LEASE]) if record[LEASE] else None
+    left_ms = None if lease is None else lease.remaining_ms
     expires = is_deadline(record[LEASE])
     return described | {
         "created_s": state.time_s(record[CREATED]),
         "expires_ms": left_ms if expires else None,
         "lease": 0 if expires else unrounded(record[LEASE]),
         "lease_ms": None if expires else left_ms,
-        "lease_ttl_ms": None if view is None or expires else view.ttl_ms,
+        "lease_ttl_ms": None if lease is None or expires else lease.ttl_ms,
     }
 
 

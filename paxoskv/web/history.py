@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Any
 
-from paxoskv.kv.records import LEASE, VALUE, Record, lend
-from paxoskv.node.browsing import Change, changes_of
+from paxoskv.kv.records import LEASE, VALUE
+from paxoskv.node.browsing import Change
 from paxoskv.scheduler import Steps
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
@@ -26,12 +25,12 @@ def key(wanted: bytes, revision: int) -> Work:
 
     def work(state: State) -> Steps[dict[str, Any]]:
         if not revision:
-            record = state.machine.store.lend(wanted)
+            record = state.listing.record(wanted)
             described = entry(state, wanted, record, VALUE_BYTES_SHOWN) | {
-                "may_change": may_change(state.node, state.caller, wanted)
+                "may_change": may_change(state.node, state.view.caller, wanted)
             }
             return described | {"mark": None} if record and record[LEASE] else described
-        return version(state, wanted, (yield from _record_at(state, wanted, revision)), VALUE_BYTES_SHOWN)
+        return version(state, wanted, (yield from state.view.record_at(wanted, revision)), VALUE_BYTES_SHOWN)
 
     return work
 
@@ -40,7 +39,7 @@ def value(wanted: bytes, revision: int) -> Work:
     """Return the work that reads a key's whole value at a revision, or now if that is 0. Raises: NoValue."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        record = yield from _record_at(state, wanted, revision or state.machine.revision)
+        record = yield from state.view.record_at(wanted, revision or state.node.state.revision)
         if record is None:
             raise NoValue("there is no such key" if not revision else f"there was no such key at revision {revision}")
         return {"value": bytes(record[VALUE])}
@@ -52,8 +51,7 @@ def changes(wanted: bytes, before: int) -> Work:
     """Return the work that lists a key's latest changes before a revision, or up to now if that is 0."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        yield from prepare(state, 0)
-        found = list(islice(changes_of(state.machine.store, wanted, before), CHANGES + 1))
+        found = yield from state.listing.changes(wanted, before, CHANGES + 1)
         described = []
         for change in found[:CHANGES]:
             described.append(_described(state, wanted, change))
@@ -68,14 +66,11 @@ def recent(prefix: bytes) -> Work:
 
     def work(state: State) -> Steps[dict[str, Any]]:
         described: list[dict[str, Any]] = []
-        before = state.machine.revision + 1
-        while len(described) < CHANGES and before > state.machine.compacted_revision + 1 and not state.is_late:
+        before = state.node.state.revision + 1
+        while len(described) < CHANGES and before > state.node.state.compacted_revision + 1 and not state.is_late:
             first = before - _REVISIONS
-            below = state.machine.store.history.changes_below(prefix, first, before)
-            visible = (change for change in below if state.readable.covers(change[1][0], change[1][0] + b"\0"))
-            found = list(islice(visible, CHANGES - len(described)))
-            for revision, event in found:
-                described.append(_described(state, event[0], Change.of(revision, event)))
+            for changed, change in state.listing.changes_below(prefix, first, before, CHANGES - len(described)):
+                described.append(_described(state, changed, change))
                 yield
             before = first
             yield
@@ -87,19 +82,3 @@ def recent(prefix: bytes) -> Work:
 def _described(state: State, changed: bytes, change: Change) -> dict[str, Any]:
     when = {"revision": change.revision, "time_s": state.time_s(change.revision), "has_expired": change.has_expired}
     return version(state, changed, change.record, PREVIEW_BYTES) | when
-
-
-def _record_at(state: State, wanted: bytes, revision: int) -> Steps[Record | None]:
-    """Return what a key held at a revision. Raises: Compacted, FutureRevision."""
-    store = state.machine.store
-    store.history.check(revision, store.revision)
-    yield from prepare(state, revision)
-    store.history.check(revision, store.revision)
-    packed = store.packed_at(wanted, revision)
-    return None if packed is None else lend(packed)
-
-
-def prepare(state: State, revision: int) -> Steps[None]:
-    """Index the history after a revision, or all that remains of it, in small steps."""
-    while state.machine.store.history.prepare(max(revision, state.machine.compacted_revision)):
-        yield

@@ -8,13 +8,13 @@ from itertools import chain, islice
 from typing import Any
 
 from paxoskv.client.results import Entry
+from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.lines import KINDS, blockers, count_holders, etcd_lock_name, interval_of, split
 from paxoskv.kv.records import header, value_head
 from paxoskv.kv.rights import Rights
 from paxoskv.net.protocol import prefix_end
 from paxoskv.scheduler import Steps
 from paxoskv.web.entries import PREVIEW_BYTES, identity, name, readable, to_id, unrounded
-from paxoskv.web.history import prepare
 from paxoskv.web.logins import LEASE_MS as LOGIN_LEASE_MS
 from paxoskv.web.reading import State, Work
 
@@ -36,25 +36,29 @@ def leases(after: int) -> Work:
     """Return the work that lists the leases with numbers above `after`, except those of logins."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        machine, owners = state.machine, state.machine.rights.owners
+        view, owners = state.view, state.node.state.rights.owners
         logins = yield from _logins(state)
-        views = [view for view in machine.list_leases(after, LEASES + 1 + len(logins)) if view.lease not in logins]
-        total, described = max(machine.leases - len(logins), 0), []
-        for view in views[:LEASES]:
+        found: list[LeaseView] = []
+        last, more = after, True
+        while more and len(found) <= LEASES:
+            page, more = view.leases(last, LEASES + 1)
+            found += [one for one in page if one.lease not in logins]
+            last = page[-1].lease if page else last
+            yield
+        total, described = max(state.node.state.leases - len(logins), 0), []
+        for one in found[:LEASES]:
             described.append(
                 {
-                    "lease": unrounded(view.lease),
-                    "ttl_ms": view.ttl_ms,
-                    "left_ms": state.left_ms(view.remaining_ms),
-                    "keys": view.keys,
-                    "first": [
-                        {"key": name(key), **identity(key)} for key in islice(machine.leased(view.lease), FIRST_KEYS)
-                    ],
-                    "user": owners.get((Rights.LEASE, view.lease)),
+                    "lease": unrounded(one.lease),
+                    "ttl_ms": one.ttl_ms,
+                    "left_ms": one.remaining_ms,
+                    "keys": one.keys,
+                    "first": [{"key": name(key), **identity(key)} for key in view.some_leased(one.lease, FIRST_KEYS)],
+                    "user": owners.get((Rights.LEASE, one.lease)),
                 }
             )
             yield
-        following = unrounded(views[LEASES - 1].lease) if len(views) > LEASES else None
+        following = unrounded(found[LEASES - 1].lease) if len(found) > LEASES else None
         return {"leases": described, "next": following, "total": total, "mark": None}
 
     return work
@@ -62,10 +66,11 @@ def leases(after: int) -> Work:
 
 def _logins(state: State) -> Steps[set[int]]:
     """Return the leases that stand for logins on the page."""
-    machine, found, last = state.machine, set[int](), 0
-    while machine.rights.users and (views := machine.list_leases(last, _CHUNK)):
-        found.update(view.lease for view in views if view.ttl_ms == LOGIN_LEASE_MS and not view.keys)
-        last = views[-1].lease
+    found, last, more = set[int](), 0, bool(state.node.state.rights.users)
+    while more:
+        page, more = state.view.leases(last, _CHUNK)
+        found.update(one.lease for one in page if one.ttl_ms == LOGIN_LEASE_MS and not one.keys)
+        last = page[-1].lease if page else last
         yield
     return found
 
@@ -86,7 +91,7 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
             found.update(new)
             first = sorted([*first, *(line for line in new if line >= after)])[: LOCKS + 1]
             yield
-        yield from prepare(state, 0)
+        yield from state.view.index()
         described: list[dict[str, Any]] = []
         for line in first[:LOCKS]:
             described += _line(state, line)

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from itertools import islice
 from typing import Any
 
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node.browsing import children, counts
 from paxoskv.scheduler import Steps
 from paxoskv.web import history, holders
 from paxoskv.web.entries import PREVIEW_BYTES, entry, from_id, identity, name, to_id
@@ -88,9 +86,9 @@ def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
     """Return the work that lists the folders and keys below a prefix, starting at `after`."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        store, size_bytes, following = state.machine.store, 0, None
+        listing, size_bytes, following = state.listing, 0, None
         found: list[dict[str, Any]] = []
-        for child in children(store, state.readable, prefix, after, is_flat):
+        for child in listing.children(prefix, after, is_flat):
             if child is not None:
                 size_bytes += len(child.name)
                 if found and (len(found) == ROWS or size_bytes > NAMES_BYTES_MAX):
@@ -99,9 +97,9 @@ def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
                 if child.is_folder:
                     found.append({"folder": name(child.name), **identity(child.name), "count": child.keys})
                 else:
-                    found.append(entry(state, child.name, store.lend(child.name), PREVIEW_BYTES))
+                    found.append(entry(state, child.name, listing.record(child.name), PREVIEW_BYTES))
             yield
-        total = yield from _count(state, prefix)
+        total = yield from listing.count(prefix)
         return {"rows": found, "next": following, "total": total, "is_partial": False}
 
     return work
@@ -112,40 +110,25 @@ def search(prefix: bytes, after: bytes, text: str) -> Work:
     wanted = text.encode().lower()
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        store = state.machine.store
+        listing = state.listing
         found: list[bytes] = []
         following: bytes | None = None
-        for start, end in state.readable.within(max(prefix, after), prefix_end(prefix)):
-            at, is_last = start, False
-            while not is_last and following is None:
-                names = list(islice(store.keys_between(at, end), _CHUNK))
-                is_last = len(names) < _CHUNK
-                for key in names if wanted in b"\n".join(names).lower() else ():  # most chunks have no match
-                    if wanted in key.lower():
-                        if len(found) == ROWS:
-                            following = key
-                            break
-                        found.append(key)
-                else:
-                    at = names[-1] + b"\0" if names else at
-                    if not is_last and state.is_late:
-                        following = at
-                yield
+        for names, bound in listing.names(prefix, after, _CHUNK):
+            if wanted in b"\n".join(names).lower():  # most chunks have no match
+                found += [key for key in names if wanted in key.lower()]
+            if len(found) > ROWS:
+                found, following = found[:ROWS], found[ROWS]
+            elif state.is_late:
+                following = bound
+            if following is not None:
+                break
+            yield
         shown = []
         for key in found:
-            shown.append(entry(state, key, store.lend(key), PREVIEW_BYTES))
+            shown.append(entry(state, key, listing.record(key), PREVIEW_BYTES))
             yield
-        total = yield from _count(state, prefix)
+        total = yield from listing.count(prefix)
         is_partial = following is not None and len(found) < ROWS
         return {"rows": shown, "next": following and to_id(following), "total": total, "is_partial": is_partial}
 
     return work
-
-
-def _count(state: State, prefix: bytes) -> Steps[int]:
-    """Return how many keys with a prefix the visitor may read."""
-    count = 0
-    for part in counts(state.machine.store, state.readable, prefix):
-        count += part
-        yield
-    return count

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from paxoskv.kv.machine import Machine
-from paxoskv.net import protocol
-from paxoskv.node.answers import Caller, Refusal
+from paxoskv.node.answers import Caller
 from paxoskv.node.api import NodeApi
-from paxoskv.node.browsing import Expiring, Readable
+from paxoskv.node.browsing import Listing, Readable
+from paxoskv.node.view import View
 from paxoskv.scheduler import Steps
 from paxoskv.web.node_view import NodeView
 
@@ -25,9 +25,18 @@ class State(NamedTuple):
     """The context of a read. The node's state may change between steps. now_s: when the read began."""
 
     node: NodeApi
-    caller: Caller
-    readable: Readable
+    listing: Listing
     now_s: float
+
+    @property
+    def view(self) -> View:
+        """The state as the visitor may read it."""
+        return self.listing.view
+
+    @property
+    def readable(self) -> Readable:
+        """The keys that the visitor may read."""
+        return self.listing.readable
 
     @property
     def machine(self) -> Machine:
@@ -41,7 +50,7 @@ class State(NamedTuple):
 
     def time_s(self, revision: int) -> float | None:
         """Return the time of a revision, or None if this node does not know it."""
-        return self.node.timekeeper.times.of(revision, self.now_s)
+        return self.view.time_s(revision, self.now_s)
 
     def left_ms(self, remaining_ms: int) -> int:
         """Return the time that a lease has left now. Log time has not advanced since the last slot."""
@@ -72,32 +81,22 @@ async def read(view: NodeView, caller: Caller, asked: ReadRequest, mark: str | N
     """
     node = view.node
     while True:
-        state = State(node, caller, node.readable(caller, asked.start, asked.end), time.time())
-        if asked.is_for_admins and not node.admin.allows(caller):
-            raise node.denial(caller)
-        rights = _rights(state)
-        about = _about(state, f"{rights}-{node.state.revision}")
+        state = State(node, node.reader.listing(caller, asked.start, asked.end), time.time())
+        if asked.is_for_admins:
+            state.view.check_admin()
+        about = _about(state, f"{node.state.rights.changes}.{caller.epoch or 0}-{node.state.revision}")
         if about["mark"] == mark:
             return {"is_same": True, **about}
-        try:
-            found = await node.scheduler.page.run(asked.work(state))
-        except Expiring as error:
-            raise Refusal(protocol.OVERLOADED, str(error)) from None
-        if _rights(state) == rights:  # otherwise permissions changed during the read
+        if (found := await node.reader.browse(asked.work(state))) is not None:
             return {**about, **found}
 
 
-def _rights(state: State) -> str:
-    """Return a string that changes with the caller's permissions."""
-    return f"{state.machine.rights.changes}.{state.caller.epoch or 0}"
-
-
 def _about(state: State, mark: str) -> dict[str, Any]:
-    node, machine = state.node, state.machine
+    node = state.node
     return {
-        "revision": machine.revision,
+        "revision": node.state.revision,
         "mark": mark,
-        "oldest": machine.compacted_revision,
+        "oldest": node.state.compacted_revision,
         "age_ms": node.freshness.age_ms(),
         "leader": node.leadership.leader or 0,
         "now_s": round(state.now_s, 3),

@@ -9,7 +9,7 @@ from paxoskv.kv import history, lines, operations
 from paxoskv.kv.commands import BadCommand, CommandTooLarge
 from paxoskv.kv.queries import Query, Shape
 from paxoskv.net import protocol
-from paxoskv.node.client_port.reads import only_line
+from paxoskv.node.view import only_line
 
 if TYPE_CHECKING:
     from tests.client.fake import FakeConnection

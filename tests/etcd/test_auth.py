@@ -10,6 +10,7 @@ from paxoskv.etcd import client, messages as m, methods
 from paxoskv.etcd.api import ROUTES
 from paxoskv.etcd.context import Context
 from paxoskv.net import passwords
+from paxoskv.node.reader import Reading
 from tests.certificates import Certificates
 from tests.etcd.conftest import Etcd, dial, error_of
 from tests.web.nodes import running
@@ -254,11 +255,12 @@ async def test_a_certificate_is_required_and_names_the_user_of_grpc_only(config,
 
 @pytest.mark.parametrize("call", [(methods.LEASES,), (methods.USER_GET, "ana"), (methods.ROLE_GET, "admin")])
 async def test_a_read_checks_the_login_again_when_the_node_has_caught_up(etcd, ana, monkeypatch, call):
-    fresh = Context.fresh
+    waiting = Reading if call == (methods.LEASES,) else Context
+    fresh = waiting.fresh
 
     async def catch_up(context):
-        monkeypatch.setattr(Context, "fresh", fresh)
+        monkeypatch.setattr(waiting, "fresh", fresh)
         await etcd(methods.USER_PASSWORD, "ana", "another")
 
-    monkeypatch.setattr(Context, "fresh", catch_up)
+    monkeypatch.setattr(waiting, "fresh", catch_up)
     assert await error_of(ana(*call)) == "UNAUTHENTICATED invalid auth token"

@@ -9,12 +9,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.etcd import ranges
-from paxoskv.etcd.context import SCANS_MAX
 from paxoskv.etcd.methods import COMPACT
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, select
 from paxoskv.kv.store import Store
+from paxoskv.node import reader, view
 from paxoskv.node.settings import parse_address
 from paxoskv.scheduler import SLICE_S
 from tests.etcd.conftest import error_of
@@ -42,34 +41,35 @@ async def paused(etcd, monkeypatch):
     """Reads of all keys count as large. They pause while they are in the returned list."""
     queries = []
 
-    def pausing(store, query):
+    def pausing(store, query, totals):
         if not query.end:
             queries.append(query)
         while query in queries:
             yield None
-        yield from select(store, query)
+        yield from select(store, query, totals)
 
-    monkeypatch.setattr(ranges, "select", pausing)
-    monkeypatch.setattr(ranges, "_TURN_KEYS_MAX", 1)
+    monkeypatch.setattr(view, "select", pausing)
+    monkeypatch.setattr(reader, "LARGE_KEYS", 1)
     await asyncio.gather(etcd.put(b"a"), etcd.put(b"b"))
     return queries
 
 
 async def test_a_small_read_passes_large_ones(etcd, paused):
-    large = asyncio.gather(*(etcd.keys() for _ in range(SCANS_MAX)))
-    await eventually(lambda: len(paused) == SCANS_MAX, 20)
+    large = asyncio.gather(*(etcd.keys() for _ in range(reader.READINGS_MAX)))
+    await eventually(lambda: len(paused) == reader.READINGS_MAX, 20)
     assert await asyncio.wait_for(etcd.keys(b"a", b"b"), 20) == [b"a"]
     paused.clear()
     await large
 
 
-async def test_a_read_of_the_present_can_be_repeated_if_compaction_overtakes_it(etcd, paused):
-    errors = asyncio.gather(error_of(etcd.keys()), error_of(etcd.keys(revision=3)))
+async def test_a_running_read_outlasts_a_compaction(etcd, paused):
+    """The read that names its revision has not begun when the compaction comes."""
+    read, error = asyncio.ensure_future(etcd.keys()), asyncio.ensure_future(error_of(etcd.keys(revision=3)))
     await eventually(lambda: len(paused) == 2, 20)
     await etcd.put(b"a")
-    await etcd(COMPACT, await etcd.put(b"a"))
+    await etcd(COMPACT, await etcd.put(b"c"))
     paused.clear()
-    assert [error.split()[0] for error in await errors] == ["UNAVAILABLE", "OUT_OF_RANGE"]
+    assert (await read, (await error).split()[0]) == ([b"a", b"b"], "OUT_OF_RANGE")
 
 
 EVERYTHING = {"key": "AA==", "range_end": "AA=="}
@@ -118,9 +118,9 @@ async def test_a_response_without_a_length_ends_an_http_1_0_connection(config, k
 async def test_a_long_read_shares_the_time_for_scans_and_a_short_one_does_not_wait_for_it():
     """P42."""
     lab = Lab()
-    context = SimpleNamespace(backend=SimpleNamespace(node=lab))
+    owner = SimpleNamespace(source=SimpleNamespace(machine=None, backlog=None), scheduler=lab.scheduler)
     lab.scheduler.scans.spend(SLICE_S)
-    short, long = (asyncio.create_task(ranges.Scan(context).count(0, keys)) for keys in (10, 3_000))
+    short, long = (asyncio.create_task(reader.Reading(owner, None, None).spend(keys)) for keys in (10, 3_000))
     await short
     assert not long.done()
     lab.end_turn()

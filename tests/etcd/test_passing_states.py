@@ -4,11 +4,12 @@ import asyncio
 
 import pytest
 
-from paxoskv.etcd import api, methods, ranges
+from paxoskv.etcd import api, methods
 from paxoskv.etcd.context import Context
 from paxoskv.kv import snapshot
 from paxoskv.kv.gaps import GapSearch
 from paxoskv.kv.records import DEADLINE
+from paxoskv.node import view
 from paxoskv.node.keys.watches import Watches
 from tests.etcd.conftest import error_of
 from tests.kv.driver import restored
@@ -107,8 +108,8 @@ async def test_a_list_goes_on_at_a_forgotten_revision_unless_its_keys_have_chang
 
 async def test_the_pages_of_a_list_at_a_forgotten_revision_share_one_search(backend, etcd, config, monkeypatch):
     searched = []
-    monkeypatch.setattr(ranges, "STEP_KEYS_MAX", 1)
-    monkeypatch.setattr(ranges, "GapSearch", lambda *search: searched.append(search) or GapSearch(*search))
+    monkeypatch.setattr(view, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(view, "GapSearch", lambda *search: searched.append(search) or GapSearch(*search))
     for key in (b"b", b"c", b"d"):
         listed = await etcd.put(key)
     for key in (b"a", b"e", b"other"):
@@ -128,7 +129,7 @@ async def test_a_list_gets_no_older_keys_when_a_longer_history_is_loaded_meanwhi
         last = await etcd.put(key)
     longer = restored(backend.node.state.snapshot(), config.kv_limits)
     forget_history(backend, config, monkeypatch)
-    monkeypatch.setattr(ranges, "GapSearch", lambda machine, *keys: machine.adopt(longer) or GapSearch(machine, *keys))
+    monkeypatch.setattr(view, "GapSearch", lambda machine, *keys: machine.adopt(longer) or GapSearch(machine, *keys))
     assert "compacted" in await error_of(etcd.keys(b"a", b"c", revision=last - 2))
 
 

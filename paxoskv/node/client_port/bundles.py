@@ -59,9 +59,8 @@ class Bundles:
     def _serve_gets(
         self, connection: BundleConnection, caller: Caller, numbers: Sequence[int], keys: Sequence[bytes], _: Waiter
     ) -> None:
-        state = self._api.state
-        found = list(map(state.store.packed, keys))
-        if state.rights.is_enforced or sum(map(len, filter(None, found))) > BUNDLED_BYTES * len(found):
+        found = self._api.reader.get_packed(keys)
+        if found is None or sum(map(len, filter(None, found))) > BUNDLED_BYTES * len(found):
             for number, key in zip(numbers, keys, strict=True):  # each is checked, and built when there is room (H5)
                 serve = partial(self._reads.serve_get, key, protocol.LINEARIZABLE, caller)
                 connection.waiter(protocol.GET, number).serve(serve)

@@ -161,7 +161,10 @@ class ClientStream(FrameStream):
         self._is_paused = True
         if self._transport and self.is_open:
             self._transport.pause_reading()
-            self._clients.api.backlog.count(self._transport)
+
+    def on_unsent(self, transport: Any) -> None:
+        """Count large answers at once. Many connections could get one before the next check (H5)."""
+        self._clients.api.backlog.count(transport)
 
     def resume_writing(self) -> None:
         """Called by the transport when most of its buffer has been sent."""

@@ -19,7 +19,7 @@ TIMEOUT_S = 0.8
 less than the second after which a client considers a silent node dead, so the client receives the reason."""
 
 Scan = Callable[[Waiter], int]
-"""Answers the waiter, and returns how many keys it looked at."""
+"""Answers the waiter or queues its own next step, and returns how many keys it looked at."""
 
 TURN_KEYS_MAX = 2_000
 """Looking at this many keys is taken to use up the time for scans in one turn of the loop."""
@@ -66,12 +66,14 @@ class ReadGate:
 
     def _serve_leased(self, serve: Serve, waiter: Waiter) -> None:
         """Compute the answer, check the lease, then reply. The lease may have expired meanwhile, as during a pause."""
-        draft: list[Any] = []
-        serve(Waiter(Callback(lambda *answer: draft.extend(answer)), waiter.number))
-        if self._engine.has_lease():
-            waiter.sink.answer(*draft)
-        else:
-            self.submit(serve, waiter)
+
+        def reply(*answer: Any) -> None:
+            if self._engine.has_lease():
+                waiter.sink.answer(*answer)
+            else:
+                self.submit(serve, waiter)
+
+        serve(Waiter(Callback(reply, waiter.sink), waiter.number))
 
     def _flush_turn(self) -> None:
         self._token += 1

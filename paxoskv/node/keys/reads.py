@@ -48,25 +48,15 @@ class Reads:
         """Return the mode for a read that may be answered later than a read lease lasts (P24)."""
         return protocol.LINEARIZABLE if mode == protocol.LEASE_READ and self._engine.replica.grants_leases else mode
 
-    def scan(self, mode: int, least: int, scan: Scan, waiter: Waiter, revision: int = 0) -> None:
-        """Queue a scan, or a read of the past at `revision`. It waits until its mode allows it, and then for its turn.
+    def scan(self, mode: int, least: int, scan: Scan, waiter: Waiter) -> None:
+        """Queue a scan. It waits until its mode allows it, and then for its turn.
 
-        A lease read waits in the opposite order, because nothing may come between checking the lease and reading (P24).
+        A lease read waits in the opposite order, because the lease may not last until its turn (P24).
         """
-        if revision:
-            self._queue_scan(lambda waiter: self._prepare(mode, least, scan, waiter, revision), waiter)
-        elif mode == protocol.LEASE_READ:
+        if mode == protocol.LEASE_READ:
             self._queue_scan(lambda waiter: self._scan_leased(scan, waiter), waiter)
         else:
             self.read(mode, least, lambda waiter: self._queue_scan(scan, waiter), waiter)
-
-    def _prepare(self, mode: int, least: int, scan: Scan, waiter: Waiter, revision: int) -> int:
-        """Index one piece of the history in this turn. Continue with the read once all of it is indexed."""
-        if self._engine.machine.prepare_past(revision):
-            self.scan(mode, least, scan, waiter, revision)
-            return PAGE_KEYS_MAX
-        self.scan(mode, least, scan, waiter)
-        return 0
 
     def _scan_leased(self, scan: Scan, waiter: Waiter) -> int:
         self.read(protocol.LEASE_READ, 0, scan, waiter)

@@ -19,8 +19,8 @@ from paxoskv.kv.store import Store
 from paxoskv.net import passwords, protocol
 from paxoskv.node import browsing
 from paxoskv.node.browsing import Readable, children
-from paxoskv.node.client_port import reads
 from paxoskv.node.keys import revision_times
+from paxoskv.node.reader import Reader
 from tests.cli.conftest import call as call
 from tests.client.fake import FakeStore, fake_cluster
 from tests.nodes import config_in, running
@@ -75,12 +75,12 @@ def test_overdue_keys_are_never_listed_and_never_make_a_long_step(monkeypatch):
 
 async def test_ls_lists_one_level_in_bounded_pages(kv, monkeypatch):
     await kv.put_all(dict.fromkeys([f"app/{number:03}/{end}" for number in range(250) for end in "ab"] + ["app/"], ""))
-    costs, serve = [], reads.ReadRequests._serve_ls
-    monkeypatch.setattr(reads.ReadRequests, "_serve_ls", lambda *args: costs.append(serve(*args)) or costs[-1])
+    costs, serve = [], Reader._step
+    monkeypatch.setattr(Reader, "_step", lambda *args: costs.append(serve(*args)) or costs[-1])
     found = await kv.ls("app/")
     assert found.children == (Child(b"app/", 1, False), *(Child(b"app/%03d/" % one, 2, True) for one in range(250)))
     assert len(costs) > 1
-    assert max(costs) <= PAGE_KEYS_MAX + 2 * reads.SEEK_KEYS
+    assert max(costs) <= PAGE_KEYS_MAX + 2 * browsing.SEEK_KEYS
     part = await kv.scoped("app/").ls(after="007/", limit=1)
     assert (part.children, part.more) == ((Child(b"008/", 2, True),), True)
     assert (await kv.ls(consistency="stale")).children == (Child(b"app/", 501, True),)
