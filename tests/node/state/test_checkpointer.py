@@ -19,7 +19,7 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import REPLIES
 from paxoskv.node import features
 from paxoskv.node.peers.messages import StateRequest
-from paxoskv.node.state import checkpointer as module, disk_room
+from paxoskv.node.state import checkpointer as module, disk_room, scrubber
 from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.state.loading import load, read
 from paxoskv.storage import checkpoints as files, pieces
@@ -485,3 +485,19 @@ async def test_a_large_checkpoint_takes_larger_steps_while_the_journal_outgrows_
             assert await checkpointer.save()
             assert max(sizes) == step_bytes
     assert not checkpoints.is_late()
+
+
+@pytest.mark.parametrize(("large_bytes", "found_s"), [(1, scrubber.FIRST_S), (1 << 30, 0.0)])
+async def test_large_checkpoints_are_verified_some_time_after_a_start_and_small_ones_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, large_bytes: int, found_s: float
+) -> None:
+    monkeypatch.setattr(files, "LARGE_BYTES", large_bytes)
+    checkpoints = await directory(tmp_path, states=(4, 7))
+    spoil(tmp_path / OLDER)
+    async with opened(tmp_path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, await load(checkpoints, journal, new))
+        checkpointer._scrub_s = 3600.0
+        for now_s in (0.0, scrubber.FIRST_S - 1, scrubber.FIRST_S):
+            checkpointer._clock = lambda now_s=now_s: now_s
+            await checkpointer._do_what_is_due()
+            assert [head.slot for _, head in checkpoints.heads] == ([7, 7] if now_s >= found_s else [7, 4])

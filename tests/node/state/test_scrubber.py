@@ -108,3 +108,14 @@ async def test_a_structure_that_cannot_be_read_ends_the_node(tmp_path: Path, mon
         disk.before = broken
         with pytest.raises(JournalFailed):
             await ScrubberHarness(journal).scrubber.sweep()
+
+
+async def test_the_first_sweep_does_not_wait_for_a_whole_interval(tmp_path: Path, monkeypatch) -> None:
+    """A start leaves the values of a large journal unverified."""
+    monkeypatch.setattr(scrubber_module, "FIRST_S", 0.0)
+    async with opened(tmp_path) as journal:
+        harness = ScrubberHarness(journal, interval_s=3600.0)
+        running = asyncio.create_task(harness.scrubber.run())
+        await eventually(lambda: harness.gauge("last_scrub_s") is not None)
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
