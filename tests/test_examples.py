@@ -45,7 +45,9 @@ def uses_asyncio(code: str) -> bool:
 def programs(page: str) -> Iterator[str]:
     for block in blocks(page):
         if block.language == "python":
-            yield ("" if re.search(r"\b(connect|serve)\(", block.text) else BLOCKING) + block.text
+            yield ("" if re.search(r"\b(connect|serve)\(", block.text) else BLOCKING) + block.text.replace(
+                "from store import kv\n", ""
+            )
     yield from fragments(read(page))
 
 

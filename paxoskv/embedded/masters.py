@@ -19,5 +19,6 @@ def master_pid() -> int:
 
 
 def _modules_of_main_thread() -> list[str]:
-    frame = sys._current_frames().get(threading.main_thread().ident or 0)
-    return [] if frame is None else [str(one.f_globals.get("__name__")) for one, _ in traceback.walk_stack(frame)]
+    """gevent gives the main thread another identity, but then the caller runs in it."""
+    frame = sys._current_frames().get(threading.main_thread().ident or 0) or sys._getframe()
+    return [str(one.f_globals.get("__name__")) for one, _ in traceback.walk_stack(frame)]

@@ -104,6 +104,10 @@ class Admin:
         if self._check(self.allows, caller, done):
             self._when_fresh(protocol.LINEARIZABLE, partial(self._finish_upgrade, is_dry_run, done), done)
 
+    def finish_own_upgrade(self, done: Done[bool]) -> None:
+        """Like `finish_upgrade`, for this node's own process, which needs no permission."""
+        self._when_fresh(protocol.LINEARIZABLE, partial(self._finish_upgrade, False, done), done)
+
     def _finish_upgrade(self, is_dry_run: bool, done: Done[bool]) -> None:
         if self._service.upgrade.finish(is_dry_run, done):
             self._service.proposals.advance()

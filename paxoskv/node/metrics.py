@@ -85,6 +85,12 @@ METRICS = (
         ("server_version",),
     ),
     Metric(
+        "server_upgrade_open",
+        GAUGE,
+        "Whether the upgrade to the running version still has to be finished.",
+        lambda source: bool(source.status["missing_features"]),
+    ),
+    Metric(
         "tls_certificate_end_timestamp_seconds",
         GAUGE,
         "Expiry of the node's certificate and of the first CA to expire, in Unix time.",

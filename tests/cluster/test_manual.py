@@ -105,7 +105,7 @@ def reader(tmp_path: Path, ports: PortLease) -> Iterator[Reader]:
 
 def examples(page: str) -> list[Block]:
     """Return the blocks of a page that run here: `make` runs already, and tests and servers run elsewhere."""
-    elsewhere = re.compile(r"^make |^(async )?def test_|^kv = paxoskv.serve\(", re.MULTILINE)
+    elsewhere = re.compile(r"^make |^(async )?def test_|^kv = paxoskv.(sync.)?serve\(|^from store ", re.MULTILINE)
     return [block for block in blocks(page) if block.language in {"sh", "python"} and not elsewhere.search(block.text)]
 
 

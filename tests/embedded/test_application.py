@@ -51,7 +51,7 @@ class Application:
     """Replicas of the application, by their index. acknowledged: the visits that were answered with success."""
 
     def __init__(self, root: Path, members: list[str], ports: PortLease) -> None:
-        [text] = [block.text for block in blocks("docs/embedding.md") if "FastAPI(" in block.text]
+        [text] = [block.text for block in blocks("docs/frameworks.md") if "FastAPI(" in block.text]
         (root / "app.py").write_text(text)
         (root / "probe.py").write_text(PROBE)
         self.root, self.members, self.ports, self.mark = root, members, ports.take(len(members)), uuid.uuid4().hex
