@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
+import sys
 import time
-from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import datetime, tzinfo
+from functools import partial
+from typing import Generic, Self, TypeVar
 
 from paxoskv import client as aio
 from paxoskv.client.calls.base import Text
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
-from paxoskv.client.recipes.terms import check_work
+from paxoskv.client.recipes.periodic_job import function_of
+from paxoskv.client.recipes.work import Work, call_blocking, check_work, failure_of
 from paxoskv.errors import LeaseLost
 from paxoskv.sync.facade import Attribute, Part, acquiring, blocking, direct, entering, gathering, iterating, making
 from paxoskv.sync.mirrors import Cache as Cache  # a released import path
 from paxoskv.sync.store import Lost, Store, asyncio_store
-from paxoskv.sync.thread import left
+from paxoskv.sync.thread import Acquisition, left
 
 H_co = TypeVar("H_co", bound=AioHolding, covariant=True)
-
-Work = Callable[[], object]
-"""The work of a holder."""
 
 
 async def _given_back(holding: AioHolding, was_acquired: bool) -> None:
@@ -105,22 +107,29 @@ class Election(Holding[aio.Election]):
     leader = blocking(aio.Election.leader)
     observe = iterating(aio.Election.observe)
 
-    def lead(self, work: Work) -> None:
+    def lead(self, work: Work, stop: Work | None = None) -> None:
         """Call `work` whenever this candidate leads. Campaign again after an outage, lost leadership or an error.
 
-            leadership = paxoskv.sync.Election(kv, "scheduler")
-            leadership.lead(schedule)
+            paxoskv.sync.Election(kv, "scheduler").lead(scheduler.resume, scheduler.pause)
 
-        work: must return soon after `leadership.is_lost`, and can wait for that with `leadership.lost.wait(60)`. Its
-        errors are logged, and other candidates then get their turn first. This returns when `work` returns while still
-        leading, or the client closes.
+        With `stop`, `work` starts something and returns, and `stop` is called when the term ends. Without it, `work`
+        must return soon after `is_lost`, and can wait for that with `lost.wait(60)`. Errors of `work` are logged, and
+        other candidates then get their turn first. This returns when the client closes, or when `work` without `stop`
+        returns while still leading.
         Raises: errors that a retry cannot fix, such as PermissionDenied.
         """
-        check_work(work, is_blocking=True)
+        for function in (work,) if stop is None else (work, stop):
+            check_work(function, is_blocking=True)
         terms = self._aio._terms(time.monotonic)
         while not terms.is_over:
             with terms.term(), self, terms.work(self):
-                work()
+                call_blocking(work)
+                if stop is not None:
+                    try:
+                        self.lost.wait()
+                    finally:
+                        with terms.stopping():
+                            call_blocking(stop)
             for pause_s in terms.pauses():
                 time.sleep(pause_s)
 
@@ -132,19 +141,42 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
         self,
         kv: Store,
         name: Text,
-        period_s: float,
+        period_s: float | None = None,
         *,
+        cron: str | None = None,
+        timezone: str | tzinfo | None = None,
         ttl_s: float = 10.0,
         value: Text = b"",
         timeout_s: float | None = None,
     ) -> None:
-        super().__init__(
-            aio.PeriodicJob(asyncio_store(kv), name, period_s, ttl_s=ttl_s, value=value, timeout_s=timeout_s), kv
+        job = aio.PeriodicJob(
+            asyncio_store(kv),
+            name,
+            period_s,
+            cron=cron,
+            timezone=timezone,
+            ttl_s=ttl_s,
+            value=value,
+            timeout_s=timeout_s,
         )
+        super().__init__(job, kv)
 
+    __exit__ = blocking(aio.PeriodicJob.__aexit__)
     is_done = blocking(aio.PeriodicJob.is_done)
     finish = blocking(aio.PeriodicJob.finish)
+    last_run = blocking(aio.PeriodicJob.last_run)
+    reset = blocking(aio.PeriodicJob.reset)
     period = Attribute[int](aio.PeriodicJob.period)
+    due = Attribute[datetime](aio.PeriodicJob.due)
+    _is_done = blocking(aio.PeriodicJob._is_done)
+    _begin = blocking(aio.PeriodicJob._begin)
+    _fail = blocking(aio.PeriodicJob._fail)
+    _find_due = blocking(aio.PeriodicJob._find_due)
+
+    def __enter__(self) -> Self:  # type: ignore[override]  # the base class has a wrapper of the same type
+        enter = partial(self._aio._enter_block, function_of(sys._getframe(1)))
+        Acquisition(enter, partial(left, self._aio)).call(self._running())
+        return self
 
     def run(self, work: Work) -> bool:
         """Run `work` unless it has run in this period. Return whether this call ran it.
@@ -154,20 +186,38 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
         Raises: LeaseLost after a long pause or disconnection, when another host may repeat the work; TimeoutError.
         """
         check_work(work, is_blocking=True)
-        period, was_done = self.period, False
-        if self.is_done(period):
+        wanted, was_done = self.period, False
+        if self._is_done(wanted):
             return False
         try:
-            with self:
-                if self.is_done(period):
+            with Holding(self._aio, self):
+                period = self._begin(wanted)
+                if period is None:
                     return False
-                work()
+                try:
+                    call_blocking(work)
+                except Exception as error:
+                    with suppress(RuntimeError):  # the client was closed
+                        self._fail(failure_of(error))
+                    raise
                 self.finish(period)
                 was_done = True
         except LeaseLost:  # a loss after the work has finished does not matter
             if not was_done:
                 raise
         return True
+
+    def run_forever(self, work: Work) -> None:
+        """Run `work` at the start of each period, until the client closes. See `paxoskv.PeriodicJob.run_forever`."""
+        check_work(work, is_blocking=True)
+        self._running().refuse_fork()
+        rounds = self._aio._rounds(time.monotonic)
+        while not rounds.is_over():
+            with rounds.round():
+                if rounds.may_try(self._find_due(rounds.began_s)):
+                    self.run(work)
+            for pause_s in rounds.pauses():
+                time.sleep(pause_s)
 
 
 class RateLimiter(Part[aio.RateLimiter]):

@@ -15,8 +15,9 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.watches import retried
 from paxoskv.client.recipes.line import directory, unless_lost
 from paxoskv.client.recipes.locks import Holding
-from paxoskv.client.recipes.terms import Terms, Work, check_work
+from paxoskv.client.recipes.terms import Terms
 from paxoskv.client.recipes.waiters import Waiters, waiters_now
+from paxoskv.client.recipes.work import Work, call_on_loop, check_work, uncancelled
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import Compacted, LeaseLost
@@ -56,23 +57,28 @@ class Election(Holding):
             raise LeaseLost("nothing was proclaimed: leadership was lost")
         self._value = content
 
-    async def lead(self, work: Work) -> None:
+    async def lead(self, work: Work, stop: Work | None = None) -> None:
         """Call `work` whenever this candidate leads. Campaign again after an outage, lost leadership or an error.
 
             await Election(kv, "scheduler").lead(schedule)
+            await Election(kv, "scheduler").lead(scheduler.resume, scheduler.pause)
 
         work: an `async def` function, cancelled when leadership is lost. Its errors are logged, and other candidates
         then get their turn first. This returns when `work` returns or the client closes.
+        stop: called when the term ends. `work` then only starts something, and the term goes on when it returns. Both
+        may be plain functions, which are called on the loop.
         Raises: errors that a retry cannot fix, such as PermissionDenied.
         """
-        check_work(work)
+        for function in (work,) if stop is None else (work, stop):
+            check_work(function)
         terms = self._terms(asyncio.get_running_loop().time)
+        during = work if stop is None else partial(_between, work, stop, terms)
         while not terms.is_over:
             with terms.term():
                 async with self:
                     lease = self._held().lease
                     with terms.work(lease):
-                        await unless_lost(lease, _uncancelled(work))
+                        await unless_lost(lease, uncancelled(during))
             for pause_s in terms.pauses():
                 await asyncio.sleep(pause_s)
 
@@ -125,15 +131,15 @@ class Election(Holding):
                 yield _first(standing)
 
 
-async def _uncancelled(work: Work) -> None:
-    """Run `work`. Raises: RuntimeError if it awaited something that was cancelled, which must not cancel the caller."""
+async def _between(start: Work, stop: Work, terms: Terms) -> None:
+    """Call `start`, and `stop` when this is cancelled."""
     try:
-        await work()
-    except asyncio.CancelledError as error:
-        task = asyncio.current_task()
-        if task is None or task.cancelling():
-            raise
-        raise RuntimeError("the work waited for something that was cancelled") from error
+        await call_on_loop(start)
+        await asyncio.Event().wait()
+    except asyncio.CancelledError:
+        with terms.stopping():
+            await call_on_loop(stop)
+        raise
 
 
 def _first(line: dict[bytes, Entry]) -> Entry | None:

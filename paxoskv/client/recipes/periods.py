@@ -27,7 +27,12 @@ def to_period_s(period_s: float) -> float:
     return period_s
 
 
+def now_s() -> float:
+    """Return the seconds since 1970 by this host's clock."""
+    return time.time()
+
+
 def period_now(period_s: float) -> Period:
     """Return the current period by this host's clock."""
-    number, gone_s = divmod(time.time(), period_s)
+    number, gone_s = divmod(now_s(), period_s)
     return Period(int(number), period_s - gone_s)

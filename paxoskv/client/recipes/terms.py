@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import inspect
 import logging
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Protocol
+from typing import Protocol
 
 from paxoskv.client.recipes.line import RETRY_S, TEMPORARY
+from paxoskv.client.recipes.work import UnusableWork
 
 log = logging.getLogger(__name__)
 
@@ -16,17 +16,8 @@ FIRST_S = 1.0
 LONGEST_S = 60.0
 """The first and the longest pause after failed work. It doubles each time, and lets another candidate lead."""
 
-
-Work = Callable[[], Coroutine[Any, Any, object]]
-"""The work of a holder: an `async def` function, cancelled when the lock or leadership is lost."""
-
-
-def check_work(work: object, *, is_blocking: bool = False) -> None:
-    """Refuse work that could never run, and would count as done or fail forever. Raises: TypeError."""
-    if not callable(work):
-        raise TypeError(f"the work must be a function, not {type(work).__name__}: pass it without calling it")
-    if is_blocking and inspect.iscoroutinefunction(work):
-        raise TypeError("the work is an `async def` function, which the recipes of `paxoskv.sync` cannot run")
+AT_ONCE_S = 1.0
+"""Work that returns within this time has probably only started something."""
 
 
 class CanBeLost(Protocol):
@@ -65,7 +56,7 @@ class Terms:
                 self.is_over = True
             elif isinstance(error, TEMPORARY if self._began_s else (*TEMPORARY, TimeoutError)):
                 log.warning("%s: not leading, campaigning again: %s", self._what, error)
-            elif not self._began_s:
+            elif not self._began_s or isinstance(error, UnusableWork):
                 log.error("%s: stopped campaigning: %s", self._what, error)
                 raise
             else:
@@ -78,6 +69,20 @@ class Terms:
         self._began_s = self._clock()
         yield
         self.is_over = not lead.is_lost
+        if self.is_over and self._clock() - self._began_s < AT_ONCE_S:
+            log.warning(
+                "%s: the work returned at once, so the next candidate leads. If it has started something that keeps"
+                " running, such as a scheduler, call `lead(start, stop)`",
+                self._what,
+            )
+
+    @contextmanager
+    def stopping(self) -> Iterator[None]:
+        """Wrap the function that ends a term. Its error is logged here, because the term may be ending with another."""
+        try:
+            yield
+        except Exception:
+            log.exception("%s: the function that stops the leader's work failed, so that may still run", self._what)
 
     def pauses(self) -> Iterator[float]:
         """Yield short sleeps until the next term, so that closing the client is noticed soon."""

@@ -190,3 +190,35 @@ async def test_the_blocking_client_leads_for_ever_too(
     await asyncio.wait_for(leading, PATIENCE_S)
     assert calls == 3
     assert "the leader's work failed" in caplog.text
+
+
+async def test_work_that_returns_at_once_gets_a_warning(kv: client.Client, caplog: pytest.LogCaptureFixture) -> None:
+    await Election(kv, "name").lead(lambda: asyncio.sleep(2 * terms.AT_ONCE_S))
+    assert not caplog.text
+    await Election(kv, "name").lead(list)
+    assert "call `lead(start, stop)`" in caplog.text
+
+
+async def test_each_start_that_succeeds_is_followed_by_a_stop(
+    kv: client.Client, other: client.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    calls: list[str] = []
+    leadership = Election(kv, "name")
+
+    async def start() -> None:
+        calls.append("start")
+        if len(calls) == 1:
+            raise KeyError
+
+    async def stop() -> None:
+        calls.append("stop")
+        raise IndexError
+
+    leading = asyncio.create_task(leadership.lead(start, stop))
+    await eventually(lambda: len(calls) == 2, PATIENCE_S)
+    await other.delete(leadership.key)
+    await eventually(lambda: len(calls) == 4, PATIENCE_S)
+    await kv.close()
+    await asyncio.wait_for(leading, PATIENCE_S)
+    assert calls == ["start", "start", "stop", "start", "stop"]
+    assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [KeyError, IndexError, IndexError]

@@ -1,0 +1,39 @@
+"""The record of a job's last run, which clients write as JSON and `paxoskv locks` and the page show."""
+
+from __future__ import annotations
+
+import msgspec
+
+FOLDER = b"/.job.done/"
+"""Follows the name of a job in the keys that outlast its runs."""
+LAST = FOLDER + b"last"
+
+_BYTES_MAX = 8192
+_TIME_S_MAX = 2.5e11
+"""Later times have no date."""
+
+
+class JobRun(msgspec.Struct, frozen=True):
+    """A run of a job that has ended. One whose process died leaves no record.
+
+    started_s: seconds since 1970, by the clock of its host. error: why it failed, or "" if it succeeded.
+    schedule: the length of the period, or the cron expression, with the time zone. due_s: the start of its period.
+    """
+
+    started_s: float
+    duration_s: float
+    host: str
+    pid: int
+    error: str
+    schedule: str
+    due_s: float
+
+
+def parse_run(value: bytes) -> JobRun | None:
+    """Return the run in a value, or None if it is none. Any writer of the store may have put it there."""
+    try:
+        run = msgspec.json.decode(value, type=JobRun) if len(value) <= _BYTES_MAX else None
+    except (ValueError, RecursionError):
+        return None
+    is_sound = run is not None and all(0 <= one < _TIME_S_MAX for one in (run.started_s, run.duration_s, run.due_s))
+    return run if is_sound else None

@@ -1,0 +1,97 @@
+"""Schedules divide time without a gap, also where the clocks change."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from itertools import pairwise
+from zoneinfo import ZoneInfo
+
+import pytest
+from hypothesis import given, settings, strategies as st
+
+from paxoskv import BadRequest
+from paxoskv.client.recipes.schedules import to_schedule
+from paxoskv.kv.job_runs import parse_run
+
+CHANGES = {
+    "Europe/Berlin": ("2027-03-28", "2027-10-31"),
+    "America/Santiago": ("2026-04-05", "2026-09-06"),  # at midnight
+    "America/Havana": ("2026-03-08", "2026-11-01"),  # midnight comes twice
+    "Australia/Lord_Howe": ("2026-04-05", "2026-10-04"),  # by half an hour
+}
+
+
+def midnight_s(day):
+    return datetime.fromisoformat(day).replace(tzinfo=UTC).timestamp()
+
+
+def starts(cron, day, count):
+    schedule = to_schedule(None, cron, "Europe/Berlin")
+    periods = [schedule.at(midnight_s(day))]
+    while len(periods) < count:
+        periods.append(schedule.after(periods[-1]))
+    return [f"{datetime.fromtimestamp(period.start_s, schedule.zone):%d %H:%M%z}" for period in periods]
+
+
+def test_a_time_that_is_skipped_or_repeated_comes_once():
+    assert starts("30 2 * * *", "2027-03-28", 3) == ["27 02:30+0100", "28 03:00+0200", "29 02:30+0200"]
+    assert starts("30 2 * * *", "2027-10-31", 3) == ["30 02:30+0200", "31 02:30+0200", "01 02:30+0100"]
+    assert starts("@hourly", "2027-10-31", 3) == ["31 02:00+0200", "31 02:00+0100", "31 03:00+0100"]
+
+
+@pytest.mark.parametrize("zone", CHANGES)
+@pytest.mark.parametrize("when", [86400, "@daily", "30 2 * * *", "0,15 0-3 * * *", "*/45 * * * *", "0 30 2 * * *"])
+def test_all_hosts_agree_on_the_periods_whenever_they_look(zone, when):
+    arguments = (None, when, zone) if isinstance(when, str) else (when, None, ZoneInfo(zone))
+    for day in CHANGES[zone]:
+        times_s = [midnight_s(day) + 899.5 * step for step in range(-110, 110)]
+        periods = [to_schedule(*arguments).at(time_s) for time_s in times_s]
+        assert all(period.start_s <= time_s < period.end_s for period, time_s in zip(periods, times_s, strict=True))
+        for before, period in pairwise(dict.fromkeys(periods)):
+            assert before.end_s <= period.start_s
+            assert before.number < period.number
+            assert to_schedule(*arguments).numbered(period.number) == period
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error", "words"),
+    [
+        ((None, None, None), TypeError, "either period_s or cron"),
+        ((60, "@daily", None), TypeError, "either period_s or cron"),
+        (("0 3 * * *", None, None), TypeError, r"pass cron='0 3 \* \* \*'"),
+        ((None, 60, None), TypeError, "must be a str"),
+        ((None, "0 24 * * *", None), BadRequest, "bad hour"),
+        ((None, "@reboot", None), BadRequest, "wrong number of fields"),
+        ((None, "0 0 30 2 *", None), BadRequest, "bad day-of-month"),
+        ((None, "0 0 */31 2 1#5", None), BadRequest, "no day matches"),
+        ((None, "@daily", "Berlin"), BadRequest, "no time zone 'Berlin'"),
+        ((None, "@daily", "Europe"), BadRequest, "no time zone"),
+        ((None, "@daily", ""), BadRequest, "no time zone"),
+        ((None, "@daily", 2), TypeError, "must be a name"),
+        ((3600, None, "Europe/Berlin"), BadRequest, "whole days"),
+    ],
+)
+def test_a_wrong_schedule_is_refused_with_its_cause(arguments, error, words):
+    with pytest.raises(error, match=words):
+        to_schedule(*arguments)
+
+
+FIELD = st.one_of(st.just("*"), st.sampled_from("1234567"), st.text("0123*/,-#LW", min_size=1, max_size=4))
+
+
+@settings(max_examples=150)
+@given(st.one_of(st.text("1* @\n\0\u0663"), st.lists(FIELD, min_size=5, max_size=6).map(" ".join)))
+def test_any_text_is_a_schedule_or_is_refused(text):
+    try:
+        schedule = to_schedule(None, text, "Europe/Berlin")
+    except BadRequest:
+        return
+    assert schedule.at(1.8e9).start_s <= 1.8e9 < schedule.at(1.8e9).end_s
+
+
+@given(st.binary(max_size=30), st.integers(0, 110), st.integers(0, 9))
+def test_a_damaged_record_of_a_run_is_a_run_or_none(damage, at, cut):
+    record = b'{"started_s":1e9,"duration_s":2,"host":"h","pid":7,"error":"","schedule":"60.0","due_s":999999960}'
+    assert parse_run(record).pid == 7
+    run = parse_run(record[:at] + damage + record[at + cut :])
+    assert run is None or datetime.fromtimestamp(run.started_s, UTC)
