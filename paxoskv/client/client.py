@@ -19,6 +19,7 @@ from paxoskv.client.store import Store
 from paxoskv.client.tls import to_context
 from paxoskv.client.transport.background import BackgroundTasks, Cleanups
 from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport.follower import LeaseFollower
 from paxoskv.client.transport.keeper import LeaseKeeper, boot_s
 from paxoskv.client.transport.login import PLAIN, Security, to_login
 from paxoskv.client.transport.navigator import Navigator
@@ -95,6 +96,7 @@ class LoopParts:
         self.keepalive = WatchKeepalive(self.channel, self._background)
         self.cleanups = Cleanups(self._background)
         self.keeper = LeaseKeeper(self.writer, boot_s, self._background, self.cleanups)
+        self.follower = LeaseFollower(self.channel, self._background)
         self._navigator = Navigator(self.channel, endpoints, silence_s / 2, timeout_s, random, security)
         self._timeout_s = timeout_s
         self._navigating: asyncio.Task[None] | None = None
@@ -215,7 +217,7 @@ class Client(Store):
         expect_buffers(_LARGE_ANSWER_BYTES)
         self._parts = parts = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, state.security)
         state.channel, state.writer, state.keepalive = parts.channel, parts.writer, parts.keepalive
-        state.keeper, state.cleanups = parts.keeper, parts.cleanups
+        state.keeper, state.follower, state.cleanups = parts.keeper, parts.follower, parts.cleanups
         await parts.enter(self._waits)
         state.life = _until_dropped(parts)
         parts.keeper.client = weakref.ref(state.life)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from types import TracebackType
 from typing import Self
 
@@ -12,7 +13,7 @@ from paxoskv.client.caller import BLOCKED
 from paxoskv.client.results import LeaseNumber
 from paxoskv.client.transport.keeper import KeptLease, LeaseOwner
 from paxoskv.client.transport.state import ClientState
-from paxoskv.errors import LeaseLost, LeaseNotFound
+from paxoskv.errors import LeaseLost, LeaseNotFound, OutcomeUnknown, PaxoskvError
 
 GIVE_UP_S = 1.0
 """The longest wait for a revocation by a caller that was cancelled, has failed or has timed out."""
@@ -49,16 +50,8 @@ class Lease:
         return f"<Lease {self._kept.id} of {self._kept.ttl_s:g} s{', lost' if self._kept.is_lost else ''}>"
 
     async def __aenter__(self) -> Self:
-        if self._kept is not None:
-            raise RuntimeError("a lease can only be entered once: create a new one")
-        self._state.now_s()
-        keeper = self._state.keeper
-        if keeper.is_closed:
-            raise RuntimeError("the client was closed")
-        sent_s = keeper.clock()
-        id, ttl_s = await self._begin()
-        lease_owner = self._owner or LeaseOwner(self, f"lease {id}", BLOCKED.get())
-        self._kept = keeper.keep(id, ttl_s, sent_s, lease_owner)
+        sent_s = self._now_s_at_entry()
+        self._keep(*await self._begin(), sent_s)
         return self
 
     async def __aexit__(
@@ -83,7 +76,7 @@ class Lease:
         self._let_go(kept)
         keeper = self._state.keeper
         try:
-            if keeper.is_closed:  # closing has revoked it
+            if keeper.is_closed or kept.is_revoked:  # closing has revoked it too
                 return not was_lost
             revoking = keeper.revoke(kept.id, kept)  # even a lost one may outlast an outage in the store
             done, _ = await asyncio.wait((revoking,), timeout=self._waits_s(patience_s, was_lost))
@@ -140,6 +133,38 @@ class Lease:
         """Raises: LeaseLost if the lease has ended, or may have."""
         if self.is_lost:
             raise LeaseLost(self._why_lost())
+
+    @contextmanager
+    def _acquiring(self, id: int, ttl_s: float) -> Iterator[None]:
+        """Wrap a write that grants this lease under a chosen number. The lease is entered unless that is refused.
+
+        So `end` and closing the client also revoke a lease whose outcome is unknown. Its key would block others.
+        """
+        kept = self._keep(id, ttl_s, self._now_s_at_entry())
+        kept.was_acquired = kept.is_in_doubt = kept.is_renewing = True  # a renewal could overtake the grant
+        try:
+            yield
+        except PaxoskvError as error:
+            if not isinstance(error, OutcomeUnknown):
+                self._kept = None
+                self._state.keeper.drop(kept)
+            raise
+        kept.is_in_doubt = kept.is_renewing = False
+        self._state.keeper.schedule(kept)
+
+    def _now_s_at_entry(self) -> float:
+        """Return the keeper's time. Raises: RuntimeError if the lease cannot be entered."""
+        if self._kept is not None:
+            raise RuntimeError("a lease can only be entered once: create a new one")
+        self._state.now_s()
+        if self._state.keeper.is_closed:
+            raise RuntimeError("the client was closed")
+        return self._state.keeper.clock()
+
+    def _keep(self, id: int, ttl_s: float, sent_s: float) -> KeptLease:
+        lease_owner = self._owner or LeaseOwner(self, f"lease {id}", BLOCKED.get())
+        self._kept = self._state.keeper.keep(id, ttl_s, sent_s, lease_owner)
+        return self._kept
 
     def _let_go(self, kept: KeptLease) -> None:
         self._was_given_up = True

@@ -37,6 +37,7 @@ from paxoskv.kv.replies import Number
 from paxoskv.kv.schema import (
     KINDS,
     OPERATIONS,
+    Acquire,
     Command,
     Grant,
     KeepAlive,
@@ -118,7 +119,7 @@ def admit(
         _check_limits(command, len(encoded), limits)
     if not len(encoded) <= limits.key_bytes_max <= limits.value_bytes_max:  # a short command has only short fields
         _check_lengths(command, limits)
-    if user is not None and (has_users or isinstance(command, OpenSession | Grant)):
+    if user is not None and (has_users or isinstance(command, OpenSession | Grant | Acquire)):
         _check_user(user)
         encoded = pack((ON_BEHALF, 0, 0, 0, user, encoded))
         command.user = user  # type: ignore[misc]  # a ClassVar, so that it is not encoded
@@ -157,12 +158,10 @@ def _check_limits(command: Command, size_bytes: int, limits: KvLimits) -> None:
         if operations > most or compares > most:
             counted = f"{operations} operations" if operations > most else f"{compares} compares"
             raise CommandTooLarge(f"the transaction has {counted}: at most {most} are allowed")
-    elif isinstance(command, Grant) and not limits.lease_ttl_ms_min <= command.ttl_ms <= limits.lease_ttl_ms_max:
-        raise BadCommand(
-            f"the TTL of a lease must be {limits.lease_ttl_ms_min} to {limits.lease_ttl_ms_max} ms, not"
-            f" {command.ttl_ms}"
-        )
-    elif isinstance(command, KeepAlive) and (count := len(command.leases)) > limits.keep_alive_leases_max:
+    shortest, longest = limits.lease_ttl_ms_min, limits.lease_ttl_ms_max
+    if isinstance(command, Grant | Acquire) and not shortest <= command.ttl_ms <= longest:
+        raise BadCommand(f"the TTL of a lease must be {shortest} to {longest} ms, not {command.ttl_ms}")
+    if isinstance(command, KeepAlive) and (count := len(command.leases)) > limits.keep_alive_leases_max:
         raise CommandTooLarge(f"{count} leases at once: at most {limits.keep_alive_leases_max} are allowed")
 
 

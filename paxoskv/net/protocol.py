@@ -42,6 +42,8 @@ reused while open. Fields in braces may be omitted from the right, and default t
     [UPGRADE, number, rehearse]                                           finish an upgrade; ask again until it is
     [LOGIN,  number, user, secret]                                        secret: a password, or a token for one
     [RIGHTS, number]                                                      users and roles, for administrators
+    [FOLLOW, number, leases]                                              8 bytes each, little-endian; see DETACHED
+    [HOLDERS, number, prefix, after, is_name]                             the lines whose names begin with, or are, that
 
 An interval is start <= key < end; end b"" is the end of all keys, and that of the key k alone is k + b"\0".
 
@@ -84,6 +86,8 @@ Answers come in any order. The first item is the request's number, and the secon
                                                            [[role, [[start, end, access], ...]], ...]
                                                            {, takes_hard      1 if all members know such verifiers
                                                            {, [role, ...]}}]  those that may take backups
+    FOLLOW  [number, OK, ballot, revision, slot, [key_count, ...]]        0 if the lease is gone, or not the user's
+    HOLDERS [number, OK, ballot, revision, slot, [line, ...], resume]     line: see `paxoskv.kv.holders`
     any     [number, status, message, retry_after_ms {, more}]            status: one of the errors below
 
 Only the leader makes a change. Other nodes answer UNAVAILABLE. wish: see the node's `membership`. rehearse: 1 for
@@ -120,6 +124,8 @@ Number 0 marks a notification, not an answer:
     [0, LEADER, leader, leader_endpoint {, endpoints}]       leader 0: none is known just now
     [0, GOODBYE, reason]                           the server closes; open requests: outcome unknown; watches end
     [0, PROGRESS, revision, age_ms]                every watch of this connection has all events up to `revision`
+    [0, DETACHED, lease]                           the lease may have lost a key; sent once for each FOLLOW that counted
+                                                   any, and only to the connection that has asked last
 """
 
 from __future__ import annotations
@@ -137,7 +143,9 @@ COLUMNS = "columns"
 """The feature by which a client announces that it reads pages of ranges as columns."""
 CRC_PIECES = "crc pieces"
 """The feature by which a client announces that the copy for a backup may use CRC-32; see `paxoskv.storage.pieces`."""
-CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES)
+HOLDING = "holding"
+"""The feature by which a node announces that it knows FOLLOW, HOLDERS, and the commands ACQUIRE and RELEASE."""
+CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES, HOLDING)
 WANTS_TLS = 1
 """Marks a refusal that was sent in plain text because the port requires TLS."""
 
@@ -160,6 +168,8 @@ LS = 18
 HISTORY = 19
 LOGIN = 20
 RIGHTS = 21
+FOLLOW = 30
+HOLDERS = 31
 KINDS = {
     WRITE: "write",
     GET: "get",
@@ -180,6 +190,8 @@ KINDS = {
     HISTORY: "history",
     LOGIN: "login",
     RIGHTS: "rights",
+    FOLLOW: "follow",
+    HOLDERS: "holders",
 }
 
 LINEARIZABLE = 0
@@ -266,6 +278,10 @@ EVENTS = 50
 LEADER = 100
 GOODBYE = 101
 PROGRESS = 102
+DETACHED = 103
+
+FOLLOWED_MAX = 1_000
+"""The most leases in one FOLLOW."""
 
 _ARRAY_ITEMS_MAX = 1 << 16
 _FIXARRAY = 0x90

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import struct
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -47,6 +48,7 @@ KINDS = {
     protocol.BACKUP: "backup",
     protocol.PART: "part",
     protocol.LOGIN: "login",
+    protocol.FOLLOW: "follow",
 }
 EXECUTED = (replies.APPLIED, replies.COMPARE_FAILED)
 LIMITS = KvLimits()
@@ -101,6 +103,7 @@ class FakeConnection(asyncio.Protocol):
         self.transport: asyncio.Transport
         self.welcomed = False
         self.watches: dict[int, serving.FakeWatch] = {}
+        self.followed: dict[int, set[bytes]] = {}  # leases, with their keys
         self._reader = FrameReader(CLIENT_FRAME_BYTES_MAX)
 
     def connection_made(self, transport: Any) -> None:
@@ -128,7 +131,7 @@ class FakeNode:
     plan[name]: actions for the next requests of that name, one each. always[name]: for all after them; `serve` if
     nothing is said. greeting: raw bytes instead of the welcome; b"" for silence. payloads: all requests received.
     told_revision: up to which it tells watches, None for all; a change shows with the next slot, or `feed`.
-    told_keys: how many keys its answers to ranges have held.
+    told_keys: how many keys its answers to ranges have held. features: those of its welcome; by default it is old.
     """
 
     def __init__(self, number: int = 1, store: FakeStore | None = None) -> None:
@@ -146,6 +149,7 @@ class FakeNode:
         self.accepted = 0
         self.told_revision: int | None = None
         self.told_keys = 0
+        self.features: tuple[str, ...] = ()
         self.port = RESERVED_PORTS.take()
         self._server: asyncio.Server | None = None
         self.store.on_applied.append(self.feed)
@@ -178,6 +182,10 @@ class FakeNode:
         for connection in self.connections:
             for number in list(connection.watches):
                 serving.feed(connection, number)
+            for lease, keys in list(connection.followed.items()):
+                if not keys.issubset(self.store.machine.leased(lease)):
+                    del connection.followed[lease]
+                    connection.send(0, protocol.DETACHED, lease)
 
     def received(self, name: str) -> list[bytes]:
         """Return the payloads of all requests called `name`."""
@@ -211,7 +219,8 @@ class FakeNode:
         assert protocol.decode(payload)[:2] == (protocol.MAGIC, protocol.PROTOCOL), payload
         connection.welcomed = True
         where = self.leader_endpoint or self.endpoint
-        connection.send(protocol.MAGIC, protocol.PROTOCOL, self.cluster, self.number, self.leader, where)
+        newer = ((), self.features) if self.features else ()
+        connection.send(protocol.MAGIC, protocol.PROTOCOL, self.cluster, self.number, self.leader, where, *newer)
 
     def on_request(self, connection: FakeConnection, payload: bytes) -> None:
         request = protocol.decode(payload)
@@ -224,7 +233,14 @@ class FakeNode:
 
 def serve(connection: FakeConnection, request: Request) -> None:
     """Do and answer as a healthy leader."""
-    serving.serve(connection, request)
+    (_follow if request[0] == protocol.FOLLOW else serving.serve)(connection, request)
+
+
+def _follow(connection: FakeConnection, request: Request) -> None:
+    machine = connection.node.store.machine
+    keys = {lease: set(machine.leased(lease)) for (lease,) in struct.iter_unpack("<Q", request[2])}
+    connection.followed |= keys
+    connection.send(request[1], protocol.OK, BALLOT, machine.revision, machine.applied_slot, [*map(len, keys.values())])
 
 
 def hold(connection: FakeConnection, request: Request) -> None:

@@ -41,7 +41,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 def wake(kv: client.Client) -> None:
     """Let the keeper of a client look at the clock."""
-    kv._state.keeper._wake.set()
+    kv._state.keeper._look()
 
 
 class TestByHand:
@@ -341,6 +341,7 @@ async def test_closing_the_client_loses_its_leases_and_leaves_no_task(node: Fake
     async with client.connect(node.endpoint) as kv:
         lease = kv.lease(LONG_S)
         await lease.__aenter__()
+        wake(kv)
         assert len(asyncio.all_tasks()) == 3, "the test, the navigator, the keeper"
     assert lease.lost.is_set()
     assert asyncio.all_tasks() == {asyncio.current_task()}
@@ -350,6 +351,7 @@ async def test_the_keeper_goes_with_the_last_lease(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv:
         for _ in range(3):
             async with kv.lease(LONG_S):
+                wake(kv)
                 assert len(asyncio.all_tasks()) >= 3
             await eventually(lambda: len(asyncio.all_tasks()) == 2, PATIENCE_S)
 

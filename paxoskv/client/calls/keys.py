@@ -26,6 +26,7 @@ from paxoskv.client.results import (
 from paxoskv.client.steps import put_options, scoped
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import GetAnswer, WriteAnswer
+from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, NotANumber, NumberOverflow, TooLarge, Unavailable
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
@@ -292,17 +293,8 @@ class KeyCalls(Calls):
         Raises: Refused, with the index of the refused operation. Nothing is applied in that case.
         """
         operation, scope = ops.txn(compare, then, otherwise), self._prefix
-
-        def parse(answer: Fields) -> WriteAnswer:
-            ballot, reply = answers.write_answer(answer)
-            code, revision, slot = reply[:3]
-            if code == replies.APPLIED:
-                result = outcomes.carried_out(operation, reply[3:5], scope, (revision, slot, ballot))
-                return ballot, (code, revision, slot, result)
-            return ballot, reply
-
         result: TxnResult
-        _, (_, _, _, result) = await self._write_keys(scoped(operation, scope), parse)
+        _, (_, _, _, result) = await self._write_keys(scoped(operation, scope), txn_parser(operation, scope))
         return result
 
     async def _number(self, operation: ops.Operation[int]) -> tuple[int, int, int, Ballot]:
@@ -405,3 +397,17 @@ def _batches(pairs: Iterable[Pair]) -> Iterator[list[Pair]]:
         batch[key] = value
     if batch:
         yield list(batch.items())
+
+
+def txn_parser(txn: operations.Operation, scope: bytes) -> Parse:
+    """Return the parser of the answer to a transaction. It puts a TxnResult after the slot of an applied one."""
+
+    def parse(answer: Fields) -> WriteAnswer:
+        ballot, reply = answers.write_answer(answer)
+        code, revision, slot = reply[:3]
+        if code == replies.APPLIED:
+            result = outcomes.carried_out(txn, reply[3:5], scope, (revision, slot, ballot))
+            return ballot, (code, revision, slot, result)
+        return ballot, reply
+
+    return parse

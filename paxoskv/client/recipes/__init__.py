@@ -1,4 +1,4 @@
-"""Coordination recipes, built on the store's public calls.
+"""Coordination recipes, built on keys and leases.
 
     async with paxoskv.Lock(kv, "jobs") as lock:
         await kv.guarded(lock.guard).put("report", "...")  # refused by the store once the lock is lost
@@ -10,8 +10,9 @@ an increasing `token`, a `guard` that the store checks within a transaction (P27
 A recipe's name is a key prefix. Its keys are under `NAME/.KIND/`, relative to the view that it was given. No recipe
 keeps a task, lease or watch after its block ends.
 
-Where to start reading: `line` (waiting under a lease), `waiters` (including etcd's clients), `held_keys` (noticing a
-deleted key), `holders` (sharing an object), `locks`. The other recipes are `election` with `terms`, `barrier`,
+Where to start reading: `line` (waiting under a lease), `waiters` (including etcd's clients), `leased_writes` (one
+write to take or release), `held_keys` (noticing a deleted key), `holders` (sharing an object), `locks`.
+The other recipes are `election` with `terms`, `barrier`,
 `counter`, `cache` with `mirror`, `settings` with `fields`, `registration`, `partitioner`, `periodic_job` and
 `rate_limiter` with `periods`, and `queue` with `free_items`.
 """

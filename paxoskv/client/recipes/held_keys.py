@@ -11,17 +11,18 @@ from paxoskv.client.store import Store
 from paxoskv.client.transport.keeper import RENEWALS_PER_TTL
 from paxoskv.errors import Compacted, LeaseNotFound, PaxoskvError, PermissionDenied
 
-DELAY_S = 0.02
-"""The watch starts this late, so that a lock that is held briefly costs no further request. It misses nothing."""
-
 WATCHES_MAX = 5_000
 """A client with this many watches polls instead. That leaves the program half of a connection's default limit."""
+
+_AGAIN_S = 0.02
 
 
 class HeldKeys:
     """Marks a lease as lost when one of these keys is deleted after `revision` (P27).
 
-    It ends with the lease, with `stop`, or when another one is created for the same lease.
+    The node reports when the lease loses a key. A watch is needed only for a node that is too old for that, and for a
+    key that a put has detached from the lease. This ends with the lease, with `stop`, or when another one is created
+    for the same lease.
     """
 
     def __init__(self, kv: Store, lease: Lease, keys: Collection[bytes], revision: int) -> None:
@@ -29,22 +30,37 @@ class HeldKeys:
         self._kept = kept = lease._entered()
         self._keys = frozenset(keys)
         self._revision = revision
-        self._pending: asyncio.TimerHandle | asyncio.Task[None] = asyncio.get_running_loop().call_later(
-            DELAY_S, self._begin
-        )
+        self._task: asyncio.Task[None] | None = None
         kept.on_end()
-        kept.on_end = self.stop
+        if not kept.lost.is_set():
+            kept.on_end = self.stop
+            kv._state.follower.follow(kept.id, self._on_count)
 
     def stop(self) -> None:
-        """Stop watching."""
-        self._pending.cancel()
+        """Stop looking for deletions."""
+        self._kv._state.follower.unfollow(self._kept.id)
+        if self._task is not None:
+            self._task.cancel()
 
-    def _begin(self) -> None:
-        if not self._kept.lost.is_set():
-            self._pending = self._kv._state.keeper.background.begin(self._run(), "held keys")
+    def _on_count(self, count: int | None) -> None:
+        if count != len(self._keys):
+            if self._task is not None:
+                self._task.cancel()
+            self._task = self._kv._state.keeper.background.begin(self._look(count), "held keys")
 
-    async def _run(self) -> None:
-        await self._until_deleted()
+    async def _look(self, count: int | None) -> None:
+        """Find out why the lease has another number of keys. It may have further ones, which do not matter here."""
+        is_deleted = False
+        if count is not None:
+            with suppress(PaxoskvError):  # the watch or the polls will tell
+                missing = await self._missing() if count else self._keys
+                if not missing:
+                    return
+                entry = (await self._kv.get(min(missing))).entry
+                is_deleted = entry is None or entry.created > self._revision
+        if not is_deleted:
+            self._kv._state.follower.unfollow(self._kept.id)
+            await self._until_deleted()
         self._kv._state.keeper.lose_key(self._kept)
 
     async def _until_deleted(self) -> None:
@@ -56,12 +72,12 @@ class HeldKeys:
                 try:
                     return await self._watch()
                 except Compacted:
-                    pause_s = DELAY_S
+                    pause_s = _AGAIN_S
                 except PaxoskvError as error:  # such as a node without room for another watch
                     may_read = not isinstance(error, PermissionDenied)
             await asyncio.sleep(pause_s)
             with suppress(PaxoskvError):  # an outage that lasts ends the lease
-                if not await self._are_there():
+                if await self._missing():
                     return None
 
     async def _watch(self) -> None:
@@ -71,12 +87,13 @@ class HeldKeys:
                 if event.key in self._keys:
                     return
 
-    async def _are_there(self) -> bool:
-        """Whether the lease still has all the keys. Its owner may ask this without the permission to read them."""
+    async def _missing(self) -> frozenset[bytes]:
+        """Return the keys that the lease no longer has. Its owner may ask this without the permission to read them."""
         revision = (await self._kv.sync()).revision
         try:
-            attached = (await self._kv.time_to_live(self._kept.id)).keys
+            missing = self._keys.difference((await self._kv.time_to_live(self._kept.id)).keys)
         except LeaseNotFound:
-            return False
-        self._revision = revision
-        return self._keys.issubset(attached)
+            return self._keys
+        if not missing:
+            self._revision = revision
+        return missing

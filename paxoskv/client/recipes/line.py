@@ -14,6 +14,7 @@ from paxoskv.client.calls.watches import read_all
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare, delete, guard
 from paxoskv.client.recipes.held_keys import HeldKeys
+from paxoskv.client.recipes.leased_writes import put_leased
 from paxoskv.client.recipes.waiters import waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
@@ -75,6 +76,10 @@ RETRY_S = 0.2
 ANSWER_S = 3.0
 """Extra time beyond the timeout to wait for a node's answer. It is longer than a failover."""
 
+NEAR_MAX = 8
+"""A waiter with at most this many ahead follows them all. The others watch only their blockers, so that a release wakes
+few waiters however long the line is."""
+
 
 class Place:
     """A place in a waiting line: a key under its own lease. The key's creation revision gives its position.
@@ -105,7 +110,8 @@ class Place:
         self._value = value
         self._suffix = suffix
         self._is_in_line = False
-        self._seen = 0
+        self._seen = 0  # a revision at which the key existed
+        self._ahead: list[bytes] | None = None  # as of the key's creation, until the wait begins
         self._owner = LeaseOwner(self, what, BLOCKED.get())
         self.lease = self._new_lease()
 
@@ -123,12 +129,12 @@ class Place:
 
     async def enter(self) -> None:
         """Join the end of the line. If this is cancelled, nothing outlasts the lease."""
-        await self.lease.__aenter__()
-        self.key = self._directory + f"{self.lease.id:016x}".encode() + self._suffix
+        line = self._directory if lines.split(self._directory)[1] in lines.KINDS else b""
         try:
-            self.created = (await self._kv.put(self.key, self._value, lease=self.lease)).revision
+            placed = await put_leased(self._kv, self.lease, self._ttl_s, self._key_of, self._value, line)
         except LeaseNotFound:
             raise LeaseLost(f"{self._what}: lease {self.lease.id} expired before it was used") from None
+        self.key, self.created, self._ahead = placed
         self._is_in_line = True
         self._seen = self.created
 
@@ -182,6 +188,9 @@ class Place:
         self._kv._state.keeper.lose_key(self.lease._entered())
         raise LeaseLost(f"{self._what}: lease {self.lease.id} expired while waiting")
 
+    def _key_of(self, lease: int) -> bytes:
+        return b"%b%016x%b" % (self._directory, lease, self._suffix)
+
     def _new_lease(self, existing: Lease | None = None) -> Lease:
         lease = self._kv.lease(self._ttl_s, existing=existing)
         lease._owner = self._owner
@@ -203,22 +212,43 @@ class Place:
             await self.enter()
 
     async def _wait(self, until_s: float | None) -> Sequence[bytes]:
+        ahead, self._ahead = self._ahead, None
         while True:
-            line, revision, _ = await waiters_now(self._kv, self._directory)
-            blockers = lines.blockers(self._directory, [entry.key for entry in line[: self.find(line)]], self.key)
-            self._seen = revision
+            if ahead is None:
+                line, self._seen, _ = await waiters_now(self._kv, self._directory)
+                ahead = [entry.key for entry in line[: self.find(line)]]
+            self.lease.check()
+            blockers = lines.blockers(self._directory, ahead, self.key)
             if not blockers or (until_s is not None and asyncio.get_running_loop().time() >= until_s):
                 return blockers
-            names = set(blockers)
+            is_near = len(ahead) <= NEAR_MAX and all(key.startswith(self._directory) for key in ahead)
+            waiting = self._moved_up(ahead) if is_near else self._left(set(blockers))
+            ahead = None
             with suppress(Compacted, TimeoutError):  # then read again, for the last time after a timeout
                 async with asyncio.timeout_at(until_s):
-                    await unless_lost(self.lease, self._left(names, revision))
+                    ahead = await unless_lost(self.lease, waiting)
 
-    async def _left(self, names: set[bytes], revision: int) -> None:
-        """Wait until one of these keys is deleted, after `revision`."""
+    async def _moved_up(self, ahead: list[bytes]) -> list[bytes] | None:
+        """Wait for the turn, and return the keys that are still ahead. Return None if the place's own key is deleted.
+
+        Nobody can join ahead of this place, so the deletions tell all, and the turn begins without another read.
+        """
+        async with self._kv.watch(self._directory, revision=self._seen + 1, puts=False) as watch:
+            while True:
+                batches = [await watch._next_batch(False), *iter(watch._pop, None)]
+                deleted = {event.key for batch in batches for event in batch.events}
+                if self.key in deleted:
+                    return None
+                ahead = [key for key in ahead if key not in deleted]
+                if not lines.blockers(self._directory, ahead, self.key):
+                    self._seen = batches[-1].revision
+                    return ahead
+
+    async def _left(self, names: set[bytes]) -> None:
+        """Wait until one of these keys is deleted."""
         only = next(iter(names)) if len(names) == 1 else None
         where = None if only else self._directory
-        async with self._kv.watch(where, key=only, revision=revision + 1, puts=False) as events:
+        async with self._kv.watch(where, key=only, revision=self._seen + 1, puts=False) as events:
             async for event in events:
                 if event.key in names:
                     return

@@ -27,6 +27,7 @@ from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.free_items import ItemFinder, QueueKeys
 from paxoskv.client.recipes.held_keys import HeldKeys
+from paxoskv.client.recipes.leased_writes import Txn, txn_and_revoke, txn_leased
 from paxoskv.client.recipes.line import asking, described, directory, put_eventually, to_store, until
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.client.store import Store
@@ -270,11 +271,15 @@ class Queue:
         keys = self._keys
         name, claim = keys.item(number), keys.claim(number)
         losers, attempts = ops.incr(keys.losers), ops.incr(keys.attempts(number))
-        done = await self._kv.txn(
-            compare=[ops.present(name), ops.absent(claim)],
-            then=[ops.put(claim, b"", lease=lease), ops.delete(keys.losers), attempts, *self._sweep(number)],
-            otherwise=[ops.put(keys.losers, "0", lease=lease, if_absent=True), losers],
-        )
+
+        def claiming(lease_number: int) -> Txn:
+            return ops.txn(
+                compare=[ops.present(name), ops.absent(claim)],
+                then=[ops.put(claim, b"", lease=lease_number), ops.delete(keys.losers), attempts, *self._sweep(number)],
+                otherwise=[ops.put(keys.losers, "0", lease=lease_number, if_absent=True), losers],
+            )
+
+        done = await txn_leased(self._kv, lease, self._ttl_s, claiming)
         if not done.succeeded:
             return done.of(losers)
         value = (await self._kv.get(name)).value
@@ -290,9 +295,10 @@ class Queue:
         counters = ops.delete_range(start=keys.counters, end=keys.attempts(end), limit=2 * _SWEEP_ITEMS)
         return [ops.txn(compare=[ops.absent(ops.keys(start=keys.items, end=keys.item(end)))], then=[counters])]
 
-    async def _finish(self, taken: Taken, then: Sequence[ops.Operation[Any]]) -> TxnResult:
+    async def _finish(self, taken: Taken, lease: Lease, then: Sequence[ops.Operation[Any]]) -> TxnResult:
         """Remove a claimed item, and run `then` in the same transaction. Raises: LeaseLost if the claim was lost."""
-        done = await self._while_claimed(taken, [*self._removal(taken.item.number), *then])
+        finishing = ops.txn([self._is_claimed(taken)], [*self._removal(taken.item.number), *then])
+        done = await txn_and_revoke(self._kv, lease, finishing)
         if not done.succeeded:
             raise LeaseLost("the claim was lost before the block ended: another consumer may be processing the item")
         # Programs find the results of their operations by position, after those of two deletes.
@@ -303,8 +309,10 @@ class Queue:
         return [ops.delete(keys.attempts(number)), ops.delete(keys.item(number)), ops.delete(keys.claim(number))]
 
     async def _while_claimed(self, taken: Taken, then: Sequence[ops.Operation[Any]]) -> TxnResult:
-        claim = self._keys.claim(taken.item.number)
-        return await self._kv.txn(compare=[ops.created(claim, "=", taken.created)], then=then)
+        return await self._kv.txn(compare=[self._is_claimed(taken)], then=then)
+
+    def _is_claimed(self, taken: Taken) -> Compare:
+        return ops.created(self._keys.claim(taken.item.number), "=", taken.created)
 
     # Failures
 
@@ -391,7 +399,7 @@ class Claim:
         self._queue._kv._deadline_s()  # refuses another event loop
         self._watch.stop()  # finishing deletes the key
         try:
-            done = await self._queue._finish(taken, then)
+            done = await self._queue._finish(taken, self._leased(), then)
         except OutcomeUnknown:
             self._is_finished = True  # a retry would report a finished claim as lost
             raise
@@ -435,7 +443,7 @@ class Claim:
                 if number is None:
                     return None
                 if self._lease is None or self._lease.is_lost:
-                    self._lease = await self._queue._kv.lease(self._queue._ttl_s).__aenter__()
+                    self._lease = self._queue._kv.lease(self._queue._ttl_s)
                 try:
                     taken = await self._queue._take(number, self._lease)
                 except LeaseNotFound:  # the program paused for too long, so start again
@@ -451,5 +459,5 @@ class Claim:
 
     async def _give_back(self) -> None:
         lease, self._lease = self._lease, None
-        if lease is not None:
+        if lease is not None and lease.is_entered:
             await lease.end(GIVE_UP_S)

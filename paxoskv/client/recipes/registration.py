@@ -10,7 +10,9 @@ from typing import Self
 from paxoskv.client.arguments import to_bytes, to_key
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.calls.base import Text
+from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.recipes.held_keys import HeldKeys
+from paxoskv.client.recipes.leased_writes import put_leased
 from paxoskv.client.recipes.line import RETRY_S, ended, to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
@@ -85,15 +87,18 @@ async def _stay_listed(
     Raises: PaxoskvError from the first attempt.
     """
     while not lease_owner.is_gone():
+        lease = kv.lease(ttl_s)
+        lease._owner = lease_owner
         try:
-            lease = kv.lease(ttl_s)
-            lease._owner = lease_owner
-            async with lease:
-                HeldKeys(kv, lease, [key], (await kv.put(key, value, lease=lease)).revision)
+            try:
+                HeldKeys(kv, lease, [key], (await put_leased(kv, lease, ttl_s, lambda _: key, value)).created)
                 if not listed.done():
                     listed.set_result(None)
                 await lease.lost.wait()
+            finally:
+                if lease.is_entered:
+                    await lease.end(GIVE_UP_S)
         except _TEMPORARY as error:
             if not listed.done() and not isinstance(error, LeaseLost):
                 raise
-            await asyncio.sleep(RETRY_S)
+        await asyncio.sleep(RETRY_S)

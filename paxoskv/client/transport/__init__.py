@@ -4,6 +4,7 @@ Where to start reading: `state` (the parts of an open client). A request passes 
 `channel` (sending and deadlines), `request` (retries), `navigator` (choosing a node) and `connection` with `login`.
 Its reply passes through `answers`.
 
-- In the background: `background` (tasks and cleanups), `keeper` (renews leases), `watch_streams` (resumes watches).
+- In the background: `background` (tasks and cleanups), `keeper` (renews leases), `follower` (notices their lost keys),
+  `watch_streams` (resumes watches).
 - `probe` is a separate connection to one given node.
 """

@@ -31,6 +31,7 @@ from paxoskv.errors import (
     TooManyLeases,
 )
 from paxoskv.kv import replies
+from paxoskv.kv.commands import ACQUIRE
 from paxoskv.kv.limits import LIFT, KvLimits
 from paxoskv.kv.operations import PUT, PUT_WITH
 from paxoskv.kv.replies import Found, Number, Record, Unsigned
@@ -154,6 +155,10 @@ class _Leases(Read):
     more: Any
 
 
+class _Follow(Read):
+    counts: tuple[Number, ...]
+
+
 class _Child(Array):
     name: bytes
     keys: Number
@@ -245,6 +250,14 @@ write_answer = reply_to(PUT)
 put_with_answer = reply_to(PUT_WITH)
 
 
+def line_answer(answer: Fields) -> WriteAnswer:
+    """Check the answer to an ACQUIRE that puts one key, and names a line."""
+    ballot, reply = reply_to(ACQUIRE)(answer)
+    if reply[0] == replies.APPLIED:
+        checked(reply[4], tuple[None, tuple[bytes, ...] | None])
+    return ballot, reply
+
+
 def result_of(op: int, raw: Any) -> Any:
     """Check and return the result of an operation inside a transaction."""
     checked((raw,), _result_shape(op))
@@ -292,6 +305,14 @@ def leases_answer(answer: Fields) -> tuple[tuple[LeaseInfo, ...], bool]:
     if read.more and not read.views:
         raise ProtocolError("an empty page of leases says that more follow")
     return tuple(view.info() for view in read.views), bool(read.more)
+
+
+def follow_answer(answer: Fields, leases: int) -> tuple[int, ...]:
+    """Return the number of keys of each of so many leases."""
+    counts = checked(answer, _Follow).counts
+    if len(counts) != leases:
+        raise ProtocolError(f"{len(counts)} leases were counted, not {leases}")
+    return counts
 
 
 def ls_answer(answer: Fields) -> LsAnswer:

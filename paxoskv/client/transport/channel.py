@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable, Collection
 from functools import partial
 from random import Random
 from typing import Any
@@ -51,6 +52,7 @@ class Channel(Listener):
     attention: set when the navigator has something to do. trouble: why there is no connection.
     is_failing: requests have been refused or have timed out at this node for `silence_s`. The navigator resets it.
     streams: the watches, which use the same connection as the requests.
+    features: those of the latest node. on_detached: called with each lease that a notice names.
     closed_because: why it takes no more requests and watches, "" while it does.
     """
 
@@ -71,6 +73,8 @@ class Channel(Listener):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = 0.0
         self.closed_because = ""
+        self.features: Collection[str] = protocol.CLIENT_FEATURES
+        self.on_detached: Callable[[int], None] = lambda _: None
         self.streams = WatchStreams(self.take_number, self._has_room, self.leave, random)
 
     @property
@@ -145,6 +149,7 @@ class Channel(Listener):
     def adopt(self, connection: Connection) -> None:
         """Switch to `connection`, and resend the requests that the previous one has not answered."""
         before, self.connection = self.connection, connection
+        self.features = connection.features
         self.is_failing, self._failing_since_s = False, None
         self._silence_s = max(self._silence_s_min, connection.greeting_s)
         self.streams.lose()
@@ -215,6 +220,10 @@ class Channel(Listener):
         """The watches have received all their events up to `revision`."""
         if connection is self.connection:
             self.streams.on_progress(revision, age_s is not None and age_s <= _FRESH_S)
+
+    def on_key_lost(self, connection: Connection, lease: int) -> None:
+        """A lease that is followed may have lost a key."""
+        self.on_detached(lease)
 
     def on_writable(self, connection: Connection) -> None:
         """Send what had to wait."""

@@ -16,7 +16,7 @@ from paxoskv.client.transport.login import PLAIN, Login, Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
 from paxoskv.net import protocol, shapes
-from paxoskv.net.checks import NUMBER_MAX, items, number, text, words
+from paxoskv.net.checks import NUMBER_MAX, items, lease_number, number, text, words
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, Patience
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.protocol import ProtocolError
@@ -54,6 +54,9 @@ class Listener:
     def on_progress(self, connection: Connection, revision: int, age_s: float | None) -> None:
         """Every watch of the connection has all events up to `revision`. age_s: since the node was last up to date."""
 
+    def on_key_lost(self, connection: Connection, lease: int) -> None:
+        """A lease that is followed may have lost a key."""
+
     def on_writable(self, connection: Connection) -> None:
         """The transport takes requests again."""
 
@@ -64,7 +67,7 @@ class Listener:
 class Connection(FrameStream):
     """A connection from its first byte to its end, made by `dial`.
 
-    cluster, node: from the welcome.
+    cluster, node, features: from the welcome.
     leader: the leader known to this node, or 0. leader_endpoint: its client address.
     members: the client addresses of all members known to this node.
     heard_s: the loop time of the last byte received. The owner also advances it when it begins to wait.
@@ -82,6 +85,7 @@ class Connection(FrameStream):
         self.endpoint = endpoint
         self.cluster = ""
         self.node = 0
+        self.features: list[str] = []
         self.leader = 0
         self.leader_endpoint: Endpoint | None = None
         self.members: tuple[Endpoint, ...] = ()
@@ -235,7 +239,8 @@ class Connection(FrameStream):
                 endpoints, features, *_ = *newer, (), ()
                 self.cluster, self.node = words(cluster), number(node)
                 self._take_leader(leader, endpoint, endpoints)
-                if type(features) is tuple and protocol.BUNDLES in features:
+                self.features = [one for one in protocol.CLIENT_FEATURES if type(features) is tuple and one in features]
+                if protocol.BUNDLES in self.features:
                     self.start_bundling()
                 self._welcomed = True
                 self.hello_done(ANSWER_FRAME_BYTES_MAX)
@@ -257,6 +262,8 @@ class Connection(FrameStream):
                 self._listener.on_news(self)
             case _, protocol.PROGRESS, revision, age_ms, *_:
                 self._listener.on_progress(self, number(revision), None if age_ms is None else number(age_ms) / 1000)
+            case _, protocol.DETACHED, lease, *_:
+                self._listener.on_key_lost(self, lease_number(lease))
             case _, protocol.LEADER | protocol.PROGRESS, *_:
                 raise ProtocolError("a notice of a leader or of progress lacks its fields")
 

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import threading
 import time
 import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.background import FOREVER_S, BackgroundTasks, Cleanups
 from paxoskv.client.transport.session import Writer
 from paxoskv.errors import LeaseNotFound, OutcomeUnknown, PaxoskvError
-from paxoskv.kv import commands
+from paxoskv.kv import commands, operations
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
@@ -75,6 +77,8 @@ class KeptLease:
     renewal was sent (P24, P26). renew_s: when the next renewal is due.
     lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
     needs_key: a recipe holds something only while the lease has a key. has_lost_key: such a key was deleted.
+    was_acquired: ACQUIRE has asked for it. is_in_doubt: that has had no answer, and may still be under way.
+    is_revoked: RELEASE has ended it, and it does not count as lost.
     on_end: called when it is no longer kept.
     """
 
@@ -83,7 +87,9 @@ class KeptLease:
         "expires_s",
         "has_lost_key",
         "id",
+        "is_in_doubt",
         "is_renewing",
+        "is_revoked",
         "lease_owner",
         "lost",
         "needs_key",
@@ -91,6 +97,7 @@ class KeptLease:
         "problem",
         "renew_s",
         "ttl_s",
+        "was_acquired",
     )
 
     def __init__(
@@ -101,6 +108,7 @@ class KeptLease:
         self.lease_owner = lease_owner
         self.lost = asyncio.Event()
         self.is_renewing = self.needs_key = self.has_lost_key = False
+        self.was_acquired = self.is_in_doubt = self.is_revoked = False
         self.on_end: Callable[[], None] = _nothing
         self._clock = clock
         self.renew(sent_s)
@@ -143,7 +151,8 @@ class LeaseKeeper:
         self._loop = asyncio.get_running_loop()
         self._kept: dict[KeptLease, None] = {}
         self._wake = asyncio.Event()
-        self._wakes_s = 0.0
+        self._wakes_s = math.inf
+        self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self.is_closed = False
         self.client: Callable[[], object] = lambda: None
@@ -154,11 +163,29 @@ class LeaseKeeper:
         kept = KeptLease(id, ttl_s, sent_s, self.clock, lease_owner)
         self._kept[kept] = None
         self._client = self.client()
-        if self._task is None:
-            self._task = self.background.begin(self._run(), "lease keeper")
-        elif kept.renew_s < self._wakes_s:  # otherwise every new lease would cause a scan of all
-            self._wake.set()
+        self.schedule(kept)
         return kept
+
+    def schedule(self, kept: KeptLease) -> None:
+        """Wake up for a lease's next renewal. The task starts only then, because most locks are held briefly."""
+        if kept.renew_s >= self._wakes_s:  # otherwise every new lease would cause a scan of all
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        self._wakes_s = kept.renew_s
+        self._timer = self._loop.call_later(kept.renew_s - self.clock(), self._look)
+
+    def _look(self) -> None:
+        """Renew what is due, and mark what has expired."""
+        self._wakes_s = math.inf
+        self._wake.set()
+        if self._kept and self._task is None:
+            self._task = self.background.begin(self._run(), "lease keeper")
+
+    def on_revoked(self, kept: KeptLease) -> None:
+        """Stop renewing a lease that has ended together with the work that it protected."""
+        self.drop(kept)
+        kept.is_revoked, kept.expires_s = True, math.inf
 
     def drop(self, kept: KeptLease) -> None:
         """Stop renewing a lease."""
@@ -176,6 +203,8 @@ class LeaseKeeper:
     def close(self) -> None:
         """Stop renewing, and mark all remaining leases as lost."""
         self.is_closed = True
+        if self._timer is not None:
+            self._timer.cancel()
         for kept in list(self._kept):
             self._lose(kept)
 
@@ -184,7 +213,7 @@ class LeaseKeeper:
         left = list(self._kept)
         self.close()  # first, because holders must stop before their successors start
         for kept in left:
-            self.revoke(kept.id)
+            self.revoke(kept.id, kept)
 
     def revoke(self, lease: int, kept: KeptLease | None = None) -> asyncio.Task[bool]:
         """Start revoking a lease, with retries until that succeeds or the lease has ended.
@@ -195,6 +224,8 @@ class LeaseKeeper:
         return self._cleanups.begin(partial(self._revoked, lease, kept))
 
     async def _revoked(self, lease: int, kept: KeptLease | None) -> bool:
+        if kept is not None and kept.is_in_doubt:
+            await self._outwait_grant()
         was_tried = False
         while not self._writer.is_closed:
             try:
@@ -215,6 +246,13 @@ class LeaseKeeper:
                 break
         return True
 
+    async def _outwait_grant(self) -> None:
+        """Make an empty write. It acknowledges the abandoned grant, so no late copy of that follows the revocation."""
+        if not self._writer.is_closed:
+            with suppress(PaxoskvError):  # the revocation has the same trouble, and handles it
+                deadline_s, nothing = self._loop.time() + FOREVER_S, operations.txn((), ())
+                await self._writer.write(deadline_s, answers.write_answer, commands.write, (nothing,))
+
     async def _run(self) -> None:
         while self._kept:
             now_s = self.clock()
@@ -223,7 +261,7 @@ class LeaseKeeper:
             self._renew_due(now_s)
             self._wakes_s = self._next_s()
             await self._pause(self._wakes_s - now_s)
-        self._task = None
+        self._task, self._wakes_s = None, math.inf
 
     def _renew_due(self, now_s: float) -> None:
         idle = [kept for kept in self._kept if not kept.is_renewing]

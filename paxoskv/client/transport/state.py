@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from collections.abc import AsyncGenerator
 from contextlib import suppress
@@ -13,6 +14,7 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import SyncAnswer
 from paxoskv.client.transport.background import BackgroundTasks, Cleanups
 from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport.follower import LeaseFollower
 from paxoskv.client.transport.keeper import LeaseKeeper
 from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.session import Writer
@@ -89,7 +91,8 @@ class ClientState:
     """The parts of a client that work in its event loop, once it is entered.
 
     channel: sends and retries. writer: exactly once. keepalive: opens and closes watches. keeper: keeps leases alive.
-    cleanups: releases leases and queue items.
+    follower: notices when they lose keys. cleanups: releases leases and queue items.
+    single_steps_until_s: see `paxoskv.client.recipes.leased_writes`.
     security: the TLS context and the login.
     life: a generator that closes all of them when it is closed, which also happens when it is garbage collected.
     """
@@ -99,11 +102,13 @@ class ClientState:
         "_pid",
         "channel",
         "cleanups",
+        "follower",
         "keepalive",
         "keeper",
         "life",
         "loop",
         "security",
+        "single_steps_until_s",
         "writer",
     )
 
@@ -111,12 +116,14 @@ class ClientState:
     writer: Writer
     keepalive: WatchKeepalive
     keeper: LeaseKeeper
+    follower: LeaseFollower
     cleanups: Cleanups
 
     def __init__(self) -> None:
         self.loop: asyncio.AbstractEventLoop | None = None
         self.security = PLAIN
         self.life: AsyncGenerator[None, None] | None = None
+        self.single_steps_until_s = -math.inf
         self._pid = 0
 
     def __reduce_ex__(self, protocol: Any) -> str | tuple[object, ...]:

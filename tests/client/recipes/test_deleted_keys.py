@@ -66,13 +66,14 @@ async def test_a_release_deletes_a_key_that_a_put_has_detached_from_its_lease(kv
 async def test_a_waiter_that_gives_up_deletes_its_detached_key(node, kv, other):
     async with Lock(other, "name") as held:
         waiting = asyncio.create_task(Lock(kv, "name").acquire(timeout_s=5))
-        await eventually(lambda: watches(node) == 2, PATIENCE_S)  # the holder's and the waiter's
+        await eventually(lambda: watches(node) == 1, PATIENCE_S)
         await other.put((await held.contenders())[1].key, "busy")
         with pytest.raises(TimeoutError):
             await waiting
     assert await held.holder() is None
 
 
+@pytest.mark.usefixtures("old_node")
 async def test_a_holder_that_was_told_of_a_detached_key_deletes_it_and_stays_lost(kv, other, monkeypatch):
     monkeypatch.setattr(held_keys, "WATCHES_MAX", 0)
     lock = Lock(kv, "name", ttl_s=10)
@@ -85,7 +86,8 @@ async def test_a_holder_that_was_told_of_a_detached_key_deletes_it_and_stays_los
     assert await lock.holder() is None
 
 
-async def test_a_brief_lock_takes_four_requests(node, kv):
+@pytest.mark.usefixtures("old_node")
+async def test_a_brief_lock_takes_four_requests_at_an_old_node(node, kv):
     await kv.put("name/1", "data")
     before = len(node.payloads)
     async with Lock(kv, "name", ttl_s=TTL_S):
@@ -93,6 +95,7 @@ async def test_a_brief_lock_takes_four_requests(node, kv):
     assert [name for name, _ in node.payloads[before:]] == ["grant", "put", "range", "revoke"]
 
 
+@pytest.mark.usefixtures("old_node")
 async def test_a_released_lock_leaves_no_watch(node, kv):
     async with Lock(kv, "name", ttl_s=TTL_S):
         await eventually(lambda: watches(node) == 1, PATIENCE_S)
@@ -101,6 +104,7 @@ async def test_a_released_lock_leaves_no_watch(node, kv):
 
 
 @pytest.mark.parametrize("status", [protocol.DENIED, protocol.TOO_MANY_WATCHES, None])
+@pytest.mark.usefixtures("old_node")
 async def test_a_holder_that_cannot_watch_polls(node, kv, other, monkeypatch, status):
     monkeypatch.setattr(held_keys, "WATCHES_MAX", 1 if status else 0)
     node.always["watch"] = refuse(status)
@@ -113,6 +117,7 @@ async def test_a_holder_that_cannot_watch_polls(node, kv, other, monkeypatch, st
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.usefixtures("old_node")
 async def test_a_compaction_hides_no_deletion_and_invents_none(node, kv, other, is_deleted):
     lock = Lock(kv, "name", ttl_s=TTL_S)
     await lock.acquire()
@@ -180,9 +185,9 @@ async def test_a_finished_claim_is_not_lost(node, kv):
     await queue.put("job")
     claim = queue.claim()
     async with claim:
-        await eventually(lambda: watches(node) == 1, PATIENCE_S)
+        await eventually(lambda: node.received("follow"), PATIENCE_S)
         await claim.finish()
-        await eventually(lambda: watches(node) == 0, PATIENCE_S)
+        await asyncio.sleep(3)
         assert not claim.is_lost
 
 
@@ -201,10 +206,10 @@ async def test_a_partitioner_loses_its_share_and_takes_it_again(kv, other, delet
 async def test_a_part_that_is_handed_over_is_not_lost(node, kv, other):
     async with Partitioner(kv, "name", ["a", "b"], ttl_s=TTL_S) as first:
         await first.share()
-        await eventually(lambda: watches(node) == 1, PATIENCE_S)
+        await eventually(lambda: node.received("follow"), PATIENCE_S)
         async with Partitioner(other, "name", ["a", "b"], ttl_s=TTL_S) as second:
             assert (await first.share(), await second.share()) == (["a"], ["b"])
-            await eventually(lambda: watches(node) == 2, PATIENCE_S)
+            await asyncio.sleep(1)
             assert not first.is_lost
             assert not node.received("keep_alive"), "a lease that counted as lost would have been taken over"
 

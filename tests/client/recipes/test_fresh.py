@@ -225,7 +225,7 @@ async def test_a_service_that_lost_its_lease_is_listed_again(
         assert await Registration.members(other, "web") == []
         clock.now_s += 10.001
         node.plan["grant"].append(wrong)
-        stopped._state.keeper._wake.set()
+        stopped._state.keeper._look()
 
         async def is_listed() -> bool:
             return [entry.key for entry in await Registration.members(other, "web")] == [registration.key]
@@ -233,6 +233,7 @@ async def test_a_service_that_lost_its_lease_is_listed_again(
         await eventually(is_listed, PATIENCE_S)
 
 
+@pytest.mark.usefixtures("old_node")
 async def test_a_service_that_cannot_be_listed_says_why(node: FakeNode) -> None:
     node.always["grant"] = refuse(protocol.UNAVAILABLE)
     async with client.connect(node.endpoint, timeout_s=1) as kv:

@@ -75,6 +75,7 @@ async def test_a_waiter_that_is_cancelled_repeatedly_leaves_the_line(
     await cancel_until_done(entering)
 
 
+@pytest.mark.usefixtures("old_node")
 async def test_a_lease_that_is_granted_to_somebody_who_is_gone_is_revoked(node: FakeNode, kv: client.Client) -> None:
     node.plan["grant"].append(hold)
     entering = asyncio.create_task(stay(Lock(kv, "name", ttl_s=600), asyncio.Event()))
@@ -114,7 +115,7 @@ async def test_a_client_is_closed_when_all_is_given_back(node: FakeNode) -> None
     await asyncio.sleep(0)
     node.release()
     await asyncio.wait([closing, *leaving])
-    assert (node.store.machine.leases, len(node.received("put"))) == (0, 3)
+    assert (node.store.machine.leases, len(node.received("put"))) == (0, 2)
 
 
 async def test_a_client_without_a_connection_finds_one_to_give_back(node: FakeNode) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Lock, Queue, RWLock, Semaphore, ops
+from paxoskv.client.recipes.line import NEAR_MAX
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, OutcomeUnknown, Unavailable
 from paxoskv.kv.lines import count_holders
@@ -89,15 +90,14 @@ async def test_it_is_given_in_the_order_of_arrival(node: FakeNode, kv: client.Cl
     assert room.order == [0, 1, 2, 3, 4]
 
 
-async def test_a_waiter_watches_only_its_predecessor(node: FakeNode, kv: client.Client) -> None:
-    """No herd: a release wakes one."""
+async def test_a_waiter_far_back_watches_only_its_predecessor(node: FakeNode, kv: client.Client) -> None:
+    """No herd: a release wakes a few, however long the line is."""
     holder = Lock(kv, "name")
     await holder.acquire()
-    waiting = [asyncio.ensure_future(Lock(kv, "name").acquire()) for _ in range(10)]
-    await eventually(lambda: watches(node) == 10, PATIENCE_S)
+    waiting = [asyncio.ensure_future(Lock(kv, "name").acquire()) for _ in range(NEAR_MAX + 10)]
+    await eventually(lambda: watches(node) == len(waiting), PATIENCE_S)
     watched = {(watch.start, watch.end) for one in node.connections for watch in one.watches.values()}
-    assert len(watched) == 10
-    assert all(end == start + b"\0" for start, end in watched)
+    assert sum(end == start + b"\0" for start, end in watched) == 10
     for task in waiting:
         task.cancel()
     await asyncio.wait(waiting)
@@ -114,7 +114,7 @@ async def test_a_waiter_that_leaves_does_not_let_the_next_one_in(node: FakeNode,
     await eventually(lambda: watches(node) == 2, PATIENCE_S)
     leaving.cancel()
     await asyncio.wait([leaving])
-    await eventually(lambda: len(node.received("watch")) == 3, PATIENCE_S, "it watches the holder now")
+    await asyncio.sleep(1)
     assert not waiting.done()
     await holder.release()
     await waiting
@@ -203,7 +203,7 @@ async def test_a_waiter_rejoins_after_an_outage_longer_than_its_lease(
     await eventually(lambda: watches(node) == 1, PATIENCE_S)
     node.store.pass_time(TTL_S + 0.001)
     clock.now_s += TTL_S + 0.001
-    stopped._state.keeper._wake.set()
+    stopped._state.keeper._look()
     await eventually(lambda: node.store.machine.leases == 2, PATIENCE_S)
     assert not waiting.done()
     await holder.release()
@@ -237,7 +237,7 @@ async def test_a_lost_lock_is_told_at_the_end_of_the_block(node: FakeNode, froze
     async def story() -> None:
         async with Lock(stopped, "name", ttl_s=TTL_S) as lock:
             clock.now_s += TTL_S
-            stopped._state.keeper._wake.set()
+            stopped._state.keeper._look()
             await asyncio.wait_for(lock.lost.wait(), PATIENCE_S)
 
     with pytest.raises(LeaseLost):
@@ -269,6 +269,7 @@ async def test_a_lost_answer_leaves_one_place_in_line(node: FakeNode, kv: client
     assert (node.store.machine.leases, node.store.machine.keys) == (0, 0)
 
 
+@pytest.mark.usefixtures("old_node")
 async def test_a_waiter_whose_place_is_in_doubt_leaves_the_line(node: FakeNode) -> None:
     node.always["put"] = drop
     async with client.connect(node.endpoint, timeout_s=1) as kv:

@@ -8,6 +8,8 @@ from paxoskv import Election, Lock, Registration
 from paxoskv.net import protocol
 from tests.client.fake import refuse, serve
 
+pytestmark = pytest.mark.usefixtures("old_node")
+
 LEASE = 0x2ABC << 48
 
 

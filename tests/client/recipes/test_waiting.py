@@ -169,6 +169,7 @@ class TestWithoutAQuorum:
 
     @pytest.mark.parametrize("name", ["grant", "put", "range"])
     @pytest.mark.parametrize("wrong", [refuse(protocol.UNAVAILABLE), drop, hold])
+    @pytest.mark.usefixtures("old_node")
     async def test_a_limited_wait_ends_with_the_reason(
         self, node: FakeNode, name: str, wrong: Callable[..., None]
     ) -> None:
@@ -181,6 +182,7 @@ class TestWithoutAQuorum:
                 assert isinstance(error.value, Unavailable)
             node.always.clear()  # or closing would wait for what is to be given back
 
+    @pytest.mark.usefixtures("old_node")
     async def test_nothing_is_in_doubt_for_who_did_not_get_it(self, node: FakeNode) -> None:
         node.always["grant"] = drop
         async with client.connect(node.endpoint, timeout_s=0.5) as kv:
@@ -202,6 +204,7 @@ class TestWithoutAQuorum:
     "wrong", [refuse(protocol.UNAVAILABLE), refuse(protocol.OUTCOME_UNKNOWN), drop, apply_and_drop]
 )
 @pytest.mark.parametrize("name", ["grant", "put", "range", "keep_alive"])
+@pytest.mark.usefixtures("old_node")
 async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
     node: FakeNode,
     frozen: tuple[client.Client, Clock],
@@ -217,7 +220,7 @@ async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
         node.plan[name].extend([wrong] * 2)
     node.store.pass_time(TTL_S + 0.001)
     clock.now_s += TTL_S
-    stopped._state.keeper._wake.set()
+    stopped._state.keeper._look()
     await eventually(lambda: len(node.received("grant")) >= 3, PATIENCE_S)
     assert not waiting.done()
     await holder.release()
@@ -236,7 +239,7 @@ async def test_a_waiter_keeps_its_place_if_no_time_has_passed_for_the_store(
     waiting = await waiter_of(node, first)
     following = await waiter_of(node, Lock(other, "name"))
     clock.now_s += TTL_S
-    stopped._state.keeper._wake.set()
+    stopped._state.keeper._look()
     await eventually(lambda: node.received("keep_alive"), PATIENCE_S)
     await holder.release()
     assert await asyncio.wait_for(waiting, PATIENCE_S)
@@ -252,7 +255,7 @@ async def test_a_party_that_was_cut_off_before_the_round_is_in_it_all_the_same(
     await eventually(lambda: watches(node) == 1, PATIENCE_S)
     node.store.pass_time(TTL_S + 0.001)
     clock.now_s += TTL_S
-    stopped._state.keeper._wake.set()
+    stopped._state.keeper._look()
     await eventually(lambda: node.store.machine.leases == 1, PATIENCE_S)
     await asyncio.wait_for(Barrier(other, "name", 2).enter(), PATIENCE_S)
     await asyncio.wait_for(entering, PATIENCE_S)
@@ -273,7 +276,7 @@ async def test_a_party_without_which_the_others_went_on_is_told(
     clock.now_s += TTL_S
     node.told_revision = None
     del node.always["watch"]
-    stopped._state.keeper._wake.set()
+    stopped._state.keeper._look()
     with pytest.raises(LeaseLost, match="the others continued"):
         await asyncio.wait_for(entering, PATIENCE_S)
 
@@ -302,7 +305,7 @@ async def test_closing_the_client_fails_its_waiters(node: FakeNode, kv: client.C
 
 def has_granted(node: FakeNode, count: int) -> bool:
     """Whether a node was asked for so many leases."""
-    return len(node.received("grant")) == count
+    return len(node.received("acquire")) == count
 
 
 @every_kind
@@ -311,7 +314,7 @@ async def test_a_cancelled_waiter_leaves_nothing_wherever_it_stood(
 ) -> None:
     """In every turn of the loop from the granting of its lease on."""
     holder = await holder_of(make, kv)
-    before = len(node.received("grant"))
+    before = len(node.received("acquire"))
     for number, turns in enumerate(range(0, 60, 3), start=1):
         waiting = asyncio.ensure_future(make(other).acquire())
         await eventually(partial(has_granted, node, before + number), PATIENCE_S)
@@ -341,7 +344,7 @@ async def test_a_waiter_cancelled_on_its_way_back_leaves_nothing(
         if is_gone:
             node.store.pass_time(TTL_S + 0.001)
         clock.now_s += TTL_S
-        stopped._state.keeper._wake.set()
+        stopped._state.keeper._look()
         await asyncio.sleep(pause_s)
         for _ in range(turns):
             await asyncio.sleep(0)

@@ -1,0 +1,213 @@
+"""Every recipe takes with one write and releases with one, records its process, and needs no watch while it holds."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import time
+
+import pytest
+
+from paxoskv import Barrier, Election, Lock, Partitioner, Queue, Registration, RWLock, Semaphore, connect
+from paxoskv.client.recipes.leased_writes import REFUSED_S
+from paxoskv.errors import BadRequest, NoAnswer, PermissionDenied, Unavailable
+from paxoskv.kv import replies
+from paxoskv.net import protocol
+from tests.client.fake import apply_and_drop, drop, hold, raw, refuse, reply
+from tests.support import eventually
+
+PATIENCE_S = 30.0
+TTL_S = 3600.0
+
+LINES = {
+    "lock": lambda kv: Lock(kv, "name", ttl_s=TTL_S),
+    "lock in a view": lambda kv: Lock(kv.scoped("view/"), "name", ttl_s=TTL_S),
+    "writer": lambda kv: RWLock(kv, "name", ttl_s=TTL_S).write(),
+    "semaphore": lambda kv: Semaphore(kv, "name", 1, ttl_s=TTL_S),
+    "election": lambda kv: Election(kv, "name", ttl_s=TTL_S),
+}
+RECIPES = LINES | {
+    "barrier": lambda kv: Barrier(kv, "name", 1, ttl_s=TTL_S),
+    "partitioner": lambda kv: Partitioner(kv, "name", ["a"], ttl_s=TTL_S),
+    "registration": lambda kv: Registration(kv, "name", "10.0.0.7:80", ttl_s=TTL_S),
+    "claim": lambda kv: Queue(kv, "name", ttl_s=TTL_S).claim(),
+}
+
+
+def requests_of(node):
+    names = [name for name, _ in node.payloads if name not in ("open", "sync")]
+    node.payloads.clear()
+    return names
+
+
+@pytest.mark.parametrize("make", LINES.values(), ids=LINES)
+async def test_a_free_lock_costs_two_writes(node, kv, make):
+    async with make(kv):
+        pass
+    assert requests_of(node) == ["acquire", "revoke"]
+
+
+@pytest.mark.parametrize("make", LINES.values(), ids=LINES)
+async def test_a_waiter_gets_its_turn_without_a_read(node, kv, other, make):
+    async with make(other):
+        waiting = asyncio.create_task(make(kv).acquire())
+        await eventually(lambda: node.received("watch"), PATIENCE_S)
+        assert not waiting.done()
+    assert await waiting
+    assert not node.received("range")
+
+
+async def test_a_claim_costs_two_writes(node, kv):
+    queue = Queue(kv, "name")
+    await queue.put("job")
+    requests_of(node)
+    async with queue.claim():
+        pass
+    assert [name for name in requests_of(node) if name not in ("range", "get")] == ["acquire", "release"]
+    assert (node.store.machine.leases, await queue.size()) == (0, 0)
+
+
+@pytest.mark.parametrize("make", RECIPES.values(), ids=RECIPES)
+async def test_a_holder_records_its_process_and_takes_no_watch(node, kv, make):
+    await Queue(kv, "name").put("job")
+    machine = node.store.machine
+    async with make(kv):
+        [origin] = map(machine.origin, machine.lease_ids(0, 9))
+        assert (origin.host.decode(), origin.process) == (socket.gethostname(), os.getpid())
+        assert origin.since_ms / 1000 == pytest.approx(time.time(), abs=600)
+        await asyncio.sleep(3)
+        assert node.received("follow")
+        assert not any(connection.watches for connection in node.connections)
+
+
+async def test_many_locks_are_followed_together_and_again_on_a_new_connection(node, kv, other, monkeypatch):
+    monkeypatch.setattr(protocol, "FOLLOWED_MAX", 20)
+    locks = [Lock(kv, f"name/{number}", ttl_s=TTL_S) for number in range(50)]
+    await asyncio.gather(*(lock.acquire() for lock in locks))
+    await asyncio.sleep(0.5)
+    assert len(node.received("follow")) == 3
+    for connection in node.connections:
+        connection.followed.clear()  # so that the notice is lost
+    await other.delete(locks[7].key)
+    node.cut()
+    await asyncio.wait_for(locks[7].lost.wait(), 0.4)
+    await asyncio.sleep(3)
+    await other.delete(locks[49].key)
+    await asyncio.wait_for(locks[49].lost.wait(), 0.1)
+    assert [number for number, lock in enumerate(locks) if lock.is_lost] == [7, 49]
+    assert not node.received("watch")
+
+
+async def test_a_holder_leaves_a_node_that_stalls(trio):
+    for one in trio:
+        one.features = (protocol.HOLDING,)
+    async with connect([one.endpoint for one in trio]) as kv, connect(trio[0].endpoint) as other:
+        lock = Lock(kv, "name", ttl_s=TTL_S)
+        await lock.acquire()
+        trio[0].always["follow"] = hold
+        await other.delete(lock.key)
+        for one in trio:
+            one.point_to(trio[1])
+        await asyncio.wait_for(lock.lost.wait(), PATIENCE_S)
+
+
+async def test_a_key_that_a_put_has_detached_is_held_until_it_is_deleted(kv, other):
+    lock = Lock(kv, "name", ttl_s=TTL_S)
+    await lock.acquire()
+    await other.put(lock.key, "busy")
+    await asyncio.sleep(3)
+    assert lock.is_held
+    await other.delete(lock.key)
+    await asyncio.wait_for(lock.lost.wait(), 1)
+
+
+async def test_a_waiter_whose_key_goes_with_the_holders_does_not_hold(node, kv, other):
+    await Lock(other, "name").acquire()
+    lock = Lock(kv, "name")
+    waiting = asyncio.create_task(lock.acquire())
+    await eventually(lambda: node.received("watch"), PATIENCE_S)
+    deleted = await other.delete_range("name/")
+    assert await waiting
+    assert lock.token > deleted.revision
+
+
+@pytest.mark.parametrize("make", RECIPES.values(), ids=RECIPES)
+async def test_an_unfinished_upgrade_gets_single_steps_and_is_asked_again_later(node, kv, make):
+    for _ in range(3):
+        await Queue(kv, "name").put("job")
+    node.always["acquire"] = refuse(protocol.BAD_REQUEST)
+    for pause_s in (0, 0, REFUSED_S):
+        await asyncio.sleep(pause_s)
+        async with make(kv):
+            assert node.store.machine.leases == 1
+    assert (len(node.received("acquire")), len(node.received("grant")), node.store.machine.leases) == (2, 3, 0)
+
+
+async def test_an_impossible_ttl_is_refused_and_slows_no_other_lock(node, kv):
+    with pytest.raises(BadRequest, match="the TTL of a lease must be"):
+        await Lock(kv, "name", ttl_s=0.001).acquire()
+    requests_of(node)
+    await Lock(kv, "name").acquire()
+    assert requests_of(node) == ["acquire"]
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        drop,
+        apply_and_drop,
+        reply(replies.LEASE_EXISTS),
+        raw(0, (1, 1), (0, 1, 1, 1, (None, 7))),
+    ],
+)
+async def test_a_lock_is_taken_once_whatever_happens_to_its_first_write(node, kv, wrong):
+    node.plan["acquire"].append(wrong)
+    assert await Lock(kv, "name").acquire()
+    assert (node.store.machine.leases, node.store.machine.keys) == (1, 1)
+
+
+async def test_a_refusal_is_final_and_revokes_nothing(node, kv):
+    node.always["acquire"] = reply(replies.DENIED)
+    with pytest.raises(PermissionDenied):
+        await Lock(kv, "name").acquire()
+    assert requests_of(node) == ["acquire"]
+
+
+@pytest.mark.parametrize("wrong", [refuse(protocol.UNAVAILABLE), drop, hold])
+async def test_a_limited_wait_ends_without_an_answer(node, kv, wrong):
+    node.always["acquire"] = wrong
+    with pytest.raises(NoAnswer):
+        await Lock(kv, "name").acquire(timeout_s=0.05)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_a_write_with_an_unknown_outcome_leaves_no_key(node, is_late):
+    node.always["acquire"] = hold if is_late else apply_and_drop
+    async with connect(node.endpoint, timeout_s=0.5) as kv:
+        with pytest.raises(Unavailable, match="was not acquired"):
+            await Lock(kv, "name", ttl_s=TTL_S).acquire()
+        await asyncio.sleep(3)
+        for _, request in node.held:  # copies that arrive after the revocation
+            node.store.apply(request[2])
+        assert (node.store.machine.leases, node.store.machine.keys) == (0, 0)
+
+
+async def test_closing_the_client_revokes_a_lock_that_is_under_way(node):
+    node.plan["acquire"].append(lambda connection, request: connection.node.store.apply(request[2]))
+    async with connect(node.endpoint) as kv:
+        acquiring = asyncio.create_task(Lock(kv, "name", ttl_s=TTL_S).acquire())
+        await eventually(lambda: node.store.machine.leases, PATIENCE_S)
+    await asyncio.gather(acquiring, return_exceptions=True)
+    assert node.store.machine.leases == 0
+
+
+async def test_no_renewal_overtakes_a_slow_grant(node, kv):
+    node.plan["acquire"].append(hold)
+    acquiring = asyncio.create_task((lock := Lock(kv, "name", ttl_s=1.5)).acquire())
+    await asyncio.sleep(0.8)
+    assert not node.received("keep_alive")
+    node.release()
+    await acquiring
+    await asyncio.sleep(5)
+    assert lock.is_held
