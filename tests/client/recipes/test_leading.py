@@ -119,9 +119,9 @@ async def test_an_outage_is_waited_out_and_a_refusal_is_not(node: FakeNode, kv: 
     async def work() -> None:
         pass
 
-    node.plan["grant"] += [reply(replies.TOO_MANY_LEASES)] * 2
+    node.plan["acquire"] += [reply(replies.TOO_MANY_LEASES)] * 2
     await asyncio.wait_for(Election(kv, "name").lead(work), PATIENCE_S)
-    node.plan["grant"] += [reply(replies.DENIED)]
+    node.plan["acquire"] += [reply(replies.DENIED)]
     with pytest.raises(paxoskv.PermissionDenied):
         await asyncio.wait_for(Election(kv, "name").lead(work), PATIENCE_S)
 
