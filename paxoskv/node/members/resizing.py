@@ -4,7 +4,8 @@ Each embedded replica announces the addresses that its application lists. The li
 directions have different conditions.
 
 *Growing* needs only the word of the new replica. A deploy may wait for it before it gives the others the longer list.
-*Shrinking* needs all that remain: a member is removed when it is gone, and they all have the same list without it.
+*Shrinking* needs all that remain: a member is removed when it is gone, and they all have the same list without it. Only
+a stop that would otherwise cost the quorum does not wait for that.
 
 The log does not say who has asked for a change. So the leader first spreads a `Record` of its intention, and makes the
 change when the members have it. Any other removal is an operator's, and only an operator undoes it.
@@ -265,7 +266,7 @@ def _surplus(picture: Picture) -> list[Member]:
 
 
 def _in_the_way(picture: Picture) -> list[Member]:
-    """Return the unlisted voters, if the stops that were announced would cost the quorum while they count.
+    """Return the unlisted and the replaced voters, if the stops that were announced would cost the quorum while they count.
 
     The cluster cannot wait for GONE_S or for equal lists then, because without a quorum it could remove nobody.
     """
@@ -274,7 +275,19 @@ def _in_the_way(picture: Picture) -> list[Member]:
     if len(staying) >= picture.needed or all(seen[node].intent == STAYS for node in voters):
         return []
     unlisted = [member for member in _unlisted(picture) if member.part == VOTER]
-    return sorted(unlisted, key=lambda member: seen[member.node].runs)
+    return sorted(unlisted or _replaced(picture), key=lambda member: seen[member.node].runs)
+
+
+def _replaced(picture: Picture) -> list[Member]:
+    """Return the silent voters that some remaining member omits, if there are more voters than any list has addresses.
+
+    Then a replica at a new address has taken a place, and the others have not got the new list yet.
+    """
+    lists = [picture.seen[member.node].listed for member in _remaining(picture)]
+    if not lists or not all(0 < len(listed) < len(picture.voters) for listed in lists):
+        return []
+    silent = [member for member in picture.members if member.part == VOTER and not picture.seen[member.node].runs]
+    return [member for member in silent if any(member.address not in listed for listed in lists)]
 
 
 # The gates of a deploy

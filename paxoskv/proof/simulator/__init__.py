@@ -15,7 +15,7 @@ Where to start reading: `world` (time), `run` (one run), `plan` and `swarm` (fro
 - Faults: `faults`, `scene` (where they are injected), `knobs` (tiny limits).
 - Servers: `cluster`, `node`.
 - Workloads: `client`, `calls`, `watches`, `bulk`, `rude`, `users`, `replacement` (of members), `sessionless`
-  (as etcd's clients).
+  (as etcd's clients), `deploys` (of embedded replicas).
 - Plans for rare situations: `read_leases`, `changing_members`.
 - Checks: `oracle` (disks and state machines), `judge` (replies to clients), `ending` (progress after healing).
 - The reference state machine: `model`, `model_operations`, `model_history`, `key_leases`, `permissions`, `electorate`.

@@ -28,6 +28,7 @@ class Plan:
     users: whether permissions are enforced after a while.
     sessionless: whether there are callers whose requests the nodes repeat, as for etcd's clients.
     upgraded: whether an earlier release has founded the cluster, so that the way back to it is open.
+    replacements: an orchestrator deploys embedded replicas until it has used so many new numbers.
     safety_s: simulated seconds in which faults are injected. ending: seed of what is healed afterwards.
     """
 
@@ -48,6 +49,7 @@ class Plan:
     users: bool = False
     sessionless: bool = False
     upgraded: bool = False
+    replacements: int = 0
     events: tuple[FaultEvent, ...] = ()
 
     def to_json(self) -> str:

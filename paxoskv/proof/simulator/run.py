@@ -22,6 +22,7 @@ from paxoskv.proof.simulator.bulk import Reign
 from paxoskv.proof.simulator.chronicle import Chronicle, Cuts
 from paxoskv.proof.simulator.client import Habits, Program
 from paxoskv.proof.simulator.cluster import PEER_PORT, Cluster
+from paxoskv.proof.simulator.deploys import Orchestrator
 from paxoskv.proof.simulator.ending import Ending, excesses
 from paxoskv.proof.simulator.faults import CATALOGUE
 from paxoskv.proof.simulator.judge import Judge
@@ -166,7 +167,9 @@ class Run(Watcher):
             world.at(event.at_s, self._injection(number))
         world.after(BOUNDS_S, self._check_bounds)
         try:
-            world.run_until(self._plan.safety_s)
+            if self._plan.replacements:
+                Orchestrator(self._scene, world.rng("orchestrator")).run(self._plan.replacements)
+            world.run_until(max(world.now, self._plan.safety_s))
             self._scene.end_faults()
             if self._users is not None:
                 self._users.end()
