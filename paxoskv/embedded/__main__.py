@@ -24,6 +24,7 @@ from paxoskv.environment.secret import node_files
 from paxoskv.kv.gate import PREVIOUS_FEATURES
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.members.resizing import ABSENCE_WAIT_S
 from paxoskv.node.process.main import run
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import USAGE, NodeFailure, Removed, as_failure
@@ -55,6 +56,8 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
 
     def on_serving(node: NodeApi) -> None:
         replica.keep(config)
+        if options.me:
+            node.resizer.follow(options.me, options.members)
         _check_members(node, config.node, options)
         greet()
 
@@ -87,8 +90,10 @@ def _failed(failure: NodeFailure) -> int:
 
 
 def _check_members(node: NodeApi, number: int, options: Options) -> None:
-    """Warn if the application's code and the cluster disagree about the members."""
+    """Warn if the application's code and the cluster disagree. A cluster of one takes a new address by itself."""
     members = {member.node: member.address for member in node.members}
+    if len(members) == 1:
+        return
     if options.me and members.get(number, options.me) != options.me:
         log.warning(
             f"other members dial this node at {members[number]}: `paxoskv member move {number}={options.me}` tells them"
@@ -96,7 +101,7 @@ def _check_members(node: NodeApi, number: int, options: Options) -> None:
         )
     elif missing := sorted(set(members.values()) - {*options.members, members.get(number, "")}):
         log.warning(
-            "members is incomplete: list all, so that this replica finds the cluster after a loss of its directory",
+            "members is incomplete, unless you shrink: a member that no replica lists is removed once it is gone",
             extra={"missing": missing},
         )
 
@@ -114,9 +119,22 @@ async def _following(
             futures.wait([handing], HAND_OVER_TIMEOUT_S)
             handing.cancel()  # it must not begin after the next worker has come
 
+    def may_stop(node: NodeApi, can_wait: bool) -> bool:
+        answer: futures.Future[bool] = futures.Future()
+        with suppress(RuntimeError, TimeoutError):  # the node has stopped, or hangs
+            loop.call_soon_threadsafe(lambda: answer.set_result(node.resizer.leave(can_wait).is_set()))
+            return answer.result(ABSENCE_WAIT_S if can_wait else 0)
+        return True
+
+    def stay(node: NodeApi) -> None:
+        node.admin.stand()
+        with suppress(RuntimeError):  # the node has stopped
+            loop.call_soon_threadsafe(node.resizer.stay)
+
     def follow(node: NodeApi) -> None:
+        workers.may_stop = partial(may_stop, node)
         workers.on_absent = partial(hand_over, node)
-        workers.on_present = node.admin.stand
+        workers.on_present = partial(stay, node)
         workers.can_downgrade = lambda: node.state.features <= PREVIOUS_FEATURES
         node.on_serving.append(partial(on_serving, node))
 

@@ -14,10 +14,12 @@ from typing import Self
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.client import Client, connect
 from paxoskv.client.tls import tls_context
+from paxoskv.embedded import readiness
 from paxoskv.embedded.attachment import Attachment
 from paxoskv.embedded.control import DEFAULT_ADDRESS, STOP_S, Greeting, Options, to_options
 from paxoskv.embedded.routes import ReplicaRoutes, endpoints_of_others
-from paxoskv.errors import BadRequest
+from paxoskv.errors import BadRequest, PaxoskvError
+from paxoskv.node.members.resizing import ARRIVAL_WAIT_S
 from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.settings import ConfigError
 
@@ -96,6 +98,7 @@ class EmbeddedClient(Client):
         self._peers = () if require_node else endpoints_of_others(options)
         self._finishes_upgrade = finish_upgrade
         self._attachment: Attachment | None = None
+        self._why_not_ready: str | None = None
 
     @property
     def endpoint(self) -> str:
@@ -105,6 +108,22 @@ class EmbeddedClient(Client):
         if self._attachment.greeting is None:
             raise RuntimeError("the node of this replica has not started: the log says why")
         return str(parse_endpoint(self._attachment.greeting.advertise_client))
+
+    async def ready(self) -> bool:
+        """Return whether this replica votes and is current, so that a deploy may stop the next one.
+
+        This returns within a second, and is False unless the client is open. The log says why it is False.
+        """
+        if self._parts is None or self._attachment is None or self._attachment.greeting is None:
+            return False
+        try:
+            why_not = readiness.why_not_ready(await self.with_timeout(readiness.ANSWER_S).status(self.endpoint))
+        except PaxoskvError as error:
+            why_not = f"its node does not serve: {error}"
+        if why_not != self._why_not_ready:
+            self._why_not_ready = why_not
+            log.info("this replica is %s", "ready" if why_not is None else f"not ready: {why_not}")
+        return why_not is None
 
     async def __aenter__(self) -> Self:
         if self._attachment is not None:
@@ -145,7 +164,7 @@ async def _leave(attachment: Attachment) -> None:
     attachment.release()
     ended = asyncio.wrap_future(attachment.ended)
     try:
-        await asyncio.wait([ended], timeout=STOP_S + 1)
+        await asyncio.wait([ended], timeout=ARRIVAL_WAIT_S + STOP_S + 1)
     finally:
         if ended.cancel():
             log.warning("the node was told to stop, and has not answered yet")

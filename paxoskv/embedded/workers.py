@@ -40,6 +40,7 @@ log = logging.getLogger(__name__)
 RELOAD_S = 30.0
 """A master without workers may be stopping, so its node avoids the leadership. After this time, it is merely idle."""
 _LOOK_S = 0.05
+_LINGER_S = 0.02
 _HELLO_BYTES_MAX = 4096
 _PIDS = range(1, 1 << 31)
 _STDERR = 2
@@ -59,12 +60,14 @@ class Workers:
     listener: the socket in `directory`. The worker that has started the node is connected as standard error.
     on_absent, on_present: called in that thread when a reload has left no worker, and when the node may lead again.
     can_downgrade: asked in that thread before the node yields to an earlier release.
+    may_stop: announces a stop, and returns whether the cluster allows it by now. With False, the stop cannot wait.
     """
 
     def __init__(self, listener: socket.socket, directory: Path, generation: Generation) -> None:
         self.on_absent: Callable[[], None] = lambda: None
         self.on_present: Callable[[], None] = lambda: None
         self.can_downgrade: Callable[[], bool] = lambda: True
+        self.may_stop: Callable[[bool], bool] = lambda can_wait: True
         self._listener = listener
         self._file = directory / SOCKET_NAME
         self._inode = _inode(self._file)
@@ -77,6 +80,7 @@ class Workers:
         self._generations = {generation}
         self._refused: Generation | None = None
         self._idle_at_s: float | None = None
+        self._waits_to_yield = False
         listener.setblocking(False)
         self._selector.register(listener, selectors.EVENT_READ)
         self._starter = self._add(socket.socket(fileno=os.dup(_STDERR)))
@@ -111,6 +115,7 @@ class Workers:
             self._serve()
         except Exception:
             log.critical("cannot serve the application's workers", exc_info=True)
+        self.may_stop(False)
         self.remove_socket()
         self._listener.close()
         os.kill(os.getpid(), signal.SIGTERM)
@@ -126,12 +131,12 @@ class Workers:
 
     def _serve_once(self) -> bool:
         """Wait for an event and handle it. Return whether the application still runs."""
-        for key, _ in self._selector.select(None if self._workers else _LOOK_S):
+        for key, _ in self._selector.select(None if self._workers and not self._waits_to_yield else _LOOK_S):
             assert isinstance(key.fileobj, socket.socket), "only sockets are registered"
             if key.fileobj is self._listener:
                 self._accept()
             elif not self._hear(key.fileobj):
-                if len(self._workers) == 1:
+                if len(self._workers) == 1 and not self._is_relieved(key.fileobj):
                     if not self._has_master():
                         return False
                     # The master may be stopping instead, and the end of its container would kill this node.
@@ -143,6 +148,19 @@ class Workers:
             self.on_present()
         return bool(self._workers) or self._has_master()
 
+    def _is_relieved(self, last: socket.socket) -> bool:
+        """Keep the last worker waiting while the cluster needs this node. Return whether a new worker came meanwhile.
+
+        The application's container ends with that worker. One that was killed holds nothing up.
+        """
+        with selectors.DefaultSelector() as newcomers:
+            newcomers.register(self._listener, selectors.EVENT_READ)
+            while not self.may_stop(_listens(last)):
+                if newcomers.select(_LINGER_S):
+                    self._accept()
+                    return len(self._workers) > 1
+        return False
+
     def _has_master(self) -> bool:
         """Return whether a master lives. Each server has one, and gunicorn has two while it replaces its own."""
         self._masters = set(filter(lives, self._masters))
@@ -152,12 +170,16 @@ class Workers:
         """Return whether the node stops for a successor, and tell the workers to start that."""
         present = [None if worker.hello is None else worker.hello.generation for worker in self._workers.values()]
         following = successor(self._generations, present)
+        self._waits_to_yield = False
         if following is None or following == self._refused:
             return False
         versions = {"node_version": self._build, "workers_version": following.build or "0.3.0"}
         if is_downgrade(self._build, following.build) and not self.can_downgrade():
             self._refused = following
             log.warning("the node stays newer than its workers, because the way back is closed", extra=versions)
+            return False
+        if not self.may_stop(True):
+            self._waits_to_yield = True
             return False
         log.info("the workers have another version, other members or another secret: restarting", extra=versions)
         for connection, worker in self._workers.items():
@@ -237,6 +259,15 @@ def _send(connection: socket.socket, line: bytes) -> None:
     """Send a line, even in the middle of a line of the log. A worker that has died is noticed by reading."""
     with suppress(OSError):
         connection.sendall(b"\n" + line + b"\n")
+
+
+def _listens(connection: socket.socket) -> bool:
+    """Return whether a worker that has left still waits for the answer. It ignores empty lines."""
+    try:
+        connection.send(b"\n", socket.MSG_DONTWAIT)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return True
 
 
 def _inode(file: Path) -> int | None:

@@ -37,6 +37,7 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.read_gates import Serve
 from paxoskv.node.keys.retries import Retries, Write, WriteResult as WriteResult
 from paxoskv.node.keys.watch_groups import Events as Events, Subscriber as Subscriber
+from paxoskv.node.members.resizer import Resizer
 from paxoskv.node.metrics import Metrics
 from paxoskv.node.peers.handshake import Handshake, Lacking
 from paxoskv.node.reader import Reader
@@ -72,7 +73,13 @@ class NodeApi:
     """Writes, reads, watches and reports on behalf of a `Caller`."""
 
     def __init__(
-        self, config: NodeConfig, service: Service, handshake: Handshake, admin: Admin, metrics: Metrics
+        self,
+        config: NodeConfig,
+        service: Service,
+        handshake: Handshake,
+        admin: Admin,
+        metrics: Metrics,
+        resizer: Resizer,
     ) -> None:
         self._service = service
         self._engine = engine = service.engine
@@ -91,6 +98,7 @@ class NodeApi:
         self.logins = Logins(engine.machine, service.reads)
         self.admin = admin
         self.metrics = metrics
+        self.resizer = resizer  # for the process of an embedded node
         self.counts = service.counts  # each port counts the outcome that its client receives
         self.backlog = Backlog(budget_bytes(config.kv_limits.quota_bytes))  # the memory of answers and events
         source = Source(engine.machine, service.freshness, service.timekeeper, self.backlog, self.denial)

@@ -218,7 +218,7 @@ class Node:
         )
         admin = Admin(service, self.changes, Backups(checkpointer.copy, supervisor.spawn), self._shrinker)
         metrics = Metrics(config, service, mesh, writer, checkpointer, self.recent, credentials)
-        self.api = NodeApi(config, service, handshake, admin, metrics)
+        self.api = NodeApi(config, service, handshake, admin, metrics, self.resizer)
         self._clients = Clients(self.api)
         service.on_rights.append(self._clients.on_rights)
         service.on_leader.append(self._clients.on_leader)

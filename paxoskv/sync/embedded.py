@@ -61,3 +61,10 @@ class EmbeddedClient(Client):
     def endpoint(self) -> str:
         """The client address of this replica's node, for `connect` and `--endpoints`. Raises: RuntimeError."""
         return self._aio.endpoint
+
+    def ready(self) -> bool:
+        """Return whether this replica votes and is current, so that a deploy may stop the next one.
+
+        This returns within a second, and is False unless the client is open. The log says why it is False.
+        """
+        return self._is_ours() and self._running().call(self._aio.ready())

@@ -266,7 +266,7 @@ def _surplus(picture: Picture) -> list[Member]:
 
 
 def _in_the_way(picture: Picture) -> list[Member]:
-    """Return the unlisted and the replaced voters, if the stops that were announced would cost the quorum while they count.
+    """Return the unlisted and the replaced voters, if the announced stops would otherwise cost the quorum.
 
     The cluster cannot wait for GONE_S or for equal lists then, because without a quorum it could remove nobody.
     """

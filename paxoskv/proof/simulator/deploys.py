@@ -1,7 +1,7 @@
 """An orchestrator that deploys embedded replicas again and again, with their readiness as its only gate (P61).
 
-It restarts them with kept and with fresh disks, grows and shrinks the cluster, moves replicas to new addresses, and kills
-some that are not ready yet. After each deploy, the voters must be the listed replicas.
+It restarts them with kept and with fresh disks, grows and shrinks the cluster, moves replicas to new addresses, and
+kills some that are not ready yet. After each deploy, the voters must be the listed replicas.
 """
 
 from __future__ import annotations
