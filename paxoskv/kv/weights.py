@@ -15,7 +15,6 @@ from typing import Any
 
 from paxoskv.kv import schema
 from paxoskv.kv.commands import ACQUIRE, GOVERN, KEEP_ALIVE, RELEASE, REVOKE
-from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.lines import AHEAD_MAX
 from paxoskv.kv.operations import (
     APPEND,
@@ -39,9 +38,6 @@ RENEWALS_PER_MS = 1_000
 """Leases that one command keeps alive in a millisecond."""
 GOVERN_MS = 1.0
 """The time for a change to thousands of users and roles, including the recomputation of permissions."""
-
-_LIMITS = KvLimits()
-"""Those that are used here cannot be configured."""
 
 _WITH_VALUE = (schema.Append, schema.Put, schema.PutWith, schema.Cas)
 
@@ -79,17 +75,6 @@ def skips_too_many(store: Store, command: schema.Command) -> bool:
     """Whether a write should wait, because it might have to skip too many overdue keys."""
     overdue = store.overdue_count()
     return sum(min(overdue, store.stored_count(*bounds)) for bounds in _intervals(command)) > SKIPPED_KEYS_MAX
-
-
-def is_large(store: Store, command: schema.Command) -> bool:
-    """Whether a write might be refused without LARGE_STORE. The margin is for the writes that are not applied yet."""
-    intervals = _intervals(command)
-    if not intervals:
-        return False
-    if 2 * sum(store.stored_count(*bounds) for bounds in intervals) > _LIMITS.command_keys_max:
-        return True
-    is_paged = isinstance(command, schema.Txn) and any(one.op == RANGE_WITH for one in command.then + command.otherwise)
-    return is_paged and 2 * store.size_bytes > _LIMITS.reply_bytes_max
 
 
 def _intervals(command: schema.Command) -> list[tuple[bytes, bytes]]:

@@ -5,10 +5,10 @@ It transports and validates messages, and makes no decisions about them.
 Where to start reading: `frames` (message boundaries), then `protocol` (client messages).
 
 - Peer messages: `peering` (the handshake), `founding` (before a cluster exists), `offers` (a replica asks to be
-  added), `codec`.
+  added), `standing` (whether two nodes belong together), `codec`.
 - Validation: `checks`, `shapes` (a fast path for common messages).
-- Connections: `stream` (either side), `link` (outgoing, to one peer), `dialling`, `addresses`, `flow` (flow control for
-  large values).
+- Connections: `stream` (either side), `link` (outgoing, to one peer), `exchange` (one question), `dialling`,
+  `addresses`, `flow` (flow control for large values).
 - Security: `tls`, `handshakes`, `node_names` (names in certificates), `tls_connections` (certificate expiry),
   `passwords`.
 """

@@ -31,6 +31,7 @@ from paxoskv.client.admin.remedies import named, with_restart
 from paxoskv.client.admin.survey import Survey
 from paxoskv.kv.operations import LARGE_STORE
 from paxoskv.kv.quota import WARNING_SHARE
+from paxoskv.untrusted import prose
 
 SLOW_SYNC_MS = 100
 """Users notice if a write occasionally waits this long for the disk, and it comes close to causing an election."""
@@ -77,6 +78,7 @@ def problems(survey: Survey) -> list[Problem]:
         *no_service(survey),
         *absences(survey),
         *_strangers(survey),
+        *_rivals(survey),
         *_different(survey),
         *_shut_out(survey),
         *quota.problems(survey),
@@ -127,6 +129,26 @@ def _strangers(survey: Survey) -> Iterator[Problem]:
             what,
             "List the endpoints of only one cluster. `paxoskv inspect DIR` shows whose directory a node has.",
         )
+
+
+def _rivals(survey: Survey) -> Iterator[Problem]:
+    """Report other clusters at the addresses of members, and nodes that run on copies of one directory (P63)."""
+    remedy = (
+        "Both sides may accept writes that the other never sees. `paxoskv inspect DIR` shows whose directory a node"
+        " has. Stop the side that does not belong here, and keep its directory: see “Two clusters” in"
+        " `paxoskv docs repairs`."
+    )
+    first: dict[tuple[str, int], Row] = {}
+    for row in filter(answers, survey.rows):
+        other = first.setdefault((str(row.get("cluster")), row["node"]), row)
+        if other.get("process") != row.get("process"):
+            what = (
+                f"Node {row['node']} runs twice, on copies of one directory: {other['endpoint']} and {row['endpoint']}"
+            )
+            yield Problem(ERROR, what, remedy, numbers(row))
+        seen = row.get("rivals")
+        for sighting in seen if isinstance(seen, (list, tuple)) else ():
+            yield Problem(ERROR, f"Node {row['node']} reports: {prose(str(sighting))}", remedy, numbers(row))
 
 
 def _different(survey: Survey) -> Iterator[Problem]:

@@ -14,6 +14,7 @@ from paxoskv.net.node_names import PeerNames
 from paxoskv.net.offers import Offer, decode_offer
 from paxoskv.net.peering import Hello, Refused, Request, decode_hello, decode_request, encode_refusal
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.standing import Standing, decode_standing
 from paxoskv.net.stream import Act, FrameStream
 from paxoskv.paxos.plausibility import Implausible
 
@@ -38,6 +39,9 @@ class Host(Protocol):
 
     def on_offer(self, inbound: Inbound, offer: Offer) -> None:
         """Answer a replica that asks to be added."""
+
+    def on_standing(self, inbound: Inbound, standing: Standing) -> None:
+        """Answer a node that asks whether it belongs together with this one."""
 
     def on_question(self, inbound: Inbound) -> None:
         """Tell a node with an empty directory that this cluster exists."""
@@ -89,6 +93,8 @@ class Inbound(FrameStream):
             return partial(self._mesh.on_question, self)
         if (offer := decode_offer(payload)) is not None:
             return partial(self._mesh.on_offer, self, offer)
+        if (standing := decode_standing(payload)) is not None:
+            return partial(self._mesh.on_standing, self, standing)
         request = decode_request(payload)
         if request is not None:
             return partial(self._mesh.on_newcomer, self, request)

@@ -24,6 +24,7 @@ from paxoskv.net.offers import Offer
 from paxoskv.net.peering import Hello, Refused, Request
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Messages
+from paxoskv.net.standing import Standing
 from paxoskv.net.stream import Act, act_on_all
 from paxoskv.node import features
 from paxoskv.node.answers import Sink, Waiter
@@ -90,6 +91,20 @@ class Volunteer(NamedTuple):
     offer: Offer
 
 
+class Inquirer(NamedTuple):
+    """A node of any cluster asks who this one is."""
+
+    inbound: Inbound
+    standing: Standing
+
+
+class Rebuff(NamedTuple):
+    """A handshake was refused. hello: the other node's if it has dialled, else None."""
+
+    hello: Hello | None
+    reason: str
+
+
 class Mesh:
     """The links to all peers, and one incoming connection from each.
 
@@ -126,8 +141,8 @@ class Mesh:
     def on(self, kind: type[M], handler: Callable[[NodeId, M], object]) -> None:
         """Call `handler(peer, message)` for each message of a class, after the handlers that were added before.
 
-        `Disconnected`, `Gone`, `Newcomer` and `Volunteer` arrive like messages. A handler may raise Implausible, which
-        ends the connection.
+        The events that this module defines arrive like messages. A handler may raise Implausible, which ends the
+        connection.
         """
         self._handlers[kind].append(handler)
 
@@ -266,6 +281,10 @@ class Mesh:
         link = self.links.get(leader)
         return link is not None and leader in self._inbound and link.offer(pack(Forward(number, command)))
 
+    def dialler_to(self, address: tuple[str, int]) -> Dialler:
+        """Return a dialler for the peer port of a node that may be no member."""
+        return self._dialler(*address, None if self.names is None else self.names.dialling)
+
     def redial(self, peer: int, reason: str) -> None:
         """Drop a useless connection to a peer, and reconnect."""
         if peer in self.links:
@@ -291,6 +310,7 @@ class Mesh:
         self._deliver(peer, Gone())
 
     def on_refused(self, peer: int, refused: Refused) -> None:
+        self._deliver(peer, Rebuff(None, str(refused)))
         if refused.forgotten is not None:
             self.handshake.on_refused(peer, str(refused))
 
@@ -315,6 +335,10 @@ class Mesh:
     def on_offer(self, inbound: Inbound, offer: Offer) -> None:
         """Answer a replica that asks to be added."""
         self._deliver(0, Volunteer(inbound, offer))
+
+    def on_standing(self, inbound: Inbound, standing: Standing) -> None:
+        """Answer a node that asks whether it belongs together with this one."""
+        self._deliver(0, Inquirer(inbound, standing))
 
     def on_question(self, inbound: Inbound) -> None:
         """Tell a node with an empty directory that this cluster exists."""
@@ -422,6 +446,7 @@ class Mesh:
             await self.handshake.admit(hello)
         except Refused as refused:
             inbound.refuse_peer(refused)
+            self._deliver(0, Rebuff(hello, str(refused)))
             return
         if not inbound.is_open:  # it closed while the peer's record was being written
             return

@@ -24,11 +24,10 @@ from typing import Any, NamedTuple
 from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.node_names import names_a_node
+from paxoskv.net.exchange import exchange
 from paxoskv.net.offers import Offer
 from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
 from paxoskv.net.protocol import ProtocolError, decode, encode
-from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
 from paxoskv.node.config_fields import REJOIN_DELAY_S
 from paxoskv.node.peers.roster import JOINED_NAME, Joined, read_joined, save_joined
@@ -42,7 +41,6 @@ from paxoskv.storage.errors import StorageError
 from paxoskv.storage.lockfile import DirectoryLock
 from paxoskv.storage.precheck import has_journal
 
-ANSWER_BYTES_MAX = 1 << 18
 RETRY_S = 0.5
 _TOO_LONG = "expected an array of"
 """How earlier versions refuse a request that names an incarnation."""
@@ -220,7 +218,7 @@ async def _wait_for_answer(
         try:
             if not (is_early and wanted.founded_at):  # a node that was just added has no disk to wait for
                 request = wanted._replace(has_lost=False) if is_early else wanted
-                joined = await _ask_for_own_place(dialler, request, dialling is not None)
+                joined = await _ask_for_own_place(dialler, request)
                 return None if has_come() else joined
         except ProtocolError as error:
             raise ConfigError(f"unexpected answer from {member}: {error}") from None
@@ -288,7 +286,7 @@ class _WhichAddress(Exception):
         self.addresses = addresses
 
 
-async def _ask_for_own_place(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
+async def _ask_for_own_place(member: Dialler, wanted: JoinRequest) -> Joined:
     """Ask with the listening address, and if no member has that, with the address in the cluster list or the number.
 
     A founder that has moved is known by the first, and one behind NAT or with a host name by the second. A node that
@@ -302,28 +300,28 @@ async def _ask_for_own_place(member: Dialler, wanted: JoinRequest, is_secure: bo
     reasons = []
     for request in requests:
         try:
-            return await _ask_as_known(member, request, is_secure)
+            return await _ask_as_known(member, request)
         except Refused as refused:
             reasons.append(str(refused))
     kind = _NoPlace if all(reason.startswith(NO_MEMBER) for reason in reasons) else Refused
     if kind is _NoPlace and wanted.is_replica:
-        reasons = await _offer(member, Offer(wanted.address, wanted.is_obsolete), is_secure) or reasons
+        reasons = await _offer(member, Offer(wanted.address, wanted.is_obsolete)) or reasons
     raise kind(reasons[-1] if kind is _NoPlace and wanted.node else "; ".join(dict.fromkeys(reasons)))
 
 
-async def _offer(member: Dialler, offer: Offer, is_secure: bool) -> list[str]:
+async def _offer(member: Dialler, offer: Offer) -> list[str]:
     """Ask to be added. Return why only an operator can do that, unless the member is older. Raises: as `_ask`."""
     try:
-        await _ask(member, offer, is_secure)
+        await _ask(member, offer)
     except Refused as refused:
         return [str(refused)] if str(refused).startswith(NO_MEMBER) else []
     raise ProtocolError("it has answered an offer with a number")
 
 
-async def _ask_as_known(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
+async def _ask_as_known(member: Dialler, wanted: JoinRequest) -> Joined:
     """Ask, and replace a wildcard with the member's address that belongs to this machine. Raises: as `_ask`."""
     try:
-        return await _ask(member, wanted, is_secure)
+        return await _ask(member, wanted)
     except _WhichAddress as question:
         own = [address for address in question.addresses if not is_wildcard(address) and await is_local(address)]
     if len(own) > 1:
@@ -332,66 +330,37 @@ async def _ask_as_known(member: Dialler, wanted: JoinRequest, is_secure: bool) -
         port = parse_address(wanted.address).port
         raise Refused(f"{NO_MEMBER} an address of this machine: `paxoskv member add HOST:{port}` adds it")
     try:
-        return await _ask(member, wanted._replace(address=own[0]), is_secure)
+        return await _ask(member, wanted._replace(address=own[0]))
     except _WhichAddress:
         raise ProtocolError(f"it takes {own[0]} for a wildcard") from None
 
 
-async def _ask(member: Dialler, wanted: JoinRequest | Offer, is_secure: bool) -> Joined:
+async def _ask(member: Dialler, wanted: JoinRequest | Offer) -> Joined:
     """Raises: Refused, _NotYet, _WhichAddress, ProtocolError; OSError, TimeoutError."""
-    question = _JoinConnection(wanted.encode(), is_secure)
     try:
-        await member.connect(lambda: question)
-        return await member.step("it accepts connections but does not answer", question.joined)
+        return _decode_answer(await exchange(member, wanted.encode()))
     except Refused as refused:
         if isinstance(wanted, Offer) or not (wanted.incarnation and str(refused).startswith(_TOO_LONG)):
             raise
-        return await _ask(member, wanted._replace(incarnation=""), is_secure)
-    finally:
-        question.abort("answered")
+        return await _ask(member, wanted._replace(incarnation=""))
 
 
-class _JoinConnection(FrameStream):
-    """A connection for one join request and its answer."""
-
-    def __init__(self, question: bytes, is_secure: bool) -> None:
-        super().__init__(len(question) + ANSWER_BYTES_MAX)
-        self.joined: asyncio.Future[Joined] = asyncio.get_running_loop().create_future()
-        self._question = question
-        self._is_secure = is_secure
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        super().connection_made(transport)
-        if self._is_secure and not names_a_node(transport.get_extra_info("peercert") or {}):
-            self._end(Refused("its certificate is not that of a node"))
-            return
-        self.hello_done(ANSWER_BYTES_MAX)
-        self.send(self._question)
-
-    def on_payload(self, payload: bytes) -> None:
-        try:
-            fields = decode(payload)
-            if fields[:2] == (PEER_MAGIC, REJOIN):
-                _, _, reason, leader = items(fields, 4)
-                raise _NotYet(words(reason), text(leader))
-            if fields[:2] == (PEER_MAGIC, ADDRESSES):
-                raise _WhichAddress([words(address) for address in items(items(fields, 3)[2])])
-            if fields[:2] != (PEER_MAGIC, JOIN):
-                decode_hello(payload)
-                raise ProtocolError("unexpected message")
-            _, _, node, cluster_settings, roster = items(fields, 5)
-            settings = json.loads(text(cluster_settings))
-            if type(settings) is not dict:
-                raise ProtocolError("the cluster's settings are not a table")
-            self.joined.set_result(Joined(number(node), settings, decode_roster(roster)))
-        except (Refused, _NotYet, _WhichAddress, ProtocolError) as error:
-            self._end(error)
-        except ValueError as error:
-            self._end(ProtocolError(str(error)))
-
-    def on_closed(self, reason: str) -> None:
-        self._end(ConnectionError(reason))
-
-    def _end(self, error: Exception) -> None:
-        if not self.joined.done():
-            self.joined.set_exception(error)
+def _decode_answer(payload: bytes) -> Joined:
+    """Raises: Refused, _NotYet, _WhichAddress, ProtocolError."""
+    fields = decode(payload)
+    if fields[:2] == (PEER_MAGIC, REJOIN):
+        _, _, reason, leader = items(fields, 4)
+        raise _NotYet(words(reason), text(leader))
+    if fields[:2] == (PEER_MAGIC, ADDRESSES):
+        raise _WhichAddress([words(address) for address in items(items(fields, 3)[2])])
+    if fields[:2] != (PEER_MAGIC, JOIN):
+        decode_hello(payload)
+        raise ProtocolError("unexpected message")
+    _, _, node, cluster_settings, roster = items(fields, 5)
+    try:
+        settings = json.loads(text(cluster_settings))
+    except ValueError as error:
+        raise ProtocolError(str(error)) from None
+    if type(settings) is not dict:
+        raise ProtocolError("the cluster's settings are not a table")
+    return Joined(number(node), settings, decode_roster(roster))

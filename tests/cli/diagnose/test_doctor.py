@@ -39,6 +39,14 @@ async def test_only_upgraded_nodes_say_whether_the_way_back_is_open(shell: Shell
     assert "Not upgraded yet: nodes 1, 3" in outcome.document["notes"][0]
 
 
+async def test_copies_of_one_directory_are_found_by_their_endpoints(shell: Shell) -> None:
+    for number, node in enumerate(shell.nodes):
+        node.always["status"] = reports(node=1, role="leader", leader=1, cluster="c1", process=f"run {number}")
+    outcome = await shell("doctor")
+    assert outcome.code == 1
+    assert f"copies of one directory: {shell.nodes[0].endpoint} and {shell.nodes[2].endpoint}" in outcome.out.decode()
+
+
 async def test_a_node_that_is_gone_is_named_with_what_to_do(shell: Shell) -> None:
     play(shell.nodes, "leader", "follower", "follower")
     await shell.nodes[2].stop()

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from paxoskv.kv.members import LEARNER, VOTER, Change, Member
-from paxoskv.net.peering import Life, Refused, decode_request
+from paxoskv.net.peering import Life, Refused, decode_request, encode_refusal
 from paxoskv.node.config import NodeConfig, settings
 from paxoskv.node.peers.newcomers import Step, next_step
 from paxoskv.node.process import joining
@@ -76,21 +76,15 @@ def test_a_damaged_reservation_is_replaced(tmp_path, damaged):
 
 
 @pytest.mark.parametrize("has_lost", [False, True])
-async def test_a_member_of_an_earlier_release_is_asked_in_its_own_form(has_lost):
-    class OlderMember:
-        async def connect(self, make):
-            asked.append(decode_request(make()._question).incarnation)
-
-        async def step(self, *_):
-            if asked[-1]:
-                raise Refused("expected an array of 3, got an array of 4")
-            return "joined"
+async def test_a_member_of_an_earlier_release_is_asked_in_its_own_form(has_lost, monkeypatch):
+    async def older_member(_, question):
+        asked.append(decode_request(question).incarnation)
+        return encode_refusal("expected an array of 3, got an array of 4" if asked[-1] else "its own answer")
 
     asked = []
-    request = JoinRequest("a:4", (), has_lost=has_lost, incarnation="new")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(joining._JoinConnection, "abort", lambda *_: None)
-        assert await joining._ask(OlderMember(), request, False) == "joined"
+    monkeypatch.setattr(joining, "exchange", older_member)
+    with pytest.raises(Refused, match="its own answer"):
+        await joining._ask(None, JoinRequest("a:4", (), has_lost=has_lost, incarnation="new"))
     assert asked == ["new", ""]
 
 

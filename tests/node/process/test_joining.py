@@ -227,7 +227,7 @@ async def test_a_wildcard_stands_for_exactly_one_address_of_this_machine(monkeyp
     monkeypatch.setattr(joining, "_ask", ask)
     monkeypatch.setattr(joining, "is_local", is_local)
     with pytest.raises(Refused, match=complaint):
-        await joining._ask_for_own_place(None, JoinRequest("0.0.0.0:7401", (), has_lost=True), False)
+        await joining._ask_for_own_place(None, JoinRequest("0.0.0.0:7401", (), has_lost=True))
 
 
 def test_systemd_is_asked_for_more_time_while_a_node_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
