@@ -342,6 +342,45 @@ def test_the_checker_sees_an_import_from_behind_the_interface(source: str) -> No
     assert inner_imports("etcd/keys.py", source)
 
 
+STATE_NAMES = ("machine", "_machine", "state", "_state")
+COUNTERS = {"revision", "applied_slot", "compacted_revision", "keys", "leases", "usage", "features", "rights"}
+"""What a port may read of the state. Keys and leases come from `NodeApi.reader`, which checks the permissions."""
+OF_A_READ = {"node", "listing", "view", "readable", "now_s", "is_late", "time_s"}
+"""The attributes of the page's `State`, which is not that of the node."""
+
+
+def uses_of_the_store(source: str) -> list[str]:
+    """Return the expressions with which a translator reads keys or leases by itself."""
+    found = []
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Attribute):
+            owner = getattr(node.value, "attr", None) or getattr(node.value, "id", None)
+            is_behind = owner in STATE_NAMES and node.attr not in COUNTERS | OF_A_READ
+            if (
+                is_behind
+                or node.attr == "store"
+                or (owner in ("view", "reader") and node.attr in ("machine", "source"))
+            ):
+                found.append(ast.unparse(node))
+    return found
+
+
+@pytest.mark.parametrize("folder", ["node/client_port", "etcd", "web"])
+def test_a_translator_never_reads_the_store(folder: str) -> None:
+    sources = {str(path.relative_to(SOURCES)): path.read_text() for path in (SOURCES / folder).rglob("*.py")}
+    found = {name: uses for name, source in sources.items() if (uses := uses_of_the_store(source))}
+    assert found.pop("web/logins.py", ["machine.lease"]) == ["machine.lease"]  # whether a login has ended
+    found.pop("web/holders.py", None)  # it finds the lines of locks by itself
+    assert found == {}
+
+
+@pytest.mark.parametrize(
+    "source", ["api.state.store.packed(key)", "context.machine.get(key)", "machine.query(query)", "scan.view.machine"]
+)
+def test_the_checker_sees_a_read_of_the_store(source: str) -> None:
+    assert uses_of_the_store(source)
+
+
 @pytest.mark.parametrize("package", ["node", "client", "cli"])
 def test_a_package_has_no_circle_of_imports(package: str) -> None:
     graph = import_graph(package)

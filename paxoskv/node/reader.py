@@ -50,6 +50,7 @@ _MEASURED_KEYS = 50_000
 _EXPIRY_POLL_S = 0.05
 _BEGIN_S, _KEY_S, _BYTE_S = 100e-6, 2e-6, 2e-9
 """Estimated time for a reading, for a key that it looks at, and for a byte of its answer."""
+_NO_ROOM = "other answers have used up the memory of this node: try again"
 
 T = TypeVar("T")
 
@@ -302,9 +303,11 @@ class Reading:
         """Wait until so much memory is reserved, besides what the answer uses already."""
         if self._take(more_bytes):
             return
-        if self._used_bytes > SMALL_BYTES:  # any number of calls may wait, so they must keep nothing
-            raise Refusal(protocol.OVERLOADED, "the ranges of this request need too much memory: read them one by one")
         backlog, size_bytes = self.view.source.backlog, self._used_bytes + more_bytes
+        if self._used_bytes > SMALL_BYTES:  # any number of calls may wait, so they must keep nothing
+            if size_bytes > _LATER_RANGES_SHARE * backlog.bytes_max:
+                raise Refusal(protocol.TOO_LARGE, "these ranges need too much memory: read them one by one")
+            raise Refusal(protocol.OVERLOADED, _NO_ROOM)
         # Readings that waited with their turn or their memory would wait for each other.
         self.end_turn()
         self._room.release()
@@ -312,7 +315,7 @@ class Reading:
             async with asyncio.timeout(ROOM_S):
                 self._room = await backlog.reserve(size_bytes)
         except TimeoutError:
-            raise Refusal(protocol.OVERLOADED, "other answers have used up the memory of this node") from None
+            raise Refusal(protocol.OVERLOADED, _NO_ROOM) from None
 
     def _take(self, more_bytes: int) -> bool:
         """Reserve the same if that needs no wait, and return whether it is reserved."""

@@ -42,7 +42,7 @@ def value(wanted: bytes, revision: int) -> Work:
         record = yield from state.view.record_at(wanted, revision or state.node.state.revision)
         if record is None:
             raise NoValue("there is no such key" if not revision else f"there was no such key at revision {revision}")
-        return {"value": bytes(record[VALUE])}
+        return {"value": record[VALUE]}  # not copied before there is memory for it
 
     return work
 

@@ -77,6 +77,7 @@ from paxoskv.node.api import SECRET_CHARS_MAX, Login as Accepted
 from paxoskv.web import edits, history
 from paxoskv.web.edits import Changed
 from paxoskv.web.entries import from_id, identity, name as key_name
+from paxoskv.web.gateway import disconnecting
 from paxoskv.web.history import NoValue
 from paxoskv.web.logins import LEASE_MS, Login
 from paxoskv.web.node_view import NodeView, overview
@@ -146,9 +147,24 @@ class Page:
         try:
             async with asyncio.timeout(READ_S):
                 found = await read(self._view(), caller, READS[name](request.query), request.query.get("seen"))
+                if name == "value":
+                    (await self._view().node.backlog.reserve(len(found["value"]))).release()  # the connection counts it
         except TimeoutError:
             raise web.HTTPServiceUnavailable(text="this node is overloaded: try again\n") from None
-        return _file(request, found["value"]) if name == "value" else _json(found)
+        return await self._download(request, bytes(found["value"])) if name == "value" else _json(found)
+
+    async def _download(self, request: web.Request, value: bytes) -> web.Response:
+        """Send a value, which counts in the node's budget until the browser has read it (H5)."""
+        backlog, response = self._view().node.backlog, _file(request, value)
+        if (transport := request.transport) is not None:
+            backlog.count(transport, len(value))
+            try:
+                with disconnecting(request):
+                    await response.prepare(request)
+                    await response.write_eof()
+            finally:
+                backlog.count(transport)
+        return response
 
     # Logins
 
@@ -226,7 +242,7 @@ class Page:
         key, data = key_in(sent, "id"), None if value is None else value.encode()
         if revision is not None:
             asked = ReadRequest(key, key + b"\0", history.value(key, revision))
-            data = (await read(self._view(), caller, asked))["value"]
+            data = bytes((await read(self._view(), caller, asked))["value"])
         return _json({"revision": await edits.change(self._view().node, caller, key, data, modified)})
 
     async def _delete_folder(self, request: web.Request) -> web.Response:

@@ -141,6 +141,7 @@ MARKS: dict[str, str] = {
     "watcher told Compacted": "a watch ends because nodes have forgotten what comes next (P29)",
     "quiet watch resumes": "a watch goes on from a revision that its node has forgotten (P29)",
     "revision raised": "the revision jumps, and the history is forgotten",
+    "later page of a list": "a caller without a session reads on at the revision of its first page (P29)",
     "read of a compacted revision": "a read asks for a revision that was compacted",
     "lease extended by a new leader": "a lease restarts its time because there was no leader for a while (P18)",
     "lease keeps its remainder under a new leader": "its time continues where the previous leader left it (P18)",

@@ -5,22 +5,30 @@ They call the node's interface directly. If its process ends, their requests get
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from random import Random
 
 from paxoskv.kv import operations
+from paxoskv.kv.history import Compacted, FutureRevision
+from paxoskv.kv.queries import Query, Selection
 from paxoskv.kv.replies import APPLIED
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Refusal, ShortCall
 from paxoskv.node.api import NodeApi, WriteResult
 from paxoskv.node.keys.retries import Write
+from paxoskv.node.reader import Reading
+from paxoskv.node.view import NoRoom
 from paxoskv.proof.simulator.calls.desk import ANY
 from paxoskv.proof.simulator.judge import Open
+from paxoskv.proof.simulator.model_history import Interval, Question
 from paxoskv.proof.simulator.scene import Scene
 
 SHARE = 0.25
 """The share of the runs that have such callers."""
 PAUSE_S = 0.08
+LIST_PAUSE_S = 0.5
+"""The mean time between the pages of a list."""
 
 
 def are_wanted(seed: int) -> bool:
@@ -29,14 +37,16 @@ def are_wanted(seed: int) -> bool:
 
 
 class Sessionless:
-    """Puts and gets at random nodes, during the faults. The judge sees them like those of any program."""
+    """Puts, gets and lists at random nodes, during the faults. The judge sees them like those of any program."""
 
     def __init__(self, scene: Scene, user: str | None) -> None:
         self._scene = scene
         self._judge = scene.judge
         self._caller = Caller("a caller without a session", user)
         self._rng = scene.world.rng("sessionless")
+        self._list_rng = scene.world.rng("lists")
         self._puts = 0
+        self._list: Question | None = None  # the next page of a list
 
     def next(self) -> None:
         """Make a request, and schedule the next one."""
@@ -44,6 +54,8 @@ class Sessionless:
         if node.process is not None and node.server is not None:
             request = self._put if self._rng.random() < 0.7 else self._get
             node.process.report(request, node.server.api, self._rng.choice(ANY))
+            if self._list_rng.random() < PAUSE_S / LIST_PAUSE_S:
+                node.process.report(self._begin_page, node.server.api)
         self._scene.later(self._rng.expovariate(1 / PAUSE_S), self.next)
 
     def _put(self, api: NodeApi, key: bytes) -> None:
@@ -68,7 +80,57 @@ class Sessionless:
         api.when_fresh(ShortCall(), False, partial(self._on_fresh, api, self._judge.ask("get", key)))
 
     def _on_fresh(self, api: NodeApi, op: Open, refusal: Refusal | None) -> None:
-        if refusal is None:
-            self._judge.read(op, api.state.revision, api.state.applied_slot, api.state.get(op.key))
-        else:
+        if refusal is not None:
             self._judge.fail(op, refusal.message)
+            return
+        try:
+            record = api.reader.get(self._caller, op.key)
+        except Refusal as denial:
+            self._judge.fail(op, denial.message)
+        except NoRoom as lack:
+            api.reader.when_room(lack, ShortCall(), partial(self._on_fresh, api, op, None))
+        else:
+            self._judge.read(op, api.state.revision, api.state.applied_slot, record)
+
+    # Lists, as Kubernetes reads them: each page at any node, and all at the revision of the first
+
+    def _begin_page(self, api: NodeApi) -> None:
+        interval = self._list_rng.choice((Interval(b"", b""), Interval(b"c", b"t2"), Interval(b"x", b"y")))
+        question, self._list = self._list or Question(interval, limit=self._list_rng.choice((1, 3, 50))), None
+        task = asyncio.create_task(self._read_page(api, question, self._judge.ask("range")))
+        task.add_done_callback(asyncio.Task.result)  # an error becomes one of the process
+
+    async def _read_page(self, api: NodeApi, question: Question, op: Open) -> None:
+        try:
+            with Reading(api.reader, self._caller, ShortCall()) as reading:
+                await reading.fresh(intervals=[(question.interval.start, question.interval.end)])
+                await reading.begin(keys=1)
+                slot, revision = api.state.applied_slot, question.revision or reading.revision
+                if not revision:  # a query could not name it
+                    self._judge.fail(op, "the store is still empty")
+                    return
+                # Small steps let the state change during the read.
+                query = Query(
+                    *question.interval, question.limit, revision=revision, scan_max=1, is_running=not question.revision
+                )
+                found = await reading.select(query, keys=1)
+        except Refusal as refusal:
+            self._judge.fail(op, refusal.message)
+        except Compacted as error:
+            self._judge.cannot_read(op, revision, error.compacted_revision)
+        except FutureRevision:
+            self._judge.cannot_read(op, revision, None)
+        else:
+            self._judge_page(op, question, revision, slot, found)
+
+    def _judge_page(self, op: Open, question: Question, revision: int, slot: int, found: Selection) -> None:
+        judge = self._judge
+        judge.paged(op, question, revision, slot, found.records, found.more)
+        total = len(judge.model.past.range_in(revision, question.interval))
+        if (found.total, found.more) != (total, total > question.limit):
+            judge.complain(f"{question} at revision {revision} has {total} keys, not {found.total}, more: {found.more}")
+        if question.revision is not None:
+            judge.marks.hit("later page of a list")
+        if found.more:
+            rest = Interval(found.matches.keys[-1] + b"\0", question.interval.end)
+            self._list = question._replace(interval=rest, revision=revision)
