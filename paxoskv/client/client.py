@@ -98,6 +98,7 @@ class LoopParts:
         self.keeper = LeaseKeeper(self.writer, boot_s, self._background, self.cleanups)
         self.follower = LeaseFollower(self.channel, self._background)
         self._navigator = Navigator(self.channel, endpoints, silence_s / 2, timeout_s, random, security)
+        self.is_closed = False
         self._timeout_s = timeout_s
         self._navigating: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None
@@ -162,6 +163,7 @@ class LoopParts:
         await self._background.close()
         self.keeper.close()
         await self._navigator.wait_closed()
+        self.is_closed = True
 
     def _fail(self, reason: str) -> None:
         """Fail all calls, watches and leases, because a background task has died (P38)."""
@@ -190,7 +192,8 @@ class Client(Store):
 
     Entering it, or calling `open`, connects. That raises Unavailable or ProtocolMismatch if it fails within the
     timeout, unless the client was created with `wait=False`. An unclosed client closes itself when nothing refers to it
-    or its objects, or when its event loop ends. The calls are inherited from `Store`.
+    or its objects, or when its event loop ends. A closed client can be entered again, also in another event loop. The
+    calls are inherited from `Store`.
     """
 
     def __init__(
@@ -211,8 +214,7 @@ class Client(Store):
 
     async def __aenter__(self) -> Self:
         state = self._state
-        if state.loop is not None:
-            raise RuntimeError("a client can only be entered once: call connect again")
+        self._refuse_if_open()
         state.enter(asyncio.get_running_loop())
         expect_buffers(_LARGE_ANSWER_BYTES)
         self._parts = parts = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, state.security)
@@ -236,6 +238,12 @@ class Client(Store):
         finally:
             if state.life is not None:
                 await state.life.aclose()  # which has nothing left to do
+
+    def _refuse_if_open(self) -> None:
+        """Raises: RuntimeError, unless the client is new or completely closed."""
+        if self._parts is not None and not self._parts.is_closed:
+            self._state.refuse_fork()
+            raise RuntimeError("a client can only be entered once at a time: close it first, or create another one")
 
     async def open(self) -> Self:
         """Connect and return the client. Use this where a `with` block is inconvenient.
@@ -277,6 +285,16 @@ class Client(Store):
             await self.status()
         source = Source(self._endpoints, parts.leader_endpoint, parts.cluster, self._timeout_s, self._state.security)
         return await fetch(source, mode, Path(path), overwrite, progress or (lambda come, size: None))
+
+    async def finish_upgrade(self) -> bool:
+        """Turn on this release's behavior, and close the way back to the previous one. This needs the role `admin`.
+
+        Return False if there was nothing to finish.
+        Raises: Unavailable, also while a member runs an older version; OutcomeUnknown.
+        """
+        from paxoskv.client.admin.upgrade import finish  # few programs need it
+
+        return not await finish(self, self._timeout_s)
 
     async def close(self) -> None:
         """Release the client's locks and leases, and disconnect. Pending calls fail.

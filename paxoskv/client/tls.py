@@ -66,6 +66,7 @@ def _untrusted(endpoint: Endpoint, error: ssl.SSLCertVerificationError) -> TlsEr
         )
     if code in _UNKNOWN:
         return UnknownAuthority(
-            f"the certificate of {endpoint} comes from an unknown authority: pass this cluster's CA (ca, --ca)"
+            f"the certificate of {endpoint} comes from an unknown authority: pass this cluster's CA (ca, --ca), or its"
+            " secret"
         )
     return TlsError(f"the certificate of {endpoint} is not accepted: {error.verify_message}")

@@ -18,6 +18,7 @@ from pathlib import Path
 
 import msgspec
 
+from paxoskv.client.threads import Outcome, RealLock
 from paxoskv.embedded.control import (
     GREETING,
     LOCK_NAME,
@@ -32,7 +33,7 @@ from paxoskv.embedded.control import (
     socket_path,
     to_json,
 )
-from paxoskv.embedded.masters import master_pid
+from paxoskv.embedded.masters import master_pid, refuse_uwsgi_master
 from paxoskv.interpreter import module_command, search_path, why_no_python
 from paxoskv.launcher.process import Child, NodeProcess
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE, NodeFailure, as_failure
@@ -60,7 +61,7 @@ _VISIT_S = 0.25
 _ENVIRONMENT = {"PYTHONOPTIMIZE": "", "NOTIFY_SOCKET": ""}
 """A node needs its assertions, and must not tell systemd that the application is stopping."""
 
-_descriptors = threading.RLock()
+_descriptors = RealLock()
 """Held while sockets and locks are opened or closed, so that a fork sees each of them in `_attached`, or not at all."""
 _attached: set[Attachment] = set()
 
@@ -139,15 +140,18 @@ class _Run:
 class Attachment:
     """Keeps a node running until `release`. It uses a thread, so it also works while the application's loop is blocked.
 
+    Create it on the application's own thread, because gevent starts processes only there. Raises: ConfigError.
+
     is_required: if not, a node that this machine cannot run is only logged, and tried again.
     greeting: the node's first one. started: done when the worker may go on, or with the reason why the node cannot
     start. ended: done when the node has answered `release`, or has stopped.
     """
 
     def __init__(self, options: Options, is_required: bool, finishes_upgrade: bool) -> None:
+        refuse_uwsgi_master()
         self.greeting: Greeting | None = None
-        self.started: Future[None] = Future()
-        self.ended: Future[None] = Future()
+        self.started: Future[None] = Outcome()
+        self.ended: Future[None] = Outcome()
         for future in (self.started, self.ended):
             future.set_running_or_notify_cancel()  # a caller that stops waiting must not cancel it
         self._options = options
@@ -158,6 +162,11 @@ class Attachment:
         with _descriptors:
             _attached.add(self)
         threading.Thread(target=self._keep, name="paxoskv node", daemon=True).start()
+
+    @property
+    def is_released(self) -> bool:
+        """Whether `release` was called."""
+        return self._released.is_set()
 
     def release(self) -> None:
         """Tell the node that this worker leaves. This does not wait, and may be called from any thread."""

@@ -98,12 +98,13 @@ class EmbeddedClient(Client):
         self._peers = () if require_node else endpoints_of_others(options)
         self._finishes_upgrade = finish_upgrade
         self._attachment: Attachment | None = None
+        self._opening: Attachment | None = None
         self._why_not_ready: str | None = None
 
     @property
     def endpoint(self) -> str:
         """The client address of this replica's node, for `connect` and `--endpoints`. Raises: RuntimeError."""
-        if self._parts is None or self._attachment is None:
+        if self._attachment is None:
             raise RuntimeError("the node has no address until the client is open")
         if self._attachment.greeting is None:
             raise RuntimeError("the node of this replica has not started: the log says why")
@@ -114,7 +115,7 @@ class EmbeddedClient(Client):
 
         This returns within a second, and is False unless the client is open. The log says why it is False.
         """
-        if self._parts is None or self._attachment is None or self._attachment.greeting is None:
+        if self._attachment is None or self._attachment.is_released or self._attachment.greeting is None:
             return False
         try:
             why_not = readiness.why_not_ready(await self.with_timeout(readiness.ANSWER_S).status(self.endpoint))
@@ -126,9 +127,17 @@ class EmbeddedClient(Client):
         return why_not is None
 
     async def __aenter__(self) -> Self:
-        if self._attachment is not None:
-            raise RuntimeError("a client can only be entered once: call serve again")
-        self._attachment = attachment = Attachment(self._options, not self._peers, self._finishes_upgrade)
+        return await self._enter(self._attach())
+
+    def _attach(self) -> Attachment:
+        """Begin to find or start the node. Raises: RuntimeError, ConfigError."""
+        self._refuse_if_open()
+        if self._opening is not None and not self._opening.is_released:
+            raise RuntimeError("a client can only be entered once at a time: it is being opened")
+        self._opening = Attachment(self._options, not self._peers, self._finishes_upgrade)
+        return self._opening
+
+    async def _enter(self, attachment: Attachment) -> Self:
         try:
             await asyncio.wrap_future(attachment.started)
             if attachment.greeting is not None:
@@ -141,19 +150,20 @@ class EmbeddedClient(Client):
         except BaseException:
             await _leave(attachment)
             raise
+        self._attachment, self._opening = attachment, None
         weakref.finalize(self._state.life, attachment.release).atexit = False  # for a client that is never closed
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if self._parts is None or self._attachment is None:
+        if (attachment := self._attachment) is None:
             return
         self._state.now_s()  # refuses another event loop
         try:
             await super().__aexit__(kind, error, traceback)
         finally:
-            await _leave(self._attachment)
+            await _leave(attachment)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of the node in {self._options.directory}>"

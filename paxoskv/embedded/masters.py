@@ -7,15 +7,30 @@ import sys
 import threading
 import traceback
 
+from paxoskv.node.settings import ConfigError
+
 _WORKER_MODULES = ("gunicorn.workers.", "uvicorn._subprocess", "billiard.pool")
 """The code in which the main thread of a worker process runs. billiard is Celery's pool of processes."""
 
 
 def master_pid() -> int:
     """Return the process id of the server that replaces this worker at a reload, or 0 if there is none."""
-    if masterpid := getattr(sys.modules.get("uwsgi"), "masterpid", None):
-        return int(masterpid())
-    return os.getppid() if any(name.startswith(_WORKER_MODULES) for name in _modules_of_main_thread()) else 0
+    is_worker = any(name.startswith(_WORKER_MODULES) for name in _modules_of_main_thread())
+    return _uwsgi_master() or (os.getppid() if is_worker else 0)
+
+
+def refuse_uwsgi_master() -> None:
+    """Raises: ConfigError in the master of uWSGI. It runs no threads, and its workers cannot use its client."""
+    if _uwsgi_master() == os.getpid():
+        raise ConfigError(
+            "the client was opened in the master of uWSGI, before the workers were forked: start uWSGI with"
+            " --lazy-apps, or open the client in a function with @postfork"
+        )
+
+
+def _uwsgi_master() -> int:
+    masterpid = getattr(sys.modules.get("uwsgi"), "masterpid", None)
+    return 0 if masterpid is None else int(masterpid())
 
 
 def _modules_of_main_thread() -> list[str]:

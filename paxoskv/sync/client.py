@@ -114,9 +114,12 @@ class Client(Store):
         self._aio = client
 
     def __enter__(self) -> Self:
+        return self._enter(self._aio.__aenter__)
+
+    def _enter(self, enter: Callable[[], Awaitable[object]]) -> Self:
         thread = SHARED.acquire()
         try:
-            Acquisition(self._aio.__aenter__, partial(left, self._aio)).call(thread)
+            Acquisition(enter, partial(left, self._aio)).call(thread)
         except BaseException:
             SHARED.release(thread)
             raise
@@ -135,6 +138,7 @@ class Client(Store):
         self.close()
 
     backup = _blocking(aio.Client.backup)
+    finish_upgrade = _blocking(aio.Client.finish_upgrade)
 
     def open(self) -> Self:
         """Connect and return the client. Use this where a `with` block is inconvenient.

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from functools import partial
 from ssl import SSLContext
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Self
 
 from paxoskv.sync.client import Client
 
@@ -56,6 +57,14 @@ class EmbeddedClient(Client):
     """A `Client` that keeps a node running while it is open. `serve` creates it."""
 
     _aio: aio.EmbeddedClient
+
+    def __enter__(self) -> Self:
+        attachment = self._aio._attach()  # not on the loop's thread: see `Attachment`
+        try:
+            return self._enter(partial(self._aio._enter, attachment))
+        except BaseException:
+            attachment.release()
+            raise
 
     @property
     def endpoint(self) -> str:

@@ -29,8 +29,8 @@ async def test_a_client_is_opened_and_closed_without_a_block(node: FakeNode, eac
     assert len(node.received("close")) == 1
     with pytest.raises(RuntimeError, match="closed"):
         await kv.get("k")
-    with pytest.raises(RuntimeError, match="entered once"):
-        await kv.open()
+    async with kv:
+        assert await kv.put("k", "again")
 
 
 async def test_a_client_that_cannot_be_opened_leaves_nothing(each_client: str) -> None:

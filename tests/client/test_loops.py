@@ -43,6 +43,7 @@ CALLS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]] 
     "touch": lambda kv: kv.touch("k", 5),
     "transact": lambda kv: kv.transact(lambda transaction: transaction.get("k")),
     "transfer": lambda kv: kv.transfer(2),
+    "finish_upgrade": lambda kv: kv.finish_upgrade(),
     "ttl": lambda kv: kv.ttl("k"),
     "txn": lambda kv: kv.txn(then=[ops.put("k", "v")]),
 }

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
+import paxoskv
 from tests.support import PortLease
 
 PATIENCE_S = 90.0
+SECRET = "not a real secret, but as long as one"
 
 
 @pytest.fixture
@@ -22,6 +24,11 @@ def members(ports: PortLease) -> list[str]:
 def data(tmp_path: Path) -> Path:
     """A data directory."""
     return tmp_path / "data"
+
+
+def serve(data: Path, members: list[str], form=paxoskv, **settings):
+    """Return a single node. It gets no `me`, and stays away from the default ports."""
+    return form.serve(data, **{"listen_peer": members[0], "timeout_s": PATIENCE_S, **settings})
 
 
 def port_of(member: str, offset: int) -> str:

@@ -24,7 +24,7 @@ from paxoskv.embedded import attachment
 from paxoskv.embedded.workers import RELOAD_S
 from paxoskv.launcher.detached import lives
 from paxoskv.storage.lockfile import holder
-from tests.embedded.conftest import PATIENCE_S, port_of
+from tests.embedded.conftest import PATIENCE_S, port_of, serve
 from tests.support import eventually, only_threads, wait_for
 
 pytestmark = pytest.mark.cluster
@@ -44,11 +44,6 @@ if not os.fork():
 print(kv.incr("workers").value, flush=True)
 time.sleep(600)
 """
-
-
-def serve(data: Path, members: list[str], form=paxoskv, **settings):
-    """Return a single node. It gets no `me`, and stays away from the default ports."""
-    return form.serve(data, **{"listen_peer": members[0], "timeout_s": PATIENCE_S, **settings})
 
 
 async def test_a_node_is_a_real_node_that_keeps_its_data_and_leaves_nothing(data, members, caplog) -> None:

@@ -140,8 +140,10 @@ def test_a_client_that_is_not_entered_or_closed_says_so(node: FakeNode) -> None:
         kv.get("k")
     with sync.connect(node.endpoint), pytest.raises(RuntimeError, match="the client is closed"):
         kv.get("k")  # also while the loop goes on for others
-    with pytest.raises(RuntimeError, match="entered once"), kv:
-        pytest.fail("call connect again")
+    with kv:
+        kv.get("k")
+        with pytest.raises(RuntimeError, match="entered once at a time"):
+            kv.open()
 
 
 def test_the_loop_ends_with_the_last_client(node: FakeNode) -> None:

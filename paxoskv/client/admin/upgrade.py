@@ -14,7 +14,7 @@ from paxoskv.kv.replies import Number
 from paxoskv.net import protocol
 
 if TYPE_CHECKING:
-    from paxoskv.client.client import Client
+    from paxoskv.client.store import Store
 
 _POLL_S = 0.05
 _STATUS_S = 1.0
@@ -26,7 +26,7 @@ def lacks(status: Mapping[str, Any], feature: str) -> bool:
     return feature in missing if isinstance(missing, (list, tuple)) else status.get("can_downgrade") is not False
 
 
-async def finish(kv: Client, timeout_s: float, *, is_rehearsal: bool = False) -> bool:
+async def finish(kv: Store, timeout_s: float, *, is_rehearsal: bool = False) -> bool:
     """Finish the upgrade, and return whether it was finished before. With `is_rehearsal`, change nothing.
 
     Raises: Unavailable, also while a member runs an older version; OutcomeUnknown.
@@ -45,7 +45,7 @@ async def finish(kv: Client, timeout_s: float, *, is_rehearsal: bool = False) ->
     return False
 
 
-async def _check_release(kv: Client) -> None:
+async def _check_release(kv: Store) -> None:
     """Refuse if only some members are upgraded. A node of 0.3.0 would answer for the upgrade to 0.3.0."""
     known = [member for member in (await members.known(kv)).members if member.endpoint and member.part != "removed"]
     are_upgraded = await asyncio.gather(*(_is_upgraded(kv, member.endpoint) for member in known))
@@ -53,7 +53,7 @@ async def _check_release(kv: Client) -> None:
         raise Unavailable(f"node {known[are_upgraded.index(False)].node} runs an older version: upgrade it first")
 
 
-async def _is_upgraded(kv: Client, endpoint: str) -> bool | None:
+async def _is_upgraded(kv: Store, endpoint: str) -> bool | None:
     """Return None for a node that does not answer. A leader of this release knows what it has announced."""
     try:
         async with asyncio.timeout(_STATUS_S):
@@ -62,7 +62,7 @@ async def _is_upgraded(kv: Client, endpoint: str) -> bool | None:
         return None
 
 
-async def _ask(kv: Client, is_rehearsal: bool) -> bool:
+async def _ask(kv: Store, is_rehearsal: bool) -> bool:
     """Return whether the upgrade is finished. If it is not, the leader begins to finish it, except in a rehearsal."""
     try:
         answer = await kv._read(partial(answers.checked, shape=_Upgrade), protocol.UPGRADE, int(is_rehearsal))

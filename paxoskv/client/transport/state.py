@@ -138,6 +138,7 @@ class ClientState:
     def enter(self, loop: asyncio.AbstractEventLoop) -> None:
         """Bind the client to this event loop and this process."""
         self.loop, self._pid = loop, os.getpid()
+        self.life, self.single_steps_until_s = None, -math.inf
 
     def refuse_fork(self) -> None:
         """Refuse use in a forked child, where leases and caches are no longer updated.
