@@ -12,6 +12,7 @@ import pytest
 
 import paxoskv
 from paxoskv.cli.security.authority import Authority
+from paxoskv.client.admin.members import ADD, MOVE, change
 from paxoskv.embedded import attachment
 from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S
@@ -42,6 +43,10 @@ class Replicas(AsyncExitStack):
             if wipe:
                 shutil.rmtree(self.root / str(index))
 
+    async def are_ready(self) -> None:
+        for kv in self.kv.values():
+            await eventually(kv.ready, PATIENCE_S)
+
     async def voters_become(self, index: int, *nodes: int) -> None:
         async def is_so() -> bool:
             members = (await self.kv[index].status())["members"]
@@ -61,6 +66,7 @@ class Replicas(AsyncExitStack):
 async def replicas(tmp_path: Path, members: list[str]):
     async with Replicas(tmp_path, members) as replicas:
         yield replicas
+        await asyncio.gather(*(kv.close() for kv in replicas.kv.values()))  # one by one, each would wait for the others
 
 
 async def fails_in_time(kv: paxoskv.Client) -> None:
@@ -154,31 +160,72 @@ async def test_a_wiped_majority_waits_and_a_backup_restores_it(replicas: Replica
     await replicas.voters_become(0, 2, 3, 4)
 
 
-async def test_one_node_becomes_three_and_then_five(replicas: Replicas, caplog) -> None:
+async def test_one_node_becomes_three_and_the_commands_for_that_still_succeed(replicas: Replicas) -> None:
     members = replicas.members
-    async with paxoskv.serve(replicas.root / "0", listen_peer=members[4], **replicas.settings) as kv:
+    kv = paxoskv.serve(replicas.root / "0", listen_peer=members[4], **replicas.settings)
+    assert not await kv.ready()
+    async with kv:
         await kv.put("k", "kept")
+        await eventually(kv.ready, PATIENCE_S)
+    assert not await kv.ready()
     await replicas.start(0, 1, 2)
-    await eventually(lambda: f"paxoskv member move 1={members[0]}" in caplog.text, PATIENCE_S)
-    await replicas.member("move", f"1={members[0]}")
-    for address in members[1:3]:
-        await replicas.member("add", address)
-    await replicas.start(3, 4, listed=5)
-    for address in members[3:]:
-        await replicas.member("add", address)
-    await replicas.voters_become(4, 1, 2, 3, 4, 5)
-    await replicas.stop(0, 1, 2, 3, 4)
-    await replicas.start(2, 3, 4, listed=5)
-    assert (await replicas.kv[4].get("k")).value == b"kept"
+    await replicas.are_ready()
+    await replicas.voters_become(0, 1, 2, 3)
+    for kind, node, address in ((MOVE, 1, members[0]), (ADD, 0, members[1]), (ADD, 7, members[2])):
+        changed = await change(replicas.kv[0], kind, node, address)
+        assert (changed.member(changed.node).address, len(changed.members)) == (address, 3)
+    assert (await replicas.kv[2].get("k")).value == b"kept"
+
+
+@pytest.mark.long
+async def test_a_stop_that_would_cost_the_quorum_waits_for_the_absent_replica(replicas: Replicas, caplog) -> None:
+    await replicas.start(0, 1, 2)
+    await replicas.are_ready()
+    await replicas.stop(2)
+    assert "waits before it stops" not in caplog.text
+    stopping = asyncio.create_task(replicas.stop(1))
+    await eventually(lambda: "waits before it stops" in caplog.text, PATIENCE_S)
+    await replicas.kv[0].put("k", "v")
+    await replicas.start(2)
+    await stopping
+    await replicas.are_ready()
+    await replicas.stop(2)
+    assert "stops although it is needed" in caplog.text
+
+    async def is_not_ready() -> bool:
+        return not await replicas.kv[0].ready()
+
+    await eventually(is_not_ready, PATIENCE_S)
+
+
+@pytest.mark.long
+async def test_replicas_that_shrinking_has_removed_come_back_with_their_directories(replicas: Replicas) -> None:
+    await replicas.start(0, 1, 2)
+    await replicas.are_ready()
+    await replicas.stop(0)
+    await replicas.start(0, listed=1)
+    await replicas.are_ready()
+    await replicas.stop(2, 1)
+    await replicas.voters_become(0, 1)
+    await replicas.kv[0].put("k", "kept")
+    await replicas.start(1, 2)
+    await replicas.voters_become(0, 1, 4, 5)
+    assert (await replicas.kv[2].get("k")).value == b"kept"
 
 
 @pytest.mark.long
 async def test_a_removed_replica_waits_until_it_is_added_again(replicas: Replicas, caplog) -> None:
     await replicas.start(0, 1, listed=2)
-    for kv in replicas.kv.values():
-        await kv.put("k", "kept")
+    await replicas.are_ready()
+    await replicas.kv[0].put("k", "kept")
     await replicas.member("remove", "2")
-    await eventually(lambda: "no member has the address" in caplog.text, PATIENCE_S)
+    await eventually(lambda: "an operator has removed node 2" in caplog.text, PATIENCE_S)
+    await replicas.stop(0)
+    await replicas.stop(1, wipe=True)
+    caplog.clear()
+    await replicas.start(0, 1, listed=2)
+    await eventually(lambda: "an operator has removed node 2" in caplog.text, PATIENCE_S)
+    assert not await replicas.kv[1].ready()
     waiting = holder(replicas.root / "1")
     await replicas.voters_become(0, 1)
     await replicas.member("add", replicas.members[1])

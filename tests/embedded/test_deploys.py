@@ -1,0 +1,237 @@
+"""The application in the manual under load, deployed as an orchestrator does it. `/ready` is the only gate."""
+
+from __future__ import annotations
+
+import asyncio
+import faulthandler
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import aiohttp
+import click
+import pytest
+
+import paxoskv
+from paxoskv.launcher.detached import lives
+from paxoskv.storage.lockfile import holder
+from scripts.upgrade import PREVIOUS_RELEASE, checked_out
+from tests.embedded.conftest import PATIENCE_S, port_of
+from tests.manual import ROOT, blocks
+from tests.support import PortLease, eventually
+
+pytestmark = [pytest.mark.cluster, pytest.mark.linux]
+
+PAUSE_S = 0.1
+DISKS = pytest.mark.parametrize("is_fresh", [False, True], ids=["kept disks", "fresh disks"])
+
+
+@dataclass(eq=False)
+class Replica:
+    address: str
+    directory: Path
+    port: int
+    process: subprocess.Popen
+    was_ready: bool = False
+
+
+class Orchestrator:
+    """Starts and stops replicas, and sends visits to those that have been ready. visits: the acknowledged numbers."""
+
+    def __init__(self, root: Path, ports: PortLease, session: aiohttp.ClientSession) -> None:
+        [text] = [block.text for block in blocks("docs/frameworks.md") if "FastAPI(" in block.text]
+        (root / "app.py").write_text(text)
+        self.root, self.ports, self.session = root, ports, session
+        self.replicas: list[Replica] = []
+        self.visits: list[int] = []
+        self.clusters: set[str] = set()
+
+    def at(self, address: str) -> Replica:
+        return next(replica for replica in self.replicas if replica.address == address)
+
+    def start(self, address: str, listed: list[str], release: Path = ROOT, workers: int = 1) -> Replica:
+        [port], directory = self.ports.take(1), self.root / address.replace(":", "-")
+        flags = f"--port {port} --workers {workers} --timeout-worker-healthcheck 600 --no-access-log"
+        given = {"DATA": str(directory), "ME": address, "MEMBERS": ",".join(listed), "PYTHONPATH": str(release)}
+        with (self.root / "log").open("a") as log:
+            command = [sys.executable, "-m", "uvicorn", "app:app", *flags.split()]
+            process = subprocess.Popen(
+                command, cwd=self.root, env=os.environ | given, stdout=log, stderr=log, start_new_session=True
+            )
+        self.replicas.append(replica := Replica(address, directory, port, process))
+        return replica
+
+    async def stop(self, replica: Replica, is_wiped: bool = False, how: int = signal.SIGTERM) -> None:
+        """End a replica as a container ends: whatever is left when its first process has exited is killed."""
+        node = holder(replica.directory)
+        self.replicas.remove(replica)
+        (os.killpg if how == signal.SIGKILL else os.kill)(replica.process.pid, how)
+        await eventually(lambda: replica.process.poll() is not None, PATIENCE_S)
+        if all(other.directory != replica.directory for other in self.replicas):
+            if (node := holder(replica.directory) or node) is not None:
+                with suppress(ProcessLookupError):
+                    os.kill(node, signal.SIGKILL)
+                await eventually(lambda: not lives(node), PATIENCE_S)
+            if is_wiped:
+                shutil.rmtree(replica.directory)
+
+    async def request(self, method: str, url: str) -> str | None:
+        with suppress(aiohttp.ClientError):
+            async with self.session.request(method, url) as response:
+                return await response.text() if response.ok else None
+        return None
+
+    async def gate(self, *replicas: Replica, url: str = "") -> None:
+        async def is_ready(replica: Replica) -> bool:
+            assert replica.process.poll() is None
+            await asyncio.sleep(PAUSE_S)
+            return await self.request("GET", url or f"http://127.0.0.1:{replica.port}/ready") is not None
+
+        for replica in replicas:
+            await eventually(lambda one=replica: is_ready(one), PATIENCE_S, f"{replica.address} is ready")
+            replica.was_ready = True
+            with suppress(paxoskv.Unavailable):
+                self.clusters.add((await paxoskv.node_status(port_of(replica.address, -100)))["cluster"])
+
+    async def launch(self, addresses: list[str], listed: list[str], workers: int = 1) -> None:
+        await self.gate(*[self.start(address, listed, workers=workers) for address in addresses])
+
+    async def roll(self, addresses: list[str], listed: list[str], is_fresh: bool, workers: int = 1) -> None:
+        for address in addresses:
+            await self.stop(self.at(address), is_fresh)
+            await self.launch([address], listed, workers)
+
+    async def keep_visiting(self) -> None:
+        async def visit(replica: Replica) -> None:
+            if (answer := await self.request("POST", f"http://127.0.0.1:{replica.port}/visits/ana")) is not None:
+                self.visits.append(int(answer.strip('"').rpartition(" ")[2]))
+
+        while True:
+            await asyncio.gather(asyncio.sleep(PAUSE_S), *[visit(one) for one in self.replicas if one.was_ready])
+
+    async def check(self, listed: list[str]) -> None:
+        """Check that there was one cluster and one scheduler, no visit is lost, and `listed` are the voters."""
+        async with paxoskv.connect([port_of(one, -100) for one in listed], timeout_s=PATIENCE_S) as kv:
+
+            async def has_members() -> bool:
+                await asyncio.sleep(PAUSE_S)
+                members = sorted((one["address"], one["part"]) for one in (await kv.status())["members"])
+                return members == [(address, "voter") for address in sorted(listed)]
+
+            await eventually(has_members, PATIENCE_S, "the voters are the listed replicas")
+            before = len(self.visits)
+            await eventually(lambda: len(self.visits) > before, PATIENCE_S, "visits succeed")
+            assert len(set(self.visits)) == len(self.visits), "no number was given out twice"
+            assert max(self.visits) <= int((await kv.get("visits/ana")).value)
+            await eventually(lambda: kv.count("ticks/"), PATIENCE_S, "the scheduler runs")
+            ticks = {int(entry.key.removeprefix(b"ticks/")): entry.version async for entry in kv.scan("ticks/")}
+            assert ticks == dict.fromkeys(range(1, len(ticks) + 1), 1), "each tick was written once"
+            assert len(self.clusters) == 1
+
+
+@pytest.fixture
+async def deploys(tmp_path: Path, ports: PortLease):
+    faulthandler.cancel_dump_traceback_later()  # a loaded machine may need minutes, and each wait has its own deadline
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
+        orchestrator = Orchestrator(tmp_path, ports, session)
+        load = asyncio.create_task(orchestrator.keep_visiting())
+        yield orchestrator
+        load.cancel()
+        with suppress(asyncio.CancelledError):
+            await load
+        for replica in list(orchestrator.replicas):
+            await orchestrator.stop(replica, how=signal.SIGKILL)
+    print((tmp_path / "log").read_text()[-30_000:])  # noqa: T201 - pytest shows it if the test has failed
+
+
+async def test_one_replica_becomes_three_and_the_first_gets_a_fresh_disk(deploys: Orchestrator, members) -> None:
+    one, three = members[:1], members[:3]
+    await deploys.launch(one, one)
+    await deploys.launch(three[1:], three)
+    await deploys.roll(one, three, is_fresh=True)
+    await deploys.check(three)
+
+
+@pytest.mark.long
+@DISKS
+async def test_from_one_replica_to_three_to_five_and_back_to_three(deploys: Orchestrator, members, is_fresh) -> None:
+    one, three, five = members[:1], members[:3], members
+    await deploys.launch(one, one)
+    await deploys.launch(three[1:], three)
+    await deploys.roll(one, three, is_fresh)
+    await deploys.check(three)
+
+    await deploys.roll(three, five, is_fresh)
+    await deploys.launch(five[3:], five)
+    await deploys.check(five)
+
+    await deploys.roll(three, three, is_fresh)
+    await deploys.check(five)
+    for address in five[3:]:
+        await deploys.stop(deploys.at(address), is_fresh)
+    await deploys.roll(three, three, is_fresh)
+    await deploys.check(three)
+
+
+@pytest.mark.long
+@DISKS
+async def test_a_replica_is_killed_in_the_middle_of_a_deploy(deploys: Orchestrator, members, is_fresh) -> None:
+    three = members[:3]
+    await deploys.launch(three, three, workers=2)
+    await deploys.roll(three[:1], three, is_fresh, workers=2)
+    await deploys.stop(deploys.at(three[1]), is_fresh)
+    starting = deploys.start(three[1], three)
+    await eventually((starting.directory / "journal.db").exists, PATIENCE_S)
+    await deploys.stop(starting, is_fresh, signal.SIGKILL)
+    await deploys.launch(three[1:2], three)
+    await deploys.stop(deploys.at(three[0]), is_fresh, signal.SIGKILL)
+    await deploys.launch(three[:1], three)
+    await deploys.roll(three[2:], three, is_fresh)
+    await deploys.check(three)
+
+
+@pytest.mark.long
+async def test_each_new_replica_starts_on_the_disk_of_the_old_one_before_that_stops(deploys, members) -> None:
+    three = members[:3]
+    await deploys.launch(three, three)
+    for address in three:
+        old = deploys.at(address)
+        await deploys.launch([address], members[:4])
+        await deploys.stop(old)
+    await deploys.check(three)
+
+
+@pytest.mark.long
+async def test_each_new_replica_starts_at_a_new_address_before_the_old_one_stops(deploys, members, ports) -> None:
+    listed, new = members[:3], [*members[3:], f"127.0.0.1:{ports.base(1) + 101}"]
+    await deploys.launch(listed, listed)
+    for place, address in enumerate(new):
+        old, listed[place] = deploys.at(listed[place]), address
+        await deploys.launch([address], listed)
+        await deploys.stop(old, is_wiped=True)
+    await deploys.roll(new[:2], new, is_fresh=True)
+    await deploys.check(new)
+
+
+@pytest.mark.long
+@DISKS
+async def test_from_the_previous_release_to_this_one(deploys: Orchestrator, members, tmp_path, is_fresh) -> None:
+    try:
+        checked_out(PREVIOUS_RELEASE, release := tmp_path / "release")
+    except click.ClickException as error:
+        pytest.skip(error.message)
+    three = members[:3]
+    for replica in [deploys.start(address, three, release) for address in three]:  # that release has no `ready`
+        await deploys.gate(replica, url=f"http://{port_of(replica.address, 100)}/readyz")
+    statuses = [await paxoskv.node_status(port_of(one, -100), timeout_s=PATIENCE_S) for one in three]
+    assert not any("why_not_ready" in status for status in statuses), "the previous release runs"
+    await deploys.check(three)
+    await deploys.roll(three, three, is_fresh)
+    await deploys.launch(members[3:], members)
+    await deploys.check(members)
+    assert (await paxoskv.node_status(port_of(three[0], -100), timeout_s=PATIENCE_S))["can_downgrade"]
