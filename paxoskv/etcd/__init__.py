@@ -4,6 +4,6 @@ This package translates. It adds no replicated state, and every write passes the
 
 Where to start reading: `methods` and `messages` (the API), `api` (the way of a call to its handler), `context` (a call,
 and `paxoskv.node.api` in etcd's terms), `deadlines`, `errors` and `responses` (what clients receive). The handlers:
-`keys`, `ranges` and `txn`, `watch`, `leases`, `locks` (and elections), `auth`, `maintenance`, `snapshot`. `client` is
-the other side. The JSON gateway is in `paxoskv.web.gateway`.
+`keys`, `ranges` and `txn`, `watch` (with `encodings` and `outbox`), `leases`, `locks` (and elections), `auth`,
+`maintenance`, `snapshot`. `client` is the other side. The JSON gateway is in `paxoskv.web.gateway`.
 """

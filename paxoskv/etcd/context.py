@@ -11,6 +11,7 @@ from hashlib import blake2b
 from typing import Any, Protocol, TypeVar
 
 from paxoskv.etcd import errors
+from paxoskv.etcd.encodings import Encodings
 from paxoskv.etcd.messages import ResponseHeader
 from paxoskv.grpc.protobuf import BadMessage, Parts, encode, varint
 from paxoskv.grpc.status import Code, RpcError
@@ -42,6 +43,7 @@ class Call(Protocol):
     """A call over gRPC or through the JSON gateway: see `paxoskv.grpc.server.ServerCall`."""
 
     metadata: Mapping[bytes, bytes]
+    is_json: bool  # its responses become JSON; Watch sends them so, because its clients share them
     is_open: bool
     on_cancel: Callable[[], object] | None
 
@@ -55,6 +57,7 @@ class Call(Protocol):
     def send(self, message: bytes) -> None: ...
     async def send_parts(self, parts: Parts) -> None: ...
     def finish(self, message: bytes) -> None: ...
+    def disconnect(self) -> None: ...
     def end(self) -> None: ...
     def fail(self, error: RpcError) -> None: ...
 
@@ -71,6 +74,7 @@ class Backend:
         self.run = run
         self.node = node
         self.lock_waiters: set[Callable[[], None]] = set()
+        self.encodings = Encodings(node.backlog)
         self.snapshot_turn = asyncio.Lock()
         self.hashing = ThreadPoolExecutor(1, "passwords")
         self._cluster_id = int.from_bytes(blake2b(node.cluster.encode(), digest_size=8).digest())

@@ -20,7 +20,7 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import operations as ops
 from paxoskv.kv.history import Event
 from paxoskv.kv.queries import Query
-from paxoskv.kv.records import CREATED, MODIFIED
+from paxoskv.kv.records import CREATED, MODIFIED, VALUE
 from paxoskv.kv.replies import APPLIED
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Refusal
@@ -88,7 +88,8 @@ async def observe(context: Context, request: m.LeaderRequest) -> None:
             key, record = first
             events.watch(interval(key, b""), revision)
             while True:
-                context.call.send(responses.with_key(context.backend.header(record[MODIFIED]), key, record))
+                with await context.node.backlog.reserve(len(record[VALUE])):
+                    context.call.send(responses.with_key(context.backend.header(record[MODIFIED]), key, record))
                 await context.writable()
                 _, latest, _ = await events.next() or (key, None, None)
                 if latest is None:

@@ -3,31 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from time import monotonic
-from typing import Self
+from typing import NamedTuple, Self
 
-from paxoskv.etcd import errors, responses
+from paxoskv.backlog import SMALL_BYTES
+from paxoskv.etcd import errors
 from paxoskv.etcd.context import Context
+from paxoskv.etcd.encodings import Encoding, Selection
 from paxoskv.etcd.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
+from paxoskv.etcd.outbox import Outbox
 from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.kv.rights import BOUND_BYTES_MAX
+from paxoskv.kv.rights import BOUND_BYTES_MAX, READ
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
 from paxoskv.node.api import Events, Subscriber
 
 PROGRESS_S = 5.0
 """A watch that asked for it hears the revision after this long without an event."""
-FRAGMENT_BYTES_MAX = (2 << 20) - 1024
 NO_WATCH = -1
 _REQUEST_FIELDS_MAX = 64
 _RPC_ERROR = "rpc error: "
-_FRAGMENT = encode(WatchResponse(fragment=True))
 _FILTERS = {FilterType.NOPUT: protocol.NO_PUT, FilterType.NODELETE: protocol.NO_DELETE}
 
 
@@ -46,6 +46,10 @@ class Watcher(Subscriber):
     def __exit__(self, *_: object) -> None:
         self.node.forget_watches(self)
 
+    def room_for(self, events: Events, watches: list[int]) -> int:
+        """Return the memory that `on_events` needs."""
+        return events.size_bytes
+
     def hold(self, work: Callable[[], object]) -> None:
         """Call `work` at the next `resume`."""
         self._held.append(work)
@@ -56,16 +60,23 @@ class Watcher(Subscriber):
             self._held.pop()()
 
 
+class _Unfinished(NamedTuple):
+    """A revision whose rest is still to come, and its events so far."""
+
+    revision: int
+    encoding: Encoding
+
+
 @dataclass(slots=True)
 class _Watch:
-    """id_field: its id as a response encodes it. unfinished: events of a revision whose rest is still to come."""
+    """id_field: its id as a response encodes it."""
 
     id: int
     request: WatchCreateRequest
+    selection: Selection
     id_field: bytes
     told_s: float
-    unfinished: list[list[bytes]] = field(default_factory=list)
-    unfinished_revision: int = 0
+    unfinished: _Unfinished | None = None
 
 
 async def watch(context: Context, _: object) -> None:
@@ -87,18 +98,21 @@ async def watch(context: Context, _: object) -> None:
 
 
 class _Stream(Watcher):
-    """The watches of one call.
-
-    Responses are queued in parts that watches share, and joined only when the client has room for them (P33).
-    """
+    """The watches of one Watch call."""
 
     def __init__(self, context: Context) -> None:
         super().__init__(context)
         self._by_number: dict[int, _Watch] = {}
         self._numbers: dict[int, int] = {}
         self._number = self._next_id = self._told_revision = self._progress_requests = 0
-        self._queue: deque[Iterator[bytes]] = deque()
-        self._is_waiting = False
+        self._encodings = context.backend.encodings
+        self._outbox = Outbox(context, self.resume)
+
+    def __exit__(self, *_: object) -> None:
+        super().__exit__()
+        self._outbox.close()
+        self._by_number.clear()  # the garbage collector would free their encodings only much later
+        self._numbers.clear()
 
     # Requests
 
@@ -108,26 +122,26 @@ class _Stream(Watcher):
             self._refuse(reason, protocol.DENIED if reason.startswith(_RPC_ERROR) else protocol.BAD_REQUEST)
             return
         options = protocol.PREVIOUS * request.prev_kv | sum({_FILTERS.get(one, 0) for one in request.filters})
+        selection = Selection(start, end, options, self._outbox.format)
         self._number += 1
         request.start_revision = request.start_revision or self.context.machine.revision + 1
         try:
             self.node.watch(self, self._number, start, end, request.start_revision, options | protocol.REPEATS_FIRST)
         except Refusal as refusal:
             if refusal.status == protocol.COMPACTED:
-                self._add(request, protocol.COMPACTED)
+                self._add(request, selection, protocol.COMPACTED)
                 self.on_watch_ended(self._number, refusal)
             else:
                 self._refuse(f"paxoskv: {refusal}", refusal.status)
         else:
-            self._add(request, protocol.OK)
+            self._add(request, selection, protocol.OK)
 
     def _why_not(self, request: WatchCreateRequest, start: bytes, end: bytes) -> str:
         if request.start_revision < 0:
             return errors.compacted().message
-        try:
-            self.context.check_read(start, end)
-        except RpcError as error:
-            return _reason(error)
+        if not self.node.may_read(self.caller, start, end):
+            self.node.denial(self.caller, (READ, start, end), "watch")  # for the audit; clients know etcd's text
+            return _reason(self.context.denial())
         if start == end:
             return "mvcc: watcher range is empty"
         if max(len(start), len(end)) > BOUND_BYTES_MAX:
@@ -139,14 +153,15 @@ class _Stream(Watcher):
         self.node.counts.count(protocol.WATCH, status)
         self._respond(WatchResponse(None, NO_WATCH, created=True, canceled=True, cancel_reason=reason))
 
-    def _add(self, request: WatchCreateRequest, status: int) -> None:
+    def _add(self, request: WatchCreateRequest, selection: Selection, status: int) -> None:
         self.node.counts.count(protocol.WATCH, status)
         if not (watch_id := request.watch_id):
             while self._next_id in self._numbers:
                 self._next_id += 1
             watch_id, self._next_id = self._next_id, self._next_id + 1
         self._numbers[watch_id] = self._number
-        self._by_number[self._number] = _Watch(watch_id, request, encode(WatchResponse(None, watch_id)), monotonic())
+        id_field = encode(WatchResponse(None, watch_id))
+        self._by_number[self._number] = _Watch(watch_id, request, selection, id_field, monotonic())
         self._respond(WatchResponse(None, watch_id, created=True))
 
     def cancel(self, watch_id: int) -> None:
@@ -155,9 +170,11 @@ class _Stream(Watcher):
             self._end(number)
 
     def _end(self, number: int, compact_revision: int = 0) -> None:
-        watch_id = self._by_number.pop(number).id
-        del self._numbers[watch_id]
-        response = WatchResponse(None, watch_id, canceled=True, compact_revision=compact_revision)
+        one = self._by_number.pop(number)
+        del self._numbers[one.id]
+        if one.unfinished is not None:
+            self._outbox.release(one.unfinished.encoding)
+        response = WatchResponse(None, one.id, canceled=True, compact_revision=compact_revision)
         self._respond(response, 0 if compact_revision else None)  # a revision would pass unsent events
 
     def request_progress(self) -> None:
@@ -187,22 +204,43 @@ class _Stream(Watcher):
         else:  # Go's client would close the channel of a cancelled watch without an error
             self.context.abort(errors.rights_changed())
 
+    def room_for(self, events: Events, watches: list[int]) -> int:
+        one = self._by_number[watches[0]]  # they have the same selection, and are at the same position
+        return 0 if one.unfinished else self._encodings.room_for(events, one.selection)
+
     def on_events(self, events: Events, watches: list[int]) -> None:
         """Send the revisions that are complete. A later one waits for its rest."""
-        last, (complete, unfinished) = events.last, events.encoded(_encode)
-        header, now_s = self.context.backend.header(last), monotonic()
-        self._told_revision = max(self._told_revision, last)
+        outbox, header, now_s = self._outbox, self.context.backend.header(events.last), monotonic()
+        self._told_revision = max(self._told_revision, events.last)
+        is_small = events.unfinished is None and events.size_bytes <= SMALL_BYTES
         for number in watches:
-            one, parts = self._by_number[number], [complete] if complete else []
-            if one.unfinished and one.unfinished_revision <= last:
-                parts, one.unfinished = one.unfinished + parts, []
-            if unfinished:
-                one.unfinished.append(unfinished)
-                one.unfinished_revision, _ = events.changes[-1]
-            if parts:
+            one = self._by_number[number]
+            if is_small and one.unfinished is None:
+                if events.changes:
+                    one.told_s = now_s
+                    outbox.add(header + one.id_field, events.encoded(outbox.format.all_of))
+            elif encodings := self._completed(one, events):
                 one.told_s = now_s
-                self._queue.append(_messages(header + one.id_field, parts, one.request.fragment))
-        self._send()
+                outbox.add_encoded(header + one.id_field, encodings, one.request.fragment)
+        outbox.send()
+
+    def _completed(self, one: _Watch, events: Events) -> list[Encoding]:
+        """Take the next events of a watch. Return the encodings that are complete with them."""
+        use, encode_page = self._outbox.use, self._encodings.encoders[self._outbox.format]
+        if one.unfinished is None:
+            if (revision := events.unfinished) is None:
+                return [use(events.encoded(encode_page))]
+            one.unfinished = _Unfinished(revision, use(self._encodings.of_revision(revision, events, one.selection)))
+        revision, encoding = one.unfinished
+        later = dict(events.changes)
+        encoding.add_new(revision, later.pop(revision, []), events.has_previous)
+        if events.last < revision:
+            return []
+        one.unfinished = None
+        encoding.finish()
+        if later:  # a watch that fell behind in the middle of a revision may get its rest and others in one page
+            return [encoding, use(encode_page(Events(events.last, list(later.items()), events.has_previous)))]
+        return [encoding]
 
     def on_progress(self, revision: int, age_ms: int | None) -> None:
         if revision < self._told_revision:  # one watch is behind; the others would repeat events after a reconnect
@@ -218,57 +256,12 @@ class _Stream(Watcher):
 
     @property
     def is_writable(self) -> bool:
-        return not self._queue
+        return not self._outbox.queue
 
     def _respond(self, response: WatchResponse, revision: int | None = None) -> None:
         header = self.context.header() if revision is None else self.context.backend.header(revision)
-        self._queue.append(iter((header + encode(response),)))
-        self._send()
-
-    def _send(self) -> None:
-        call, queue = self.context.call, self._queue
-        while queue and call.is_writable:
-            if (message := next(queue[0], None)) is None:
-                queue.popleft()
-            else:
-                call.send(message)
-        if queue and not self._is_waiting:
-            self._is_waiting = True
-            call.hold(self._on_room)
-
-    def _on_room(self) -> None:
-        self._is_waiting = False
-        self._send()
-        if not self._queue:
-            self.resume()
-
-
-def _encode(events: Events) -> tuple[list[bytes], list[bytes]]:
-    """Return the events of the revisions that are complete, and the later ones."""
-    complete: list[bytes] = []
-    unfinished: list[bytes] = []
-    for revision, some in events.changes:
-        (complete if revision <= events.last else unfinished).extend(
-            [responses.event(revision, one, events.has_previous) for one in some]
-        )
-    return complete, unfinished
-
-
-def _messages(head: bytes, parts: list[list[bytes]], may_fragment: bool) -> Iterator[bytes]:
-    """Yield one response with all events, or fragments if the watch allows them and they are needed."""
-    if not may_fragment:
-        parts.reverse()  # each is freed as soon as it is copied
-        yield b"".join([head, *[b"".join(parts.pop()) for _ in range(len(parts))]])
-        return
-    events: list[bytes] = []
-    size = 0
-    for event in (event for part in parts for event in part):
-        if events and size + len(event) > FRAGMENT_BYTES_MAX:
-            yield b"".join([head, _FRAGMENT, *events])
-            events, size = [], 0
-        events.append(event)
-        size += len(event)
-    yield b"".join([head, *events])
+        self._outbox.add(header + encode(response))
+        self._outbox.send()
 
 
 def _reason(error: RpcError) -> str:

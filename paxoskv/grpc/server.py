@@ -222,6 +222,8 @@ class ServerCall(http2.Stream):
         "peer",
     )
 
+    is_json = False
+
     def __init__(self, connection: ServerConnection, stream: int, metadata: hpack.Headers) -> None:
         self.id = stream
         self.window = connection.stream_window
@@ -400,6 +402,10 @@ class ServerCall(http2.Stream):
         self.is_open, self.on_cancel = False, None
         self._release(self._charged_bytes)
         del peer.streams[stream]
+
+    def disconnect(self) -> None:
+        """End the whole connection at once. Clients resume their streams after that."""
+        self.peer.transport.abort()
 
     def end(self) -> None:
         """End the call with success."""

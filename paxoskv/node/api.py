@@ -15,7 +15,6 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from paxoskv.backlog import Backlog, budget_bytes
 from paxoskv.kv.members import Member
 from paxoskv.kv.operations import Operation
 from paxoskv.kv.rights import READ, Need
@@ -100,7 +99,7 @@ class NodeApi:
         self.metrics = metrics
         self.resizer = resizer  # for the process of an embedded node
         self.counts = service.counts  # each port counts the outcome that its client receives
-        self.backlog = Backlog(budget_bytes(config.kv_limits.quota_bytes))  # the memory of answers and events
+        self.backlog = service.backlog  # the memory of answers and events
         source = Source(engine.machine, service.freshness, service.timekeeper, self.backlog, self.denial)
         self.reader = Reader(service, source, self.when_fresh)
         self.on_serving: list[Callable[[], None]] = []  # the ports are open

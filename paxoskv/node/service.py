@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
+from paxoskv.backlog import Backlog, budget_bytes
 from paxoskv.kv.replies import Reply
 from paxoskv.node.access import audit
 from paxoskv.node.config import NodeConfig
@@ -53,7 +54,8 @@ class Service:
         self.freshness = Freshness(engine, mesh)
         self._trail = audit.RightsAudit(engine.machine, self.freshness.age_ms)
         self.transfers = Transfers(engine, mesh, clock)
-        self.watches = Watches(config, engine.machine, self.freshness, scheduler)
+        self.backlog = Backlog(budget_bytes(config.kv_limits.quota_bytes))
+        self.watches = Watches(config, engine.machine, self.freshness, scheduler, self.backlog)
         self.reads = Reads(engine, self.gate, self.waits, scheduler.scans)
         self.timekeeper = Timekeeper(engine, self.freshness)
         self.router = Router(engine, self.proposals, self.forwards, self.reads, config.kv_limits)

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any
 
 from aiohttp import web
 
-from paxoskv.backlog import Backlog
+from paxoskv.etcd.encodings import SLICE_BYTES
+from paxoskv.etcd.outbox import SharedParts
 from paxoskv.grpc.protobuf import Parts
-from paxoskv.grpc.server import STUCK_S
+from paxoskv.grpc.server import SENT_BYTE_S, STUCK_S, Server
 from paxoskv.grpc.status import RpcError
 
 QUEUED_BYTES_MAX = 256 << 10
@@ -40,8 +41,9 @@ class HttpCall:
     requests: those that have arrived. read_more: waits for a further one, and returns None after the last.
     """
 
-    def __init__(self, request: web.Request, path: str, backlog: Backlog, token: str = "") -> None:
-        self._backlog, self._transport = backlog, request.transport
+    def __init__(self, request: web.Request, path: str, server: Server, is_json: bool, token: str = "") -> None:
+        self.is_json = is_json
+        self._backlog, self._budget, self._transport = server.backlog, server.budget, request.transport
         headers, metadata = request.headers, {b":path": path.encode()}
         for header in filter(headers.__contains__, _METADATA):  # a loop over all names would slow down every call
             metadata[_METADATA[header]] = headers[header].encode(errors="replace")
@@ -93,11 +95,24 @@ class HttpCall:
                 await response.write((b"" if at else head) + data[at : at + QUEUED_BYTES_MAX])
             self._count()
 
+    async def write_parts(self, response: web.StreamResponse, parts: Parts) -> None:
+        """Write a large response as it is. Raises: TimeoutError, ConnectionError."""
+        async for part in self.paced(parts):
+            await self.write(response, part)
+
+    async def paced(self, parts: Parts) -> AsyncIterator[bytes]:
+        """Yield the parts of a large response, and let other work run between them (P42)."""
+        for part in filter(None, parts):
+            yield part
+            await asyncio.sleep(0)
+            await self._budget.reserve(len(part) * SENT_BYTE_S)
+
     def _count(self) -> None:
         if self._transport is not None:
             self._counted_bytes = self._queued_bytes
             for parts in self._sending:  # alone, any response can be sent
-                self._counted_bytes += min(parts.held_bytes + _PART_BYTES, self._backlog.bytes_max)
+                part_bytes = SLICE_BYTES if isinstance(parts, SharedParts) else _PART_BYTES
+                self._counted_bytes += min(parts.held_bytes + part_bytes, self._backlog.bytes_max)
             self._backlog.count(self._transport, self._counted_bytes)
 
     def cancel(self) -> None:
@@ -143,6 +158,10 @@ class HttpCall:
     def finish(self, message: bytes) -> None:
         self.send(message)
         self.end()
+
+    def disconnect(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
 
     def end(self) -> None:
         self.is_open = False

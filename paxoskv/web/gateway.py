@@ -17,7 +17,7 @@ from aiohttp.http import StreamWriter
 from paxoskv.etcd import errors
 from paxoskv.etcd.api import ROUTES, Api
 from paxoskv.etcd.context import FIELDS_MAX
-from paxoskv.etcd.methods import Method
+from paxoskv.etcd.methods import WATCH, Method
 from paxoskv.grpc.protobuf import Parts, encode
 from paxoskv.grpc.protojson import from_json, transcode
 from paxoskv.grpc.status import Code, RpcError
@@ -62,7 +62,7 @@ class Gateway:
         method = METHODS.get(request.match_info["method"])
         if method is None:
             return failure(RpcError(Code.NOT_FOUND, "Not Found"))
-        call = HttpCall(request, method.path, self.api.grpc.backlog)
+        call = HttpCall(request, method.path, self.api.grpc, is_json=True)
         try:
             async with self.body_of(request) as body:
                 call.requests.extend(parse(method, body))
@@ -187,23 +187,24 @@ async def _stream(
         assert isinstance(writer, StreamWriter), "the response was not prepared before"
         async with aclosing(documents(method, call, message, budget)) as lines:
             async for line in lines:
-                if len(line) < QUEUED_BYTES_MAX or not writer.chunked:
+                if isinstance(line, bytes) and len(line) < QUEUED_BYTES_MAX:
                     await call.write(response, line + b"\n")
                     continue
-                writer.chunked = False  # aiohttp would copy the line, and make a chunk of each piece
-                await call.write(response, line, head=b"%x\r\n" % (len(line) + 1))
-                await call.write(response, b"\n\r\n")
-                writer.chunked = True
+                is_chunked, writer.chunked = writer.chunked, False  # aiohttp would make a chunk of each piece
+                await call.write(response, b"%x\r\n" % (len(line) + 1) if is_chunked else b"")
+                await call.write_parts(response, line if isinstance(line, Parts) else Parts([line]))
+                await call.write(response, b"\n\r\n" if is_chunked else b"\n")
+                writer.chunked = is_chunked
     return response
 
 
 async def documents(
     method: Method[Any, Any], call: HttpCall, message: bytes | Parts | None, budget: Budget
-) -> AsyncGenerator[bytes]:
+) -> AsyncGenerator[bytes | Parts]:
     """Yield the JSON for each response of a stream, from `message` on, and for the error that ends it."""
     try:
         while message is not None:
-            text = b'{"result":%b}' % await _json(method, message, budget)
+            text = message if method is WATCH else b'{"result":%b}' % await _json(method, message, budget)
             del message  # only one copy waits for a slow client
             yield text
             del text

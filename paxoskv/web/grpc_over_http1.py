@@ -6,7 +6,6 @@ HTTP/2 carries only gRPC here.
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 from typing import Any
 
@@ -18,7 +17,7 @@ from paxoskv.etcd.methods import Method
 from paxoskv.grpc.http2 import MESSAGE_HEAD
 from paxoskv.grpc.inbox import Inbox
 from paxoskv.grpc.protobuf import Parts
-from paxoskv.grpc.server import MESSAGE_BYTES_MAX, SENT_BYTE_S
+from paxoskv.grpc.server import MESSAGE_BYTES_MAX
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
 from paxoskv.web.gateway import Gateway, disconnecting
@@ -48,7 +47,7 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
     if (route := ROUTES.get(request.path.encode(errors="replace"))) is None:
         return failure(RpcError(Code.UNIMPLEMENTED, f"unknown method {request.path}"))
     method = route.method
-    call = HttpCall(request, method.path, gateway.api.grpc.backlog)
+    call = HttpCall(request, method.path, gateway.api.grpc, is_json=False)
     try:
         if method.has_requests:
             call.read_more = partial(_read, request, Inbox(STREAMED_BYTES_MAX, lambda size: None))
@@ -91,7 +90,7 @@ async def _serve(
         writer = await response.prepare(request)
         try:
             while message is not None:
-                await _write(gateway, call, response, message)
+                await _write(call, response, message)
                 message = await call.next_response()
             status = _status(None)
         except RpcError as error:
@@ -104,13 +103,10 @@ async def _serve(
     return response
 
 
-async def _write(gateway: Gateway, call: HttpCall, response: web.StreamResponse, message: bytes | Parts) -> None:
+async def _write(call: HttpCall, response: web.StreamResponse, message: bytes | Parts) -> None:
     head = MESSAGE_HEAD.pack(0, len(message))
     if isinstance(message, bytes):
         await call.write(response, message, head)
-        return
-    await call.write(response, head)
-    for part in filter(None, message):
-        await call.write(response, part)
-        await asyncio.sleep(0)
-        await gateway.api.grpc.budget.reserve(len(part) * SENT_BYTE_S)
+    else:
+        await call.write(response, head)
+        await call.write_parts(response, message)

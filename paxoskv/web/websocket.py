@@ -8,8 +8,10 @@ from functools import partial
 from typing import Any
 
 from aiohttp import WSMsgType, web
+from aiohttp.abc import AbstractStreamWriter
 
 from paxoskv.etcd.methods import Method
+from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.server import STUCK_S
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.scheduler import Budget
@@ -19,6 +21,7 @@ from paxoskv.web.gateway import METHODS, Gateway, disconnecting, documents, fail
 _BEARER = "Bearer"
 """Clients that cannot set headers offer this subprotocol, and their token as a second one."""
 _BYTE_S = 1e-6
+_FINAL, _LENGTH_16, _LENGTH_64 = 0x80, 126, 127
 
 
 async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
@@ -30,18 +33,25 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
     if not method.has_responses or not socket.can_prepare(request):
         raise web.HTTPMethodNotAllowed("GET", ["POST"], text="use POST, or WebSocket for a method that streams\n")
     scheme, _, token = request.headers.get("Sec-WebSocket-Protocol", "").partition(",")
-    call = HttpCall(request, method.path, gateway.api.grpc.backlog, token.strip() if scheme == _BEARER else "")
+    token = token.strip() if scheme == _BEARER else ""
+    call = HttpCall(request, method.path, gateway.api.grpc, is_json=True, token=token)
     try:
         with disconnecting(request):
-            await socket.prepare(request)
-            await _serve(gateway, method, call, socket)
+            writer = await socket.prepare(request)
+            await _serve(gateway, method, call, socket, writer)
             await socket.close()
     finally:
         call.cancel()
     return socket
 
 
-async def _serve(gateway: Gateway, method: Method[Any, Any], call: HttpCall, socket: web.WebSocketResponse) -> None:
+async def _serve(
+    gateway: Gateway,
+    method: Method[Any, Any],
+    call: HttpCall,
+    socket: web.WebSocketResponse,
+    writer: AbstractStreamWriter,
+) -> None:
     budget = gateway.api.grpc.budget
     call.read_more = partial(_read, method, call, socket, budget)
     reader: asyncio.Task[None] | None = None
@@ -54,7 +64,7 @@ async def _serve(gateway: Gateway, method: Method[Any, Any], call: HttpCall, soc
         gateway.begin(method, call)
         async with aclosing(documents(method, call, await call.next_response(), budget)) as texts:
             async for text in texts:
-                await _send(socket, text)
+                await (_send(socket, text) if isinstance(text, bytes) else _send_fragments(call, writer, text))
     except RpcError as error:
         await _send(socket, stream_failure(error))
     finally:
@@ -83,3 +93,22 @@ async def _ignore_requests(socket: web.WebSocketResponse) -> None:
 async def _send(socket: web.WebSocketResponse, text: bytes) -> None:
     async with asyncio.timeout(STUCK_S):
         await socket.send_frame(text, WSMsgType.TEXT)
+
+
+async def _send_fragments(call: HttpCall, writer: AbstractStreamWriter, text: Parts) -> None:
+    """Send one message with a frame for each part (RFC 6455, 5.4). aiohttp would need all of it in memory."""
+    opcode, left_bytes = WSMsgType.TEXT, len(text)
+    async for part in call.paced(text):
+        left_bytes -= len(part)
+        async with asyncio.timeout(STUCK_S):  # in one write, because a pong may be sent at any time
+            await writer.write(bytes([opcode | (0 if left_bytes else _FINAL)]) + _length(len(part)) + part)
+        opcode = WSMsgType.CONTINUATION
+
+
+def _length(size_bytes: int) -> bytes:
+    """Return the length of a frame in its shortest form."""
+    if size_bytes < _LENGTH_16:
+        return bytes([size_bytes])
+    if size_bytes < 1 << 16:
+        return bytes([_LENGTH_16]) + size_bytes.to_bytes(2)
+    return bytes([_LENGTH_64]) + size_bytes.to_bytes(8)

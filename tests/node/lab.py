@@ -316,7 +316,7 @@ class Answers:
 
     caller, reads_columns, reads_crc = Caller("127.0.0.1:9"), False, False
     on_events, on_progress = ClientStream.on_events, ClientStream.on_progress
-    on_watch_ended = ClientStream.on_watch_ended
+    on_watch_ended, room_for = ClientStream.on_watch_ended, ClientStream.room_for
 
     def __init__(self) -> None:
         self.got: dict[int, tuple[Any, ...]] = {}

@@ -112,6 +112,10 @@ class ClientStream(FrameStream):
         self._kinds[number] = kind
         return Waiter(self, number)
 
+    def room_for(self, events: Events, watches: list[int]) -> int:
+        """Return the memory that `on_events` needs: each connection gets a copy in a frame of its own."""
+        return events.size_bytes
+
     def on_events(self, events: Events, watches: list[int]) -> None:
         """Send events to some watches of this connection."""
         self.send(protocol.complete(0, events.encoded(_encode_events), 3, watches))

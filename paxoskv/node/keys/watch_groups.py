@@ -9,13 +9,15 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
+from functools import cache, partial
+from itertools import chain, groupby
 from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
 
-from paxoskv.kv.history import Event, History, unpack_event
+from paxoskv.backlog import SMALL_BYTES, Backlog, Reservation
+from paxoskv.kv.history import Event, History, KeptEvent, unpack_event
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.records import LEASE, VALUE, has_expired
 from paxoskv.net import protocol
@@ -33,9 +35,13 @@ may be larger. Connections that watch the same keys share this budget, so that a
 PAGE_BYTES_MIN = 4 << 10
 """The smallest share of a connection, because each frame also has a fixed cost."""
 
+MEASURED_EVENTS_MAX = 50_000
+"""To add up the sizes of this many events takes about 10 ms (P42)."""
+
 _EVENT_BYTES = 48
 """The bytes that an event takes in a frame, apart from its key and values."""
 _REVISION = attrgetter("revision")
+_KEY = itemgetter(0)
 
 
 class Position(NamedTuple):
@@ -55,15 +61,30 @@ class WatchedEvent(Struct):
 
 
 class Events:
-    """The next events of some watches, by revision. All revisions up to `last` are complete with them."""
+    """The next events of some watches, by revision. All revisions up to `last` are complete with them.
 
-    __slots__ = ("_encodings", "changes", "has_previous", "last")
+    They are either whole revisions, or a part of one that is `unfinished`. Then `rest_bytes` returns the size of its
+    later events for these watches, or None if they are too many to measure.
+    """
+
+    __slots__ = ("_encodings", "changes", "has_previous", "last", "rest_bytes", "size_bytes", "unfinished")
 
     def __init__(self, last: int, changes: list[tuple[int, list[Event]]], has_previous: bool) -> None:
         self.last = last
         self.changes = changes
         self.has_previous = has_previous  # the watches have asked for the previous records
+        self.unfinished = changes[-1][0] if changes and changes[-1][0] > last else None
+        self.rest_bytes: Callable[[], int | None] = int
+        self.size_bytes = 0  # about that of an encoding
+        for _, events in changes:
+            for key, record, previous in events:
+                self.size_bytes += _EVENT_BYTES + len(key) + (len(record[VALUE]) if record else 0)
+                self.size_bytes += len(key) + len(previous[VALUE]) if previous else 0
         self._encodings: dict[object, Any] = {}
+
+    def has_encoded(self, encode: Callable[[Events], object]) -> bool:
+        """Return whether `encoded` would take no further memory."""
+        return encode in self._encodings
 
     def encoded(self, encode: Callable[[Events], T]) -> T:
         """Return `encode(self)`, which is computed once for all subscribers of one protocol."""
@@ -77,6 +98,9 @@ class Subscriber(Receiver, Protocol):
     """A connection or a call that has watches. While it has no room, its events wait in the history."""
 
     caller: Caller
+
+    def room_for(self, events: Events, watches: list[int]) -> int:
+        """Return the memory that `on_events` needs. It is called only once the node's budget has that much room."""
 
     def on_events(self, events: Events, watches: list[int]) -> None:
         """Take events for the watches with these numbers."""
@@ -93,11 +117,35 @@ class Subscription:
     """The watches of one connection."""
 
     subscriber: Subscriber
+    backlog: Backlog
     watches: dict[int, Watch] = field(default_factory=dict)
     unsynced: dict[Watch, None] = field(default_factory=dict)  # those that have not caught up with the state
     stalled: dict[Watch, None] = field(default_factory=dict)  # those that wait for the connection to become writable
     stalled_s: float = 0.0  # since when
     syncs: list[tuple[int, Callable[[], None]]] = field(default_factory=list)  # to call once a revision is sent
+    starved: dict[Watch, None] = field(default_factory=dict)  # those that wait for room in the node's budget
+    granted: dict[Watch, Reservation] = field(default_factory=dict)  # that room, until their events are read again
+
+    def offer(self, events: Events, watches: list[Watch]) -> bool:
+        """Send events if the connection and the node's budget have room. Return whether they had."""
+        is_granted = bool(self.granted) and sum(map(self.give_back, watches)) > 0
+        if not self.subscriber.is_writable:
+            return False
+        numbers = [watch.number for watch in watches]
+        if not is_granted and (events.size_bytes > SMALL_BYTES or events.unfinished):
+            size_bytes = self.subscriber.room_for(events, numbers)
+            if not self.backlog.has_room(size_bytes):
+                for watch in watches:
+                    watch.lacking_bytes = size_bytes
+                return False
+        self.subscriber.on_events(events, numbers)
+        return True
+
+    def give_back(self, watch: Watch) -> bool:
+        """Release the room that was granted to a watch. Return whether there was any."""
+        if (reservation := self.granted.pop(watch, None)) is not None:
+            reservation.release()
+        return reservation is not None
 
 
 @dataclass(slots=True, eq=False)
@@ -113,6 +161,7 @@ class Watch:
     cohort: Cohort | None = None  # where it receives its events, or None while it waits
     group: Group | None = None
     has_changed_state: bool = False  # it was open when the node took the state of a peer
+    lacking_bytes: int = 0  # the memory that its next events wait for
 
     @property
     def next_position(self) -> Position:
@@ -131,6 +180,7 @@ class HistoryPage(NamedTuple):
     begin: Position
     end: Position
     events: list[WatchedEvent]
+    divided: Sequence[KeptEvent] = ()  # all events of the revision within which it ends
 
     @property
     def last(self) -> int:
@@ -188,9 +238,7 @@ class Group:
                     messages[position] = self._message(position, pending, page, finishes)
                 if (events := messages[position]) is None:
                     continue
-                if subscription.subscriber.is_writable:
-                    subscription.subscriber.on_events(events, [watch.number for watch in here])
-                else:
+                if not subscription.offer(events, here):
                     blocked += here
         return blocked
 
@@ -206,7 +254,19 @@ class Group:
             (revision, [one.event if with_previous else _without_previous(one.event) for one in events])
             for revision, events in groupby(own, _REVISION)
         ]
-        return Events(page.last, changes, with_previous)
+        message = Events(page.last, changes, with_previous)
+        if message.unfinished:
+            message.rest_bytes = cache(partial(self._rest_bytes, page))
+        return message
+
+    def _rest_bytes(self, page: HistoryPage) -> int | None:
+        events, first = page.divided, page.end.offset
+        after = bisect_left(events, self.end, lo=first, key=_KEY) if self.end else len(events)
+        if after - first > MEASURED_EVENTS_MAX:
+            return None
+        rest = events[first:after]
+        sent = rest if self.options & protocol.PREVIOUS else map(itemgetter(0, 1), rest)
+        return _EVENT_BYTES * len(rest) + sum(map(len, filter(None, chain.from_iterable(sent))))
 
 
 def _without_previous(event: Event) -> Event:
@@ -291,6 +351,7 @@ class Cohort:
         begin, watching = self.position, self._index.watching
         left_bytes = min(max(PAGE_BYTES_MIN, PAGE_BYTES_MAX // self._connections_max), PAGE_BYTES_MAX)
         watched: list[WatchedEvent] = []
+        last = min(last, begin.revision) if begin.offset else last
         for revision, events in history.walk(begin.revision, last):
             for offset in range(begin.offset if revision == begin.revision else 0, len(events)):
                 key, _, _ = kept = events[offset]
@@ -299,7 +360,10 @@ class Cohort:
                     _, record, previous = event = unpack_event(kept)
                     left_bytes -= (len(record[VALUE]) if record else 0) + (len(previous[VALUE]) if previous else 0)
                 if (left_bytes < 0 or len(watched) == PAGE_EVENTS_MAX) and (revision, offset) > begin:
-                    return HistoryPage(begin, Position(revision, offset), watched)
+                    if revision == begin.revision:
+                        return HistoryPage(begin, Position(revision, offset), watched, events)
+                    # Only a revision that fills a page is divided: etcd's clients need memory for the whole of it.
+                    return HistoryPage(begin, Position(revision), [one for one in watched if one.revision < revision])
                 if groups:
                     watched.append(WatchedEvent(revision, offset, event, groups))
         return HistoryPage(begin, max(begin, Position(last + 1)), watched)
@@ -313,7 +377,7 @@ class Cohort:
         return [  # the revision may have a million events
             group
             for group in groups
-            if (at := bisect_left(events, group.start, hi=end.offset, key=itemgetter(0))) < end.offset
+            if (at := bisect_left(events, group.start, hi=end.offset, key=_KEY)) < end.offset
             and (not group.end or events[at][0] < group.end)
         ]
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
+from paxoskv.backlog import Reservation
 from paxoskv.kv.gaps import GapSearch
 from paxoskv.kv.history import unpack_event
 from paxoskv.kv.machine import Machine
@@ -38,8 +39,8 @@ class _Search:
 class UnsyncedWatches:
     """Sends these watches one page after the other, until they can join the synced ones.
 
-    A watch whose connection is not writable waits, and holds no memory but its position (P33). A watch whose next
-    revision has left the history skips to the next change of its keys, unless it would miss one (P29).
+    A watch waits while its connection or the node's budget has no room, and holds no memory but its position (P33). A
+    watch whose next revision has left the history skips to the next change of its keys, unless it would miss one (P29).
     """
 
     def __init__(self, machine: Machine, synced: Cohort, clock: Callable[[], float], wake: Callable[[], None]) -> None:
@@ -67,7 +68,9 @@ class UnsyncedWatches:
                 self._synced.join(watch)
                 continue
             watch.subscription.unsynced[watch] = None
-            if not watch.subscriber.is_writable:
+            if watch.lacking_bytes:
+                self._starve(watch)
+            elif not watch.subscriber.is_writable:
                 self._stall(watch)
             elif watch.position.revision <= dropped:
                 if (keys := (watch.start, watch.end)) not in self._searches:
@@ -79,8 +82,10 @@ class UnsyncedWatches:
 
     def remove(self, watch: Watch) -> None:
         """Forget a watch that is in no cohort, if it is here."""
-        for watches in (watch.subscription.unsynced, watch.subscription.stalled, self._near.waiting, self._far.waiting):
+        its = watch.subscription
+        for watches in (its.unsynced, its.stalled, its.starved, self._near.waiting, self._far.waiting):
             watches.pop(watch, None)
+        its.give_back(watch)
         if (search := self._searches.get((watch.start, watch.end))) is not None:
             search.watches.pop(watch, None)
 
@@ -135,6 +140,7 @@ class UnsyncedWatches:
 
     def _stall(self, watch: Watch) -> None:
         subscription = watch.subscription
+        subscription.give_back(watch)
         if not subscription.stalled:
             subscription.stalled_s = self._clock()
             subscription.subscriber.hold(partial(self._on_room, subscription))
@@ -143,4 +149,22 @@ class UnsyncedWatches:
     def _on_room(self, subscription: Subscription) -> None:
         stalled, subscription.stalled = subscription.stalled, {}
         self.add(stalled)
+        self._wake()
+
+    def _starve(self, watch: Watch) -> None:
+        subscription = watch.subscription
+        if not subscription.starved:
+            subscription.backlog.hold(watch.lacking_bytes, partial(self._on_memory, watch))
+        subscription.starved[watch] = None
+
+    def _on_memory(self, first: Watch) -> None:
+        """Keep the room for the watch that has waited for it. The others of its connection ask again."""
+        subscription = first.subscription
+        starved, subscription.starved = subscription.starved, {}
+        if first in starved:
+            subscription.granted[first] = reservation = Reservation(subscription.backlog)
+            reservation.take(first.lacking_bytes)
+        for watch in starved:
+            watch.lacking_bytes = 0
+        self.add(starved)
         self._wake()

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from paxoskv.backlog import Backlog
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.rights import READ
@@ -45,7 +46,10 @@ MISSED = "the watch is too far behind, and its keys may have changed"
 class Watches:
     """All watches of a node."""
 
-    def __init__(self, config: NodeConfig, machine: Machine, freshness: Freshness, scheduler: Scheduler) -> None:
+    def __init__(
+        self, config: NodeConfig, machine: Machine, freshness: Freshness, scheduler: Scheduler, backlog: Backlog
+    ) -> None:
+        self._backlog = backlog
         self._watches_max = config.watches_max
         self._own_watches_max = config.watches_per_connection_max
         self._spare_bytes = max(BOUNDS_BYTES_MIN, config.kv_limits.quota_bytes // BOUNDS_SHARE)
@@ -87,7 +91,7 @@ class Watches:
 
         Raises: Refusal; ProtocolError if the connection has a watch with this number.
         """
-        subscription = self._subscriptions.get(subscriber) or Subscription(subscriber)
+        subscription = self._subscriptions.get(subscriber) or Subscription(subscriber, self._backlog)
         self._check_room(subscription, number, len(start) + len(end))
         position = Position(from_revision or self._machine.revision + 1)
         if position.revision <= self._machine.store.history.client_compaction:

@@ -138,14 +138,14 @@ def test_a_revision_is_told_whole_even_if_it_is_larger_than_a_frame(monkeypatch:
 
 def test_a_watch_that_falls_behind_within_a_revision_is_told_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its part was the end of one page; the rest, in which there is nothing for it, did not reach it."""
-    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 260)
+    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 170)
     harness, watcher = WatchHarness(), Watcher()
     watch = harness.watch(watcher, *one_key(b"k"))
     watcher.is_writable = False
     harness.put(b"k", b"v" * 60)
     harness.operate(operations.txn([], [operations.put(key, b"") for key in (b"k", b"y", b"z")]))
     watcher.make_room()
-    watcher.frames_left = 1
+    watcher.frames_left = 2
     harness.lab.settle()
     assert (watcher.last[watch], watcher.is_half_told(watch)) == (1, True)
     watcher.make_room()

@@ -1,0 +1,188 @@
+"""Large events on every port: they share their encoding, and wait for room in the node's budget (H5, P33)."""
+
+import asyncio
+import json
+from contextlib import AsyncExitStack
+
+import pytest
+from hypothesis import given, strategies as st
+
+import paxoskv
+from paxoskv import backlog
+from paxoskv.etcd import client, encodings, messages as m, methods, outbox
+from paxoskv.grpc.protobuf import encode
+from paxoskv.grpc.protojson import from_json, to_json, transcode
+from paxoskv.kv.history import Event
+from paxoskv.node.api import Events
+from paxoskv.node.keys import watch_groups
+from tests.etcd.conftest import dial
+from tests.support import eventually
+from tests.web.nodes import config_in, running
+
+BUDGET_BYTES = 2 << 20
+VALUES = {b"d/%02d" % number: bytes([number]) * 100_000 for number in range(30)}
+
+numbers = st.integers(1, (1 << 63) - 1)
+records = st.none() | st.tuples(st.binary(max_size=5), numbers, numbers, numbers, st.integers(0, (1 << 64) - 1))
+
+
+@given(st.lists(st.builds(Event, st.binary(min_size=1), records, records), min_size=1), numbers, st.booleans())
+def test_json_events_are_the_transcoded_ones_of_protobuf(some, revision, has_previous):
+    events = Events(revision, [(revision, some)], has_previous)
+    fields = encode(m.WatchResponse(m.ResponseHeader(revision=revision), 7, fragment=True))
+    expected = b"".join(transcode(m.WatchResponse, fields + encodings.PROTOBUF.all_of(events)))
+    assert encodings.JSON.all_of(events).join(encodings.JSON.around(fields)) == b'{"result":%b}' % expected
+
+
+class Node:
+    """A node with a small budget. Each method begins a watch, and returns a function that waits for `count` events."""
+
+    def __init__(self, config, http, stack, kv):
+        self.config, self.http, self.stack, self.kv = config, http, stack, kv
+
+    async def own(self, start, first=0):
+        kv = await self.stack.enter_async_context(paxoskv.connect(self.config.listen_client, timeout_s=60))
+        watch = await self.stack.enter_async_context(kv.watch(start=start, end=b"e", previous=True))
+
+        changes = aiter(watch)
+
+        async def receive(count):
+            events = [await anext(changes) for _ in range(count)]
+            return [(one.key, one.previous and one.previous.value) for one in events]
+
+        return receive
+
+    async def grpc(self, start, first=0):
+        channel = await self.stack.enter_async_context(await dial(self.config.http_address))
+        stream = self.stack.enter_context(client.stream(channel, methods.WATCH))
+        stream.send(_request(start, first))
+        return await _one_response(stream.receive)
+
+    async def json(self, start, first=0):
+        request = self.http.post("/v3/watch", json=to_json(_request(start, first)), read_bufsize=8 << 20)
+        response = await self.stack.enter_async_context(request)
+
+        async def receive():
+            return _parsed(await response.content.readline())
+
+        return await _one_response(receive)
+
+    async def stalled_grpc(self):
+        channel = await self.stack.enter_async_context(await dial(self.config.http_address))
+        self.stack.enter_context(client.stream(channel, methods.WATCH)).send(_request(b"d/", 1))
+        channel.transport.pause_reading()
+        self.stack.callback(channel.transport.abort)
+
+    async def stalled_json(self):
+        await self.stack.enter_async_context(self.http.post("/v3/watch", json=to_json(_request(b"d/", 1))))
+
+    async def websocket(self, start, first=0):
+        socket = await self.stack.enter_async_context(self.http.ws_connect("/v3/watch", max_msg_size=0))
+        await socket.send_json(to_json(_request(start, first)))
+
+        async def receive():
+            return _parsed(await socket.receive_str())
+
+        return await _one_response(receive)
+
+
+def _request(start, first):
+    return m.WatchRequest(m.WatchCreateRequest(start, b"e", first, prev_kv=True))
+
+
+def _parsed(text):
+    return from_json(m.WatchResponse, json.loads(text)["result"])
+
+
+async def _one_response(receive):
+    assert (await receive()).created
+
+    async def events(count):
+        return [(one.kv.key, one.prev_kv and one.prev_kv.value) for one in (await receive()).events]
+
+    return events
+
+
+@pytest.fixture
+async def node(tmp_path, ports, monkeypatch, caplog):
+    monkeypatch.setattr(backlog, "BYTES_MAX", BUDGET_BYTES)
+    config, take, add = config_in(tmp_path, ports), backlog.Reservation.take, encodings.Encoding._append
+
+    def measured_take(self, more_bytes):
+        take(self, more_bytes)
+        one.backlog = self._backlog
+        one.peak_bytes = max(one.peak_bytes, self._backlog.used_bytes)
+
+    def counted_add(self, event):
+        one.encoded += 1
+        add(self, event)
+
+    async with running(config) as visitor, AsyncExitStack() as stack:
+        kv = await stack.enter_async_context(paxoskv.connect(config.listen_client, timeout_s=60))
+        one = Node(config, visitor.session, stack, kv)
+        one.peak_bytes = one.encoded = 0
+        monkeypatch.setattr(backlog.Reservation, "take", measured_take)
+        monkeypatch.setattr(encodings.Encoding, "_append", counted_add)
+        yield one
+        await eventually(lambda: one.backlog.reserved_bytes == 0, 30, "that all reservations are released")
+    assert [record.message for record in caplog.get_records("call") if record.exc_info] == []
+
+
+async def fill(node):
+    await asyncio.gather(*(node.kv.put(key, value) for key, value in VALUES.items()))
+
+
+@pytest.mark.parametrize("port", ["grpc", "json", "websocket"])
+async def test_watchers_share_the_encoding_of_a_put_and_of_a_large_delete(node, port):
+    await fill(node)
+    watchers = [await getattr(node, port)(b"d/") for _ in range(6)]
+    await node.kv.put(b"d/00", bytes(500_000))
+    assert await asyncio.gather(*(watcher(1) for watcher in watchers)) == [[(b"d/00", VALUES[b"d/00"])]] * 6
+    await node.kv.delete_range(b"d/")
+    deleted = list((VALUES | {b"d/00": bytes(500_000)}).items())
+    assert await asyncio.gather(*(watcher(30) for watcher in watchers)) == [deleted] * 6
+    assert node.encoded == 1 + len(VALUES)
+
+
+@pytest.mark.parametrize("measured_max", [50_000, 3], ids=["of known size", "of unknown size"])
+async def test_watchers_of_different_ranges_take_turns_at_a_delete_beyond_the_budget(node, monkeypatch, measured_max):
+    monkeypatch.setattr(watch_groups, "MEASURED_EVENTS_MAX", measured_max)
+    await fill(node)
+    starts = list(VALUES)[:8]
+    ports = [node.own, node.grpc, node.json, node.websocket] * 2
+    watchers = [await port(start) for port, start in zip(ports, starts, strict=True)]
+    await node.kv.delete_range(b"d/")
+    told = await asyncio.gather(*(watcher(30 - at) for at, watcher in enumerate(watchers)))
+    assert told == [list(VALUES.items())[at:] for at in range(8)]
+    assert node.peak_bytes < 4_000_000 + 2 * BUDGET_BYTES, "one revision in JSON, and what waits in connections"
+
+
+async def test_a_watch_that_falls_behind_within_a_revision_gets_all_of_it_once(node, monkeypatch):
+    """Its call is busy with the other watch, which ends in the middle of the revision."""
+    await fill(node)
+    channel = await node.stack.enter_async_context(await dial(node.config.http_address))
+    revision = (await node.kv.delete_range(b"d/")).revision
+    await node.kv.put(b"d/later", b"v")
+    with client.stream(channel, methods.WATCH) as stream:
+        for start in (b"d/", b"d/", b"d/29"):
+            stream.send(_request(start, revision))
+        keys = {0: [], 1: [], 2: []}
+        while any(told[-1:] != [b"d/later"] for told in keys.values()):
+            response = await stream.receive()
+            keys[response.watch_id] += [one.kv.key for one in response.events]
+    assert list(keys.values()) == [[*VALUES, b"d/later"]] * 2 + [[b"d/29", b"d/later"]]
+
+
+@pytest.mark.parametrize("port", ["grpc", "json"])
+async def test_a_watcher_that_does_not_read_gives_up_its_memory_when_another_waits(node, monkeypatch, caplog, port):
+    monkeypatch.setattr(outbox, "CHECK_S", 0.02)
+    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 64 << 20)  # one response, larger than the kernel's buffers
+    for _ in range(5):
+        await node.kv.put(b"d/k", bytes(1_400_000))
+    await getattr(node, f"stalled_{port}")()
+    await eventually(lambda: node.peak_bytes > BUDGET_BYTES, 30)
+    assert len((await node.kv.get(b"d/k")).value) == 1_400_000
+    watcher = await node.own(b"d/")
+    await node.kv.put(b"d/k", b"v")
+    assert await watcher(1) == [(b"d/k", bytes(1_400_000))]
+    assert "client disconnected: too many answers wait to be read" in caplog.messages
