@@ -82,6 +82,7 @@ __all__ = [
     "InternalError",
     "InvalidValue",
     "Item",
+    "JobRun",
     "Lease",
     "LeaseExists",
     "LeaseInfo",

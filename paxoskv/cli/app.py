@@ -56,6 +56,7 @@ COMMANDS = {
     "put": Verb("paxoskv.cli.data.keys", "Set a key."),
     "range": Verb("paxoskv.cli.data.ranges", "Print several keys in order, with their values."),
     "recover": Verb("paxoskv.cli.backups.recover", "Create a backup from one node after a loss of quorum."),
+    "rerun": Verb("paxoskv.cli.data.jobs", "Let a job run again in the current period."),
     "restore": Verb("paxoskv.cli.backups.restore", "Create a new cluster from a backup."),
     "role": Verb("paxoskv.cli.security.roles", "Manage roles and their permissions."),
     "shell": Verb("paxoskv.cli.shell", "Run commands from a prompt or a script."),

@@ -119,6 +119,7 @@ __all__ = [
     "HistoryResult",
     "Hit",
     "Item",
+    "JobRun",
     "Lease",
     "LeaseInfo",
     "Lock",

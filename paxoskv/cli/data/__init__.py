@@ -1,5 +1,5 @@
 """Commands on keys, leases and locks.
 
 Where to start reading: `keys`, then `ranges`, `browsing`, `delete`, `watch`, `leases`, and `transactions` with `txn`
-(their syntax). `locks` runs a command under a lock, with `child` and `supervise`.
+(their syntax). `locks` runs a command under a lock, with `child` and `supervise`, and with `jobs` on a schedule.
 """

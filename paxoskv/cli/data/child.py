@@ -38,12 +38,14 @@ def check_command(name: str) -> None:
         raise _not_found(name)
 
 
-async def run_child(command: Sequence[str], variables: Mapping[str, str], holding: Holding) -> int:
+async def run_child(
+    command: Sequence[str], holding: Holding, variables: Mapping[str, str], on_signal: Callable[[], None]
+) -> int:
     """Run `command` and return its exit code, or 128 + N if signal N ended it. Call this within `run_loop`.
 
     variables: added to its environment. If `holding` is lost, the command and its descendants get SIGTERM, and SIGKILL
     10 s later. The same happens if this process gets SIGTERM or SIGHUP, or dies. The command handles Ctrl-C itself: it
-    gets SIGINT from the terminal, or from this process if there is no terminal.
+    gets SIGINT from the terminal, or from this process if there is no terminal. on_signal: called for each such signal.
     Raises: Failure if it cannot be started; LeaseLost if the supervisor has stopped it, or not started it, for lack of
     the lock.
     """
@@ -59,7 +61,7 @@ async def run_child(command: Sequence[str], variables: Mapping[str, str], holdin
         with theirs:
             process = await _start(theirs, command, {**os.environ, **variables})
         try:
-            with _signals(order):
+            with _signals(order, on_signal):
                 await _ended(process, holding, order)
         finally:
             if process.returncode is None:
@@ -133,17 +135,22 @@ def _not_found(command: str) -> Failure:
 
 
 @contextmanager
-def _signals(order: Callable[[int], None]) -> Iterator[None]:
+def _signals(order: Callable[[int], None], on_signal: Callable[[], None]) -> Iterator[None]:
     """Forward stop signals to the command. Forward SIGINT too, unless the terminal has already sent it."""
     loop = asyncio.get_running_loop()
     before = signal.getsignal(signal.SIGINT)
 
+    def on_stop() -> None:
+        on_signal()
+        order(signal.SIGTERM)
+
     def on_interrupt() -> None:
+        on_signal()
         if not _has_terminal():
             order(signal.SIGINT)
 
     for number in stop_signals():
-        loop.add_signal_handler(number, order, signal.SIGTERM)
+        loop.add_signal_handler(number, on_stop)
     loop.add_signal_handler(signal.SIGINT, on_interrupt)
     try:
         yield

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import Any
 
 import click
@@ -15,9 +16,11 @@ from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import blob_field, optional_document, print_document
 from paxoskv.cli.common.runner import connected, perform, run_loop
 from paxoskv.cli.data.child import check_command, run_child
+from paxoskv.cli.data.jobs import CommandJob
 from paxoskv.client import Client, Election, Lock, PeriodicJob
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import LONGEST_S
+from paxoskv.client.recipes.schedules import to_schedule
 from paxoskv.errors import LeaseLost, NoAnswer
 
 _COMMAND_COMES_LAST = {"ignore_unknown_options": True, "allow_interspersed_args": False}
@@ -55,6 +58,9 @@ _who_option = click.option(
     metavar="S",
     help="Run CMD once per period across all hosts: 3600 for each hour, 86400 for each day (UTC).",
 )
+@click.option("--cron", metavar="EXPR", help="Run CMD once from each time of a cron expression to the next.")
+@click.option("--timezone", metavar="ZONE", help="The zone of --cron, or of the days of --once-per (default: UTC).")
+@click.option("--forever", is_flag=True, help="Keep running, and run CMD at the start of each period.")
 @click.argument("name")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="CMD...")
 @client_options()
@@ -65,7 +71,8 @@ def lock_command(
     ttl_s: float,
     wait_s: float | None,
     who: bool,
-    period_s: float | None,
+    forever: bool,
+    **schedule: Any,
 ) -> int:
     """Run CMD while holding the lock NAME, and exit with its exit code. Put options before NAME.
 
@@ -82,34 +89,51 @@ def lock_command(
     then get SIGTERM, and SIGKILL 10 s later, and the exit code is 4. If this command is killed or its terminal closes,
     they are stopped before anyone else can get the lock.
 
-    With --once-per, cron can start this command on every host. One host runs CMD. The others wait for it to finish and
-    exit with code 0. If CMD fails or its host dies, the next host runs it.
+    With --once-per or --cron, every host can start this command. One runs CMD, with the start of the period in
+    PAXOSKV_JOB_DUE. The others wait for it and exit with code 0. If CMD fails or its host dies, the next host runs it.
 
     \b
       paxoskv lock images ./shrink.sh --all
       paxoskv lock --wait 0 images ./shrink.sh             exit code 1 if the lock is taken
       paxoskv lock --once-per 86400 nightly ./backup.sh    once a day, whichever host comes first
+      paxoskv lock --cron '30 3 * * *' --timezone Europe/Berlin --forever nightly ./backup.sh
       paxoskv lock --who images
     """
     words = _words(command)
+    _check_schedule(forever, wait_s, **schedule)
     if who:
         if words:
             raise click.UsageError("--who does not run a command: omit CMD.")
-        return perform(client, lambda kv: _show(_lock(kv, name, period_s), client.as_json))
+        return perform(client, lambda kv: _show(_lock(kv, name, schedule), client.as_json))
     if not words:
         raise click.UsageError("Missing argument 'CMD...'.")
 
     async def work(kv: Client) -> int:
-        return await _run(client, _lock(kv, name, period_s, ttl_s=ttl_s, value=_owner()), name, words, wait_s)
+        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=_owner())
+        return await _run(client, holding, name, words, wait_s, forever)
 
     return run_loop(connected(client, work))
 
 
-def _lock(kv: Client, name: str, period_s: float | None, **more: Any) -> Lock | PeriodicJob:
-    """Return the lock, or the periodic job if there is a period."""
-    if period_s is None:
+def _check_schedule(
+    forever: bool, wait_s: float | None, period_s: float | None, cron: str | None, timezone: str | None
+) -> None:
+    """Check the options of a job before any node is asked. Raises: UsageError, BadRequest."""
+    if period_s is not None and cron is not None:
+        raise click.UsageError("Give only one of --once-per and --cron.")
+    if forever and wait_s is not None:
+        raise click.UsageError("--forever always waits for the host that runs CMD: omit --wait.")
+    if period_s is not None or cron is not None:
+        to_schedule(period_s, cron, timezone)
+    elif forever or timezone is not None:
+        raise click.UsageError("--forever and --timezone need --cron or --once-per.")
+
+
+def _lock(kv: Client, name: str, schedule: Mapping[str, Any], **more: Any) -> Lock | PeriodicJob:
+    """Return the lock, or the periodic job if there is a schedule."""
+    if not any(schedule.values()):
         return Lock(kv, os.fsencode(name), **more)
-    return PeriodicJob(kv, os.fsencode(name), period_s, **more)
+    return PeriodicJob(kv, os.fsencode(name), **schedule, **more)
 
 
 @click.command("elect")
@@ -208,30 +232,34 @@ async def _show(holding: Holding, as_json: bool) -> int:
     return DONE if found else NOT_MET
 
 
-async def _run(client: ClientOptions, holding: Holding, name: str, command: Sequence[str], wait_s: float | None) -> int:
-    """Run the command while holding the lock, and return its exit code. Raises: LeaseLost, Failure.
-
-    A job that is already done in this period is not run. A job whose command fails does not count as done.
-    """
+async def _run(
+    client: ClientOptions,
+    holding: Holding,
+    name: str,
+    command: Sequence[str],
+    wait_s: float | None,
+    forever: bool = False,
+) -> int:
+    """Run the command while holding the lock or job, and return its exit code. Raises: LeaseLost, Failure."""
     check_command(command[0])
-    job = holding if isinstance(holding, PeriodicJob) else None
-    period = job.period if job else 0
-    if job and await job.is_done(period):
-        return DONE
-    async with _held(holding, name, wait_s):
-        if job and await job.is_done(period):
-            return DONE
+    held = partial(_held, holding, name, wait_s)
+
+    async def child(more: Mapping[str, str], on_signal: Callable[[], None] = lambda: None) -> int:
         variables = {
             "PAXOSKV_LOCK_TOKEN": str(holding.token),
             "PAXOSKV_LOCK_KEY": os.fsdecode(holding.key),
             "PAXOSKV_LOCK_NAME": name,
             "PAXOSKV_ENDPOINTS": client.endpoints,
             **client.access.variables(),
+            **more,
         }
-        code = await run_child(command, variables, holding)
-        if job and code == DONE:
-            await job.finish(period)
-        return code
+        return await run_child(command, holding, variables, on_signal)
+
+    if isinstance(holding, PeriodicJob):
+        job = CommandJob(holding, held, child)
+        return await (job.run_forever() if forever else job.run())
+    async with held():
+        return await child({})
 
 
 @asynccontextmanager

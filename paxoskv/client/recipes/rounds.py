@@ -40,6 +40,7 @@ class Rounds:
     ) -> None:
         self.began_s = periods.now_s()
         self.is_over = is_closed
+        self.logs_tracebacks = True
         self._what = what
         self._schedule = schedule
         self._clock = clock
@@ -87,4 +88,5 @@ class Rounds:
             return
         self._failure_s = min(2 * self._failure_s, LONGEST_S) if self._trying == self._failed else FIRST_S
         self._failed, self._retry_s = self._trying, self._clock() + self._failure_s
-        log.error("%s failed, and is tried again in %g s: %s", self._what, self._failure_s, error, exc_info=error)
+        traceback = error if self.logs_tracebacks else None
+        log.error("%s failed, and is tried again in %g s: %s", self._what, self._failure_s, error, exc_info=traceback)
