@@ -55,14 +55,21 @@ def docs_command(topic: str | None, as_json: bool) -> int:
     if topic is None:
         _show_topics(manual, as_json)
         return DONE
-    if topic.lower() not in manual:
+    name = _find(manual, topic.lower())
+    if name is None:
         raise click.UsageError(f"The manual has no page {topic!r}. Topics: {', '.join(manual)}.")
-    text = manual[topic.lower()].path.read_bytes()
+    text = manual[name].path.read_bytes()
     if as_json:
-        print_document({"topic": topic.lower(), "text": text.decode()})
+        print_document({"topic": name, "text": text.decode()})
     else:
         click.echo(text, nl=False)
     return DONE
+
+
+def _find(manual: dict[str, Page], word: str) -> str | None:
+    """Return the topic of that name, or else the only one whose summary begins with that word."""
+    found = [topic for topic, page in manual.items() if re.split(r"\W", page.summary.lower())[0] == word]
+    return word if word in manual else found[0] if len(found) == 1 else None
 
 
 def _show_topics(manual: dict[str, Page], as_json: bool) -> None:

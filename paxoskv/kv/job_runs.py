@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import msgspec
 
 FOLDER = b"/.job.done/"
@@ -13,7 +15,7 @@ _TIME_S_MAX = 2.5e11
 """Later times have no date."""
 
 
-class JobRun(msgspec.Struct, frozen=True):
+class JobRun(NamedTuple):
     """A run of a job that has ended. One whose process died leaves no record.
 
     started_s: seconds since 1970, by the clock of its host. error: why it failed, or "" if it succeeded.
@@ -31,9 +33,12 @@ class JobRun(msgspec.Struct, frozen=True):
 
 def parse_run(value: bytes) -> JobRun | None:
     """Return the run in a value, or None if it is none. Any writer of the store may have put it there."""
+    if len(value) > _BYTES_MAX:
+        return None
     try:
-        run = msgspec.json.decode(value, type=JobRun) if len(value) <= _BYTES_MAX else None
+        fields = msgspec.json.decode(value, type=dict)
+        run = msgspec.convert([fields.get(name) for name in JobRun._fields], JobRun)
     except (ValueError, RecursionError):
         return None
-    is_sound = run is not None and all(0 <= one < _TIME_S_MAX for one in (run.started_s, run.duration_s, run.due_s))
+    is_sound = all(0 <= one < _TIME_S_MAX for one in (run.started_s, run.duration_s, run.due_s))
     return run if is_sound else None

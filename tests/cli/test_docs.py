@@ -26,6 +26,7 @@ def test_every_page_has_a_topic(call: Call) -> None:
 
 def test_a_page_is_printed_as_it_is(call: Call) -> None:
     """Also the examples of configuration, which go into files."""
+    assert call("docs", "cron").out == (ROOT / "docs/jobs.md").read_bytes()
     assert call("docs", "Client").out == (ROOT / "docs/client.md").read_bytes()
     assert call("docs", "node.example.toml").out == (ROOT / "deploy/node.example.toml").read_bytes()
 

@@ -12,9 +12,9 @@ keeps a task, lease or watch after its block ends.
 
 Where to start reading: `line` (waiting under a lease), `waiters` (including etcd's clients), `leased_writes` (one
 write to take or release), `held_keys` (noticing a deleted key), `holders` (sharing an object), `locks`.
-The other recipes are `election` with `terms`, `barrier`,
-`counter`, `cache` with `mirror`, `settings` with `fields`, `registration`, `partitioner`, `periodic_job` and
-`rate_limiter` with `periods`, and `queue` with `free_items`.
+The other recipes are `election` with `terms`, `barrier`, `counter`, `cache` with `mirror`, `settings` with `fields`,
+`registration`, `partitioner`, `rate_limiter` with `periods`, `queue` with `free_items`, and `periodic_job` with
+`schedules`, `job_records`, `rounds` (keeping a schedule) and `work` (calling the user's function).
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from paxoskv.client.recipes.queue import Claim, Item, Queue
 from paxoskv.client.recipes.rate_limiter import Hit, RateLimiter
 from paxoskv.client.recipes.registration import Registration
 from paxoskv.client.recipes.settings import Settings
+from paxoskv.kv.job_runs import JobRun
 
 __all__ = [
     "Barrier",
@@ -40,6 +41,7 @@ __all__ = [
     "Election",
     "Hit",
     "Item",
+    "JobRun",
     "Lock",
     "Partitioner",
     "PeriodicJob",

@@ -111,7 +111,7 @@ class Records:
 
     def outcome(self, run: JobRun) -> ops.Operation[Any]:
         """Return the write that records the last run."""
-        return ops.put(self._name + LAST, msgspec.json.encode(run))
+        return ops.put(self._name + LAST, msgspec.json.encode(run._asdict()))
 
     def reopening(self, schedule: str | None) -> list[ops.Operation[Any]]:
         """Return the writes that let the present period run again. schedule: its name, or None for all."""
