@@ -134,10 +134,10 @@ class TypedWatch(Part[aio.TypedWatch[T]], Generic[T]):
 class TypedStore(Local[aio.TypedStore[T]], Generic[T]):
     """A view whose values are Python values: `paxoskv.TypedStore`, blocking."""
 
-    def __init__(self, view: aio.TypedStore[T], whole: Facade[Any]) -> None:
-        super().__init__(view, whole)
-        stand_in: Any = StandIn(view._store, whole)
-        self._local = copy.copy(view)
+    def __init__(self, aio: aio.TypedStore[T], whole: Facade[Any]) -> None:
+        super().__init__(aio, whole)
+        stand_in: Any = StandIn(aio._store, whole)
+        self._local = copy.copy(aio)
         self._local._store = stand_in
 
     get = here(aio.TypedStore[T].get)
