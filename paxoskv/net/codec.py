@@ -88,7 +88,7 @@ _FORMS: dict[type[Message], tuple[int, tuple[object, ...]]] = {
     TakeOver: (19, (Ballot, Number, Number, Number)),
     Full: (40, (Ballot,)),
 }
-"""Class -> its tag and the types of its fields. The tags from 20 to 39 belong to the node, not to the core."""
+"""Class -> its tag and the types of its fields. The tags from 20 to 39 and from 50 on belong to the node."""
 
 TAGS = {cls: tag for cls, (tag, _) in _FORMS.items()}
 

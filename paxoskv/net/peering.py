@@ -32,19 +32,19 @@ is_uniform: 1 if no node of the cluster is known to have run another version tha
 announcements: [[node, seq, differences, client_endpoint, etcd_url, quota_bytes], ...], from the latest known hello of
 each other member. differences: the features that either it or the sender supports, but not both.
 
-quota_bytes: the sender's own quota, or 0 for none. The smallest one of all members applies.
+quota_bytes: the sender's own quota, or 0 for none. The smallest one of all voters applies.
 
 began_with_previous: 1 if the cluster is known to have run nothing older than the sender's previous release, else 0.
 
 A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 
-    request  newcomer -> member     [PEER_MAGIC, JOIN, address, node, incarnation]   node: 0 if it has none yet
+    request  newcomer -> member     [PEER_MAGIC, JOIN, address, node, incarnation, quota_bytes]   node: 0 for none yet
     answer   member -> newcomer     [PEER_MAGIC, JOIN, node, settings, roster]   settings: the cluster-wide ones
 
 A node that has lost its directory asks to rejoin as a new member at the same address. Either request is repeated until
 the log names the incarnation that the newcomer's directory will have. Earlier versions neither send nor accept that.
 
-    request  newcomer -> member     [PEER_MAGIC, REJOIN, address, incarnation]
+    request  newcomer -> member     [PEER_MAGIC, REJOIN, address, incarnation, quota_bytes]
     not yet  member -> newcomer     [PEER_MAGIC, REJOIN, reason, leader]    leader: whom to ask instead, "" if not known
 
 A node that listens on a wildcard address gets the members' addresses with its port, and asks again with its own:
@@ -118,13 +118,14 @@ class Announcement(NamedTuple):
 class Request(NamedTuple):
     """A request to join from `address`. node: its number, if it was given one. has_lost: it was a member before.
 
-    incarnation: the one that its directory will have, or "" from an earlier version.
+    incarnation: the one that its directory will have, or "" from an earlier version. quota_bytes: its own, or 0.
     """
 
     address: str
     node: int
     has_lost: bool = False
     incarnation: str = ""
+    quota_bytes: int = 0
 
 
 class Refused(Exception):
@@ -257,11 +258,13 @@ def decode_request(payload: bytes) -> Request | None:
     fields = decode(payload, items_max=256)
     if fields[:2] == (PEER_MAGIC, REJOIN):
         _, _, address = items(fields[:3], 3)
-        return Request(_name(address, ENDPOINT_CHARS_MAX), 0, True, *map(_name, fields[3:4]))
+        return Request(_name(address, ENDPOINT_CHARS_MAX), 0, True, *map(_name, fields[3:4]), *map(number, fields[4:5]))
     if fields[:2] != (PEER_MAGIC, JOIN):
         return None
     _, _, address, node = items(fields[:4], 4)
-    return Request(_name(address, ENDPOINT_CHARS_MAX), number(node), False, *map(_name, fields[4:5]))
+    return Request(
+        _name(address, ENDPOINT_CHARS_MAX), number(node), False, *map(_name, fields[4:5]), *map(number, fields[5:6])
+    )
 
 
 def decode_roster(raw: Any) -> RosterSnapshot:

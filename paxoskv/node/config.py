@@ -12,7 +12,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
-from paxoskv.kv.limits import RULES, KvLimits
+from paxoskv.kv.limits import QUOTA_BYTES_MIN, RULES, KvLimits
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX
 from paxoskv.net.tls import Files
 from paxoskv.node.config_fields import ConfigFields
@@ -33,7 +33,6 @@ _MISSPELT_CUTOFF = 0.9
 """Allows a typo of one or two letters. Other programs, such as Kubernetes, also set variables with this prefix."""
 ENVELOPE_BYTES_MAX = 1 << 16
 """A generous upper bound on what frame, command and batch headers add to keys and values."""
-QUOTA_BYTES_MIN = 1_000_000
 SMALL_VALUE_BYTES_MAX = 1 << 20
 """The default of `value_bytes_max` if other settings leave no room for more. Configurations of 0.1.0 rely on it."""
 

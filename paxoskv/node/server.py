@@ -27,7 +27,9 @@ from paxoskv.node.admin import Admin
 from paxoskv.node.api import NodeApi
 from paxoskv.node.client_port.clients import SIGN_OF_LIFE_S, Clients, ClientStream
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.keys import headroom
 from paxoskv.node.members import member_changes, resizer
+from paxoskv.node.members.applicants import Applicants
 from paxoskv.node.members.member_changes import MemberChanges
 from paxoskv.node.members.resizer import Resizer
 from paxoskv.node.members.tolerance import Views
@@ -40,6 +42,7 @@ from paxoskv.node.replication import redial
 from paxoskv.node.replication.catch_up import CatchUp
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.ticker import Ticker
+from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import NOT_YET, USAGE, NodeFailure, Quarantined, Removed, as_failure
 from paxoskv.node.runtime.host import clock_for, room_for
@@ -109,7 +112,7 @@ async def serve(
     Raises: NodeFailure, with the exit code and the reason.
     """
     config = replace(config, connections_max=room_for(config.connections_max))
-    core_clock = clock_for(config.lease_reads)
+    core_clock, gauge = clock_for(config.lease_reads), memory.Gauge(memory.limits())
     supervisor, scheduler = Supervisor(), Scheduler(asyncio.get_running_loop(), time.monotonic)
     asyncio.get_running_loop().set_exception_handler(supervisor.on_loop_error)
     try:
@@ -131,7 +134,7 @@ async def serve(
             replica = Replica(*replica_arguments(config, journal), random.Random(), core_clock())
             joined = read_joined(config.directory)
             recovered = Recovered(journal, checkpoints, machine, replica, None if joined is None else joined.roster)
-            node = Node(config, recovered, Runtime(supervisor, scheduler, core_clock, credentials))
+            node = Node(config, recovered, Runtime(supervisor, scheduler, core_clock, credentials, gauge=gauge))
             stack.push_async_callback(node.close)
             await node.service.timekeeper.load(config.directory)
             for listener in on_built:
@@ -174,6 +177,7 @@ class Runtime(NamedTuple):
     core_clock: Callable[[], float]  # with read leases it counts suspended time, which the scheduler's clock does not
     credentials: Credentials | None = None  # None without TLS
     dialler: type[Dialler] = Dialler
+    gauge: memory.Gauge = memory.UNLIMITED
 
 
 class Node:
@@ -185,7 +189,7 @@ class Node:
 
     def __init__(self, config: NodeConfig, recovered: Recovered, runtime: Runtime) -> None:
         journal, checkpoints, machine, replica, joined = recovered
-        supervisor, scheduler, core_clock, credentials, dialler = runtime
+        supervisor, scheduler, core_clock, credentials, dialler, gauge = runtime
         clock = scheduler.clock
         self._config = config
         self._supervisor = supervisor
@@ -208,7 +212,10 @@ class Node:
         self.watchdog = Watchdog(clock=clock)
         self.status = Status(config, engine, mesh, writer, self.watchdog)
         self.service = service = Service(config, engine, mesh, scheduler, self.status)
+        applicants = Applicants(engine, mesh, service.proposals.quota)  # it hears of a newcomer before the changes do
         self.changes = MemberChanges(config, engine, mesh, journal, service.proposals, supervisor)
+        self.changes.why_too_small = applicants.why_too_small
+        memory_left = headroom.Headroom(engine, mesh, service.proposals.quota, gauge)
         views = Views(engine, mesh, self._health)
         self.resizer = Resizer(config, engine, mesh, journal, self.changes, self._health, service.freshness, supervisor)
 
@@ -222,7 +229,7 @@ class Node:
         self._clients = Clients(self.api)
         service.on_rights.append(self._clients.on_rights)
         service.on_leader.append(self._clients.on_leader)
-        for part in (self._health, checkpointer, service, self.changes, views, self.resizer, self.recent):
+        for part in (self._health, memory_left, checkpointer, service, self.changes, views, self.resizer, self.recent):
             self.status.gauges.update(part.gauges())
         self.status.gauges.update(clients=self._clients.__len__, journal_bytes=journal.file_bytes)
 
@@ -233,6 +240,7 @@ class Node:
         self._ticker.every(SIGN_OF_LIFE_S, self._clients.reassure)
         self._ticker.every(BACKLOG_CHECK_S, self.api.backlog.check)
         self._ticker.every(VIEW_S, views.send)
+        self._ticker.every(headroom.CHECK_S, memory_left.check)
         engine.connect(writer, service, CatchUp(engine, mesh, journal, supervisor).load, self._transfer.on_behind)
 
     async def start(self, client_socket: socket.socket, peer_socket: socket.socket) -> None:

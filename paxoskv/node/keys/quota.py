@@ -53,7 +53,7 @@ class Quota:
         """Follow the announcements of the members, and log when the store fills up or has room again."""
         machine = self._engine.machine
         voters = [one.node for one in self._handshake.roster.members if one.part == VOTER]
-        quotas = [(size, node) for node in voters if (size := self._announced(node))]
+        quotas = [(size, node) for node in voters if (size := self.announced(node))]
         machine.quota_bytes, self._smallest = min(quotas, default=(self._limits.quota_bytes, self._engine.replica.node))
         machine.is_short_of_memory = bool(self.short_of_memory)
         usage = machine.usage()
@@ -71,7 +71,7 @@ class Quota:
             self._level, self._log_s = level, self._engine.clock() + LOG_S
             log.log(level, message, extra={"used_bytes": usage.used_bytes, "quota_bytes": quota_bytes, **usage.parts})
 
-    def _announced(self, node: NodeId) -> int:
+    def announced(self, node: NodeId) -> int:
         """Return a member's own quota, or 0 if it is unknown or its release has none."""
         if node == self._engine.replica.node:
             return self._limits.quota_bytes

@@ -86,7 +86,7 @@ class MemberList(NamedTuple):
 class MemberChanges:
     """Serves requests about members, and drives each change until it has settled.
 
-    is_invited: whether the replica at an address has joined without an operator.
+    is_invited: whether the replica at an address has joined without an operator. why_too_small: see `Applicants`.
     """
 
     def __init__(
@@ -99,6 +99,7 @@ class MemberChanges:
         supervisor: Supervisor,
     ) -> None:
         self.is_invited: Callable[[str], bool] = lambda address: False
+        self.why_too_small: Callable[[Membership, ChangeRequest], str | None] = lambda known, request: None
         self._config = config
         self._engine = engine
         self._mesh = mesh
@@ -300,6 +301,8 @@ class MemberChanges:
             return
         if (planned.phase2, planned.members) == (known.phase2, known.members):
             done(self._listed(planned, has_settled=True))
+        elif why_not := self.why_too_small(known, request):
+            done(Refusal(protocol.NOT_CHANGED, why_not, 0))
         elif why_not := self._why_not_yet(known, request):
             done(Refusal(protocol.UNAVAILABLE, why_not))
         elif why_not := self._why_not(known, request, planned):

@@ -1,8 +1,8 @@
 """What nodes send each other besides the messages of the core, which are in `paxoskv.net.codec`.
 
 A message is `[tag, field, ...]` in msgpack. Its class is all that defines it: `Mesh.send` encodes it, and `Mesh.on`
-names its handler. The tags from 20 to 39 are for these messages. Tags and fields never change, so a new message needs a
-new tag and a `feature` (P35).
+names its handler. The tags from 20 to 39 and from 50 on are for these messages. Tags and fields never change, so a new
+message needs a new tag and a `feature` (P35).
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from paxoskv.kv.machine import MARKS_MAX
 from paxoskv.kv.members import ADDRESS_CHARS_MAX, INCARNATION_CHARS_MAX, MEMBERS_MAX
 from paxoskv.net import checks, flow
 from paxoskv.net.codec import Number
+from paxoskv.net.peering import ENDPOINT_CHARS_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node import features
 from paxoskv.untrusted import prose, shown
@@ -151,6 +152,20 @@ class Claim(PeerMessage, tag=39):
     feature = features.CLAIMS
     node: Number
     incarnation: Annotated[str, Meta(min_length=1, max_length=INCARNATION_CHARS_MAX)]
+
+
+class ShortOfMemory(PeerMessage, tag=50):
+    """The sender has no memory for more data (P60). It repeats this for as long as it holds."""
+
+    feature = features.MEMORY_REPORTS
+
+
+class Applicant(PeerMessage, tag=51):
+    """A node with this quota has asked the sender to let it join."""
+
+    feature = features.MEMORY_REPORTS
+    address: Annotated[str, Meta(max_length=ENDPOINT_CHARS_MAX)]
+    quota_bytes: Number
 
 
 _BY_TAG = {kind.__struct_config__.tag: kind for kind in PeerMessage.__subclasses__()}

@@ -33,6 +33,7 @@ from paxoskv.node.config_fields import REJOIN_DELAY_S
 from paxoskv.node.peers.roster import JOINED_NAME, Joined, read_joined, save_joined
 from paxoskv.node.process.obsolete import FOLDER_NAME, is_obsolete, set_aside
 from paxoskv.node.process.service_manager import ServiceManager
+from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.ports import is_local
 from paxoskv.node.settings import ConfigError, Setting, parse_address
 from paxoskv.storage.creation import next_incarnation, reserve_incarnation
@@ -65,10 +66,11 @@ class JoinRequest(NamedTuple):
     is_obsolete: bool = False
     is_replica: bool = False
     incarnation: str = ""
+    quota_bytes: int = 0
 
     def encode(self) -> bytes:
         """Return the payload of the request."""
-        claim = [self.incarnation] if self.incarnation else []
+        claim = [self.incarnation, self.quota_bytes] if self.incarnation else []
         if self.has_lost:
             return encode(PEER_MAGIC, REJOIN, self.address, *claim)
         return encode(PEER_MAGIC, JOIN, self.address, self.node, *claim)
@@ -96,7 +98,10 @@ def join(
         return completed(values, settings)
     directory = values["directory"]
     with DirectoryLock(directory):  # only one process waits, and other commands can find it
-        wanted = wanted._replace(is_replica=is_replica, incarnation=next_incarnation(directory))
+        quota_bytes = values.get("quota_bytes") or memory.Gauge(memory.limits()).safe_quota_bytes
+        wanted = wanted._replace(
+            is_replica=is_replica, incarnation=next_incarnation(directory), quota_bytes=quota_bytes
+        )
         if not wanted.has_lost:  # after a restart, it could not ask for another number
             reserve_incarnation(directory, wanted.incarnation)
         joined = asyncio.run(_wait(wanted, values, report, waiting))

@@ -85,7 +85,7 @@ class Gauge:
 
     def spare_bytes(self) -> float:
         """Return how much more the data may take. A tenth of each limit is kept for checkpoints, reads and deletes."""
-        used = _sizes(Path("/proc/self/status"))
+        used = _sizes(Path("/proc/self/status")) if any(limit.field for limit in self._limits) else {}
         spare = (size - size // 10 - MARGIN_BYTES - used[field] for size, _, field in self._limits if field in used)
         return min(spare, default=math.inf)
 
@@ -93,6 +93,10 @@ class Gauge:
         """Return glibc's free pages to the kernel. It keeps those between live objects otherwise."""
         if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
             malloc_trim(0)
+
+
+UNLIMITED = Gauge([Limit(1 << 50, "nothing", None)])
+"""For a simulated node, whose memory is that of the simulator."""
 
 
 def tune_heap() -> None:
