@@ -38,6 +38,7 @@ reused while open. Fields in braces may be omitted from the right, and default t
     [MEMBERS, number, mode]                                               list them, LINEARIZABLE or STALE
     [CHANGE, number, wish, node, address, other, rehearse]                see below
     [LS,     number, mode, prefix, start, limit]                          one level of keys, from `start` on
+    [SIZES,  number, mode, prefix, start, limit]                          as LS; each row ends with its bytes
     [HISTORY, number, mode, key, before, limit]                           changes before a revision; 0: up to now
     [UPGRADE, number, rehearse]                                           finish an upgrade; ask again until it is
     [LOGIN,  number, user, secret]                                        secret: a password, or a token for one
@@ -170,6 +171,7 @@ LOGIN = 20
 RIGHTS = 21
 FOLLOW = 30
 HOLDERS = 31
+SIZES = 32
 KINDS = {
     WRITE: "write",
     GET: "get",
@@ -187,6 +189,7 @@ KINDS = {
     CHANGE: "change members",
     UPGRADE: "upgrade",
     LS: "ls",
+    SIZES: "sizes",
     HISTORY: "history",
     LOGIN: "login",
     RIGHTS: "rights",

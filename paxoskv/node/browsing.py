@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator
-from itertools import islice
+from itertools import groupby, islice
 from typing import NamedTuple
 
+from paxoskv.backlog import SMALL_BYTES
 from paxoskv.kv.history import KeptEvent
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX
+from paxoskv.kv.quota import KEY_BYTES
 from paxoskv.kv.records import LEASE, MODIFIED, VALUE, Record, has_expired, lend
 from paxoskv.kv.rights import READ, Interval, Rights
 from paxoskv.kv.store import Store
@@ -17,6 +19,8 @@ from paxoskv.node.view import PAST_KEYS, Expiring, View
 from paxoskv.scheduler import Steps
 
 SEPARATOR = b"/"
+SIZED_KEYS = 1_000
+"""The keys that are measured in one step, and the most children in a page of sizes."""
 SEEK_KEYS = 10
 """Finding or counting the keys of an interval costs about as much as scanning this many."""
 
@@ -61,6 +65,15 @@ class Child(NamedTuple):
     name: bytes
     keys: int
     is_folder: bool
+
+
+class Sized(NamedTuple):
+    """A `Child`, and what its readable keys count for the quota."""
+
+    name: bytes
+    keys: int
+    is_folder: bool
+    size_bytes: int
 
 
 def children(
@@ -202,6 +215,39 @@ class Listing:
                 at = keys[-1] + b"\0" if len(keys) == chunk else None
                 self.view.looked_at += len(keys)
                 yield keys, at
+
+    def sizes(self, prefix: bytes, start: bytes) -> Iterator[Sized | None]:
+        """Yield what `children` yields, with sizes. It visits every key, and None is a step without a result."""
+        store, last = self._machine.store, None
+        for keys, _ in self.names(prefix, start, SIZED_KEYS):
+            found = []  # nothing is yielded before all of them are measured, because the store may change then
+            records = iter(store.packed_of(keys))
+            for name, group in groupby(keys, lambda key: key[: key.find(SEPARATOR, len(prefix)) + 1] or key):
+                lengths = list(map(len, group))
+                size_bytes = sum(lengths) + KEY_BYTES * len(lengths) + sum(map(len, islice(records, len(lengths))))
+                if last is not None and last.name == name:
+                    last = last._replace(keys=last.keys + len(lengths), size_bytes=last.size_bytes + size_bytes)
+                else:
+                    found.append(last)
+                    last = Sized(name, len(lengths), name.endswith(SEPARATOR) and name != prefix, size_bytes)
+            yield from found
+            yield None
+        yield last
+
+    def sized_folder(self, prefix: bytes, start: bytes, limit: int) -> Steps[tuple[list[Sized], bytes | None]]:
+        """Return a page of `sizes`, and where the next one starts."""
+        found: list[Sized] = []
+        resume, size_bytes = None, 0
+        for child in self.sizes(prefix, start):
+            if child is None:
+                yield
+                continue
+            size_bytes += len(child.name)
+            if found and (len(found) in (limit, SIZED_KEYS) or size_bytes > SMALL_BYTES):
+                resume = child.name
+                break
+            found.append(child)
+        return found, resume
 
     # The history
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from heapq import heappush, heappushpop
 from typing import Any
 
 from paxoskv.net.protocol import prefix_end
+from paxoskv.node.browsing import Sized
 from paxoskv.scheduler import Steps
 from paxoskv.web import history, holders
 from paxoskv.web.entries import PREVIEW_BYTES, entry, from_id, identity, name, to_id
@@ -48,6 +50,7 @@ def _keys(query: Query) -> ReadRequest:
 
 READS: Mapping[str, Callable[[Query], ReadRequest]] = {
     "keys": _keys,
+    "sizes": lambda query: _below(query, largest),
     "key": lambda query: _about(query, lambda key: history.key(key, _number(query, "revision"))),
     "value": lambda query: _about(query, lambda key: history.value(key, _number(query, "revision"))),
     "history": lambda query: _about(query, lambda key: history.changes(key, _number(query, "before"))),
@@ -101,6 +104,32 @@ def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
             yield
         total = yield from listing.count(prefix)
         return {"rows": found, "next": following, "total": total, "is_partial": False}
+
+    return work
+
+
+def largest(prefix: bytes) -> Work:
+    """Return the work that lists the largest folders and keys below a prefix."""
+
+    def work(state: State) -> Steps[dict[str, Any]]:
+        kept: list[tuple[int, Sized]] = []  # a heap, with the smallest on top
+        total = size_bytes = 0
+        for child in state.listing.sizes(prefix, b""):
+            if child is None:
+                yield
+                continue
+            total, size_bytes = total + child.keys, size_bytes + child.size_bytes
+            (heappush if len(kept) < ROWS else heappushpop)(kept, (child.size_bytes, child))
+        found = [
+            {
+                "folder" if one.is_folder else "key": name(one.name),
+                **identity(one.name),
+                "count": one.keys,
+                "bytes": size,
+            }
+            for size, one in sorted(kept, reverse=True)
+        ]
+        return {"rows": found, "next": None, "total": total, "bytes": size_bytes}
 
     return work
 

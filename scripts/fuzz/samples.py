@@ -158,6 +158,7 @@ def requests(rng: Random) -> list[Tree]:
         (protocol.GET, number, mode, key, *small[:2]),
         (protocol.RANGE, number, mode, b"", b"", rng.randrange(20), rng.randrange(8)),
         (protocol.RANGE, number, mode, b"", b"z", rng.randrange(20), rng.randrange(8), *small),
+        (protocol.SIZES, number, mode, key[: small[0]], key[: small[1]], small[2]),
         (protocol.LS, number, mode, key[: small[0]], key[: small[1]], small[2]),
         (protocol.HISTORY, number, mode, key, *small[:2]),
         (protocol.STATUS, number),

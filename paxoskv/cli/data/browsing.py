@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+import sys
 from datetime import UTC, datetime
 from typing import Any, get_args
 
@@ -11,7 +13,10 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, base64_option, client_options, shown, to_bytes
 from paxoskv.cli.common.output import blob_field, optional_document, place, print_document, print_message
 from paxoskv.cli.common.runner import perform
-from paxoskv.client import Change, Consistency
+from paxoskv.client import Change, Client, Consistency
+from paxoskv.client.admin.sizes import Child, Sizes, largest_first, sizes
+from paxoskv.client.calls.base import read_mode
+from paxoskv.errors import BadRequest
 
 consistency_option = click.option(
     "--consistency",
@@ -25,29 +30,66 @@ consistency_option = click.option(
 @click.argument("prefix", default="")
 @click.option("--limit", type=click.IntRange(min=1), help="Print at most this many lines.")
 @click.option("--after", metavar="NAME", help="Start after this key or folder, to continue a listing.")
+@click.option("--by-size", is_flag=True, help="Print the bytes of each key and folder, the largest first.")
 @base64_option
 @consistency_option
 @client_options()
-def ls_command(client: ClientOptions, prefix: str, after: str | None, is_base64: bool, **others: Any) -> int:
+def ls_command(
+    client: ClientOptions, prefix: str, after: str | None, by_size: bool, is_base64: bool, **others: Any
+) -> int:
     """Print the keys and folders directly below PREFIX. A folder is followed by a tab and its number of keys.
 
-    A folder is a prefix that ends with the next "/". Only keys that you may read are listed and counted.
+    A folder is a prefix that ends with the next "/". Only keys that you may read are listed and counted. With
+    --by-size, with -o json and on a terminal, each has its bytes, as the quota counts them.
 
     \b
       paxoskv ls
       paxoskv ls config/
+      paxoskv ls --by-size --limit 10
     """
     start, last = to_bytes(prefix, is_base64), None if after is None else to_bytes(after, is_base64)
-    result = perform(client, lambda kv: kv.ls(start, after=last, **others))
+    if by_size and after is not None:
+        raise click.UsageError("--after continues a listing by name, so it cannot be used with --by-size.")
+    has_sizes = by_size or client.as_json or sys.stdout.isatty()  # a script that reads the text expects two columns
+    result = perform(client, lambda kv: _listed(kv, start, last, has_sizes, by_size, **others))
     if client.as_json:
         children = [
-            {**blob_field("name", one.name), "is_folder": one.is_folder, "keys": one.keys} for one in result.children
+            {**blob_field("name", one.name), "is_folder": one.is_folder, "keys": one.keys, "bytes": one.size_bytes}
+            for one in result.children
         ]
         print_document({"children": children, "count": len(children), "more": result.more, **place(result)})
         return DONE
     for child in result.children:
-        click.echo(b"%b\t%d" % (child.name, child.keys) if child.is_folder else child.name)
+        count = b"\t%d" % child.keys if child.is_folder or child.size_bytes is not None else b""
+        click.echo(child.name + count + (b"" if child.size_bytes is None else f"\t{child.size_bytes:,} bytes".encode()))
+    if start and not is_base64 and any(child.name == start + b"/" for child in result.children):
+        print_message(
+            f"{prefix!r} is a folder. To see what is in it, add the slash: paxoskv ls {shlex.quote(prefix + '/')}"
+        )
     return DONE
+
+
+async def _listed(
+    kv: Client,
+    prefix: bytes,
+    after: bytes | None,
+    has_sizes: bool,
+    by_size: bool,
+    limit: int | None,
+    consistency: Consistency,
+) -> Sizes:
+    """Return one level of keys. Raises: BadRequest, if a node that is too old would have to sort by size."""
+    mode = read_mode(consistency)[0]
+    found = await sizes(kv, prefix, mode, after, None if by_size else limit) if has_sizes else None
+    if found is None:
+        if by_size:
+            raise BadRequest("the node runs paxoskv 0.3.0 or older, which does not measure folders: upgrade the nodes")
+        plain = await kv.ls(prefix, after=after, limit=limit, consistency=consistency)
+        return Sizes([Child(*child) for child in plain.children], plain.more, plain.revision, plain.slot)
+    if not by_size:
+        return found
+    children = largest_first(found.children)[:limit]
+    return found._replace(children=children, more=len(children) < len(found.children))
 
 
 @click.command("history")

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE
-from paxoskv.cli.common.options import ClientOptions, client_options
+from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import print_document
-from paxoskv.cli.diagnose.surveys import directory_option, find_target
-from paxoskv.client.admin import advice
+from paxoskv.cli.diagnose.surveys import Target, directory_option, find_target
+from paxoskv.client import connect
+from paxoskv.client.admin import advice, quota, sizes
 from paxoskv.client.admin.advice import Problem
 from paxoskv.client.admin.survey import Survey
+from paxoskv.errors import PaxoskvError
+from paxoskv.kv.quota import megabytes
+from paxoskv.net import protocol
+
+LARGEST_SHOWN = 3
 
 
 @click.command("doctor")
@@ -24,8 +31,12 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     The exit code is 0 if the cluster is healthy, 1 if it works with warnings, and 3 if it accepts no writes or is
     unreachable.
     """
-    survey = find_target(client, directory).survey(client.timeout_s)
+    target = find_target(client, directory)
+    survey = target.survey(client.timeout_s)
     found = advice.problems(survey)
+    if quota.is_nearly_full(survey):
+        largest, use = asyncio.run(_largest(target, client.timeout_s)), quota.quota_use(survey)
+        found = [one._replace(remedy=f"{largest} {one.remedy}") if one.what == use else one for one in found]
     if client.as_json:
         problems = [problem._asdict() for problem in found]
         verdict, notes = advice.verdict(survey, found), _notes(survey, found)
@@ -35,6 +46,20 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     if not survey.serves:
         return UNAVAILABLE
     return NOT_MET if found else DONE
+
+
+async def _largest(target: Target, timeout_s: float) -> str:
+    """Return a sentence about the largest folders. The read is stale, so that it needs no quorum."""
+    try:
+        async with connect(target.endpoints, timeout_s=timeout_s, **target.access.arguments()) as kv:
+            found = await sizes.sizes(kv, b"", protocol.STALE)
+    except PaxoskvError as error:
+        return f"The sizes of the folders are unknown: {error}."
+    if found is None:
+        return "The node is too old to measure its folders."
+    largest = sizes.largest_first(found.children)[:LARGEST_SHOWN]
+    named = [f"{shown(one.name)} with {megabytes(one.size_bytes or 0)}" for one in largest]
+    return f"The largest: {', '.join(named)}." if named else "No key that you may read takes any room."
 
 
 def text_of(survey: Survey, found: list[Problem]) -> str:

@@ -32,7 +32,7 @@ class BrowsingCalls(Calls):
         Raises: PermissionDenied if the user may read nothing below `prefix`.
         """
         whole, cut = self._prefix + to_bytes("prefix", prefix), len(self._prefix)
-        start: bytes | None = b"" if after is None else _after(self.whole_key(after), whole)
+        start: bytes | None = b"" if after is None else start_after(self.whole_key(after), whole)
         mode, most = read_mode(consistency)[0], NUMBER_MAX if limit is None else to_limit(limit)
         found: list[Child] = []
         while True:
@@ -86,6 +86,6 @@ class BrowsingCalls(Calls):
             ) from None
 
 
-def _after(name: bytes, prefix: bytes) -> bytes:
+def start_after(name: bytes, prefix: bytes) -> bytes:
     """Return the first key after a child of `prefix`, which may be a folder."""
     return protocol.prefix_end(name) if name.endswith(b"/") and len(name) > len(prefix) else name + b"\0"

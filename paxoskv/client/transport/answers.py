@@ -172,6 +172,16 @@ class LsAnswer(Read):
     resume: bytes | None
 
 
+class _SizedChild(_Child):
+    size_bytes: Number
+
+
+class SizesAnswer(LsAnswer):
+    """A page of children with their sizes."""
+
+    rows: tuple[_SizedChild, ...]
+
+
 class _Change(Array):
     revision: Number
     record: Any
@@ -315,9 +325,14 @@ def follow_answer(answer: Fields, leases: int) -> tuple[int, ...]:
     return counts
 
 
-def ls_answer(answer: Fields) -> LsAnswer:
+def sizes_answer(answer: Fields) -> LsAnswer:
+    """Check the answer to a SIZES."""
+    return ls_answer(answer, SizesAnswer)
+
+
+def ls_answer(answer: Fields, kind: type[LsAnswer] = LsAnswer) -> LsAnswer:
     """Check the answer to an LS."""
-    page = checked(answer, LsAnswer)
+    page = checked(answer, kind)
     if page.resume is not None and not (page.rows and page.rows[-1].name < page.resume):
         raise ProtocolError("a page of children does not lead to the next one")
     return page

@@ -157,6 +157,12 @@ class ReadRequests:
         read = partial(self._read_folder, blob(prefix), blob(start), number(limit))
         return self._admit(connection.caller, mode, max(len(prefix), len(start) - 1), read, waiter)
 
+    def sizes(self, request: Request, waiter: Waiter, connection: Connection) -> Act | None:
+        """Read the same with the bytes of each, which takes a visit of every key."""
+        _, _, mode, prefix, start, limit = items(request, 6)
+        read = partial(self._read_sizes, blob(prefix), blob(start), number(limit))
+        return self._admit(connection.caller, mode, max(len(prefix), len(start) - 1), read, waiter)
+
     def history(self, request: Request, waiter: Waiter, connection: Connection) -> Act | None:
         """Read a page of the versions of a key."""
         _, _, mode, key, before, limit = items(request, 6)
@@ -172,6 +178,10 @@ class ReadRequests:
 
     def _read_folder(self, prefix: bytes, start: bytes, limit: int, view: View) -> Answer:
         return *self.header(), *Listing(view, prefix, prefix_end(prefix)).folder(prefix, start, limit)
+
+    def _read_sizes(self, prefix: bytes, start: bytes, limit: int, view: View) -> Steps[Answer]:
+        page = yield from Listing(view, prefix, prefix_end(prefix)).sized_folder(prefix, start, limit)
+        return *self.header(), *page
 
     def _read_history(self, key: bytes, before: int, limit: int, view: View) -> Steps[Answer]:
         found, more = yield from Listing(view, key, key + b"\0").versions(key, before, limit)

@@ -42,6 +42,7 @@ class Requests:
             protocol.LEASE: reads.lease,
             protocol.LEASES: reads.leases,
             protocol.LS: reads.ls,
+            protocol.SIZES: reads.sizes,
             protocol.HISTORY: reads.history,
             protocol.WATCH: self._watch,
             protocol.CANCEL: self._cancel,

@@ -5,15 +5,17 @@ import { h } from "./draw.js";
 import { NEW, unsaved } from "./drafts.js";
 import { removeFolder } from "./edits.js";
 import { entryQuestions, showEntry } from "./entry.js";
-import { ago, below, bytes, many, name } from "./format.js";
+import { ago, below, bytes, many, name, size } from "./format.js";
 import { toId, toText } from "./ids.js";
 import { mayRead, showLoginFirst, showReadOnly, who } from "./login.js";
 import { searchFor } from "./search.js";
 import { address, query } from "./place.js";
 
 const LATEST = "latest";
+const SIZE = "size";
 
 function listQuestion({ prefix, text, after, order }) {
+  if (order === SIZE) return `sizes${query({ prefix })}`;
   return order === LATEST ? `recent${query({ prefix })}` : `keys${query({ prefix, text, after, flat: text && 1 })}`;
 }
 
@@ -33,7 +35,7 @@ export function showKeys(place) {
       h(
         "div",
         { class: "list" },
-        place.order !== LATEST && searchFor(place, "Search the names of keys"),
+        !place.order && searchFor(place, "Search the names of keys"),
         typed(place),
         list(place),
       ),
@@ -45,7 +47,7 @@ export function showKeys(place) {
 function order({ view, prefix, key, order }) {
   const choice = (label, value) =>
     h("a", { href: address({ view, prefix, key, order: value }), "aria-current": order === value && "true" }, label);
-  return h("p", { class: "choice" }, choice("By name", undefined), choice("Latest changes", LATEST));
+  return h("p", { class: "choice" }, choice("By name", undefined), choice("By size", SIZE), choice("Latest changes", LATEST));
 }
 
 function adding(place) {
@@ -123,6 +125,7 @@ function deleting({ prefix, text, order }, listing) {
 
 function row(place, one, { now_s }) {
   const { view, prefix, order } = place;
+  if (order === SIZE) return sizeRow(place, one);
   if (one.folder) {
     const href = address({ view, prefix: one.id, order });
     return h(
@@ -138,6 +141,16 @@ function row(place, one, { now_s }) {
     one.modified_s,
     now_s,
     unsaved().some((draft) => draft.id === one.id) && "not saved",
+  );
+}
+
+function sizeRow({ view, prefix, order }, one) {
+  const href = address(one.folder ? { view, prefix: one.id, order } : { view, prefix, order, key: one.id });
+  const text = one.folder ? `${size(one.bytes)} in ${many(one.count, "key")}` : size(one.bytes);
+  return h(
+    "li",
+    { key: one.id, class: one.folder && "folder" },
+    h("a", { href }, name(below(prefix, one.folder || one.key)), h("span", { class: "quiet when" }, text)),
   );
 }
 
@@ -165,7 +178,8 @@ function keyRow(place, one, key, timeS, nowS, mark) {
   );
 }
 
-function told({ text, order, after }, { rows, changes, next, total, is_partial }) {
+function told({ text, order, after }, { rows, changes, next, total, is_partial, bytes: sizeBytes }) {
+  if (order === SIZE && rows.length) return `${size(sizeBytes)} in ${many(total, "key")}, as the quota counts them`;
   if (order === LATEST)
     return changes.length ? "The latest changes that the history still has." : "The history has no changes here.";
   const more = is_partial ? " so far" : next ? " on this page" : "";

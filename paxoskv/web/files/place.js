@@ -4,7 +4,7 @@
 //   prefix    how the keys begin, as an id; in the address it is text where it can be
 //   text      what their names contain
 //   after     where this page of a long list begins
-//   order     "latest": by their last change
+//   order     "latest": by their last change; "size": the largest first
 //   key       the one that is open; "new" for one to be made
 //   before    where this page of its history begins
 //   version   a revision: what changed then is shown; against "now", compared with what the key holds now

@@ -3,6 +3,7 @@
 import asyncio
 import time
 from datetime import datetime
+from unittest.mock import ANY
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -10,7 +11,7 @@ from hypothesis import given, settings, strategies as st
 import paxoskv
 from paxoskv import sync
 from paxoskv.client import Child
-from paxoskv.client.admin import users
+from paxoskv.client.admin import sizes, users
 from paxoskv.kv import commands, rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import PAGE_KEYS_MAX
@@ -173,8 +174,10 @@ async def test_the_commands_and_the_blocking_client(node, kv, call, monkeypatch)
         where = "--endpoints", endpoint, "--timeout", "30"
         assert call(*where, "ls").out == b"a/\t1\nb\n"
         assert call(*where, "ls", "a/", "-o", "json").document["children"] == [
-            {"name": "a/2", "is_folder": False, "keys": 1}
+            {"name": "a/2", "is_folder": False, "keys": 1, "bytes": ANY}
         ]
+        assert "add the slash: paxoskv ls a/" in call(*where, "ls", "a").err
+        assert call(*where, "ls", "--by-size", "--limit", "1").out.startswith(b"a/\t1\t17")
         lines = [line.split("\t") for line in call(*where, "history", "a/1").out.decode().splitlines()]
         assert [[first, *rest] for first, _, *rest in lines] == [
             ["3", "delete"],
@@ -189,6 +192,16 @@ async def test_the_commands_and_the_blocking_client(node, kv, call, monkeypatch)
             assert (len(blocking.ls().children), blocking.history("a/1").changes[1].value) == (2, b"new")
 
     await asyncio.to_thread(run)
+
+
+async def test_the_sizes_of_folders_add_up_to_the_keys_share_of_the_quota(node, kv, monkeypatch):
+    monkeypatch.setattr(browsing, "SIZED_KEYS", 2)  # a folder spans several steps, and the list several pages
+    await kv.put_many({"a": "", "a/": "", "a/1": "", "a/2/x": "", "a/3": "", "b": "", "c/1": bytes(5000), "d": ""})
+    for prefix in (b"a/", b""):
+        found = await sizes.sizes(kv, prefix, protocol.LINEARIZABLE)
+        assert [child[:3] for child in found.children] == list((await kv.ls(prefix)).children)
+    assert sum(child.size_bytes for child in found.children) == (await node.status())["quota_parts"]["keys"]
+    assert [child.name for child in sizes.largest_first(found.children)[:2]] == [b"c/", b"a/"]
 
 
 async def test_an_older_node_is_named_as_the_cause(monkeypatch):
