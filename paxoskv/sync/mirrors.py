@@ -106,6 +106,10 @@ class Settings(Part[aio.Settings[T]], Generic[T]):
         """Wait until every write that completed before this call has arrived. Return `current`. Raises: Unavailable."""
         return self._running().call(self._aio.refreshed())
 
+    def update(self, /, **values: Any) -> T:
+        """Validate new values of fields, and store them in one revision. See `paxoskv.Settings.update`."""
+        return self._running().call(self._aio.update(**values))
+
     def changed(self, since: T | None = None, *, timeout_s: float | None = None) -> T:
         """Wait for the next change, and return the new settings. See `paxoskv.Settings.changed`."""
         return self._running().call(self._aio.changed(since, timeout_s=timeout_s))

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from paxoskv.client.arguments import Interval, interval, to_key, to_revision
-from paxoskv.client.calls.base import Text
+from paxoskv.client.calls.base import Consistency, Text
 from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.events import Event
@@ -133,12 +133,26 @@ async def _entries(kv: RangeCalls, where: Interval) -> tuple[dict[bytes, Entry],
     return {entry.key: entry for entry in entries}, revision
 
 
-async def read_all(kv: RangeCalls, where: Interval, keys_only: bool = False) -> tuple[list[Entry], int]:
+async def read_all(
+    kv: RangeCalls,
+    where: Interval,
+    keys_only: bool = False,
+    *,
+    revision: int | None = None,
+    consistency: Consistency = "linearizable",
+) -> tuple[list[Entry], int]:
     """Return all entries of a range in key order, and the revision at which they were read."""
     entries: list[Entry] = []
     continuation: Continuation | None = None
     while True:
-        page = await kv.range(start=where.start, end=where.end, continuation=continuation, keys_only=keys_only)
+        page = await kv.range(
+            start=where.start,
+            end=where.end,
+            continuation=continuation,
+            keys_only=keys_only,
+            revision=None if continuation else revision,
+            consistency=consistency,
+        )
         entries += page.entries
         continuation = page.continuation
         if continuation is None:

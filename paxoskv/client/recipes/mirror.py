@@ -12,9 +12,9 @@ from paxoskv.client.events import Batch
 from paxoskv.client.recipes.line import ended
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
-from paxoskv.errors import Compacted, Overloaded, Unavailable
+from paxoskv.errors import Compacted, Overloaded, PaxoskvError, Unavailable
 
-_TEMPORARY = (Unavailable, Overloaded, Compacted)
+TEMPORARY = (Unavailable, Overloaded, Compacted)
 
 
 @dataclass
@@ -49,16 +49,25 @@ class Mirror:
             raise RuntimeError(f"a {self._what} can only be entered once: create a new one")
         try:
             await self._load()
-        except _TEMPORARY:
-            if not may_begin_empty:
+        except TEMPORARY as outage:
+            if not await self._begin_in_outage(outage, may_begin_empty):
                 raise
         self._task = asyncio.create_task(self._follow(), name=f"paxoskv {self._what}")
         self._task.add_done_callback(self._on_ended)
+
+    async def _begin_in_outage(self, outage: PaxoskvError, may_begin_empty: bool) -> bool:
+        """For subclasses: return whether to begin although the keys could not be loaded."""
+        return may_begin_empty
 
     async def close(self) -> None:
         """Stop following."""
         if self._task is not None:
             await ended(self._task)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it follows the keys."""
+        return self._task is not None and not self._task.done()
 
     def get(self, key: bytes) -> Entry | None:
         """Return the entry of a key. Any thread may call this."""
@@ -104,20 +113,20 @@ class Mirror:
             with suppress(Compacted):
                 async with self._kv.watch(self._prefix, revision=self.revision + 1) as watch:
                     async for batch in watch.batches(progress=True):
-                        self._apply(batch)
+                        await self._apply(batch)
             await retried(self._load)
 
     async def _load(self) -> None:
         entries, revision = await read_all(self._kv, interval(self._prefix, None, None))
         self._entries = {entry.key: entry for entry in sorted(entries, key=lambda entry: entry.created)}
+        await self._on_change(revision)
         if self.first_revision is None:
             self.first_revision = revision
         else:
             self.unchanged = Unchanged(revision)
-        self._on_change()
         self._move(revision)
 
-    def _apply(self, batch: Batch) -> None:
+    async def _apply(self, batch: Batch) -> None:
         """Apply a revision atomically for readers in other threads, which look at `_changed` first."""
         self._changed = {event.key: event.entry for event in batch.events}
         for key, entry in self._changed.items():
@@ -129,10 +138,10 @@ class Mirror:
         if batch.events:
             self.unchanged.until = batch.revision - 1
             self.unchanged = Unchanged(batch.revision)
-            self._on_change()
+            await self._on_change(batch.revision)
         self._move(batch.revision)
 
-    def _on_change(self) -> None:
+    async def _on_change(self, revision: int) -> None:
         """For subclasses: the entries may have changed."""
 
     def _move(self, revision: int) -> None:

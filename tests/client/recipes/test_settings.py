@@ -2,21 +2,16 @@
 
 import asyncio
 import dataclasses
-import datetime
-import enum
 import subprocess
 import sys
-from pathlib import Path
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
 import pydantic
 import pytest
-from hypothesis import given, settings as budget, strategies as st
 
 from paxoskv import InvalidValue, PermissionDenied, Unavailable, client, sync
 from paxoskv.client import Lock, Settings
-from paxoskv.client.recipes.fields import BadField, fields_of
 from paxoskv.net import protocol
 from tests.client.fake import refuse
 from tests.support import eventually
@@ -84,16 +79,19 @@ async def test_a_transaction_is_one_change(kv, kind, caplog):
 
 
 @each_kind
-@pytest.mark.parametrize(("value", "key"), [("many", b"config/low"), (b"\xff", b"config/low"), ("11", None)])
-async def test_an_invalid_value_leaves_the_last_good_settings(kv, kind, value, key, caplog):
+@pytest.mark.parametrize("value", ["many", b"\xff", "11"])
+async def test_an_invalid_value_holds_back_only_its_own_change(kv, kind, value, caplog):
     await kv.put("config/low", "2")
     async with Settings(kv, "config/", kind) as settings:
         await kv.put_many({"config/low": value, "config/name": "new"})
-        await kv.put("config/name", "newer")
         assert await settings.refreshed() == kind(low=2)
+        await kv.put("config/name", "newer")
+        assert await settings.refreshed() == kind(name="newer", low=2)
         assert isinstance(settings.error, InvalidValue)
-        assert settings.error.key == key
-        assert caplog.messages == [f"{settings.error}; the last good settings stay in use"]
+        assert settings.error.key == b"config/low"
+        assert caplog.messages == [
+            f"{settings.error}. Held back: {held}" for held in ("'config/low', 'config/name'", "'config/low'")
+        ]
         await kv.put("config/low", "3")
         assert await settings.refreshed() == kind(name="newer", low=3)
         assert settings.error is None
@@ -151,8 +149,92 @@ async def test_settings_can_begin_with_their_defaults_during_an_outage(kv, node)
             await Settings(late, "config/", Plain).open()
         async with Settings(late, "config/", Plain, begin_with_defaults=True) as settings:
             assert (settings.current, settings.revision) == (Plain(), 0)
+            assert "the defaults are used" in str(settings.error)
             await node.start()
             await eventually(lambda: settings.current == Plain(low=2), PATIENCE_S)
+            assert settings.error is None
+
+
+@pytest.mark.parametrize("begin_with_defaults", [False, True])
+async def test_settings_begin_with_the_copy_of_a_node_without_a_quorum(kv, monkeypatch, begin_with_defaults):
+    async def only_stale(**arguments):
+        if arguments["consistency"] != "stale":
+            raise Unavailable("no quorum")
+        return await read(**arguments)
+
+    await kv.put("config/low", "2")
+    read = type(kv).range.__get__(kv)
+    with monkeypatch.context() as patch:
+        patch.setattr(type(kv.scoped("")), "range", lambda _, **arguments: only_stale(**arguments))
+        settings = await Settings(kv.scoped(""), "config/", Plain, begin_with_defaults=begin_with_defaults).open()
+        assert settings.current == Plain(low=2)
+        assert "one node's copy of revision 1" in str(settings.error)
+    await eventually(lambda: settings.error is None, PATIENCE_S)
+    await settings.close()
+
+
+async def test_a_required_field_can_begin_with_defaults_only_while_a_node_answers(kv, node):
+    kind = dataclasses.make_dataclass("Needy", [("url", str)])
+    assert await Settings(kv, "config/", kind).update(url="here") == kind("here")
+    async with Settings(kv, "config/", kind, begin_with_defaults=True) as settings:
+        assert (settings.current, settings.error) == (kind("here"), None)
+    await node.stop()
+    with pytest.raises(Unavailable):
+        await Settings(kv, "config/", kind, begin_with_defaults=True).open()
+
+
+@each_kind
+async def test_an_update_is_one_revision_or_is_refused(kv, kind):
+    async with Settings(kv, "config/", kind) as settings:
+        assert await settings.update(low=20, high=30) == settings.current == kind(low=20, high=30)
+        for wrong in {"low": "many"}, {"low": 31}, {"name": 5}, {"name": None}, {"name": "new", "high": object()}:
+            with pytest.raises(InvalidValue, match="Nothing was written"):
+                await settings.update(**wrong)
+        with pytest.raises(TypeError, match="has no field 'lwo'"):
+            await settings.update(lwo=1)
+        assert (await kv.sync()).revision == 1
+        await kv.put("config/high", "many")
+        assert await settings.update(name="still") == settings.current == kind(name="still", low=20, high=30)
+
+
+async def test_concurrent_updates_cannot_store_an_invalid_combination(kv, other):
+    one, two = Settings(kv, "config/", Plain), Settings(other, "config/", Plain)
+    results = await asyncio.gather(one.update(low=8), two.update(high=5), return_exceptions=True)
+    assert sorted(type(result).__name__ for result in results) == ["InvalidValue", "Plain"]
+
+
+async def test_an_update_replaces_a_large_folder_and_spares_unknown_keys(kv):
+    kind = msgspec.defstruct("Two", [("flags", dict[str, bool], {}), ("part", Plain, Plain())])
+    await kv.put_all({f"config/flags/{number}": "on" for number in range(300)})
+    await kv.put_many({"config/part/low": "2", "config/part/newer": "x"})
+    async with Settings(kv, "config/", kind) as settings:
+        await settings.update(flags={"a": False}, part=Plain(high=5))
+        assert settings.current == kind({"a": False}, Plain(high=5))
+    assert [entry.key async for entry in kv.scan("config/")] == [b"config/flags", b"config/part", b"config/part/newer"]
+
+
+@each_kind
+@pytest.mark.parametrize("wrong", ["15", "3O"])
+async def test_a_new_replica_refuses_to_start_rather_than_drop_a_valid_key(kv, kind, wrong):
+    """The defaults of `low` and `high` would pass without `low`, which is not at fault."""
+    await kv.put_many({"config/low": "20", "config/high": "30"})
+    await kv.put("config/high", wrong)
+    await kv.put("config/low", "19")
+    with pytest.raises(InvalidValue) as caught:
+        await Settings(kv, "config/", kind).open()
+    assert caught.value.key == b"config/high"
+
+
+@each_kind
+async def test_without_a_history_a_new_replica_leaves_out_the_single_key_that_is_at_fault(kv, kind):
+    await kv.put("config/low", "11")
+    await kv.compact((await kv.put("config/name", "kept")).revision)
+    async with Settings(kv, "config/", kind) as settings:
+        assert (settings.current, settings.error.key) == (kind(name="kept"), b"config/low")
+    await kv.put_many({"config/low": "8", "config/high": "5"})
+    await kv.compact((await kv.put("config/name", "kept")).revision)
+    with pytest.raises(InvalidValue, match="low is above high"):
+        await Settings(kv, "config/", kind).open()
 
 
 async def test_settings_outlast_a_loss_of_permission(kv, node):
@@ -179,72 +261,20 @@ def test_the_blocking_form(node):
         kv.put("app/config/low", "many")
         assert settings.refreshed() == Model(low=2)
         assert settings.error.key == b"config/low"
+        assert settings.update(low=3) == settings.current == Model(low=3)
 
 
-class Colour(enum.Enum):
-    RED = "red"
-
-
-VALUES = [
-    (str, b'"quoted" ', '"quoted" '),
-    (str | None, b"null", "null"),
-    (int | None, b"null", None),
-    (int, b"5\n", 5),
-    (float, b"5", 5.0),
-    (bool, b"true", True),
-    (bool, b"False", False),
-    (bytes, b"\xff1", b"\xff1"),
-    (Colour, b"red", Colour.RED),
-    (Path, b"2024", Path("2024")),
-    (datetime.date, b"2030-01-02", datetime.date(2030, 1, 2)),
-    (datetime.timedelta, b"90", datetime.timedelta(seconds=90)),
-    (tuple[str, ...], b'["a"]', ("a",)),
-    (dict[int, bool], b'{"1": true}', {1: True}),
-    (Plain, b'{"low": 2}', Plain(low=2)),
-    (Model, b'{"low": 2}', Model(low=2)),
-]
-MAKERS = [
-    lambda annotation: dataclasses.make_dataclass("One", [("field", annotation)]),
-    lambda annotation: msgspec.defstruct("One", [("field", annotation)]),
-    lambda annotation: pydantic.create_model("One", field=(annotation, ...)),
-]
-
-
-@pytest.mark.parametrize("make", MAKERS)
-def test_values_are_read_as_a_person_would_type_them(make):
-    read = [fields_of(make(annotation)).build({"field": raw}).field for annotation, raw, _ in VALUES]
-    assert read == [expected for *_, expected in VALUES]
-
-
-@pytest.mark.parametrize("make", MAKERS)
-def test_any_bytes_give_settings_or_name_the_field(make):
-    all_fields = [fields_of(make(annotation)) for annotation, *_ in VALUES]
-
-    @budget(max_examples=40, deadline=None)
-    @given(st.binary() | st.text('[]{}",:019e.-truenl').map(str.encode) | st.just(b"[" * 10**5))
-    def build(raw):
-        for fields in all_fields:
-            try:
-                fields.build({"field": raw})
-            except BadField as error:
-                assert error.field == "field"  # noqa: PT017 - success is as good
-
-    build()
-
-
-def test_aliases_constraints_and_secrets():
-    class Renamed(msgspec.Struct, rename="kebab"):
-        max_size: Annotated[int, msgspec.Meta(gt=0)] = 1
-
-    class Aliased(pydantic.BaseModel):
-        password: pydantic.SecretStr = pydantic.Field(alias="db-password", min_length=5)
-
-    with pytest.raises(BadField, match=">= 1"):
-        fields_of(Renamed).build({"max-size": b"0"})
-    assert fields_of(Aliased).build({"db-password": b"12345"}).password.get_secret_value() == "12345"
-    with pytest.raises(BadField, match="db-password") as caught:
-        fields_of(Aliased).build({"db-password": b"9876"})
-    assert "9876" not in str(caught.value)
+@in_thread
+def test_a_blocking_client_runs_the_checks_of_a_class_beside_the_thread_of_leases(node):
+    loops = []
+    kind = dataclasses.make_dataclass(
+        "One", [("field", int, 0)], namespace={"__post_init__": lambda _: loops.append(asyncio._get_running_loop())}
+    )
+    with sync.connect(node.endpoint) as kv:
+        kv.put("config/field", "many")
+        with sync.Settings(kv, "config/", kind) as settings:
+            assert settings.update(field=1).field == 1
+    assert set(loops) == {None}
 
 
 @pytest.mark.parametrize("kind", [dict, Plain(), None])

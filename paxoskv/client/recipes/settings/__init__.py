@@ -1,0 +1,15 @@
+"""A program's settings as a typed object that is always current.
+
+`live` follows the keys and writes them. All other modules are pure:
+
+- `changes` decides which stored values are in use, and which are held back.
+- `fields` builds the object from keys and values, with `plain` for dataclasses and structs, and `models` for pydantic.
+- `texts` converts between stored text and JSON values, and `scalars` knows how people type numbers and times.
+- `shapes` describes a type in the same way for all kinds of class.
+"""
+
+from __future__ import annotations
+
+from paxoskv.client.recipes.settings.live import Settings
+
+__all__ = ["Settings"]

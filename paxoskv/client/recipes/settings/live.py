@@ -1,0 +1,348 @@
+"""Follows the keys of the settings, and writes them."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import logging
+from collections.abc import AsyncGenerator, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from types import TracebackType
+from typing import Any, Generic, Self, TypeVar
+
+from paxoskv.client import ops
+from paxoskv.client.arguments import interval, to_bytes, to_limit_s
+from paxoskv.client.calls.base import Text
+from paxoskv.client.calls.watches import read_all, retried
+from paxoskv.client.recipes.line import ANSWER_S, to_store
+from paxoskv.client.recipes.mirror import TEMPORARY, Mirror
+from paxoskv.client.recipes.settings import changes
+from paxoskv.client.recipes.settings.changes import Choice, Stored
+from paxoskv.client.recipes.settings.fields import Fault, Fields, Invalid
+from paxoskv.client.results import Entry
+from paxoskv.client.store import Store
+from paxoskv.client.threads import user_code
+from paxoskv.client.typed import is_data
+from paxoskv.errors import InvalidValue, LoginFailed, PaxoskvError, PermissionDenied, ProtocolMismatch, Unavailable
+from paxoskv.untrusted import shown
+
+log = logging.getLogger(__package__)
+
+T = TypeVar("T")
+
+_REFUSALS = (PermissionDenied, LoginFailed, ProtocolMismatch)
+"""Errors that last until an operator corrects something."""
+
+_REFUSED_PAUSE_S = 1.0
+_NAMED_MAX = 10
+_EFFECT = "A replica keeps its last good value, or has the default if it started later"
+
+
+class _SettingsMirror(Mirror, Generic[T]):
+    """Builds the settings after every revision that changes them. choice: the last good ones, None before any."""
+
+    def __init__(self, kv: Store, prefix: bytes, fields: Fields[T]) -> None:
+        super().__init__(kv, prefix, "settings object")
+        self.choice: Choice[T] | None = None
+        self.error: PaxoskvError | None = None
+        self._fields = fields
+        self._stored: Stored | None = None
+        self._ignored: dict[str, tuple[bytes, list[str]]] = {}
+        self._logged = ""
+
+    async def _follow(self) -> None:
+        """Outlast a refusal, so that a mistake with a role does not stop every reader for good."""
+        while True:
+            try:
+                if isinstance(self.error, _REFUSALS):
+                    await retried(self._load)
+                await super()._follow()
+            except _REFUSALS as error:
+                self._report(error, "; the last good settings stay in use")
+                self._moved.set()
+                await asyncio.sleep(_REFUSED_PAUSE_S)
+
+    async def reach(self, revision: int) -> None:
+        while self.revision < revision:
+            if isinstance(self.error, _REFUSALS):
+                raise copy.copy(self.error)  # each raise would lengthen the traceback of the original
+            await self.move_on()
+
+    async def _on_change(self, revision: int) -> None:
+        entries = self.by_name(self._entries.values())
+        before, stored = self._stored, self.stored(entries, revision)
+        if before is None:
+            choice = await self._first_choice(stored)
+        elif self.choice and (self.error or before.values != stored.values):
+            choice = await user_code(partial(self._next_choice, self.choice, stored))
+        else:
+            choice = self.choice
+        await user_code(partial(self._warn_of_ignored, entries))
+        assert choice is not None, "the first state has made one"
+        self.choice, self._stored = choice, stored
+        held = ", ".join(self._named(key) for key in sorted(choice.held)[:_NAMED_MAX])
+        self._report(self.rejection(choice.faults, _EFFECT) if choice.faults else None, f". Held back: {held}")
+
+    async def _first_choice(self, stored: Stored) -> Choice[T]:
+        """Raises: InvalidValue, unless the settings have begun with their defaults."""
+        with suppress(Invalid):
+            return await user_code(lambda: self._kept(changes.valid(self._fields, stored)))
+        held = await self._held_by_others(stored)
+        try:
+            return await user_code(lambda: self._kept(changes.begin(self._fields, stored, held)))
+        except Invalid as invalid:
+            if self.choice is None:
+                raise self.rejection(invalid.faults) from invalid.__cause__
+        return await user_code(partial(self._next_choice, self.choice, stored))
+
+    def _next_choice(self, before: Choice[T], stored: Stored) -> Choice[T]:
+        return self._kept(changes.advance(self._fields, before, stored))
+
+    def _kept(self, choice: Choice[T]) -> Choice[T]:
+        """Keep the present object if the new one is equal, so that nobody is told of a change."""
+        if self.choice is not None and (self.choice.used == choice.used or self.choice.settings == choice.settings):
+            return choice._replace(settings=self.choice.settings)
+        return choice
+
+    async def _held_by_others(self, stored: Stored) -> Mapping[str, int] | None:
+        """Return what running replicas hold back, from the history since the last valid state. None if it is gone."""
+        with suppress(TimeoutError, *TEMPORARY):
+            async with asyncio.timeout(self._kv._timeout_s):
+                past = stored
+                while past.revision > 1:
+                    revision = min(max(past.modified.values(), default=1), past.revision - 1)
+                    entries, _ = await read_all(self._kv, interval(self._prefix, None, None), revision=revision)
+                    past = self.stored(self.by_name(entries), revision)
+                    with suppress(Invalid):
+                        choice = await user_code(partial(changes.valid, self._fields, past))
+                        return (await self._replayed(choice, entries, revision, stored.revision)).held
+        return None
+
+    async def _replayed(self, choice: Choice[T], entries: list[Entry], since: int, until: int) -> Choice[T]:
+        """Return the choice of a replica that had these entries at one revision, and ran until another."""
+        state: dict[bytes, Entry | None] = {entry.key: entry for entry in entries}
+        async with self._kv.watch(self._prefix, revision=since + 1) as watch:
+            async for batch in watch.batches(progress=True):
+                if batch.events and batch.revision <= until:
+                    state |= {event.key: event.entry for event in batch.events}
+                    stored = self.stored(self.by_name(filter(None, state.values())), batch.revision)
+                    choice = await user_code(partial(changes.advance, self._fields, choice, stored))
+                if batch.revision >= until:
+                    break
+        return choice
+
+    async def _begin_in_outage(self, outage: PaxoskvError, may_begin_empty: bool) -> bool:
+        """Begin with the copy that one node has, or else with the defaults."""
+        what = f"the settings under {self._named('')} could not be loaded ({outage})"
+        with suppress(Invalid, *TEMPORARY):
+            kv = self._kv.with_timeout(min(self._kv._timeout_s, ANSWER_S))
+            entries, revision = await read_all(kv, interval(self._prefix, None, None), consistency="stale")
+            if revision:
+                stored = self.stored(self.by_name(entries), revision)
+                self.choice = await user_code(partial(changes.begin, self._fields, stored, None))
+                self.revision, self._stored = revision, stored
+                faults = f". {self.rejection(self.choice.faults, _EFFECT)}" if self.choice.faults else ""
+                self._report(Unavailable(f"{what}: one node's copy of revision {revision} is used meanwhile{faults}"))
+                return True
+        if may_begin_empty:
+            with suppress(Invalid):  # a field has no default
+                self.choice = await user_code(partial(changes.valid, self._fields, Stored({}, {}, 0)))
+                self._report(Unavailable(f"{what}: the defaults are used meanwhile"))
+        return self.choice is not None
+
+    # Keys
+
+    def by_name(self, entries: Iterable[Entry]) -> dict[str, Entry]:
+        """Return the program's own entries, by their keys without the prefix."""
+        return {
+            entry.key[len(self._prefix) :].decode(errors="surrogateescape"): entry
+            for entry in entries
+            if is_data(self._kv, self._prefix, entry.key, entry)
+        }
+
+    def stored(self, entries: Mapping[str, Entry], revision: int) -> Stored:
+        """Keep the entries that name a field. Other keys are no error, as a newer program may have more fields."""
+        known = {name: entry for name, entry in entries.items() if self._fields.place(name)}
+        values = {name: entry.value for name, entry in known.items()}
+        return Stored(values, {name: entry.modified for name, entry in known.items()}, revision)
+
+    def key(self, name: str) -> bytes:
+        """Return the key with this name under the prefix."""
+        return self._prefix + name.encode(errors="surrogateescape")
+
+    # Reports
+
+    def rejection(self, faults: tuple[Fault, ...], effect: str = "") -> InvalidValue:
+        """Return the error that names the keys at fault."""
+        parts = [
+            f"the value of {self._named(key)}: {why}" if key else f"the settings under {self._named('')}: {why}"
+            for key, why in faults[:_NAMED_MAX]
+        ]
+        more = [f"{len(faults) - len(parts)} more"] * (len(faults) > len(parts))
+        error = InvalidValue(
+            f"{self._fields.kind.__name__} rejects {'; and '.join(parts + more)}{effect and '. '}{effect}"
+        )
+        error.key = None if faults[0].key is None else self.key(faults[0].key)
+        return error
+
+    def _report(self, error: PaxoskvError | None, remark: str = "") -> None:
+        line = "" if error is None else f"{error}{remark}"
+        if line and line != self._logged:
+            log.error("%s", line)
+        self.error, self._logged = error, line
+
+    def _warn_of_ignored(self, entries: Mapping[str, Entry]) -> None:
+        """Log each name that has no effect, once."""
+        ignored, has_same_keys = {}, self._ignored.keys() == entries.keys()
+        for name, entry in sorted(entries.items()):
+            value, reasons = self._ignored.get(name, (None, []))
+            is_same = has_same_keys and value == entry.value
+            ignored[name] = entry.value, reasons if is_same else self._fields.ignored(name, entry.value, entries)
+            for reason in ignored[name][1]:
+                if reason not in reasons:
+                    log.warning("the key %s %s", self._named(name), reason)
+        self._ignored = ignored
+
+    def _named(self, name: str) -> str:
+        return shown(self.key(name).decode(errors="backslashreplace"))
+
+
+class Settings(Generic[T]):
+    """A program's settings, with one key per field of a dataclass, a msgspec struct or a pydantic model.
+
+        async with Settings(kv, "config/", Config) as settings:
+            print(settings.current.rate)  # the key config/rate, or else the default
+
+    A value is text if its field accepts that string, and otherwise JSON. A folder is a nested class or a dict. All
+    changes of a transaction appear together. A change with an invalid value is held back, and `error` says why. At the
+    start, an invalid value is replaced by its default. Entering raises InvalidValue if a field has neither, or if a
+    check of the class fails and no single key is at fault.
+
+    prefix: a slash is added if it ends with a letter or digit.
+    During an outage, the settings begin with the copy of any node that answers, and are loaded when the outage ends.
+    Without a copy, entering raises Unavailable. With begin_with_defaults=True, they then begin with their defaults.
+    """
+
+    def __init__(self, kv: Store, prefix: Text, kind: type[T], *, begin_with_defaults: bool = False) -> None:
+        start = to_bytes("prefix", prefix)
+        if start.decode(errors="replace")[-1:].isalnum():
+            start += b"/"
+        self._kv, self._prefix, self._fields = to_store(kv), start, Fields(kind)
+        self._mirror = _SettingsMirror(self._kv, start, self._fields)
+        self._name = f"{kind.__name__} under {start!r}"
+        self._may_begin_with_defaults = begin_with_defaults
+
+    def __repr__(self) -> str:
+        return f"<Settings of {self._name}, as of revision {self.revision}>"
+
+    async def __aenter__(self) -> Self:
+        for message in self._fields.unreadable:
+            log.warning("%s", message)
+        await self._mirror.open(self._may_begin_with_defaults)
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def open(self) -> Self:
+        """Load the settings, and keep them current until `close` or the client's end. An alternative to `with`."""
+        return await self.__aenter__()
+
+    async def close(self) -> None:
+        """Stop following the settings. They cannot be read any more."""
+        await self._mirror.close()
+
+    @property
+    def current(self) -> T:
+        """The last good settings. This costs no request. A change replaces the object, so its fields fit together."""
+        self._mirror.check()
+        choice = self._mirror.choice
+        assert choice is not None, "open settings have a value"
+        return choice.settings
+
+    @property
+    def error(self) -> PaxoskvError | None:
+        """Why `current` differs from what is stored: InvalidValue, a refusal, or Unavailable at the start."""
+        return self._mirror.error
+
+    @property
+    def revision(self) -> int:
+        """The revision up to which changes have arrived."""
+        return self._mirror.revision
+
+    async def refreshed(self) -> T:
+        """Wait until every write that completed before this call has arrived. Return `current`. Raises: Unavailable."""
+        await self._mirror.refresh()
+        return self.current
+
+    async def update(self, /, **values: Any) -> T:
+        """Validate new values of fields, and store them in one revision. Return the settings with these values.
+
+            await settings.update(workers=8, greeting="hi", **{"db/pool_size": 20})
+
+        A value replaces the keys in its folder and under its aliases. The settings need not be open. If they are,
+        `current` has the change when this returns, unless an outage begins just then.
+        Raises: InvalidValue, or TypeError for a name that is no field. Nothing is written then.
+        """
+        mirror, everything = self._mirror, interval(self._prefix, None, None)
+        while True:
+            entries, revision = await read_all(self._kv, everything)
+            await self._catch_up(revision)
+            stored = mirror.stored(mirror.by_name(entries), revision)
+            choice = mirror.choice if mirror.is_open else None
+            try:
+                writes, settings = await user_code(partial(changes.update, self._fields, choice, stored, values))
+            except Invalid as invalid:
+                raise mirror.rejection(invalid.faults, "Nothing was written") from invalid.__cause__
+            is_unchanged = ops.modified(everything, "<", revision + 1)
+            if done := await self._kv.txn(compare=[is_unchanged], then=self._operations(writes, entries)):
+                await self._catch_up(done.revision)
+                return settings
+
+    def _operations(self, writes: Mapping[str, bytes | None], entries: list[Entry]) -> list[ops.Operation[Any]]:
+        """Return the writes. A folder that becomes empty takes one operation, however many keys it has."""
+        key = self._mirror.key
+        deleted = {key(name) for name, value in writes.items() if value is None}
+        puts = {key(name): value for name, value in writes.items() if value is not None}
+        emptied = []
+        for folder in (name + b"/" for name in puts):
+            inside = {entry.key for entry in entries if entry.key.startswith(folder)}
+            if inside and inside <= deleted:
+                emptied.append(ops.delete_range(folder))
+                deleted -= inside
+        return [*emptied, *map(ops.delete, sorted(deleted)), *(ops.put(name, value) for name, value in puts.items())]
+
+    async def _catch_up(self, revision: int) -> None:
+        """Wait until open settings include a revision, but no longer than for any call."""
+        if self._mirror.is_open:
+            with suppress(TimeoutError, *_REFUSALS):
+                async with asyncio.timeout(self._kv._timeout_s):
+                    await self._mirror.reach(revision)
+
+    async def changed(self, since: T | None = None, *, timeout_s: float | None = None) -> T:
+        """Wait for the next change, and return the new settings. Raises: TimeoutError.
+
+        since: an earlier value of `current`. If that has already been replaced, this returns at once.
+        """
+        before = self.current if since is None else since
+        if not isinstance(before, type(self.current)):
+            raise TypeError(f"since must be an earlier value of `current`, not {shown(since)}")
+        try:
+            async with asyncio.timeout(to_limit_s(timeout_s)):
+                while self.current is before:
+                    await self._mirror.move_on()
+        except TimeoutError:
+            raise TimeoutError(f"the settings did not change within {timeout_s} s") from None
+        return self.current
+
+    def changes(self) -> AsyncGenerator[T, None]:
+        """Return an iterator over the settings after each change from now on. A slow reader skips to the newest."""
+        return self._changes(self.current)
+
+    async def _changes(self, settings: T) -> AsyncGenerator[T, None]:
+        while True:
+            settings = await self.changed(settings)
+            yield settings

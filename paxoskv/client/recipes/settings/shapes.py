@@ -1,0 +1,220 @@
+"""Describes the type of a setting in the same way for dataclasses, msgspec structs and pydantic models."""
+
+from __future__ import annotations
+
+import dataclasses
+import typing
+from collections import abc
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from types import NoneType, UnionType
+from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+
+Path = tuple[str | int, ...]
+"""The place of a value in the settings: names of fields, keys of dicts, and positions in lists."""
+
+MISSING: Any = object()
+
+_MAPPINGS = (dict, abc.Mapping, abc.MutableMapping)
+_COLLECTIONS: dict[Any, type] = {
+    **dict.fromkeys((list, abc.Sequence, abc.MutableSequence, abc.Collection), list),
+    **dict.fromkeys((set, abc.Set, abc.MutableSet), set),
+    frozenset: frozenset,
+    tuple: tuple,
+}
+
+
+class Problem(NamedTuple):
+    """A value that is rejected, or a class whose own check fails."""
+
+    path: Path
+    message: str
+
+
+class Rejected(Exception):
+    """Values do not make an object of their type."""
+
+    def __init__(self, *problems: Problem) -> None:
+        super().__init__(*problems)
+        self.problems = problems
+
+
+class Default(NamedTuple):
+    """A part of a default, which stays as it is when a key in its folder changes another part."""
+
+    value: Any
+
+
+class Folder(dict[Any, Any]):
+    """The values in a folder of keys, by name. Some may be a `Default`."""
+
+
+class Field(NamedTuple):
+    """A field of a class. paths: the names under which it is read, the preferred one first."""
+
+    attribute: str
+    paths: tuple[Path, ...]
+    annotation: Any
+    default: Any = MISSING
+    factory: Callable[[], Any] | None = None
+
+
+class Shape:
+    """A type. bare: the type without constraints and aliases. is_pydantic: whether pydantic validates its values."""
+
+    def __init__(self, annotation: Any, is_pydantic: bool = False) -> None:
+        self.annotation = annotation
+        self.bare, self.constraints = _unwrapped(annotation)
+        self.origin: Any = get_origin(self.bare) or self.bare
+        self.is_model = isinstance(self.bare, type) and hasattr(self.bare, "__pydantic_validator__")
+        self.is_pydantic = is_pydantic or self.is_model
+        self.is_any = self.bare is Any or self.bare is object
+        self.is_mapping = self.origin in _MAPPINGS
+        self.collection = _COLLECTIONS.get(self.origin) if isinstance(self.origin, type) else None
+        self.is_struct = isinstance(self.bare, type) and issubclass(self.bare, msgspec.Struct)
+
+    @cached_property
+    def members(self) -> list[Shape]:
+        """The types of a union, or else this one."""
+        if self.origin not in (Union, UnionType):
+            return [self]
+        return [member for part in get_args(self.bare) for member in self._of(part).members]
+
+    @cached_property
+    def arguments(self) -> list[Shape]:
+        """The types of the keys and values of a mapping, or of the items of a collection."""
+        given = [part for part in get_args(self.bare) if part is not Ellipsis]
+        return [self._of(part) for part in given or [Any] * (2 if self.is_mapping else 1)]
+
+    @property
+    def is_fixed_tuple(self) -> bool:
+        """Whether each position has its own type."""
+        return self.origin is tuple and self.bare not in (tuple, typing.Tuple) and ... not in get_args(self.bare)  # noqa: UP006
+
+    @cached_property
+    def fields(self) -> list[Field] | None:
+        """The fields of a class that is stored as a JSON object. None for other types."""
+        kind = self.bare
+        if not isinstance(kind, type) or getattr(kind, "__pydantic_root_model__", False):
+            return None
+        if self.is_model:
+            return list(_model_fields(kind))
+        if self.is_struct:
+            return list(_struct_fields(kind))
+        if dataclasses.is_dataclass(kind):
+            return list(_dataclass_fields(kind))
+        if issubclass(kind, dict) and hasattr(kind, "__required_keys__"):
+            return [Field(name, ((name,),), hint) for name, hint in get_type_hints(kind, include_extras=True).items()]
+        return None
+
+    @cached_property
+    def tag(self) -> dict[str, Any]:
+        """The name and value that mark the objects of a tagged struct."""
+        config = self.bare.__struct_config__ if self.is_struct else None
+        return {} if config is None or config.tag is None else {config.tag_field: config.tag}
+
+    @cached_property
+    def named(self) -> dict[str, Shape]:
+        """The types under each name of a class."""
+        named = {name: self._of(type(tag)) for name, tag in self.tag.items()}
+        deeper: dict[str, list[Field]] = {}
+        for field in self.fields or ():
+            for name, *rest in field.paths:
+                if rest:
+                    deeper.setdefault(str(name), []).append(field._replace(paths=(tuple(rest),)))
+                else:
+                    named[str(name)] = self._of(field.annotation)
+        return {name: self._around(fields) for name, fields in deeper.items()} | named
+
+    def field(self, name: str) -> Field | None:
+        """Return the field of a class that is read under this name."""
+        return next((field for field in self.fields or () if (name,) in field.paths), None)
+
+    def child(self, name: str) -> Shape | None:
+        """Return the type of what has this name in an object of this type, or None if nothing can have it."""
+        found = [child for member in self.members if (child := member._child(name)) is not None]
+        if len(found) < 2:
+            return found[0] if found else None
+        annotations = tuple(child.annotation for child in found)
+        return Shape(Union[annotations], any(child.is_pydantic for child in found))  # noqa: UP007
+
+    @property
+    def is_folder(self) -> bool:
+        """Whether a value of this type can have named parts."""
+        return any(one.is_any or one.is_mapping or one.fields is not None or one.is_model for one in self.members)
+
+    def _child(self, name: str) -> Shape | None:
+        if self.is_any:
+            return self
+        if self.is_mapping:
+            return self.arguments[1]
+        if self.is_model and self.fields is None:
+            return self._of(self.bare.model_fields["root"].annotation).child(name)
+        if name not in self.named and self.is_model and _config(self.bare).get("extra") == "allow":
+            return self._of(Any)
+        return self.named.get(name)
+
+    def _of(self, annotation: Any) -> Shape:
+        return Shape(annotation, self.is_pydantic)
+
+    def _around(self, fields: list[Field]) -> Shape:
+        """Return the type of an object or a list that pydantic's `AliasPath` reaches into."""
+        if not all(isinstance(field.paths[0][0], str) for field in fields):
+            return self._of(list)
+        shape = self._of(dict)
+        shape.is_mapping, shape.fields = False, fields
+        return shape
+
+
+def _unwrapped(annotation: Any) -> tuple[Any, tuple[Any, ...]]:
+    constraints: tuple[Any, ...] = ()
+    while True:
+        origin = get_origin(annotation)
+        if origin in (Annotated, typing.Final, typing.Required, typing.NotRequired):
+            annotation, *more = get_args(annotation)
+            constraints += tuple(more)
+        elif isinstance(annotation, typing.NewType):
+            annotation = annotation.__supertype__
+        elif type(annotation).__name__ == "TypeAliasType":
+            annotation = annotation.__value__
+        else:
+            return NoneType if annotation is None else annotation, constraints
+
+
+def _dataclass_fields(kind: Any) -> Iterator[Field]:
+    hints = get_type_hints(kind, include_extras=True)
+    for one in dataclasses.fields(kind):
+        default = MISSING if one.default is dataclasses.MISSING else one.default
+        factory = None if one.default_factory is dataclasses.MISSING else one.default_factory
+        yield Field(one.name, ((one.name,),), hints[one.name], default, factory)
+
+
+def _struct_fields(kind: Any) -> Iterator[Field]:
+    for one in msgspec.structs.fields(kind):
+        default = MISSING if one.default is msgspec.NODEFAULT else one.default
+        factory = None if one.default_factory is msgspec.NODEFAULT else one.default_factory
+        yield Field(one.name, ((one.encode_name,),), one.type, default, factory)
+
+
+def _model_fields(kind: Any) -> Iterator[Field]:
+    config = _config(kind)
+    by_name = config.get("populate_by_name") or config.get("validate_by_name")
+    for name, one in pydantic_fields(kind).items():
+        alias = one.validation_alias if config.get("validate_by_alias", True) else None
+        choices = [] if alias is None else getattr(alias, "choices", [alias])
+        paths = [(choice,) if isinstance(choice, str) else tuple(choice.path) for choice in choices]
+        paths += [(name,)] if by_name or not paths else []
+        factory = None if getattr(one, "default_factory_takes_validated_data", False) else one.default_factory
+        default = MISSING if one.is_required() or one.default_factory else one.default
+        yield Field(name, tuple(dict.fromkeys(paths)), one.annotation, default, factory)
+
+
+def pydantic_fields(kind: Any) -> dict[str, Any]:
+    """Return pydantic's own description of the fields of a model or a dataclass."""
+    return getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", {})
+
+
+def _config(kind: Any) -> Any:
+    return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
