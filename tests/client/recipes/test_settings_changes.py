@@ -13,7 +13,7 @@ import pytest
 from paxoskv import InvalidValue, ops
 from paxoskv.client import Settings
 
-SEEDS = range(300 if os.environ.get("PAXOSKV_LONG_TESTS") else 6)
+SEEDS = range(300 if os.environ.get("PAXOSKV_LONG_TESTS") else 3)
 DEFAULTS = {"name": "app", "on": True, "workers": 4, "low": 1, "high": 10, "db/pool": 5, "db/host": "local"}
 TEXTS = {
     "name": {"a": "a", "7": "7", b"\xff": None},

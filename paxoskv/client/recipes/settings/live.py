@@ -72,12 +72,11 @@ class _SettingsMirror(Mirror, Generic[T]):
     async def _on_change(self, revision: int) -> None:
         entries = self.by_name(self._entries.values())
         before, stored = self._stored, self.stored(entries, revision)
+        choice = self.choice
         if before is None:
             choice = await self._first_choice(stored)
         elif self.choice and (self.error or before.values != stored.values):
             choice = await user_code(partial(self._next_choice, self.choice, stored))
-        else:
-            choice = self.choice
         await user_code(partial(self._warn_of_ignored, entries))
         assert choice is not None, "the first state has made one"
         self.choice, self._stored = choice, stored

@@ -69,7 +69,7 @@ def _json(text: str | bytes) -> Any:
 
 
 def _accepts(shape: Shape, text: str) -> bool:
-    return (models if shape.is_pydantic else plain).accepts(shape, text)
+    return (models.accepts if shape.is_pydantic else plain.accepts)(shape, text)
 
 
 def _has_member_for(shape: Shape, value: Any) -> bool:
@@ -90,8 +90,8 @@ def spell(shape: Shape, value: Any, *, is_in_folder: bool = False) -> bytes:
     """Return the plainest bytes that `parse` reads as this value. Raises: ValueError, TypeError."""
     if isinstance(value, bytes):
         with suppress(ValueError):
-            if parse(shape, value) is value:
-                return value
+            if parse(shape, value) == value:
+                return bytes(value)
         if parse(shape, b"\0") == b"\0":
             return _EXACT + msgspec.json.encode(value.decode())
     wanted = to_json(value, shape.is_pydantic)
