@@ -154,7 +154,7 @@ class Queue:
     async def requeue(self, number: int) -> bool:
         """Put a parked item back in its old position, and count its attempts anew. Return whether it was parked."""
         for entry in (await self._kv.range(self._keys.parked(to_int("item's number", number)), limit=1)).entries:
-            moves = [ops.delete(entry.key), ops.put(self._keys.item(number), entry.value)]
+            moves: list[ops.Operation[Any]] = [ops.delete(entry.key), ops.put(self._keys.item(number), entry.value)]
             return (await self._kv.txn(compare=[ops.created(entry.key, "=", entry.created)], then=moves)).succeeded
         return False
 
