@@ -31,7 +31,7 @@ MAY_IMPORT = {
     "backlog": set(),
     "scheduler": set(),
     "grpc": {"scheduler", "backlog", "untrusted"},
-    "etcd": {"scheduler", "grpc", "interpreter", "node", "net", "kv", "packing", "untrusted"},
+    "etcd": {"backlog", "scheduler", "grpc", "interpreter", "node", "net", "kv", "packing", "untrusted"},
     "net": {"packing", "paxos", "untrusted"},
     "storage": {"histogram", "paxos", "untrusted", "version"},
     "backup": {"packing", "storage", "kv", "paxos"},
