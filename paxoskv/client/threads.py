@@ -20,7 +20,7 @@ from paxoskv.client.caller import BLOCKED
 
 T = TypeVar("T")
 
-RealLock = _thread.RLock  # type: ignore[attr-defined]  # the stubs omit it
+RealLock = _thread.RLock
 """A reentrant lock that gevent leaves alone. Its holder must not wait for anything that switches greenlets."""
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime, tzinfo
 from functools import partial
+from types import TracebackType
 from typing import Generic, Self, TypeVar
 
 from paxoskv import client as aio
@@ -161,7 +162,6 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
         )
         super().__init__(job, kv)
 
-    __exit__ = blocking(aio.PeriodicJob.__aexit__)
     is_done = blocking(aio.PeriodicJob.is_done)
     finish = blocking(aio.PeriodicJob.finish)
     last_run = blocking(aio.PeriodicJob.last_run)
@@ -173,10 +173,15 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
     _fail = blocking(aio.PeriodicJob._fail)
     _find_due = blocking(aio.PeriodicJob._find_due)
 
-    def __enter__(self) -> Self:  # type: ignore[override]  # the base class has a wrapper of the same type
+    def __enter__(self) -> Self:
         enter = partial(self._aio._enter_block, function_of(sys._getframe(1)))
         Acquisition(enter, partial(left, self._aio)).call(self._running())
         return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._running().call(self._aio.__aexit__(kind, error, traceback))
 
     def run(self, work: Work) -> bool:
         """Run `work` unless it has run in this period. Return whether this call ran it.

@@ -50,7 +50,7 @@ MEMORY = Path("/dev/shm")
     "--clients", type=click.IntRange(1, 64), default=8, help="Clients (default: 8). More slow down the check."
 )
 @click.option("--etcd-clients", type=click.IntRange(0, 64), help="Clients that use etcd's API (default: a quarter).")
-@click.option("--recipes", is_flag=True, help="Add processes that use locks, an election and queues.")
+@click.option("--recipes", is_flag=True, help="Add processes that use locks, an election, a job and queues.")
 @click.option("--faults", default="all", metavar="all|A,B,...|list", help="Faults to inject. `list` shows their names.")
 @click.option("--seed", type=click.IntRange(0, SEED_MAX), help="Seed for the plan (default: random).")
 @click.option("--dir", "directory", type=click.Path(file_okay=False, path_type=Path), help="Keep all files here.")

@@ -132,7 +132,7 @@ class Cron(Schedule):
         raise AssertionError("the calendar repeats, so a time that has matched matches again")
 
 
-def to_schedule(period_s: float | None, cron: str | None, timezone: str | tzinfo | None) -> Schedule:
+def to_schedule(period_s: float | str | None, cron: str | None, timezone: str | tzinfo | None) -> Schedule:
     """Return the schedule for the arguments of a job. Raises: TypeError, BadRequest."""
     if cron is not None and period_s is None:
         return Cron(cron, UTC if timezone is None else _to_zone(timezone))

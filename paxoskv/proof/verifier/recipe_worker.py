@@ -1,4 +1,4 @@
-"""A process that uses locks, an election and queues as an application does, and often cancels its own requests.
+"""A process that uses locks, an election, a job and queues as applications do, and often cancels its own requests.
 
 Its arguments are the endpoints and its name. A line on stdin stops its work, and the end of stdin closes its clients.
 On stdout it notes `ORDER STATE` for each request, in the words of `recipes`. A note survives the death of the process.
@@ -16,12 +16,25 @@ from random import Random
 from typing import Any
 
 import paxoskv
-from paxoskv import Election, LeaseLost, Lock, OutcomeUnknown, Overloaded, Queue, Store, Unavailable, ops, sync
+from paxoskv import (
+    Election,
+    LeaseLost,
+    Lock,
+    OutcomeUnknown,
+    Overloaded,
+    PeriodicJob,
+    Queue,
+    Store,
+    Unavailable,
+    ops,
+    sync,
+)
 from paxoskv.proof.verifier.recipes import PREFIX, TTL_S
 
 CONNECT_TIMEOUT_S = 3600.0
 CALL_TIMEOUT_S = 2.0
 WORK_S_MAX = 0.1
+PERIOD_S = 0.5
 LIMITS_S = (0.01, 0.1, 10.0, 10.0)
 """A request is cancelled after a random share of one of these."""
 
@@ -39,13 +52,14 @@ class Worker:
         self._orders = map(f"{name}-{{}}".format, count())
         self._lock = Lock(kv, "lock", ttl_s=TTL_S)
         self._election = Election(kv, "election", ttl_s=TTL_S)
+        self._periodic = PeriodicJob(kv, "periodic", PERIOD_S, ttl_s=TTL_S)
         self._jobs, self._claims = (Queue(kv, queue, ttl_s=TTL_S) for queue in ("jobs", "claims"))
 
     async def run(self, blocking: sync.Store, stop: asyncio.Event) -> None:
         """Work until `stop`. Two tasks share the lock object, and a thread competes with them."""
         async with asyncio.TaskGroup() as group:
             leading = group.create_task(self._election.lead(self._lead))
-            for request in (self._hold, self._hold, self._put, self._get, self._claim):
+            for request in (self._hold, self._hold, self._put, self._get, self._claim, self._run_job):
                 group.create_task(self._repeat(request, stop))
             while not stop.is_set():
                 await asyncio.to_thread(self._hold_blocking, blocking, next(self._orders))
@@ -85,6 +99,19 @@ class Worker:
             before = kv.get("count/lock").value
             with _writing(order):
                 kv.guarded(lock.guard).put_many(_step("lock", before, lock.token, order))
+
+    async def _run_job(self, _: str) -> None:
+        """Store the token of each run under its period. Once a run has finished, no other may store one there."""
+        job, period, token = self._periodic, "", 0
+
+        async def work() -> None:
+            nonlocal period, token
+            period, token = f"period/{job.due.timestamp()}", job.token
+            await self._work()
+            await self._kv.guarded(job.guard).put(period, str(token))
+
+        if await job.run(work):
+            note(period, str(token))
 
     async def _put(self, order: str) -> None:
         name, queue = self._random.choice((("jobs", self._jobs), ("claims", self._claims)))

@@ -1,7 +1,8 @@
 """The workload of recipes: runs processes of `recipe_worker`, and compares their notes with what the store holds.
 
 Every request has a name, its order. The last note of a write says whether it happened: `yes`, `no` or `maybe`. A `get`
-of a queue is `getting` until it is known to have lost nothing, and notes the order that it `got`.
+of a queue is `getting` until it is known to have lost nothing, and notes the order that it `got`. A finished run of the
+periodic job notes its period and its token.
 """
 
 from __future__ import annotations
@@ -72,16 +73,19 @@ class RecipeWorkers:
         self.flaws += flaws_of(notes, entries, self._log.read_text().count("a value may be lost"))
 
     async def _stop(self, kv: Store) -> None:
-        before = {name: (await kv.get(f"count/{name}")).value for name in HOLDERS}
+        async def progress() -> list[object]:
+            return [*[(await kv.get(f"count/{name}")).value for name in HOLDERS], (await kv.count("period/")).key_count]
+
+        before = await progress()
 
         async def goes_on() -> bool:
-            return all([(await kv.get(f"count/{name}")).value != before[name] for name in HOLDERS])
+            return all(now != then for now, then in zip(await progress(), before, strict=True))
 
         async def nothing_is_held() -> bool:
             have_stopped = all(f"{name} stopped" in self._notes.read_text() for name in self.processes)
             return have_stopped and not any([entry.lease async for entry in kv.scan("")])
 
-        await self._expect(goes_on, "nobody takes the lock, or nobody leads, after everything was healed")
+        await self._expect(goes_on, "nobody takes the lock, leads or runs the job after everything was healed")
         for process in self.processes.values():
             assert process.stdin is not None, "workers are started with a pipe"
             with suppress(BrokenPipeError):  # `kill` reports a worker that has ended
@@ -119,3 +123,7 @@ def flaws_of(notes: Sequence[str], entries: Sequence[Entry], warnings: int) -> I
         for (before, token_before), (number, token) in pairwise([(0, 0), *taken]):
             if number != before + 1 or token < token_before:
                 yield f"the {holder} had two holders: {token_before} wrote step {before}, and {token} step {number}"
+    last_runs = {entry.key.decode(): entry.value.decode() for entry in entries if entry.key.startswith(b"period/")}
+    for period, finisher in pairs:
+        if period.startswith("period/") and last_runs.get(period) != finisher:
+            yield f"the job ran twice in {period}: {finisher} finished it, and {last_runs.get(period)} wrote last"

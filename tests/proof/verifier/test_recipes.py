@@ -34,6 +34,7 @@ QUEUED = entry("jobs/.queue/items/1", "a-jobs")
         (["a-jobs yes"], [], 1),
         (["a-claims yes"], [entry("done/a-claims")], 0),
         ([], steps("lock 2 7", "election 1 3", "lock 1 7", "lock 3 9"), 0),
+        (["period/1.5 7"], [entry("period/1.5", "7", version=2), entry("period/2.0", "9")], 0),
     ],
 )
 def test_what_can_be_explained_is_no_flaw(notes, entries, warnings):
@@ -50,6 +51,7 @@ def test_what_can_be_explained_is_no_flaw(notes, entries, warnings):
         (["a-jobs maybe", "a-jobs no"], [QUEUED], "its worker noted no"),
         ([], steps("lock 1 7", "lock 1 9"), "the lock had two holders"),
         ([], steps("election 1 9", "election 2 7"), "the election had two holders"),
+        (["period/1.5 7"], [entry("period/1.5", "9")], "the job ran twice in period/1.5"),
     ],
 )
 def test_a_flaw_is_reported_and_fails_the_run(notes, entries, flaw):
