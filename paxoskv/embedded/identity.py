@@ -53,8 +53,12 @@ class Charter(msgspec.Struct, frozen=True):
 
 
 def former_address(directory: Path) -> str:
-    """Return the peer address with which a directory became a member, or "". Raises: ConfigError."""
-    if read_joined(directory) is not None:
+    """Return the peer address with which a directory became a member, or "". Raises: ConfigError, NodeFailure."""
+    try:
+        joined = read_joined(directory)
+    except ConfigError as error:  # no argument of `serve` is at fault
+        raise NodeFailure(QUARANTINED, str(error)) from None
+    if joined is not None:
         return str(completed({"directory": directory}, settings())["listen_peer"])
     charter = _read(directory / FOUNDED_NAME) or _read(directory / PLEDGE_NAME)
     return "" if charter is None else charter.cluster.get(charter.node, "")
@@ -188,7 +192,8 @@ def _read(file: Path) -> Charter | None:
     except FileNotFoundError:
         return None
     except (OSError, msgspec.MsgspecError) as error:
-        raise ConfigError(f"{file} cannot be read: {error}. Put the original back, or replace this node") from None
+        remedy = "Put the original back, or replace this node"
+        raise NodeFailure(QUARANTINED, f"{file} cannot be read: {error}. {remedy}") from None
 
 
 def _write(file: Path, config: NodeConfig) -> None:

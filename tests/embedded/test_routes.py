@@ -80,6 +80,7 @@ def test_the_endpoints_of_others_follow_from_their_peer_ports() -> None:
     assert guessed(listen_client="[::1]:7411") == ["b:7412", "c:60", "b:7302"]
 
 
+@pytest.mark.long
 @pytest.mark.cluster
 async def test_a_replica_with_a_broken_disk_uses_its_peers_if_asked(tmp_path: Path, members, caplog) -> None:
     def replica(index: int, **more):
@@ -115,6 +116,16 @@ async def test_a_replica_without_a_node_does_not_use_a_stranger_at_a_guessed_por
             return "belongs to a cluster with other members" in str(refused.value)
 
         await eventually(is_explained, PATIENCE_S)
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("name", ["founded.json", pytest.param("joined.json", marks=pytest.mark.long)])
+async def test_a_damaged_identity_counts_as_a_broken_disk(data, members, caplog, name: str) -> None:
+    data.mkdir()
+    (data / name).write_bytes(bytes(40))
+    async with paxoskv.serve(data, me=members[0], members=members[:2], require_node=False) as kv:
+        assert f"uses those of the others: {data / name} cannot be read" in caplog.text
+        assert not await kv.ready()
 
 
 async def test_a_single_replica_has_no_peers_to_use(data) -> None:
