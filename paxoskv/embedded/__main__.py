@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from paxoskv.embedded import addresses
+from paxoskv.embedded import addresses, shared_memory, upgrading
 from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json
 from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.workers import Workers
@@ -29,6 +29,7 @@ from paxoskv.node.process.main import run
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import USAGE, NodeFailure, Removed, as_failure
 from paxoskv.node.runtime.logs import structured_logs
+from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.server import HAND_OVER_TIMEOUT_S, ExtraPort
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.directory import quarantine
@@ -111,7 +112,7 @@ async def _following(
     workers: Workers, on_serving: Callable[[NodeApi], None], config: NodeConfig, credentials: Credentials | None
 ) -> AsyncIterator[Callable[[NodeApi], None]]:
     """Connect the node to its workers. Given the first two arguments, this is an `ExtraPort` without a port."""
-    loop = asyncio.get_running_loop()
+    loop, monitors = asyncio.get_running_loop(), Supervisor()
 
     def hand_over(node: NodeApi) -> None:
         with suppress(RuntimeError):  # the node has stopped
@@ -131,18 +132,25 @@ async def _following(
         with suppress(RuntimeError):  # the node has stopped
             loop.call_soon_threadsafe(node.resizer.stay)
 
+    def monitor(node: NodeApi) -> None:
+        monitors.inform(partial(upgrading.attend, node, workers), "open upgrade")
+        monitors.inform(partial(shared_memory.watch, node, workers), "memory of the application")
+
     def follow(node: NodeApi) -> None:
         workers.may_stop = partial(may_stop, node)
         workers.on_absent = partial(hand_over, node)
         workers.on_present = partial(stay, node)
         workers.can_downgrade = lambda: node.state.features <= PREVIOUS_FEATURES
-        node.on_serving.append(partial(on_serving, node))
+        node.on_serving += [partial(on_serving, node), partial(monitor, node)]
+        node.before_retiring.append(monitors.cancel)
 
     try:
         yield follow
     except Removed as removal:  # a worker starts the node again, which then waits to be added and does not serve
         quarantine(config.directory, str(removal))
         raise
+    finally:
+        await monitors.cancel()
 
 
 if __name__ == "__main__":

@@ -19,6 +19,10 @@ from paxoskv.node.runtime.exits import OUT_OF_MEMORY, NodeFailure
 BASE_BYTES = 200 << 20
 """What a node needs besides its state: the interpreter, the buffers of writes in flight, and the gaps between those."""
 
+BYTES_PER_QUOTA_BYTE = 2.5
+"""The most that a state takes for its size. A checkpoint keeps the old values of the keys that change while it is
+written. And small objects have an allocator of their own, so they cannot reuse what large values have freed."""
+
 MARGIN_BYTES = 12 << 20
 """A node exits this close to its limit. Later it could not say why: C libraries crash, and the kernel just kills."""
 GROWTH_BYTES_PER_S = 2e9
@@ -38,10 +42,15 @@ class Limit(NamedTuple):
     name: str
     field: str | None
 
+    @property
+    def is_shared(self) -> bool:
+        """Whether the memory of other processes counts too."""
+        return self.field not in (_DATA, _ADDRESSES)
+
 
 def limits(root: Path = Path("/")) -> list[Limit]:
     """Return all limits on the memory of this process. root: the directory that contains proc and sys."""
-    machine = _sizes(root / "proc/meminfo")
+    machine = sizes(root / "proc/meminfo")
     resident = None if machine.get("SwapTotal") else _RESIDENT
     total_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     total_bytes = min(total_bytes, machine.get("MemTotal") or total_bytes)  # LXC shows a container's limit only here
@@ -55,13 +64,13 @@ def limits(root: Path = Path("/")) -> list[Limit]:
 
 
 def safe_quota(limit_bytes: int) -> int:
-    """Return the largest quota that fits into so much memory.
+    """Return the largest quota that fits into so much memory."""
+    return max(limit_bytes // 8, quota_within(limit_bytes - BASE_BYTES))
 
-    A state can take two and a half times its size, and the quota leaves a little more. A checkpoint keeps the old
-    values of the keys that change while it is written. And small objects have an allocator of their own, so they cannot
-    reuse what large values have freed.
-    """
-    return max(limit_bytes // 8, (limit_bytes - BASE_BYTES) * 3 // 8)
+
+def quota_within(room_bytes: int) -> int:
+    """Return the quota for a state that has so much room. It leaves a little more than `BYTES_PER_QUOTA_BYTE`."""
+    return room_bytes * 3 // 8
 
 
 def quota(configured_bytes: int) -> int:
@@ -85,7 +94,7 @@ class Gauge:
 
     def spare_bytes(self) -> float:
         """Return how much more the data may take. A tenth of each limit is kept for checkpoints, reads and deletes."""
-        used = _sizes(Path("/proc/self/status")) if any(limit.field for limit in self._limits) else {}
+        used = sizes(Path("/proc/self/status")) if any(limit.field for limit in self._limits) else {}
         spare = (size - size // 10 - MARGIN_BYTES - used[field] for size, _, field in self._limits if field in used)
         return min(spare, default=math.inf)
 
@@ -113,7 +122,7 @@ def tune_heap() -> None:
 async def exhaustion(found: list[Limit]) -> NodeFailure:
     """Wait until the process is about to reach one of these limits, and return the reason to exit."""
     while True:
-        used, room = _sizes(Path("/proc/self/status")), GROWTH_BYTES_PER_S
+        used, room = sizes(Path("/proc/self/status")), GROWTH_BYTES_PER_S
         for size, name, field in found:
             if field in used and (room := min(room, size - used[field])) < MARGIN_BYTES:
                 return out_of_memory(f"it uses {megabytes(used[field])}, and {name} is {megabytes(size)}")
@@ -126,7 +135,7 @@ def out_of_memory(detail: str) -> NodeFailure:
     return NodeFailure(OUT_OF_MEMORY, f"this node is out of memory: {detail}. {remedy}")
 
 
-def _sizes(file: Path) -> dict[str, int]:
+def sizes(file: Path) -> dict[str, int]:
     """Return the sizes in a file of /proc in bytes, or none on a system without it."""
     try:
         rows = [line.split() for line in file.read_bytes().splitlines() if line.endswith(b" kB")]
