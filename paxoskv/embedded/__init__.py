@@ -8,6 +8,8 @@ Where to start reading: `client` (the call).
 
 - In the application: `attachment` (finds or starts the node, and relays its log).
 - In the node's process: `__main__`, `workers` (the connections), `addresses` (default ports), `identity` (which member
-  a directory is), `founding` (the rule for an empty directory), `founding_port` (its connections).
+  a directory is), `founding` (the rule for an empty directory), `founding_port` (its connections),
+  `succession` (when the node yields to another version), `upgrading` (an open upgrade), `shared_memory` (the warning
+  about the quota).
 - In both: `control` (the options, the socket and its messages).
 """

@@ -35,19 +35,27 @@ async def watch(node: NodeApi, workers: Workers) -> None:
         if application_bytes <= _WORSE * warned_bytes:
             continue
         limits = await asyncio.to_thread(memory.limits)
-        if text := warning(limits, node.report()["quota_bytes"], application_bytes):
+        report = node.report()
+        if text := warning(limits, report["quota_bytes"], application_bytes, report["quota_is_set"]):
             warned_bytes = application_bytes
             log.warning(text)
 
 
-def warning(limits: Iterable[memory.Limit], quota_bytes: int, application_bytes: int) -> str | None:
-    """Return the warning for this quota, or None if a full store fits beside the application."""
+def warning(
+    limits: Iterable[memory.Limit], quota_bytes: int, application_bytes: int, is_set: bool = False
+) -> str | None:
+    """Return the warning for this quota, or None if a full store fits beside the application.
+
+    is_set: `paxoskv limit` has set the quota, which overrides that of every node.
+    """
     limit = min((one for one in limits if one.is_shared), key=lambda one: one.size_bytes)
     room_bytes = limit.size_bytes - application_bytes - memory.BASE_BYTES
     if quota_bytes * memory.BYTES_PER_QUOTA_BYTE <= room_bytes:
         return None
     fitting_bytes = memory.quota_within(room_bytes) // QUOTA_BYTES_MIN * QUOTA_BYTES_MIN
     remedy = f"Pass quota_bytes={fitting_bytes} to serve, or add memory"
+    if is_set:
+        remedy = f"Run `paxoskv limit set quota_bytes {fitting_bytes}`, or add memory"
     return (
         f"a full store and the application would not both fit into memory: {limit.name} is"
         f" {megabytes(limit.size_bytes)}, the application uses {megabytes(application_bytes)}, and the quota is"

@@ -146,6 +146,7 @@ def test_gunicorn_with_preload(server: Server) -> None:
     has_one_node_before_any_request_and_through_a_reload(server)
 
 
+@pytest.mark.long
 @needs_uwsgi
 def test_uwsgi(server: Server) -> None:
     server.start(FLASK + recipe("kv.open()"), *server.uwsgi("--lazy-apps", "--enable-threads"))

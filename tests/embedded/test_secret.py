@@ -22,7 +22,7 @@ from paxoskv.environment.defaults import completed
 from paxoskv.net.node_names import client_name, names_a_node
 from paxoskv.net.tls import BadCertificates, certificate_of, server_side
 from paxoskv.storage.lockfile import holder
-from tests.embedded.conftest import PATIENCE_S, SECRET
+from tests.embedded.conftest import PATIENCE_S, SECRET, serve
 
 OTHER = SECRET[::-1]
 
@@ -98,6 +98,15 @@ async def command(*words: str | Path) -> bytes:
     return output
 
 
+@pytest.mark.cluster
+async def test_a_node_with_a_secret_serves_its_application_and_no_stranger(data, members) -> None:
+    async with serve(data, members, secret=SECRET) as kv:
+        await kv.put("greeting", "hello")
+        with pytest.raises(paxoskv.TlsRequired):
+            await paxoskv.node_status(kv.endpoint, timeout_s=PATIENCE_S)
+
+
+@pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.linux
 async def test_replicas_commands_and_certificates_share_a_secret(tmp_path: Path, members, caplog) -> None:

@@ -26,7 +26,8 @@ def container(size_bytes: int) -> list[memory.Limit]:
 def test_the_default_quota_fits_beside_a_small_application_only() -> None:
     limits, quota_bytes = container(2048 * MB), memory.safe_quota(2048 * MB)
     assert warning(limits, quota_bytes, 100 * MB) is None
-    assert re.search(rf"memory\.max.*quota_bytes=333000000 ", warning(limits, quota_bytes, 1000 * MB))
+    assert re.search(r"memory\.max.*quota_bytes=333000000 ", warning(limits, quota_bytes, 1000 * MB))
+    assert "`paxoskv limit set quota_bytes 333000000`" in warning(limits, quota_bytes, 1000 * MB, is_set=True)
     assert warning(limits, quota_bytes, 1900 * MB).endswith("No quota is small enough, so add memory")
 
 
