@@ -167,6 +167,7 @@ def test_imports_run_downward_only() -> None:
     [
         ("paxoskv.cli.data.keys", "paxoskv.client.recipes paxoskv.node paxoskv.paxos sqlite3"),
         ("paxoskv.cli.admin.node, paxoskv.node.process.main", "paxoskv.client paxoskv.web importlib.metadata"),
+        ("paxoskv.web.page", "paxoskv.client.recipes"),
         ("paxoskv.web", "aiohttp prometheus_client paxoskv.client"),
     ],
 )
@@ -268,6 +269,8 @@ LAYERS = {
             "admin",
             "metrics",
             "reader",
+            "holders",
+            "followers",
             "browsing",
             "view",
             "service",
@@ -313,7 +316,7 @@ def test_the_layers_of_a_package_import_only_downward(package: str) -> None:
     assert sorted(upward) == []
 
 
-INTERFACE = ("api", "admin", "answers", "reader", "browsing", "view", "metrics")
+INTERFACE = ("api", "admin", "answers", "reader", "holders", "followers", "browsing", "view", "metrics")
 """The modules of a node that its ports may import."""
 OPENS_A_PORT = ("web/server.py", "web/joining.py")
 """These also need its settings, certificates and sockets."""
@@ -370,7 +373,6 @@ def test_a_translator_never_reads_the_store(folder: str) -> None:
     sources = {str(path.relative_to(SOURCES)): path.read_text() for path in (SOURCES / folder).rglob("*.py")}
     found = {name: uses for name, source in sources.items() if (uses := uses_of_the_store(source))}
     assert found.pop("web/logins.py", ["machine.lease"]) == ["machine.lease"]  # whether a login has ended
-    found.pop("web/holders.py", None)  # it finds the lines of locks by itself
     assert found == {}
 
 

@@ -21,6 +21,7 @@ Where to start reading: `schema` (one class per command), `commands` and `operat
   (for retries), `history` and `segments` (recent changes), `deletions` and `gaps` (what is known of older ones).
 - Saving and comparing states: `snapshot`, `walk`, `digest`, `founding` (the initial state), `milestones` (earlier
   digests).
-- Also: `queries` (range reads), `lines` (the keys of locks), `limits`, `quota` (the estimated memory of the state),
+- Also: `queries` (range reads), `lines` (the keys and rules of locks), `holders` (their description),
+  `job_runs`, `limits`, `quota` (the estimated memory of the state),
   `weights` and `growth` (the estimated time and memory of a command).
 """

@@ -16,7 +16,7 @@ below a path. The requests are:
     POST key     {id, modified, restore}        {revision}; set the value that the key had at the revision `restore`
     POST folder  {id, modified}                 {revision}; delete the keys with a prefix, unless one is newer
     GET  leases  after                          STATE, leases: [LEASE], next, total; without those of logins
-    GET  locks   prefix after text              STATE, locks: [LOCK], next, total
+    GET  locks   prefix after text              STATE, locks: [LOCK], next
 
     STATE   revision; mark (changes with the revision and the permissions; null if the response has remaining times);
             oldest (revision that can be read); age_ms (how old this is at most, null: unknown); leader (0: none is
@@ -29,10 +29,11 @@ below a path. The requests are:
             version, created_s, modified_s, expires_ms (left, null: it does not expire by itself), lease (0: none),
             lease_ms (left, null: none), lease_ttl_ms
     CHANGE  revision; time_s; KEY as it was then, without its expiry; has_expired (its TTL deleted it)
-    LEASE   lease; ttl_ms; left_ms; keys (how many); first: [{key, id, text}]; user (null: nobody)
-    LOCK    name: NAME; kind ("lock", "rwlock", "semaphore", "election"); id; text; holders: [HOLDER] (the first ones);
+    LEASE   lease; ttl_ms; left_ms; keys (how many); first: [{key, id, text}]; user (null: nobody); origin
+    LOCK    name: NAME; kind (the recipe, such as "lock" or "job"); id; text; holders: [HOLDER] (the first ones);
             holding, waiting (how many)
-    HOLDER  key; id; text; value: PARTS; since_s (when it acquired); came_s (when it began to wait); lease; left_ms
+    HOLDER  key; id; text; value: PARTS; since_s (when it acquired); came_s (when it began to wait); lease; left_ms;
+            origin ({host: NAME, pid, since_s}, null: unknown); modified; may_change (deleting the key frees it)
 
 `id`, `prefix` and `after` are keys or prefixes in URL-safe base64. PARTS is a list of strings, alternately plain and
 escaped. A NAME is a whole key in that form, with line breaks and easily overlooked spaces escaped too. `text` and

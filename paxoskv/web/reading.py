@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from paxoskv.kv.machine import Machine
 from paxoskv.node.answers import Caller
 from paxoskv.node.api import NodeApi
 from paxoskv.node.browsing import Listing, Readable
@@ -39,11 +38,6 @@ class State(NamedTuple):
         return self.listing.readable
 
     @property
-    def machine(self) -> Machine:
-        """The applied state."""
-        return self.node.state
-
-    @property
     def is_late(self) -> bool:
         """Whether it is time to answer with what was found so far."""
         return time.time() - self.now_s > SEARCH_S
@@ -51,10 +45,6 @@ class State(NamedTuple):
     def time_s(self, revision: int) -> float | None:
         """Return the time of a revision, or None if this node does not know it."""
         return self.view.time_s(revision, self.now_s)
-
-    def left_ms(self, remaining_ms: int) -> int:
-        """Return the time that a lease has left now. Log time has not advanced since the last slot."""
-        return max(0, remaining_ms - self.node.freshness.since_applied_ms())
 
 
 Work = Callable[[State], Steps[dict[str, Any]]]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -15,7 +14,9 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import blob_field, optional_document, print_document
 from paxoskv.cli.common.runner import connected, perform, run_loop
+from paxoskv.cli.data import rivals
 from paxoskv.cli.data.child import check_command, run_child
+from paxoskv.cli.data.holders import show
 from paxoskv.cli.data.jobs import CommandJob
 from paxoskv.client import Client, Election, Lock, PeriodicJob
 from paxoskv.client.recipes.locks import Holding
@@ -43,7 +44,7 @@ _wait_option = click.option(
 )
 
 _who_option = click.option(
-    "--who", is_flag=True, help="List the holder and the waiters in order. Exit code 1 if there are none."
+    "--who", is_flag=True, help="List the holders and the waiters in order. Exit code 1 if there are none."
 )
 
 
@@ -91,6 +92,7 @@ def lock_command(
 
     With --once-per or --cron, every host can start this command. One runs CMD, with the start of the period in
     PAXOSKV_JOB_DUE. The others wait for it and exit with code 0. If CMD fails or its host dies, the next host runs it.
+    The job and a plain `paxoskv lock` of the same NAME wait for each other.
 
     \b
       paxoskv lock images ./shrink.sh --all
@@ -104,12 +106,12 @@ def lock_command(
     if who:
         if words:
             raise click.UsageError("--who does not run a command: omit CMD.")
-        return perform(client, lambda kv: _show(_lock(kv, name, schedule), client.as_json))
+        return perform(client, lambda kv: show(kv, name, client.as_json))
     if not words:
         raise click.UsageError("Missing argument 'CMD...'.")
 
     async def work(kv: Client) -> int:
-        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=_owner())
+        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=rivals.owner())
         return await _run(client, holding, name, words, wait_s, forever)
 
     return run_loop(connected(client, work))
@@ -167,7 +169,7 @@ def elect_command(
     if (who, listen, value is not None).count(True) != 1:
         raise click.UsageError("Give exactly one of VALUE, --listen and --who.")
     if who:
-        return perform(client, lambda kv: _show(Election(kv, os.fsencode(name)), client.as_json))
+        return perform(client, lambda kv: show(kv, name, client.as_json, "election"))
     if listen:
         return run_loop(connected(client, lambda kv: _listen(kv, name, client.as_json)))
     return run_loop(
@@ -216,22 +218,6 @@ async def _listen(kv: Client, name: str, as_json: bool) -> int:
     return DONE
 
 
-async def _show(holding: Holding, as_json: bool) -> int:
-    """Print the holder and the waiters."""
-    found = await holding.contenders()
-    if as_json:
-        documents = [
-            {**blob_field("value", one.value), "token": one.token, "holds": one.is_holder, **blob_field("key", one.key)}
-            for one in found
-        ]
-        print_document({"contenders": documents})
-    else:
-        for one in found:
-            who = one.value if one.value or one.key.startswith(holding._directory) else b"etcd client " + one.key
-            click.echo(f"{'holds' if one.is_holder else 'waits'}  {one.token}  ".encode() + who)
-    return DONE if found else NOT_MET
-
-
 async def _run(
     client: ClientOptions,
     holding: Holding,
@@ -269,7 +255,7 @@ async def _held(holding: Holding, name: str, wait_s: float | None) -> AsyncItera
     Raises: LeaseLost if it is lost; Failure if another client holds it; Unavailable if no node answers.
     """
     try:
-        await holding.acquire(wait_s)
+        await rivals.acquire(holding, wait_s)
     except NoAnswer:
         raise
     except TimeoutError:
@@ -281,8 +267,3 @@ async def _held(holding: Holding, name: str, wait_s: float | None) -> AsyncItera
             await holding.release()
         raise
     await holding.release()
-
-
-def _owner() -> str:
-    """Return the value of the lock's entry, which identifies this process."""
-    return f"{socket.gethostname()} process {os.getpid()}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from functools import partial
+from struct import unpack
 from typing import Any, Protocol
 
 from msgspec import ValidationError, convert
@@ -22,6 +23,8 @@ from paxoskv.net.stream import Act
 from paxoskv.node.answers import Caller, Refusal, Sink, Waiter
 from paxoskv.node.api import NodeApi, Subscriber
 from paxoskv.node.browsing import Listing
+from paxoskv.node.followers import Follower
+from paxoskv.node.holders import Holders
 from paxoskv.node.reader import Answer, Read
 from paxoskv.node.view import NoRoom, View
 from paxoskv.paxos.ballot import Ballot, Slot
@@ -34,7 +37,7 @@ Request = Sequence[Any]
 """`[kind, number, ...]` as it was decoded. Its handler validates the other fields, and names them."""
 
 
-class Connection(Sink, Subscriber, Protocol):
+class Connection(Sink, Subscriber, Follower, Protocol):
     """The connection of a client."""
 
     reads_columns: bool
@@ -42,7 +45,7 @@ class Connection(Sink, Subscriber, Protocol):
 
 
 class ReadRequests:
-    """The handlers of GET, RANGE, LEASE, LEASES, LS and HISTORY. No answer costs more than a page of a range (P42)."""
+    """The handlers of the reads. No answer costs more than a page of a range (P42)."""
 
     def __init__(self, api: NodeApi) -> None:
         self._api = api
@@ -149,7 +152,19 @@ class ReadRequests:
         found, more = view.leases(after, limit)
         return *self.header(), found, int(more), *self.age(mode)
 
-    # Folders, and the history of a key
+    def follow(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
+        """Count the keys of leases, and notify the connection when they lose one."""
+        _, _, leases = items(request, 3)
+        if len(blob(leases)) % 8 or len(leases) > 8 * protocol.FOLLOWED_MAX:
+            raise ProtocolError(f"at most {protocol.FOLLOWED_MAX} leases of 8 bytes each can be followed at once")
+
+        def read(view: View) -> Answer:
+            view.looked_at += len(leases) // 8
+            return *self.header(), self._reader.followers.follow(connection, unpack(f"<{len(leases) // 8}Q", leases))
+
+        return partial(self._reader.scan, connection.caller, protocol.LINEARIZABLE, 0, read, waiter)
+
+    # Folders, the history of a key, and holders
 
     def ls(self, request: Request, waiter: Waiter, connection: Connection) -> Act | None:
         """Read a page of the keys and folders directly below a prefix."""
@@ -168,6 +183,18 @@ class ReadRequests:
         _, _, mode, key, before, limit = items(request, 6)
         read = partial(self._read_history, blob(key), number(before), number(limit))
         return self._admit(connection.caller, mode, len(key), read, waiter)
+
+    def holders(self, request: Request, waiter: Waiter, connection: Connection) -> Act | None:
+        """Read a page of the lines below a prefix, or of one name."""
+        _, _, text, start, is_name = items(request, 5)
+        read = partial(self._read_holders, blob(text), blob(start), bool(number(is_name)))
+        return self._admit(connection.caller, protocol.LINEARIZABLE, max(len(text), len(start)), read, waiter)
+
+    def _read_holders(self, text: bytes, start: bytes, is_name: bool, view: View) -> Steps[Answer]:
+        prefix = text + b"/" if is_name else text
+        holders = Holders(Listing(view, prefix, prefix_end(prefix)))
+        page = yield from holders.named(text, start) if is_name else holders.page(prefix, start, PAGE_KEYS_MAX)
+        return *self.header(), *page
 
     def _admit(self, caller: Caller, mode: Any, key_bytes: int, read: Read, waiter: Waiter) -> Act | None:
         if key_bytes > self._key_bytes_max:

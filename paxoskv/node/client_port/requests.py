@@ -44,6 +44,8 @@ class Requests:
             protocol.LS: reads.ls,
             protocol.SIZES: reads.sizes,
             protocol.HISTORY: reads.history,
+            protocol.HOLDERS: reads.holders,
+            protocol.FOLLOW: reads.follow,
             protocol.WATCH: self._watch,
             protocol.CANCEL: self._cancel,
             protocol.SYNC: self._sync,

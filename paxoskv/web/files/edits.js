@@ -1,4 +1,4 @@
-// Changes that need no typing: deleting a key or a folder, and restoring an old version.
+// Changes that need no typing: deleting a key or a folder, freeing a lock, and restoring an old version.
 
 import { showChange } from "./answers.js";
 import { confirmed } from "./dialog.js";
@@ -24,6 +24,18 @@ export async function removeFolder(id, { total, revision }) {
   const text = [h("bdi", {}, toText(id)), ` will be deleted, with all its subfolders: ${many(total, "key")}.`];
   if (!(await confirmed({ title: "Delete this folder?", text, yes: "Delete", no: "Cancel" }))) return;
   if (await change("folder", { id, modified: revision })) say("The folder was deleted");
+}
+
+// Take a lock away from one holder by deleting its key. A successor has another key or revision, and is never hit.
+export async function unlock(lock, { id, modified }, who) {
+  const text = [who, " may still be working under ", bytes(lock.name), ". The next waiter starts at once."];
+  if (!(await confirmed({ title: `Free this ${lock.kind}?`, text, yes: "Free", no: "Cancel" }))) return;
+  try {
+    await showChange((await send("key", { id, modified, value: null })).revision);
+    say("Freed");
+  } catch (error) {
+    say(error.status === 409 ? "Nothing was freed: the holder has changed meanwhile" : error.message);
+  }
 }
 
 export async function restore(entry, revision) {

@@ -23,6 +23,11 @@ export function name(parts) {
   return h("bdi", { class: "name" }, h("span", {}, children), tail && h("span", { class: "tail" }, tail));
 }
 
+// The process that holds a lease.
+export function process({ host, pid }) {
+  return [bytes(host), ` process ${pid}`];
+}
+
 // The name relative to the folder whose id is `prefix`.
 export function below(prefix, parts) {
   const folder = (toText(prefix) ?? "").replace(/[^/]*$/, "");

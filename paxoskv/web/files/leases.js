@@ -2,7 +2,7 @@
 
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
-import { duration, many, name } from "./format.js";
+import { ago, duration, many, name, process } from "./format.js";
 import { mayRead, showLoginFirst } from "./login.js";
 import { address, query } from "./place.js";
 
@@ -20,7 +20,7 @@ export function showLeases(place) {
     !mayRead() && showLoginFirst(),
     mayRead() && !data && h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …"),
     data && [
-      h("ul", { class: "holders" }, data.leases.map(showLease)),
+      h("ul", { class: "holders" }, data.leases.map((lease) => showLease(lease, data.now_s))),
       h(
         "p",
         { class: "quiet", role: "status" },
@@ -36,7 +36,7 @@ export function showLeases(place) {
   ];
 }
 
-function showLease({ lease, ttl_ms, left_ms, keys, first, user }) {
+function showLease({ lease, ttl_ms, left_ms, keys, first, user, origin }, nowS) {
   const link = ({ id, key }) => h("a", { key: id, href: address({ view: "keys", key: id }) }, name(key));
   return h(
     "li",
@@ -46,6 +46,7 @@ function showLease({ lease, ttl_ms, left_ms, keys, first, user }) {
       { class: "what" },
       h("b", {}, `Lease ${lease}`),
       user && h("span", { class: "quiet" }, "of ", h("bdi", {}, user)),
+      origin && h("span", { class: "quiet" }, process(origin), ", since ", ago(origin.since_s, nowS)),
     ),
     h("p", {}, `Ends in ${duration(left_ms / 1000)} unless it is renewed for ${duration(ttl_ms / 1000)}`),
     h(

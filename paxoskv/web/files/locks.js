@@ -2,7 +2,8 @@
 
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
-import { ago, bytes, duration, many, name } from "./format.js";
+import { unlock } from "./edits.js";
+import { ago, bytes, duration, many, name, process } from "./format.js";
 import { mayRead, showLoginFirst } from "./login.js";
 import { address, query } from "./place.js";
 import { searchFor } from "./search.js";
@@ -43,26 +44,31 @@ export function showLocks(place) {
   ];
 }
 
-function showLock({ id, name: called, kind, holders, holding, waiting }, nowS) {
+function showLock(lock, nowS) {
+  const { id, name: called, kind, holders, holding, waiting } = lock;
   return h(
     "li",
-    { key: id },
+    { key: `${id} ${kind}` },
     h("p", { class: "what" }, h("b", {}, name(called)), h("span", { class: "quiet" }, kind)),
-    holders.length === 0 && h("p", { class: "quiet" }, "Nobody holds it."),
-    holders.map((holder) => showHolder(holder, nowS)),
+    holders.map((holder) => showHolder(lock, holder, nowS)),
     holding > holders.length && h("p", { class: "quiet" }, `${many(holding, "holder")} in all`),
     waiting > 0 && h("p", { class: "quiet" }, `${many(waiting, "waits", "wait")} for it`),
   );
 }
 
-function showHolder({ id, key, value, since_s, left_ms }, nowS) {
+function showHolder(lock, holder, nowS) {
+  const { id, key, value, origin, since_s, left_ms, may_change } = holder;
   const since = ago(since_s, nowS);
+  const who = origin ? process(origin) : value.length ? bytes(value) : name(key);
+  const isRepeated = origin && value.join("") === `${origin.host.join("")} process ${origin.pid}`;
   return h(
     "p",
     { key: id, class: "holder" },
-    h("a", { href: address({ view: "keys", key: id }) }, value.length ? bytes(value) : name(key)),
+    h("a", { href: address({ view: "keys", key: id }) }, who),
+    origin && value.length > 0 && !isRepeated && bytes(value),
     h("span", {}, since ? ["since ", since] : "since before this node started"),
     left_ms !== null &&
       h("span", { class: "quiet" }, `its lease ends in ${duration(left_ms / 1000)} unless it is renewed`),
+    may_change && h("button", { type: "button", class: "danger", onclick: () => unlock(lock, holder, who) }, "Free"),
   );
 }

@@ -291,8 +291,8 @@ async def test_holders_and_waiters_are_shown(shell: Shell, spawn: Spawn) -> None
     waiting = await spawn("lock", "jobs", "true")
     await eventually(lambda: len(shell.keys(b"jobs")) == 2, PATIENCE_S)
     first, second = (await shell("lock", "--who", "jobs")).out.decode().splitlines()
-    assert re.fullmatch(rf"holds  1  \S+ process {holder.pid}", first)
-    assert re.fullmatch(rf"waits  2  \S+ process {waiting.pid}", second)
+    assert re.fullmatch(rf"holds  1  \S+ process {holder.pid}  \(lock.*\)", first)
+    assert re.fullmatch(rf"waits  2  \S+ process {waiting.pid}  \(lock.*\)", second)
     shown = (await shell("-o", "json", "lock", "--who", "jobs")).document["contenders"]
     assert [(one["token"], one["holds"]) for one in shown] == [(1, True), (2, False)]
     for wrong in (["lock", "--who", "jobs", "true"], ["elect", "--who", "jobs", "host7"], ["lock", "jobs"]):
@@ -337,9 +337,9 @@ async def test_a_deleted_key_ends_the_command(shell: Shell, spawn: Spawn) -> Non
 async def test_a_holder_of_etcd_is_shown_and_waited_for(shell: Shell, spawn: Spawn) -> None:
     async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
         await kv.put("jobs/abc", "", lease=await kv.grant(3600, id=0xABC, shared=True))
-    assert (await shell("lock", "--who", "jobs")).out == b"holds  1  etcd client jobs/abc\n"
+    assert (await shell("lock", "--who", "jobs")).out == b"holds  1  etcd client jobs/abc  (lock)\n"
     [shown] = (await shell("-o", "json", "elect", "--who", "jobs")).document["contenders"]
-    assert shown == {"value": "", "token": 1, "holds": True, "key": "jobs/abc"}
+    assert shown.items() >= {"value": "", "token": 1, "holds": True, "key": "jobs/abc"}.items()
     assert (await ending(await spawn("lock", "--wait", "0", "jobs", "true")))[0] == failures.NOT_MET
 
 

@@ -1,0 +1,73 @@
+"""Lets `paxoskv lock NAME` and a job of the same name exclude each other.
+
+A lock and a job have separate lines, because programs may nest them. A command that has its turn in one line therefore
+also waits for the older keys of the other. Of two commands, the later one always sees the key of the earlier one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import socket
+from contextlib import suppress
+
+from paxoskv.client.recipes.line import asking, directory, line_now, through_outages, unless_lost, until
+from paxoskv.client.recipes.locks import Holding
+from paxoskv.errors import Compacted, LeaseLost, PermissionDenied
+from paxoskv.kv import lines
+
+_RIVALS = {b"lock": "job", b"job": "lock"}
+_COMMAND = re.compile(rb"\S* process \d+")
+
+
+def owner() -> str:
+    """Return the value of a command's key, which identifies this process."""
+    return f"{socket.gethostname()} process {os.getpid()}"
+
+
+async def acquire(holding: Holding, wait_s: float | None) -> None:
+    """Acquire a recipe as its `acquire` does, and wait for the older keys of its rival. Raises: as that does."""
+    until_s, loop = until(wait_s), asyncio.get_running_loop()
+    name, kind = lines.split(holding._directory)
+    while True:
+        await holding.acquire(None if until_s is None else max(0.0, until_s - loop.time()))
+        is_first = kind not in _RIVALS
+        try:
+            with suppress(LeaseLost):  # a waiter rejoins the line
+                is_first = is_first or await _outwait(holding, directory(name, _RIVALS[kind]), until_s)
+        finally:
+            if not is_first:
+                with suppress(LeaseLost):
+                    await holding.release()
+        if is_first:
+            return
+
+
+async def _outwait(holding: Holding, rival: bytes, until_s: float | None) -> bool:
+    """Wait until the rival's line has no older key. Return False if this command should go to the end of its own."""
+    kv, lease, token = holding._kv, holding._held().lease, holding.token
+    enclosing = os.fsencode(os.environ.get("PAXOSKV_LOCK_KEY", ""))  # that of a command which has started this one
+    while True:
+        async with asking(holding._what, until_s):
+            try:
+                theirs = await through_outages(kv, lambda: line_now(kv, rival), until_s)
+            except PermissionDenied:  # the role covers only this recipe's directory, as it could before 0.4.0
+                return True
+            older = [entry.key for entry in theirs.entries if entry.created < token]
+            if not older or enclosing in older:
+                lease.check()
+                return True
+            ours = await through_outages(kv, lambda: line_now(kv, holding._directory, keys_only=False), until_s)
+        if not all(_COMMAND.fullmatch(entry.value) for entry in ours.entries):
+            return False  # the program that waits behind this command may be the one that holds the rival
+        async with asyncio.timeout_at(until_s):
+            await unless_lost(lease, _next_change(holding, rival, theirs.revision))
+
+
+async def _next_change(holding: Holding, rival: bytes, revision: int) -> None:
+    """Wait for a change in either line."""
+    both = sorted((holding._directory, rival))
+    with suppress(Compacted):
+        async with holding._kv.watch(start=both[0], end=lines.end_of(both[1]), revision=revision + 1) as events:
+            await events.next()

@@ -1,0 +1,74 @@
+"""Asks a node who holds what, for `paxoskv locks`, `paxoskv unlock` and `--who`. The keys are whole, so no view."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+from msgspec.structs import replace
+
+from paxoskv.client.client import Client
+from paxoskv.client.recipes.line import directory
+from paxoskv.client.recipes.waiters import waiters_now
+from paxoskv.client.transport import answers
+from paxoskv.errors import BadRequest, PermissionDenied
+from paxoskv.kv import lines
+from paxoskv.kv.holders import Line, Party
+from paxoskv.net import protocol
+from paxoskv.untrusted import Fields
+
+
+class _Page(answers.Read):
+    lines: list[Line]
+    resume: bytes | None
+
+
+async def lines_below(kv: Client, prefix: bytes) -> AsyncIterator[Line]:
+    """Yield the lines whose names begin with a prefix. Raises: BadRequest if the node is too old."""
+    if protocol.HOLDING not in kv._state.channel.features:
+        raise BadRequest("the node runs a version that cannot list locks: upgrade it, or use `paxoskv lock --who NAME`")
+    async for line in _asked(kv, prefix, is_name=False):
+        yield line
+
+
+async def lines_of(kv: Client, name: bytes) -> list[Line]:
+    """Return the lines of a name, of every kind, with all their waiters and whole values."""
+    directory(name, "lock")  # refuses a name that no recipe can have
+    if protocol.HOLDING in kv._state.channel.features:
+        found = [line async for line in _asked(kv, name, is_name=True)]
+        return [await _read(kv, line) if line.is_cut and line.kind.encode() in lines.KINDS else line for line in found]
+    found, denials = [], []
+    for kind in lines.KINDS:
+        try:
+            found.append(await _read(kv, Line(name, kind.decode(), 0, 0, [])))
+        except PermissionDenied as error:  # a role may cover only one recipe's directory
+            denials.append(error)
+    if not found:
+        raise denials[0]
+    ours = [line for line in found if any(party.key.startswith(name + b"/.") for party in line.parties)]
+    return ours or [line for line in found[:1] if line.parties]  # etcd's clients are in every line
+
+
+async def _asked(kv: Client, text: bytes, is_name: bool) -> AsyncIterator[Line]:
+    start = b""
+    while True:
+        page: _Page = await kv._read(_page_answer, protocol.HOLDERS, text, start, int(is_name))
+        for line in page.lines:
+            yield line
+        if page.resume is None or page.resume <= start:
+            return
+        start = page.resume
+
+
+def _page_answer(answer: Fields) -> _Page:
+    return answers.checked(answer, _Page)
+
+
+async def _read(kv: Client, known: Line) -> Line:
+    """Read a line from its keys, and keep what the node has said about its parties."""
+    where, said = directory(known.name, known.kind), {(party.key, party.token): party for party in known.parties}
+    entries = (await waiters_now(kv, where, keys_only=False)).entries
+    holders, parties = lines.count_holders(where, [entry.key for entry in entries]), []
+    for at, entry in enumerate(entries):
+        bare = Party(entry.key, b"", entry.created, entry.modified, entry.lease, False)
+        parties.append(replace(said.get((entry.key, entry.created), bare), value=entry.value, is_holder=at < holders))
+    return Line(known.name, known.kind, holders, len(parties) - holders, parties)

@@ -1,0 +1,50 @@
+"""Tells a client when one of its leases loses a key, so that the holder of a lock needs no watch (P27)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+from weakref import WeakValueDictionary
+
+from paxoskv.kv.machine import Machine
+from paxoskv.net import protocol
+from paxoskv.node.answers import Caller
+
+
+class Follower(Protocol):
+    """The connection of a client."""
+
+    caller: Caller
+
+    def notify(self, news: bytes) -> None:
+        """Send a notification. A closed connection discards it."""
+
+
+class Followers:
+    """The connection that has last asked about each lease.
+
+    An entry ends with its notice or its connection. Only a lease with keys has one, and only one, so the quota bounds
+    their memory (P33).
+    """
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._of: WeakValueDictionary[int, Follower] = WeakValueDictionary()
+
+    def __len__(self) -> int:
+        return len(self._of)
+
+    def follow(self, follower: Follower, leases: Iterable[int]) -> list[int]:
+        """Return the number of keys of each lease, and notify the follower when it next loses one."""
+        machine, counts = self._machine, []
+        user = follower.caller.user_in(machine.rights)
+        machine.store.on_detached = self._on_detached  # the store may have been replaced since the last call
+        for lease in leases:
+            counts.append(len(machine.leased(lease)) if machine.may_use_lease(user, lease) else 0)
+            if counts[-1]:
+                self._of[lease] = follower
+        return counts
+
+    def _on_detached(self, lease: int) -> None:
+        if (follower := self._of.pop(lease, None)) is not None:
+            follower.notify(protocol.encode(0, protocol.DETACHED, lease))
