@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, PROMOTE, REMOVE
 from paxoskv.errors import Unavailable
@@ -53,3 +55,16 @@ async def test_a_node_joins_takes_the_place_of_a_dead_one_and_outlives_the_found
         assert (await kv.get("written")).value == b"before", "who knew the founders alone has found the others"
         await kv.put("written", "after")
         del cluster.nodes[2]
+
+
+async def test_a_node_that_is_too_small_for_the_data_is_not_added(tmp_path: Path, ports: PortLease) -> None:
+    async with Cluster(tmp_path, ports, count=1) as cluster, cluster.connect() as kv:
+        await kv.put("data", bytes(1_400_000))
+        small = newcomer(cluster, 2, ports.base(2), tmp_path)
+        small.start("--quota-bytes", "1000000")
+        await small.speaks("member add")
+        for is_rehearsal in (True, False):
+            with pytest.raises(Unavailable, match=r"its quota is 1\.0 MB, and the present data needs more than 1\.6"):
+                await members.change(kv, ADD, address=f"{LOOPBACK}:{small.peer_port}", is_rehearsal=is_rehearsal)
+        await kv.put("more", "")
+        small.kill()

@@ -1,11 +1,10 @@
 """Nodes with little memory: the smallest one sets the quota, and one that runs out says so."""
 
-from contextlib import suppress
 from itertools import count
 
 import pytest
 
-from paxoskv import PaxoskvError, QuotaExceeded
+from paxoskv import QuotaExceeded
 from paxoskv.client.admin import advice, survey
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY
 from tests.cluster.clusters import Cluster
@@ -43,14 +42,18 @@ async def test_the_smallest_quota_applies_while_its_node_is_down_and_a_larger_st
 
 
 @pytest.mark.linux
-async def test_a_node_whose_quota_exceeds_its_memory_exits_with_the_cause(tmp_path, ports):
+async def test_a_node_whose_quota_exceeds_its_memory_refuses_growth_and_exits_only_if_its_data_do_not_fit(
+    tmp_path, ports
+):
     cluster = Cluster(tmp_path, ports, count=1, flags=("--quota-bytes", str(1 << 30)))
-    cluster[1].through = ["sh", "-c", 'ulimit -d 130000 && exec "$@"', "sh"]
-    async with cluster, cluster.connect(timeout_s=2) as kv:
-        for at in count():
-            with suppress(PaxoskvError):
+    cluster[1].through = ["sh", "-c", 'ulimit -d 200000 && exec "$@"', "sh"]
+    async with cluster, cluster.connect() as kv:
+        with pytest.raises(QuotaExceeded, match="Node 1 has no memory"):  # noqa: PT012
+            for at in count():
                 await kv.put(f"k{at}", VALUE * 5)
-            if not cluster[1].runs:
-                break
+        assert (await kv.get("k0")).value == VALUE * 5
+        await cluster[1].stop()
+        cluster[1].through = ["sh", "-c", 'ulimit -d 110000 && exec "$@"', "sh"]
+        cluster[1].start()
         assert await cluster[1].ended() == OUT_OF_MEMORY
         assert "out of memory" in cluster[1].tail()

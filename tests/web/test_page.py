@@ -57,6 +57,15 @@ async def test_folders_have_counts_and_a_search_looks_into_all_of_them(stage: St
         await tab.until(f"{NAMES}.join() === 'a/,c/,leaf'")
 
 
+async def test_folders_and_keys_can_be_sorted_by_their_bytes(stage: Stage) -> None:
+    await stage.kv.put_many({"sized/a/1": "", "sized/a/2": "", "sized/b": bytes(1000), "sized/c/1": bytes(50_000)})
+    async with stage.tab("#keys?prefix=sized/") as tab:
+        await tab.until(f"{NAMES}.join() === 'a/,b,c/'")
+        await tab.click(".choice a", "By size")
+        await tab.until(f"{NAMES}.join() === 'c/,b,a/'")
+        await tab.sees("50.2 KB in 1 key", ".keys .folder")
+
+
 async def test_what_was_asked_first_does_not_replace_what_was_asked_last(stage: Stage) -> None:
     await stage.kv.put_many({"slow/old": "", "quick/new": ""})
     async with stage.tab("#overview") as tab:
