@@ -8,6 +8,8 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
+from collections import defaultdict, deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_args, get_origin, runtime_checkable
 
 import msgspec
@@ -121,6 +123,49 @@ class _PydanticCodec(Generic[T]):
             return self._adapter.validate_json(data)
         except self._failure as error:
             raise InvalidValue(pydantic_message(error)) from None
+
+
+def with_unknown_fields(codec: Codec[T], stored: bytes, new: bytes) -> bytes:
+    """Return `new` with the fields of `stored` that the codec's class drops when it reads them."""
+    if isinstance(codec, _MsgspecCodec | _PydanticCodec):
+        with suppress(BadRequest, ValueError, RecursionError):  # the class cannot write what it has read
+            merged = _merged(stored, codec.encode(codec.decode(stored)), new)
+            # A dropped name may be another alias of a field, which must not override the new value.
+            if merged is new or codec.encode(codec.decode(merged)) == codec.encode(codec.decode(new)):
+                return merged
+    return new
+
+
+def _merged(stored: bytes, known: bytes, new: bytes) -> bytes:
+    """Add what `stored` has beyond `known` to `new`. Values stay undecoded, so that numbers keep their digits."""
+    starts = {text.lstrip()[:1] for text in (stored, known, new)}
+    if stored == known or starts not in ({b"{"}, {b"["}):
+        return new
+    if starts == {b"["}:
+        return _merged_lists(
+            *([*map(bytes, msgspec.json.decode(one, type=list[msgspec.Raw]))] for one in (stored, known, new))
+        )
+    was, seen, now = (msgspec.json.decode(text, type=dict[str, msgspec.Raw]) for text in (stored, known, new))
+    for name, value in was.items():
+        if name not in seen:
+            now.setdefault(name, value)
+        elif name in now:
+            now[name] = msgspec.Raw(_merged(bytes(value), bytes(seen[name]), bytes(now[name])))
+    return msgspec.json.encode(now)
+
+
+def _merged_lists(stored: list[bytes], known: list[bytes], new: list[bytes]) -> bytes:
+    """An item keeps its unknown fields if it is unchanged, or was changed in place in a list of the same length."""
+    places: defaultdict[bytes, deque[int]] = defaultdict(deque)
+    for at, item in enumerate(known if len(known) == len(stored) else ()):
+        places[item].append(at)
+    sources = [places[item].popleft() if places[item] else None for item in new]
+    unmatched = {at for rest in places.values() for at in rest} if len(new) == len(known) else set()
+    sources = [at if source is None and at in unmatched else source for at, source in enumerate(sources)]
+    items = (
+        item if at is None else _merged(stored[at], known[at], item) for at, item in zip(sources, new, strict=True)
+    )
+    return b"[%b]" % b",".join(items)
 
 
 def _check_class(kind: type, value: object) -> None:

@@ -14,7 +14,7 @@ from paxoskv.client.arguments import to_bytes, to_patience_s
 from paxoskv.client.calls.base import Consistency, LeaseLike, Text
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.calls.watches import WatchCalls
-from paxoskv.client.codecs import JSON as JSON, Codec as Codec
+from paxoskv.client.codecs import JSON as JSON, Codec as Codec, with_unknown_fields
 from paxoskv.client.events import Event
 from paxoskv.client.results import CasResult, DeleteResult, Entry, PutResult
 from paxoskv.client.watch import Watch
@@ -140,7 +140,8 @@ class TypedStore(Generic[T]):
     async def update(self, key: Text, change: Callable[[T | None], T]) -> T:
         """Atomically replace the value of `key` (None if absent) with the result of `change`, and return it.
 
-        The key keeps its lease. `change` runs again after a conflict, so it should have no side effects.
+        The key keeps its lease. `change` runs again after a conflict, so it should have no side effects. Stored
+        fields that the class does not know are kept, because a newer program may have written them.
         """
         while True:
             entry = (await self._store.get(key)).entry
@@ -149,6 +150,7 @@ class TypedStore(Generic[T]):
             if entry is None:
                 result = await self._store.cas(key, raw, absent=True)
             else:
+                raw = with_unknown_fields(self._codec, entry.value, raw)
                 result = await self._store.cas(key, raw, revision=entry.modified, keep_lease=entry.lease != 0)
             if result.succeeded:
                 return after

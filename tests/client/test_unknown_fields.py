@@ -1,0 +1,47 @@
+"""`update` of a typed view keeps what a newer program has stored."""
+
+import dataclasses
+
+import msgspec
+import pydantic
+import pytest
+
+
+@dataclasses.dataclass
+class Line:
+    count: int
+
+
+FIELDS = {"name": str, "lines": list[Line], "notes": dict[str, Line]}
+KINDS = [
+    dataclasses.make_dataclass("Order", FIELDS.items()),
+    msgspec.defstruct("Order", FIELDS.items()),
+    pydantic.create_model("Order", **{name: (kind, ...) for name, kind in FIELDS.items()}),
+]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_an_update_keeps_unknown_fields_at_every_depth(kv, kind):
+    def change(order):
+        order.name = "b"
+        order.lines = [order.lines[1], order.lines[0], Line(9)]
+        del order.notes["gone"]
+        return order
+
+    lines = '[{"count":1,"x":1},{"count":2,"x":2},{"count":3,"x":3}]'
+    notes = '{"gone":{"count":1},"kept":{"count":1,"x":4}}'
+    await kv.put("order", f'{{"name":"a","lines":{lines},"notes":{notes},"price":1.10}}')
+    await kv.typed(kind).update("order", change)
+    assert (await kv.get("order")).value == (
+        b'{"name":"b","lines":[{"count":2,"x":2},{"count":1,"x":1},{"count":9,"x":3}],'
+        b'"notes":{"kept":{"count":1,"x":4}},"price":1.10}'
+    )
+
+
+async def test_another_alias_does_not_override_the_new_value(kv):
+    class Renamed(pydantic.BaseModel):
+        new: int = pydantic.Field(validation_alias=pydantic.AliasChoices("old", "new"))
+
+    await kv.put("k", '{"old": 1}')
+    await kv.typed(Renamed).update("k", lambda _: Renamed(new=2))
+    assert (await kv.typed(Renamed).get("k")).new == 2
