@@ -200,6 +200,8 @@ class _Reader:
         if writer == ETCD and not (self._format or has_values):
             problem = "has no value, nor has any other key. etcd omits empty values, and `etcdctl get --keys-only`"
             raise BadLine(number, f"{which}{problem} omits all. If the values are empty, use --format etcd")
+        if not writers and "type" not in document and isinstance(document.get("value"), int | float | list | dict):
+            document = {**document, "value": json.dumps(document["value"], ensure_ascii=False)}
         line = _line(import_formats.converted(document, writer), number, which)
         if not writers:
             self._remarks.note_unmarked(line.value)
@@ -242,8 +244,8 @@ def _blob(document: Mapping[str, Any], name: str, number: int, which: str) -> by
             problem = (
                 f"is the error message of an export that failed, so the file is incomplete: {shown(document['error'])}"
             )
-        elif not given and name == "key" and all(isinstance(value, str) for value in document.values()):
-            problem += ": convert an object of keys and values with `jq 'to_entries[]'`"
+        elif not given and name == "key":
+            problem += ": for an object of keys and values, use --format settings or `jq 'to_entries[]'`"
         raise BadLine(number, which + problem)
     content = document[given[0]]
     if not isinstance(content, str):

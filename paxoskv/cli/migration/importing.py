@@ -20,6 +20,7 @@ from paxoskv.cli.common.options import ClientOptions, client_options, shown, sta
 from paxoskv.cli.common.output import count_text, print_document, print_message
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import perform
+from paxoskv.cli.migration import import_settings
 from paxoskv.cli.migration.from_etcd.command import EtcdOptions, import_from_etcd
 from paxoskv.cli.migration.import_formats import MARKS
 from paxoskv.cli.migration.import_parser import BadLine, Line, Remarks, WrongFile, read_entries
@@ -62,8 +63,8 @@ class Rules(NamedTuple):
 @click.option("--prefix", default="", metavar="TEXT", help="Add this prefix to every key.")
 @click.option(
     "--format",
-    type=click.Choice(list(MARKS)),
-    help="Source of the file: `consul kv export`, `etcdctl -w json` or paxoskv (default: detected).",
+    type=click.Choice([*MARKS, import_settings.FORMAT]),
+    help="Source of the file: `consul kv export`, `etcdctl -w json`, paxoskv or settings (default: detected).",
 )
 @click.option("--from-line", type=click.IntRange(min=1), default=1, metavar="N", help="Skip the lines before N.")
 @click.option("--from-etcd", metavar="HOST:PORT,...", help="Copy a running etcd instead, and follow it until Ctrl-C.")
@@ -90,7 +91,7 @@ def import_command(
     """Import keys from the output of `export` or `range -o json`. A FILE of - is standard input.
 
     Exports from Consul, etcd and Redis work too: see `paxoskv docs export`. Keys get new revisions and versions. Any
-    other field that is not imported is reported.
+    other field that is not imported is reported. A JSON or TOML file of settings is written in one revision.
 
     You can repeat the command after any failure, and no key is written twice. Without --overwrite, a key with a
     different value is left unchanged and the exit code is 1. Keys in FILE that had a lease become permanent, and so do
@@ -99,6 +100,7 @@ def import_command(
     \b
       paxoskv import monday.jsonl
       paxoskv export a/ | paxoskv import - --strip-prefix a/ --prefix b/
+      paxoskv import settings.toml --prefix web/ --overwrite
       paxoskv import --from-etcd 10.0.0.1:2379,10.0.0.2:2379
     """
     if (path is None) == (etcd["from_etcd"] is None):
@@ -110,7 +112,28 @@ def import_command(
     if any(etcd.values()):
         raise click.UsageError("--once, --delete, --keep-revision and the --etcd options need --from-etcd.")
     rules = Rules(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line, keep_ttl)
+    if format == import_settings.FORMAT or (format is None and import_settings.is_settings(path)):
+        return _import_settings(client, path, rules)
     return _import_file(client, path, format, rules)
+
+
+def _import_settings(client: ClientOptions, path: str, rules: Rules) -> int:
+    if rules.keep_ttl or rules.skip_leased or rules.strip or rules.from_line > 1:
+        raise click.UsageError("--keep-ttl, --skip-leased, --strip-prefix and --from-line do not apply to settings.")
+    prefix = rules.add + b"/" * rules.add.decode(errors="replace")[-1:].isalnum()  # as `Settings` reads a prefix
+
+    async def run(kv: Store) -> _Import:
+        work = _Import(kv, rules, ProgressLine())
+        work.counts, kept = await import_settings.write_settings(kv, values, rules.overwrite)
+        work.kept = kept[:KEPT_SHOWN]
+        return work
+
+    with ExitStack() as stack:
+        try:
+            values = {prefix + key: value for key, value in import_settings.read_settings(_opened(path, stack)).items()}
+            return _print(client, perform(client, run), [])
+        except (WrongFile, NotText) as error:
+            raise Failure(USAGE, "wrong_file", f"{path} cannot be imported: {error}") from None
 
 
 def _import_file(client: ClientOptions, path: str, format: str | None, rules: Rules) -> int:

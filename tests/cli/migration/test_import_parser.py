@@ -87,7 +87,7 @@ def test_blank_lines_mean_nothing_and_are_counted() -> None:
         ('{"key": "a"}', 'line 1: has neither "value"'),
         ('{"key": "a", "value": null}', 'line 1: has neither "value"'),
         ('{"key": "", "value": "1"}', "line 1: has an empty key"),
-        ('{"key": "a", "value": 1}', "line 1: .* is not a string"),
+        ('{"key": "a", "value": 1, "created": 1}', "line 1: .* is not a string"),
         ('{"key": "a", "value": "1", "value_base64": "AA=="}', "line 1: has both"),
         ('{"key": "a", "value_base64": "?"}', "line 1: .* cannot be read"),
         ('{"key": "a", "value": "\\ud800"}', "line 1: .* cannot be read"),
