@@ -10,7 +10,10 @@ FOLDER = b"/.job.done/"
 """Follows the name of a job in the keys that outlast its runs."""
 LAST = FOLDER + b"last"
 
-_BYTES_MAX = 8192
+SCANNED_KEYS_MAX = 100_000
+"""Jobs that are not running are found by a scan, which is made only among this many keys."""
+
+RECORD_BYTES_MAX = 8192
 _TIME_S_MAX = 2.5e11
 """Later times have no date."""
 
@@ -33,7 +36,7 @@ class JobRun(NamedTuple):
 
 def parse_run(value: bytes) -> JobRun | None:
     """Return the run in a value, or None if it is none. Any writer of the store may have put it there."""
-    if len(value) > _BYTES_MAX:
+    if len(value) > RECORD_BYTES_MAX:
         return None
     try:
         fields = msgspec.json.decode(value, type=dict)

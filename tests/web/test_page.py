@@ -218,3 +218,13 @@ async def test_a_key_that_expires_says_when_and_then_that_it_has(stage: Stage) -
         await stage.kv.touch("soon/a", 0.1)
         await tab.sees("does not exist", "#entry")
         await tab.sees("expired", ".history")
+
+
+async def test_the_last_run_of_a_job_is_shown_as_text(stage: Stage) -> None:
+    async def fail() -> None:
+        raise OSError("<b>full</b>")
+
+    with pytest.raises(OSError, match="full"):
+        await paxoskv.PeriodicJob(stage.kv, "report", 60).run(fail)
+    async with stage.tab("#locks") as tab:
+        await tab.sees("failed: OSError: <b>full</b>")

@@ -14,9 +14,11 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import blob_field, print_document, print_message, table
 from paxoskv.cli.common.runner import perform
+from paxoskv.cli.data.jobs import last_runs
 from paxoskv.client import Client, ops
 from paxoskv.client.recipes.listing import lines_below, lines_of
 from paxoskv.kv.holders import VALUE_BYTES, Line, Party
+from paxoskv.kv.job_runs import JobRun
 from paxoskv.kv.lines import KINDS
 
 Placed = tuple[Line, Party]
@@ -30,20 +32,25 @@ def locks_command(client: ClientOptions, prefix: str) -> int:
 
     That is locks of all kinds, elections and jobs, and also barriers, members of partitioners and claims of queues.
     Only what you may read is listed, with the first 200 holders of each. `paxoskv lock --who NAME` also lists the
-    waiters.
+    waiters. The last run of each job follows.
     """
 
-    async def listed(kv: Client) -> list[Line]:
-        return [line async for line in lines_below(kv, os.fsencode(prefix))]
+    async def listed(kv: Client) -> tuple[list[Line], dict[bytes, JobRun]]:
+        return [line async for line in lines_below(kv, os.fsencode(prefix))], await last_runs(kv, os.fsencode(prefix))
 
-    found = perform(client, listed)
+    found, runs = perform(client, listed)
     if client.as_json:
-        print_document({"locks": list(map(_line_document, found)), "count": len(found)})
-    elif found:
+        jobs = [{**blob_field("name", name), **run._asdict()} for name, run in runs.items()]
+        print_document({"locks": list(map(_line_document, found)), "count": len(found), "jobs": jobs})
+        return DONE
+    if found:
         rows = [_row(line, party) for line in found for party in line.parties if party.is_holder]
         click.echo(table([("NAME", "KIND", "TOKEN", "HOLDER", "SINCE", "WAITING", "VALUE"), *rows]))
     else:
         print_message("nothing is held")
+    if runs:
+        rows = [_run_row(name, run) for name, run in runs.items()]
+        click.echo("\n" * bool(found) + table([("JOB", "LAST RUN", "TOOK", "RUNNER", "OUTCOME"), *rows]))
     return DONE
 
 
@@ -141,6 +148,12 @@ def _row(line: Line, party: Party) -> Sequence[str]:
     return _text(line.name), line.kind, str(party.token), process, since, str(line.waiting), value
 
 
+def _run_row(name: bytes, run: JobRun) -> Sequence[str]:
+    runner = f"{_text(run.host.encode())} process {run.pid}"
+    outcome = f"failed: {_text(run.error.encode())}" if run.error else "done"
+    return _text(name), _time(run.started_s), f"{run.duration_s:.1f} s", runner, outcome
+
+
 def _described(line: Line, party: Party) -> str:
     """Return `TOKEN  VALUE  (KIND, PROCESS, since TIME)`. Without a value, the process takes its place."""
     process, since = _process(line, party), _since(party)
@@ -160,9 +173,11 @@ def _is_etcds(line: Line, party: Party) -> bool:
 
 
 def _since(party: Party) -> str:
-    if party.since_s is None:
-        return ""
-    return datetime.fromtimestamp(party.since_s, UTC).astimezone().isoformat(timespec="seconds")
+    return "" if party.since_s is None else _time(party.since_s)
+
+
+def _time(time_s: float) -> str:
+    return datetime.fromtimestamp(time_s, UTC).astimezone().isoformat(timespec="seconds")
 
 
 def _text(data: bytes) -> str:

@@ -1,4 +1,4 @@
-"""Periodic jobs on the command line: how `lock` runs one, and `rerun`."""
+"""Periodic jobs on the command line: how `lock` runs one, their last runs for `locks`, and `rerun`."""
 
 from __future__ import annotations
 
@@ -12,11 +12,13 @@ import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
-from paxoskv.cli.common.output import blob_field, print_result
+from paxoskv.cli.common.output import blob_field, print_message, print_result
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client, PeriodicJob, ops
 from paxoskv.client.recipes.job_records import Records
 from paxoskv.client.recipes.line import directory
+from paxoskv.errors import PermissionDenied
+from paxoskv.kv.job_runs import LAST, SCANNED_KEYS_MAX, JobRun, parse_run
 
 
 @dataclass
@@ -67,6 +69,20 @@ class CommandJob:
 
     def _stop(self) -> None:
         self._is_stopped = True
+
+
+async def last_runs(kv: Client, prefix: bytes) -> dict[bytes, JobRun]:
+    """Return the last runs of the jobs whose names begin with a prefix, or say why they are left out."""
+    try:
+        if (await kv.count(prefix)).keys > SCANNED_KEYS_MAX:
+            print_message(f"last runs of jobs are not listed among more than {SCANNED_KEYS_MAX} keys: give a PREFIX")
+            return {}
+        keys = [entry.key async for entry in kv.scan(prefix, keys_only=True) if entry.key.endswith(LAST)]
+    except PermissionDenied:
+        print_message("last runs of jobs are not listed: give a PREFIX whose keys you may read")
+        return {}
+    entries = (await kv.get_many(keys)).entries
+    return {key.removesuffix(LAST): run for key, entry in entries.items() if (run := parse_run(entry.value))}
 
 
 @click.command("rerun")

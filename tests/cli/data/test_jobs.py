@@ -7,8 +7,10 @@ import signal
 
 import pytest
 
+import paxoskv
 from paxoskv.cli.common import failures
-from tests.cli.conftest import ending, line
+from paxoskv.cli.data.jobs import last_runs
+from tests.cli.conftest import PATIENCE_S, ending, line
 
 YEARLY = ("lock", "--cron", "@yearly", "--timezone", "Asia/Tokyo", "nightly")
 
@@ -27,7 +29,8 @@ async def test_a_period_runs_again_only_when_a_person_asks(shell, spawn):
     assert (refused.code, "is running" in refused.err) == (failures.NOT_MET, True)
     running.send_signal(signal.SIGTERM)
     assert await ending(running) == (128 + signal.SIGTERM, b"", "")
-    assert b'"error":"exit code 143"' in (await shell("get", "nightly/.job.done/last")).out
+    async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
+        assert (await last_runs(kv, b"night"))[b"nightly"].error == "exit code 143"
 
 
 async def test_a_schedule_runs_each_period_once_and_outlasts_a_failure(spawn, tmp_path):
