@@ -232,7 +232,7 @@ class Machine(MachineState):
         chosen, options = (command.lease, command.options) if isinstance(command, schema.GrantWith) else (0, 0)
         if chosen in self._leases:
             return self._reply(LEASE_EXISTS)
-        if len(self._leases) >= self.caps.leases_max:
+        if self._has_most_leases():
             return self._reply(TOO_MANY_LEASES)
         lease = self._leases.grant(command.ttl_ms, self.now_ms, chosen, options & SHARED)
         self.rights.own(None if options & SHARED else command.user, LEASE, lease)
@@ -241,7 +241,7 @@ class Machine(MachineState):
     def _acquire(self, command: schema.Acquire) -> Reply:
         if command.lease in self._leases:
             return self._reply(LEASE_EXISTS)
-        if len(self._leases) >= self.caps.leases_max:
+        if self._has_most_leases():
             return self._reply(TOO_MANY_LEASES)
         ahead = (self._line_for(command.user, command.line),) if command.line else ()
         self._leases.grant(command.ttl_ms, self.now_ms, command.lease, origin=command.origin)
@@ -252,6 +252,9 @@ class Machine(MachineState):
             return self._reply(code, *values)
         succeeded, results = values
         return self._reply(APPLIED, succeeded, results + ahead)
+
+    def _has_most_leases(self) -> bool:
+        return len(self._leases) >= self.caps.leases_max
 
     def _line_for(self, user: str | None, directory: bytes) -> tuple[bytes, ...] | None:
         """Return the keys of a short line, or None for a long one, or one that a user may not read."""

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from scripts.measure import loads, page, recovery, size
+from scripts.measure import loads, locks, page, recovery, size
 from scripts.measure.meters import require_proc
 from scripts.measure.results import Results, Table
 from scripts.measure.rigs import OPERATIONS, Work
@@ -37,7 +37,7 @@ output_option = click.option("-o", "--output", type=click.Choice(["text", "json"
 
 @click.group()
 def main() -> None:
-    """Measure paxoskv on this machine, with throwaway clusters. `page` runs the other commands, except `size`."""
+    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `locks` and `size`."""
     require_proc()
 
 
@@ -84,6 +84,24 @@ for _name, _comparison in loads.COMPARISONS.items():
 def recovery_command(rounds: int | None, parent: Path, output: str) -> None:
     """Measure a failover, and the start of an embedded node."""
     _show(recovery.measure(parent, rounds or recovery.ROUNDS), output)
+
+
+@main.command("locks")
+@click.option("--rival", "rivals", type=click.Choice(locks.RIVALS), multiple=True, default=locks.RIVALS)
+@click.option("--write", is_flag=True, help="Put the table into docs/speed.md.")
+@rounds_option
+@seconds_option
+@etcd_option
+@dir_option
+@output_option
+def locks_command(write: bool, rounds: int | None, output: str, **options: Any) -> None:
+    """Measure locks from Python, beside etcd, ZooKeeper and Redis. --rival chooses some of them."""
+    table = locks.measure(rounds=rounds or locks.ROUNDS, **options)
+    _show(table, output)
+    if write:
+        results = page.read(page.ROOT / page.RESULTS)
+        results.tables["locks"] = table
+        _publish(results)
 
 
 @main.command("size")

@@ -16,6 +16,7 @@ import msgspec
 from scripts.etcd.tools import output
 from scripts.measure.chart import chart
 from scripts.measure.loads import COMPARISONS
+from scripts.measure.locks import IN_PUTS
 from scripts.measure.results import OURS, Results, Spread, Table, rounded
 from scripts.measure.rigs import Work
 
@@ -25,6 +26,7 @@ HEADINGS = {
     "etcd": "The same program against both",
     "compare": "Each with its own client",
     "bare": "Beside a bare pipeline",
+    "locks": "Locks from Python",
     "recovery": "Failover and start",
     "size": "A large state",
 }
@@ -37,7 +39,9 @@ LINE_WIDTH = 120
 
 
 def markdown(table: Table) -> str:
-    """Return a table for people. If it has several rivals, there is one table for each."""
+    """Return a table for people. If it has several rivals, there is one table for each, except for locks."""
+    if IN_PUTS in table.rows:
+        return _ratios(table)
     return "\n".join(_beside(table, rival) for rival in table.rivals) or _beside(table, None)
 
 
@@ -112,6 +116,16 @@ def _beside(table: Table, rival: str | None) -> str:
                 line += [f"{rounded(ours.median)} ({rounded(ours.least)} to {rounded(ours.most)})"]
                 line += ["", ""] if rival else []
         lines.append(line)
+    return _table(head, lines)
+
+
+def _ratios(table: Table) -> str:
+    """Return our figures, and their ratios to all rivals."""
+    head = ["per second", OURS, *(f"times {table.labels[rival]}" for rival in table.rivals)]
+    lines = []
+    for row in table.rows:
+        ratios = [table.ratio(row, rival, "value") for rival in table.rivals]
+        lines.append([row, rounded(table.spread(row, OURS, "value").median), *(_ratio(one) for one in ratios if one)])
     return _table(head, lines)
 
 

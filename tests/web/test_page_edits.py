@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 
 import pytest
 
+import paxoskv
 from tests.web.browser import CHROMIUM
 from tests.web.conftest import Stage
 
@@ -37,6 +39,20 @@ async def test_a_new_key_whose_name_is_changed_leaves_the_other_one_alone(stage:
         await tab.sees("mine", "#entry pre")
         assert (await value(stage, "new/a"), await value(stage, "new/b")) == (b"old", b"mine")
         await tab.until("document.activeElement.id === 'edit'")  # the focus returns to where it was
+
+
+async def test_a_lock_shows_its_process_and_is_freed_after_a_question(stage: Stage) -> None:
+    lock = paxoskv.Lock(stage.kv, "stuck", ttl_s=600)
+    await lock.acquire()
+    async with stage.tab("#locks?text=stuck", "ana") as tab:
+        await tab.sees(f"process {os.getpid()}", ".holder")
+        await tab.click(".holder button", "Free")
+        await tab.sees("may still be working", "#dialog")
+        assert lock.is_held
+        await tab.click("#dialog .danger")
+        await asyncio.wait_for(lock.lost.wait(), 60)
+    with pytest.raises(paxoskv.LeaseLost):
+        await lock.release()
 
 
 async def test_typed_text_waits_while_people_look_elsewhere(stage: Stage) -> None:

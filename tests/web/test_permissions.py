@@ -72,7 +72,7 @@ OWN = {
     protocol.HISTORY: each(KEYS, READ, lambda key: (FRESH, key, 0, 10)),
     protocol.LS: each(PREFIXES, READ, lambda prefix: (FRESH, prefix, b"", 10)),
     protocol.SIZES: each(PREFIXES, READ, lambda prefix: (FRESH, prefix, b"", 10)),
-    protocol.HOLDERS: [],  # no node serves it yet
+    protocol.HOLDERS: each(PREFIXES, READ, lambda prefix: (prefix, b"", 0)),
     protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
     protocol.LEASE: once(ADMIN, (FRESH, 7)),  # not the user's own
     protocol.FOLLOW: once(ANYBODY, ((7).to_bytes(8, "little"),)),

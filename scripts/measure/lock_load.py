@@ -1,0 +1,104 @@
+"""One caller of one store, through its usual Python client: python lock_load.py STORE ENDPOINTS
+
+Each line on stdin is `OPERATION SECONDS`. The answer is a line with the number of calls per second.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from importlib import import_module
+from typing import Any, NamedTuple
+
+VALUE = b"v" * 256
+TTL_S = 10
+
+
+class Calls(NamedTuple):
+    """What is measured of a blocking client."""
+
+    put: Callable[[], object]
+    get: Callable[[], object]
+    lock: Callable[[], object]
+
+
+def _taking(lock: AbstractContextManager[Any]) -> Callable[[], None]:
+    def take() -> None:
+        with lock:
+            pass
+
+    return take
+
+
+def _paxoskv(endpoints: str) -> Calls:
+    sync = import_module("paxoskv.sync")
+    kv = sync.connect(endpoints, timeout_s=60).open()
+    return Calls(lambda: kv.put("key", VALUE), lambda: kv.get("key"), _taking(sync.Lock(kv, "lock", ttl_s=TTL_S)))
+
+
+def _zookeeper(endpoint: str) -> Calls:
+    zk = import_module("kazoo.client").KazooClient(endpoint)
+    zk.start(60)
+    zk.ensure_path("/key")
+    return Calls(lambda: zk.set("/key", VALUE), lambda: zk.get("/key"), _taking(zk.Lock("/lock")))
+
+
+def _redis(endpoint: str) -> Calls:
+    redis = import_module("redis").Redis.from_url(f"redis://{endpoint}")
+    return Calls(lambda: redis.set("key", VALUE), lambda: redis.get("key"), _taking(redis.lock("lock", timeout=TTL_S)))
+
+
+def _answer(line: object) -> None:
+    sys.stdout.write(f"{line}\n")
+    sys.stdout.flush()
+
+
+def _turns() -> Iterator[tuple[str, Iterator[None]]]:
+    """Yield each operation, with an iterator that ends with its turn and then prints the rate."""
+
+    def calls(seconds: float) -> Iterator[None]:
+        began_s, count = time.monotonic(), 0
+        while time.monotonic() - began_s < seconds:
+            yield
+            count += 1
+        _answer(count / (time.monotonic() - began_s))
+
+    _answer("ready")
+    for line in sys.stdin:
+        operation, seconds = line.split()
+        yield operation, calls(float(seconds))
+
+
+async def _etcd(endpoint: str) -> None:
+    host, port = endpoint.split(":")
+    async with import_module("aetcd").Client(host, int(port)) as etcd:
+
+        async def lock() -> None:
+            held = etcd.lock(b"lock", ttl=TTL_S)
+            if not await held.acquire(timeout=60):
+                raise TimeoutError("etcd's lock was not acquired")
+            await held.release()
+
+        calls = {"put": lambda: etcd.put(b"key", VALUE), "get": lambda: etcd.get(b"key"), "lock": lock}
+        for operation, turn in _turns():
+            for _ in turn:
+                await calls[operation]()
+
+
+def main(store: str, endpoints: str) -> None:
+    """Take turns until stdin ends."""
+    if store == "etcd":
+        asyncio.run(_etcd(endpoints))
+        return
+    calls = {"paxoskv": _paxoskv, "zookeeper": _zookeeper, "redis": _redis}[store](endpoints)
+    for operation, turn in _turns():
+        call = getattr(calls, operation)
+        for _ in turn:
+            call()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,105 @@
+"""Locks from Python: our blocking client beside aetcd on etcd, kazoo on ZooKeeper, and redis-py on one Redis."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import click
+
+from paxoskv.launcher.ports import LOOPBACK, Ports
+from scripts.cluster import NODES, cluster, wait_for
+from scripts.etcd.servers import etcd_cluster
+from scripts.etcd.tools import program
+from scripts.measure.loads import etcd_label
+from scripts.measure.results import OURS, Table
+from scripts.measure.rigs import HERE, _process, _read_line
+
+ROUNDS = 6
+RIVALS = ("etcd", "zookeeper", "redis")
+CONTENDERS = 4
+FREE = "take and release a free lock"
+ROWS = {"put": ("put", 1), "get": ("get", 1), FREE: ("lock", 1), "one lock among four processes": ("lock", CONTENDERS)}
+"""The operation of each row, and how many processes repeat it."""
+IN_PUTS = "the time of a free lock, in puts"
+ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
+
+Loads = Sequence["subprocess.Popen[str]"]
+
+
+def measure(parent: Path, rounds: int, seconds: float, etcd: str, rivals: Sequence[str]) -> Table:
+    """Return the calls per second of each store. All run at once, and take turns."""
+    labels = {OURS: OURS, "zookeeper": "kazoo on ZooKeeper", "redis": "redis-py on one Redis"}
+    labels["etcd"] = f"aetcd on {etcd_label(etcd)}" if "etcd" in rivals else ""
+    table = Table({side: labels[side] for side in (OURS, *rivals)})
+    table.rows = {row: {side: [] for side in table.labels} for row in (*ROWS, IN_PUTS)}
+    with ExitStack() as stack:
+        loads = {side: _loads(stack, side, _start(stack, side, parent, etcd)) for side in table.labels}
+        for number in range(1 + rounds):  # the first round warms up, which Java needs most
+            for side, processes in loads.items():
+                rates = {row: _turn(processes[:count], op, seconds) for row, (op, count) in ROWS.items()}
+                rates[IN_PUTS] = rates["put"] / rates[FREE]
+                for row, rate in rates.items() if number else ():
+                    table.rows[row][side].append({"value": float(f"{rate:.4g}")})
+    return table
+
+
+def _turn(processes: Loads, operation: str, seconds: float) -> float:
+    for process in processes:
+        print(operation, seconds, file=process.stdin, flush=True)
+    return sum(float(_read_line(process)) for process in processes)
+
+
+def _loads(stack: ExitStack, side: str, endpoints: str) -> Loads:
+    command = sys.executable, str(HERE / "lock_load.py"), side, endpoints
+    processes = [stack.enter_context(_process(*command)) for _ in range(CONTENDERS)]
+    for process in processes:
+        _read_line(process)
+    return processes
+
+
+def _start(stack: ExitStack, side: str, parent: Path, etcd: str) -> str:
+    """Run a store until the stack closes. Return where its client connects, which for a rival is the leader."""
+    if side == OURS:
+        return stack.enter_context(cluster(parent)).endpoints
+    if side == "etcd":
+        return stack.enter_context(etcd_cluster(parent, etcd, len(NODES))).leader
+    directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=f".{side}-", dir=parent)))
+    ports = Ports()
+    stack.callback(ports.release)
+    if side == "zookeeper":
+        return _zookeeper(stack, directory, ports)
+    port = ports.take()
+    flags = "--bind", LOOPBACK, "--port", str(port), "--dir", str(directory), "--logfile", "redis.log"
+    stack.enter_context(_process(program("redis-server", "redis-server"), *flags))
+    wait_for("Redis", lambda: b"PONG" in _ask(port, b"PING\r\n"))
+    return f"{LOOPBACK}:{port}"
+
+
+def _zookeeper(stack: ExitStack, directory: Path, ports: Ports) -> str:
+    if not ZOOKEEPER.exists():
+        raise click.ClickException(f"there is no {ZOOKEEPER}; on Debian: apt install zookeeper")
+    members = [f"server.{node}={LOOPBACK}:{ports.take()}:{ports.take()}" for node in NODES]
+    served = [ports.take() for _ in NODES]
+    for node, port in zip(NODES, served, strict=True):
+        (data := directory / str(node)).mkdir()
+        (data / "myid").write_text(str(node))
+        own = [f"dataDir={data}", f"clientPort={port}", f"clientPortAddress={LOOPBACK}", "admin.enableServer=false"]
+        (data / "zoo.cfg").write_text("\n".join(["tickTime=2000", "initLimit=30", "syncLimit=10", *own, *members]))
+        main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+        stack.enter_context(_process(program("java", "zookeeper"), "-cp", str(ZOOKEEPER), main, str(data / "zoo.cfg")))
+    leader = wait_for("ZooKeeper", lambda: next((one for one in served if b"Mode: leader" in _ask(one, b"srvr")), None))
+    return f"{LOOPBACK}:{leader}"
+
+
+def _ask(port: int, question: bytes) -> bytes:
+    """Return the start of a server's answer, or nothing if it does not listen yet."""
+    with suppress(OSError), socket.create_connection((LOOPBACK, port), timeout=5) as connection:
+        connection.sendall(question)
+        return connection.recv(4096)
+    return b""
