@@ -168,7 +168,6 @@ def test_imports_run_downward_only() -> None:
         ("paxoskv.cli.data.keys", "paxoskv.client.recipes paxoskv.node paxoskv.paxos sqlite3"),
         ("paxoskv.cli.admin.node, paxoskv.node.process.main", "paxoskv.client paxoskv.web importlib.metadata"),
         ("paxoskv.web.page", "paxoskv.client.recipes"),
-        ("paxoskv.web.page", "paxoskv.client.recipes"),
         ("paxoskv.web", "aiohttp prometheus_client paxoskv.client"),
     ],
 )

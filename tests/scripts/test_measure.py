@@ -129,7 +129,9 @@ def test_every_operation_is_measured_beside_etcd_and_another_build(measure, comm
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("arguments", [["recovery"], ["locks", "--seconds=0.1", "--rival=etcd"], ["size", "--keys=100", "--no-rival"]])
+@pytest.mark.parametrize(
+    "arguments", [["recovery"], ["locks", "--seconds=0.1", "--rival=etcd"], ["size", "--keys=100", "--no-rival"]]
+)
 def test_single_figures_are_measured(measure, arguments):
     rows = measure(*arguments)
     assert min(row["paxoskv"]["value"]["median"] for name, row in rows.items() if "further memory" not in name) > 0
