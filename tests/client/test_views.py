@@ -9,6 +9,7 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import JSON, ops
+from paxoskv.client.calls import ranges
 from paxoskv.errors import BadRequest, GuardFailed, NotANumber, OutcomeUnknown, Unavailable
 from paxoskv.net import protocol
 from tests.client import serving
@@ -230,3 +231,14 @@ async def test_a_sorted_range_is_the_same_in_pages_and_in_a_transaction(node, mo
         4,
         len(expected) < 4,
     )
+
+
+async def test_a_sorted_range_with_a_large_limit_takes_linear_work(node, monkeypatch):
+    monkeypatch.setattr(serving, "PAGE_KEYS_MAX", 4)
+    sizes = []
+    monkeypatch.setattr(ranges, "sorted", lambda some, **how: sizes.append(len(some)) or sorted(some, **how), False)
+    async with client.connect(node.endpoint) as kv:
+        await kv.put_all({f"{number:03}": f"{999 - number}" for number in range(200)})
+        found = await kv.sorted_range("", by="value", limit=50)
+    assert [one.key for one in found.entries] == [b"%03d" % number for number in range(199, 149, -1)]
+    assert 200 <= sum(sizes) < 2 * 200
