@@ -21,6 +21,8 @@ from paxoskv.proof.simulator.users import OPERATOR
 from paxoskv.proof.simulator.world import Violation
 
 SPARE_PORTS = range(6001, 6006)
+SKIPPED_TO = 1000
+"""A node's number is also that of its host, and clients have hosts up to 200. So new nodes come after this one."""
 LOOK_S = 0.02
 PATIENCE_S = 90.0
 KILLS_SHARE = 0.15
@@ -37,6 +39,7 @@ class Machine:
         self._scene = scene
         self._waiter: Process | None = None
         self._told: object = None
+        self._directories = 0
 
     def __repr__(self) -> str:
         server = self.node and self.node.server
@@ -70,6 +73,7 @@ class Machine:
 
     def wipe(self) -> None:
         """Delete the directory."""
+        self._directories += 1
         if self.node is not None:
             self._scene.cluster.vanish(self.node)
             self.node = None
@@ -90,7 +94,8 @@ class Machine:
     async def _join(self) -> None:
         through = tuple(address for address in self.listed if address != self.address)
         request = JoinRequest(self.address, through, has_lost=True, is_obsolete=self.is_obsolete, is_replica=True)
-        joined = await _wait_for_answer(request, self._scene.world.tell)
+        incarnation = f"incarnation-{self.address}-{self._directories}"
+        joined = await _wait_for_answer(request._replace(incarnation=incarnation), self._scene.world.tell)
         self.wipe()
         self.node = self._scene.cluster.let_in(self.address, joined)
 
@@ -119,6 +124,7 @@ class Orchestrator:
         cluster, rng = self._scene.cluster, self._rng
         for machine in self._running:
             machine.start(self._addresses)
+        self._skip_numbers()
         self._check()
         goal, deploys = len(cluster.disks) + replacements, list[Callable[[bool], None]]()
         while len(cluster.disks) < goal:
@@ -129,6 +135,12 @@ class Orchestrator:
             self._check()
         for machine in self._spare:
             machine.wipe()
+
+    def _skip_numbers(self) -> None:
+        address = f"127.0.0.1:{SPARE_PORTS.stop}"
+        self._scene.network.hosts[SPARE_PORTS.stop] = OPERATOR
+        self._operate(ChangeRequest(ADD, SKIPPED_TO, address), lambda: address in self._members())
+        self._operate(ChangeRequest(REMOVE, SKIPPED_TO), lambda: address not in self._members())
 
     @property
     def _addresses(self) -> list[str]:
