@@ -108,7 +108,7 @@ async def test_a_leader_hands_over_during_a_reload_and_can_lead_again(replicas: 
     master = await asyncio.create_subprocess_exec("sleep", "600")
     replicas.push_async_callback(master.wait)
     replicas.callback(master.kill)
-    monkeypatch.setattr(attachment, "_master", lambda: master.pid)
+    monkeypatch.setattr(attachment, "master_pid", lambda: master.pid)
     await replicas.start(0, 1, 2)
     for kv in replicas.kv.values():
         await kv.put("k", "v")
