@@ -25,19 +25,23 @@ class Unchanged:
 
 
 class Mirror:
-    """The entries at `revision`, which never goes backward.
+    """The entries at `revision`, which never goes backward while it is open.
 
     what: the owner's name in messages. first_revision: that of the first state loaded, None until then.
     unchanged: the present state, or the first one until that is loaded.
     """
 
     def __init__(self, kv: Store, prefix: bytes, what: str) -> None:
-        self.revision = 0
-        self.first_revision: int | None = None
-        self.unchanged = Unchanged(0)
         self._kv = kv
         self._prefix = prefix
         self._what = what
+        self._reset()
+
+    def _reset(self) -> None:
+        """Forget everything. The next opening may have another event loop, and even another cluster."""
+        self.revision = 0
+        self.first_revision: int | None = None
+        self.unchanged = Unchanged(0)
         self._entries: dict[bytes, Entry] = {}
         self._changed: dict[bytes, Entry | None] = {}
         self._moved = asyncio.Event()
@@ -45,8 +49,9 @@ class Mirror:
 
     async def open(self, may_begin_empty: bool) -> None:
         """Load the keys, and follow them from then on. Raises: Unavailable, unless it may begin empty."""
-        if self._task is not None:
-            raise RuntimeError(f"a {self._what} can only be entered once: create a new one")
+        if self.is_open:
+            raise RuntimeError(f"a {self._what} can only be entered once at a time: close it first")
+        self._reset()
         try:
             await self._load()
         except TEMPORARY as outage:

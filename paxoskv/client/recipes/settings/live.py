@@ -44,9 +44,12 @@ class _SettingsMirror(Mirror, Generic[T]):
 
     def __init__(self, kv: Store, prefix: bytes, fields: Fields[T]) -> None:
         super().__init__(kv, prefix, "settings object")
+        self._fields = fields
+
+    def _reset(self) -> None:
+        super()._reset()
         self.choice: Choice[T] | None = None
         self.error: PaxoskvError | None = None
-        self._fields = fields
         self._stored: Stored | None = None
         self._ignored: dict[str, tuple[bytes, list[str]]] = {}
         self._logged = ""
@@ -251,7 +254,7 @@ class Settings(Generic[T]):
         return await self.__aenter__()
 
     async def close(self) -> None:
-        """Stop following the settings. They cannot be read any more."""
+        """Stop following the settings. They cannot be read until they are opened again."""
         await self._mirror.close()
 
     @property
