@@ -1,0 +1,54 @@
+"""An embedded node reminds of an open upgrade, and finishes it only if a worker asks for that."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv.embedded import upgrading
+from paxoskv.embedded.control import Hello
+from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES
+from paxoskv.net import protocol
+from paxoskv.node.answers import Refusal
+
+TURNS = 100
+"""Of the event loop. They are enough for many checks."""
+
+
+class UpgradedNode:
+    """Node 1 of a cluster whose last member is upgraded after the first attempt to finish."""
+
+    def __init__(self, leader: int) -> None:
+        self.state = SimpleNamespace(features=PREVIOUS_FEATURES)
+        self.leadership = SimpleNamespace(node=1, leader=leader)
+        self.admin = self
+        self.attempts = 0
+
+    def report(self) -> dict:
+        return {"missing_features": sorted(FEATURES - self.state.features)}
+
+    async def probe(self) -> None:
+        pass
+
+    def finish_own_upgrade(self, done) -> None:
+        self.attempts += 1
+        if self.attempts == 1:
+            done(Refusal(protocol.NOT_CHANGED, "node 3 runs an older version", 0))
+        else:
+            self.state.features = FEATURES
+            done(False)
+
+
+@pytest.mark.parametrize(("is_asked", "leader", "attempts"), [(False, 1, 0), (True, 2, 0), (True, 1, 2)])
+async def test_only_a_leader_that_is_asked_finishes(monkeypatch, caplog, is_asked, leader, attempts) -> None:
+    monkeypatch.setattr(upgrading, "CHECK_S", 0)
+    node, workers = UpgradedNode(leader), SimpleNamespace(hellos=[Hello(), Hello(finishes_upgrade=is_asked)])
+    attending = asyncio.create_task(upgrading.attend(node, workers))
+    for _ in range(TURNS):
+        await asyncio.sleep(0)
+    assert (node.attempts, attending.done()) == (attempts, attempts > 0)
+    assert caplog.text.count("the upgrade is not finished") == 1
+    attending.cancel()
+    await asyncio.wait([attending])
