@@ -6,7 +6,8 @@ supervises another, and `kill -9` of any of them leaves nothing behind.
 
 Where to start reading: `client` (the call).
 
-- In the application: `attachment` (finds or starts the node, and relays its log).
+- In the application: `attachment` (finds or starts the node, and relays its log), `masters` (the server that keeps it),
+  `routes` (how the client reaches it), `readiness` (the gate of a deploy).
 - In the node's process: `__main__`, `workers` (the connections), `addresses` (default ports), `identity` (which member
   a directory is), `founding` (the rule for an empty directory), `founding_port` (its connections),
   `succession` (when the node yields to another version), `upgrading` (an open upgrade), `shared_memory` (the warning
