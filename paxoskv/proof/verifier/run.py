@@ -96,7 +96,7 @@ class Run:
             options.seed,
             options.settings,
             options.build,
-            has_http=options.etcd_clients > 0,
+            has_http=options.etcd_clients > 0 or any(fault.name == "memory" for fault in options.faults),
         )
         not_run = {
             one.name: unavailable(one, options.nodes, shim.trouble, options.has_recipes) for one in options.faults

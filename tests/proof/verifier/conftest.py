@@ -57,9 +57,9 @@ class Live:
 
 
 @asynccontextmanager
-async def live_cluster(root: Path, nodes: int) -> AsyncIterator[Live]:
+async def live_cluster(root: Path, nodes: int, has_http: bool = False) -> AsyncIterator[Live]:
     shim = await asyncio.to_thread(prepare, root)
-    cluster = await Cluster.found(root, nodes, shim, seed=1)
+    cluster = await Cluster.found(root, nodes, shim, seed=1, has_http=has_http)
     tasks: list[asyncio.Task[None]] = []
     try:
         for node in cluster.nodes:

@@ -5,15 +5,17 @@ from random import Random
 import pytest
 
 from paxoskv.proof.verifier.faults import FAULTS, memory
+from tests.proof.verifier.conftest import live_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.linux, pytest.mark.asyncio(loop_scope="module")]
 
 
-async def test_no_node_runs_out_of_memory_and_one_is_replaced(live, monkeypatch):
+async def test_no_node_runs_out_of_memory_and_one_is_replaced(tmp_path, monkeypatch):
     monkeypatch.setattr(memory, "ALONE_S", 1.0)
     monkeypatch.setattr(memory, "FULL_S", 1.0)
     monkeypatch.setattr(memory, "WAYS", {name: memory.WAYS[name] for name in ("leases", "kept replies")})
-    async with FAULTS["memory"].inject(live.stage, Random(1)) as hit:
-        assert "300 MiB" in hit
-    assert live.cluster.nodes[-1] == 4
-    await live.is_sound()
+    async with live_cluster(tmp_path, 3, has_http=True) as live:
+        async with FAULTS["memory"].inject(live.stage, Random(1)) as hit:
+            assert "300 MiB" in hit
+        assert live.cluster.nodes[-1] == 4
+        await live.is_sound()

@@ -13,6 +13,7 @@ from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed import changes
 from paxoskv.proof.testbed.builds import NEXT
 from paxoskv.proof.testbed.fillers import LARGE_VALUES, LEASE_TTL_S, PREFIX, WAYS, Way, empty, write_forever
+from paxoskv.proof.verifier import large_answers
 from paxoskv.proof.verifier.faults.base import Lane, fault, in_background
 from paxoskv.proof.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
 
@@ -21,6 +22,8 @@ ALONE_S = 30.0
 """If a writer has not filled the store by then, large values fill the rest while it continues."""
 FULL_S = 5.0
 """The store is full for this long before a node is killed."""
+READING_S = 3.0
+"""Clients read and watch the store for this long, both before and after it is emptied."""
 LOCK_TTL_S = 30.0
 
 
@@ -45,8 +48,9 @@ async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
             connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv,
             Lock(kv, "memory", ttl_s=LOCK_TTL_S) as lock,
         ):
-            for name, way in WAYS.items():
+            for number, (name, way) in enumerate(WAYS.items()):
                 await _fill(stage, way, random, replaces=name == replacing)
+                await _empty(stage, number)
                 await kv.guarded(lock.guard).put(PREFIX, name)
     except (PaxoskvError, TimeoutError) as error:
         stage.surprise(f"with a memory limit, during {name}: {type(error).__name__}: {error}")
@@ -55,7 +59,7 @@ async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
-    """Fill the store, kill or replace a node while the writers go on, and empty the store. Raises: PaxoskvError."""
+    """Fill the store, and kill or replace a node while the writers go on. Raises: PaxoskvError."""
     cluster, is_full = stage.cluster, asyncio.Event()
     async with in_background(write_forever(cluster.endpoints, way, is_full)):
         with suppress(TimeoutError):
@@ -70,8 +74,19 @@ async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
                 await changes.add(cluster, CATCH_UP_TIMEOUT_S, victim)
             else:
                 await _restart(stage, victim)
-    async with connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv:  # it has no session yet
+
+
+async def _empty(stage: Stage, number: int) -> None:
+    """Empty the store while clients read and watch it through every port. Raises: PaxoskvError."""
+    cluster = stage.cluster
+    async with (
+        in_background(*large_answers.readers(cluster)),
+        connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv,  # it has no session yet
+    ):
+        await asyncio.sleep(READING_S)
+        await large_answers.delete(cluster, number)
         await empty(kv)
+        await asyncio.sleep(READING_S)
         await kv.put(PREFIX, bytes(1 << 20))
         await kv.revoke((await kv.grant(LEASE_TTL_S)).lease)
     await _all_catch_up(stage)

@@ -1,0 +1,100 @@
+"""Clients that ask every port of every node for large answers and events. They check nothing: no node may end."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import closing, suppress
+from functools import partial
+from typing import Any
+
+from paxoskv import connect
+from paxoskv.errors import PaxoskvError
+from paxoskv.etcd import client, messages as m, methods
+from paxoskv.etcd.methods import Method
+from paxoskv.grpc.client import connect as dial
+from paxoskv.grpc.protojson import to_json
+from paxoskv.grpc.status import RpcError
+from paxoskv.launcher.ports import LOOPBACK
+from paxoskv.net.protocol import prefix_end
+from paxoskv.proof.testbed.cluster import Cluster
+from paxoskv.proof.testbed.fillers import PREFIX
+
+WATCHERS = 2
+"""For each node and protocol. All but the first watch a range of their own, so that they can share nothing."""
+_PAUSE_S = 1.0
+_END = prefix_end(PREFIX)
+_FAILURES = (PaxoskvError, RpcError, OSError)
+
+
+def readers(cluster: Cluster) -> Iterator[Coroutine[object, object, None]]:
+    """Yield endless loops that read and watch all that the fillers have written."""
+    for endpoint in cluster.endpoints:
+        yield _repeat(partial(_scan, endpoint))
+        for _ in range(WATCHERS):
+            yield _repeat(partial(_watch, endpoint))
+    for port in _http_ports(cluster):
+        yield _repeat(partial(_http, port, b"GET /page/keys?flat=1", b""))
+        for ask in (_grpc, _json):
+            yield _repeat(partial(ask, port, methods.RANGE, m.RangeRequest(PREFIX, _END)))
+            for number in range(WATCHERS):
+                watch = m.WatchCreateRequest(PREFIX, _END + bytes(number), prev_kv=True)
+                yield _repeat(partial(ask, port, methods.WATCH, m.WatchRequest(watch)))
+
+
+async def delete(cluster: Cluster, number: int) -> None:
+    """Delete all keys of the fillers at once, and get their values. Each number takes the next node and protocol."""
+    if ports := _http_ports(cluster):
+        port, ask = ports[number % len(ports)], (_grpc, _json)[number % 2]
+        with suppress(*_FAILURES):  # a node may refuse, and the caller deletes what is left
+            await ask(port, methods.DELETE_RANGE, m.DeleteRangeRequest(PREFIX, _END, prev_kv=True))
+
+
+def _http_ports(cluster: Cluster) -> list[int]:
+    return cluster.http_ports if cluster.member(cluster.nodes[0]).addresses.http else []
+
+
+async def _repeat(ask: Callable[[], Awaitable[None]]) -> None:
+    task = asyncio.current_task()
+    assert task is not None, "this runs in a task"
+    while not task.cancelling():  # an error while a client closes may take the place of the cancellation
+        with suppress(*_FAILURES):
+            await ask()
+        await asyncio.sleep(_PAUSE_S)
+
+
+async def _scan(endpoint: str) -> None:
+    async with connect(endpoint) as kv:
+        async for _ in kv.scan(PREFIX):
+            pass
+
+
+async def _watch(endpoint: str) -> None:
+    async with connect(endpoint) as kv, kv.watch(prefix=PREFIX, previous=True) as watch:
+        async for _ in watch:
+            pass
+
+
+async def _grpc(port: int, method: Method[Any, Any], request: Any) -> None:
+    async with await dial(LOOPBACK, port) as channel:
+        if not method.has_responses:
+            await client.call(channel, method, request)
+            return
+        with client.stream(channel, method) as stream:
+            stream.send(request)
+            while not (await stream.receive()).canceled:
+                pass
+
+
+async def _json(port: int, method: Method[Any, Any], request: Any) -> None:
+    await _http(port, b"POST /v3/" + method.urls.split()[0].encode(), json.dumps(to_json(request)).encode())
+
+
+async def _http(port: int, target: bytes, body: bytes) -> None:
+    reader, writer = await asyncio.open_connection(LOOPBACK, port)
+    with closing(writer):
+        headers = b"Host: localhost\r\nConnection: close\r\nContent-Length: %d" % len(body)
+        writer.write(b"%b HTTP/1.1\r\n%b\r\n\r\n%b" % (target, headers, body))
+        while await reader.read(1 << 20):
+            pass
