@@ -31,20 +31,19 @@ class Followers:
         self._machine = machine
         self._of: WeakValueDictionary[int, Follower] = WeakValueDictionary()
 
-    def __len__(self) -> int:
-        return len(self._of)
-
     def follow(self, follower: Follower, leases: Iterable[int]) -> list[int]:
         """Return the number of keys of each lease, and notify the follower when it next loses one."""
         machine, counts = self._machine, []
         user = follower.caller.user_in(machine.rights)
-        machine.store.on_detached = self._on_detached  # the store may have been replaced since the last call
         for lease in leases:
             counts.append(len(machine.leased(lease)) if machine.may_use_lease(user, lease) else 0)
             if counts[-1]:
                 self._of[lease] = follower
+                machine.store.on_detached = self._on_detached  # the store may have been replaced since the last call
         return counts
 
     def _on_detached(self, lease: int) -> None:
         if (follower := self._of.pop(lease, None)) is not None:
             follower.notify(protocol.encode(0, protocol.DETACHED, lease))
+        if not self._of:
+            self._machine.store.on_detached = None  # so that this node may apply slots lazily again

@@ -81,8 +81,8 @@ class Service:
     # Events from the engine
 
     def is_state_awaited(self) -> bool:
-        """Whether a watch or a read waits for the next slot to be applied."""
-        return bool(self.watches or self.waits)
+        """Whether a watch, a read or the holder of a lock waits for the next slot to be applied."""
+        return bool(self.watches or self.waits or self.engine.machine.store.on_detached)
 
     def on_role(self) -> None:
         """The role or the known leader changed; called before anything newly chosen is applied."""
