@@ -5,12 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.kv.holders import VALUE_BYTES, Party
-from paxoskv.kv.job_runs import LAST, RECORD_BYTES_MAX, SCANNED_KEYS_MAX, parse_run
+from paxoskv.kv.job_runs import JobRun
 from paxoskv.kv.leases import LeaseView
-from paxoskv.kv.records import value_head
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Origin
-from paxoskv.net.protocol import prefix_end
 from paxoskv.node.holders import Holders
 from paxoskv.scheduler import Steps
 from paxoskv.web.edits import may_change
@@ -93,21 +91,14 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
 
 
 def _jobs(state: State, prefix: bytes, text: bytes) -> Steps[list[dict[str, Any]] | None]:
-    """Return the last runs of the jobs, or None if there are too many jobs, or too many keys to look for them."""
-    store, jobs = state.view.machine.store, list[dict[str, Any]]()
-    if store.stored_count(prefix, prefix_end(prefix)) > SCANNED_KEYS_MAX:
-        return None
-    for keys, _ in state.listing.names(prefix, prefix, _CHUNK):
-        for key in [key for key in keys if key.endswith(LAST) and state.view.may_read(key, key + b"\0")]:
-            job, packed = key.removesuffix(LAST), store.packed(key)
-            if packed and text in job.lower() and (run := parse_run(value_head(packed, RECORD_BYTES_MAX + 1))):
-                origin = {"host": name(run.host.encode()), "pid": run.pid}
-                times = {"started_s": run.started_s, "duration_s": run.duration_s}
-                jobs.append({"name": name(job), **identity(job), **times, "origin": origin, "error": run.error})
-        if len(jobs) > JOBS:
-            return None
-        yield
-    return jobs
+    runs = yield from Holders(state.listing).last_runs(prefix, JOBS, text)
+    return None if runs is None else [_job(job, run) for job, run in runs.items()]
+
+
+def _job(job: bytes, run: JobRun) -> dict[str, Any]:
+    origin = {"host": name(run.host.encode()), "pid": run.pid}
+    times = {"started_s": run.started_s, "duration_s": run.duration_s}
+    return {"name": name(job), **identity(job), **times, "origin": origin, "error": run.error}
 
 
 def _holder(state: State, party: Party) -> dict[str, Any]:

@@ -31,7 +31,7 @@ async def test_the_last_runs_are_listed_while_no_job_runs(tmp_path, ports, capfd
         assert await jobs() == [("backup", "", os.getpid()), ("report", "OSError: <b>full</b>", os.getpid())]
         assert [name for name, _, _ in await jobs(text="BACK")] == ["backup"]
         assert await asyncio.to_thread(run, ["locks", "--endpoints", config.listen_client, "--timeout", "60"]) == 0
-        monkeypatch.setattr("paxoskv.web.holders.SCANNED_KEYS_MAX", 1)
+        monkeypatch.setattr("paxoskv.kv.job_runs.SCANNED_KEYS_MAX", 1)
         assert await jobs() is None
     _, backup, report = capfd.readouterr().out.splitlines()
     assert re.fullmatch(rf"backup +\d{{4}}-\S+ +[\d.]+ s +\S+ process {os.getpid()} +done", backup)
