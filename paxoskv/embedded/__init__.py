@@ -11,6 +11,6 @@ Where to start reading: `client` (the call).
 - In the node's process: `__main__`, `workers` (the connections), `addresses` (default ports), `identity` (which member
   a directory is), `founding` (the rule for an empty directory), `founding_port` (its connections),
   `succession` (when the node yields to another version), `upgrading` (an open upgrade), `shared_memory` (the warning
-  about the quota).
+  about the quota), `withdrawal` (a replica that has given way to another cluster stays out).
 - In both: `control` (the options, the socket and its messages).
 """

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from paxoskv.embedded import addresses, shared_memory, upgrading
+from paxoskv.embedded import addresses, shared_memory, upgrading, withdrawal
 from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json
 from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.workers import Workers
@@ -46,6 +46,7 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
             greet = partial(workers.greet, _greeting(options, chosen))
             replica = Replica(options, me, {**options.values, **certificates, **chosen, "log_format": "json"}, greet)
             config = replica.config()
+            withdrawal.check(config, options)
         except ConfigError as error:
             return _failed(NodeFailure(USAGE, str(error)))
         except StorageError as error:
@@ -62,7 +63,10 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
         _check_members(node, config.node, options)
         greet()
 
-    extra_ports: list[ExtraPort] = [partial(_following, workers, on_serving)]
+    extra_ports: list[ExtraPort] = [
+        partial(_following, workers, on_serving),
+        partial(withdrawal.looking_out, options, me),
+    ]
     if config.http_address is not None:
         from paxoskv.web import http_port
 

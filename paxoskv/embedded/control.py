@@ -29,11 +29,12 @@ from paxoskv.environment.secret import to_secrets
 from paxoskv.errors import BadRequest
 from paxoskv.net.addresses import is_wildcard, why_no_address
 from paxoskv.node.config import NodeConfig, made, settings
-from paxoskv.node.settings import NODE_MAX, ConfigError, parse_address
+from paxoskv.node.settings import ConfigError, parse_address
 from paxoskv.untrusted import shown
 from paxoskv.version import build
 
 DEFAULT_ADDRESS = "127.0.0.1:7401"
+LISTED_MAX = 255
 
 _DECIDED_BY_SERVE = {
     "dir": "the directory is the first argument",
@@ -147,8 +148,8 @@ def to_options(
             raise ConfigError(f"me is {own}, which is not in members {listed}: write it the same way in both")
         if twice := next((one for one in listed if listed.count(one) > 1), None):
             raise ConfigError(f"members: {twice} is listed twice: each replica needs its own address")
-        if len(listed) > NODE_MAX:
-            raise ConfigError(f"members has {len(listed)} addresses: at most {NODE_MAX} are allowed")
+        if len(listed) > LISTED_MAX:
+            raise ConfigError(f"members has {len(listed)} addresses: at most {LISTED_MAX} are allowed")
     path = settings()["directory"].from_toml(os.fspath(directory))
     values = {key: _setting(key, value) for key, value in given.items() if value is not None}
     options = Options(

@@ -5,10 +5,17 @@ Without this, each restart of the winner would let the other side serve its own 
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
 import msgspec
 
 from paxoskv.embedded.control import Options
+from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.lookout import Outranked
+from paxoskv.node.runtime.credentials import Credentials
+from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.directory import replace_file
 
@@ -24,11 +31,20 @@ class _Withdrawal(msgspec.Struct):
     reason: str
 
 
-def withdraw(config: NodeConfig, options: Options, reason: str) -> str:
-    """Record that the replica has given way, and return the message for it. Raises: StorageError."""
-    withdrawal = _Withdrawal(config.cluster_id, config.node, options.members, reason.encode(errors="replace").decode())
-    replace_file(options.path / FILE_NAME, msgspec.json.encode(withdrawal))
-    return _message(options, reason)
+@asynccontextmanager
+async def looking_out(
+    options: Options, me: str, config: NodeConfig, credentials: Credentials | None
+) -> AsyncIterator[Callable[[NodeApi], None]]:
+    """Have the node look for rivals, and record it if it gives way. Given two arguments, this is an `ExtraPort`."""
+    try:
+        yield lambda node: node.lookout.follow(me, options.members)
+    except Outranked as loss:
+        if not loss.is_final:
+            raise
+        reason = str(loss).encode(errors="replace").decode()  # it has a path, which need not be UTF-8
+        withdrawal = _Withdrawal(config.cluster_id, config.node, options.members, reason)
+        replace_file(options.path / FILE_NAME, msgspec.json.encode(withdrawal))
+        raise NodeFailure(loss.code, _message(options, reason)) from None
 
 
 def check(config: NodeConfig, options: Options) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from paxoskv.net.dialling import Dialler, retrieve_error
 from paxoskv.net.node_names import names_a_node
@@ -12,8 +13,11 @@ from paxoskv.net.stream import FrameStream
 ANSWER_BYTES_MAX = 1 << 18
 
 
-async def exchange(dialler: Dialler, question: bytes) -> bytes:
-    """Return the payload of the answer. Raises: Refused, if TLS shows that it is not a node; OSError, TimeoutError."""
+async def exchange(dialler: Dialler, question: Callable[[], bytes]) -> bytes:
+    """Return the payload of the answer. Raises: Refused, if TLS shows that it is not a node; OSError, TimeoutError.
+
+    question: called once connected, so that it is not older than the process that answers.
+    """
     connection = _Connection(question)
     try:
         await dialler.connect(lambda: connection)
@@ -23,8 +27,8 @@ async def exchange(dialler: Dialler, question: bytes) -> bytes:
 
 
 class _Connection(FrameStream):
-    def __init__(self, question: bytes) -> None:
-        super().__init__(len(question) + ANSWER_BYTES_MAX)
+    def __init__(self, question: Callable[[], bytes]) -> None:
+        super().__init__(ANSWER_BYTES_MAX)
         self.answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         self.answer.add_done_callback(retrieve_error)
         self._question = question
@@ -35,7 +39,7 @@ class _Connection(FrameStream):
             self._fail(Refused("its certificate is not that of a node"))
             return
         self.hello_done(ANSWER_BYTES_MAX)
-        self.send(self._question)
+        self.send(self._question())
 
     def on_payload(self, payload: bytes) -> None:
         if not self.answer.done():

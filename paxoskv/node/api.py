@@ -39,6 +39,7 @@ from paxoskv.node.keys.watch_groups import Events as Events, Subscriber as Subsc
 from paxoskv.node.members.resizer import Resizer
 from paxoskv.node.metrics import Metrics
 from paxoskv.node.peers.handshake import Handshake, Lacking
+from paxoskv.node.peers.lookout import Lookout
 from paxoskv.node.reader import Reader
 from paxoskv.node.service import Service
 from paxoskv.node.view import Source
@@ -79,6 +80,7 @@ class NodeApi:
         admin: Admin,
         metrics: Metrics,
         resizer: Resizer,
+        lookout: Lookout,
     ) -> None:
         self._service = service
         self._engine = engine = service.engine
@@ -98,6 +100,7 @@ class NodeApi:
         self.admin = admin
         self.metrics = metrics
         self.resizer = resizer  # for the process of an embedded node
+        self.lookout = lookout  # likewise
         self.counts = service.counts  # each port counts the outcome that its client receives
         self.backlog = service.backlog  # the memory of answers and events
         source = Source(engine.machine, service.freshness, service.timekeeper, self.backlog, self.denial)

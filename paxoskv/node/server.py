@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import secrets
 import socket
 import time
 from collections.abc import Callable, Iterable
@@ -36,6 +37,7 @@ from paxoskv.node.members.tolerance import Views
 from paxoskv.node.metrics import Metrics
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound
+from paxoskv.node.peers.lookout import Lookout
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.peers.roster import read_joined
 from paxoskv.node.replication import redial
@@ -134,7 +136,8 @@ async def serve(
             replica = Replica(*replica_arguments(config, journal), random.Random(), core_clock())
             joined = read_joined(config.directory)
             recovered = Recovered(journal, checkpoints, machine, replica, None if joined is None else joined.roster)
-            node = Node(config, recovered, Runtime(supervisor, scheduler, core_clock, credentials, gauge=gauge))
+            runtime = Runtime(supervisor, scheduler, core_clock, secrets.token_hex(8), credentials, gauge=gauge)
+            node = Node(config, recovered, runtime)
             stack.push_async_callback(node.close)
             await node.service.timekeeper.load(config.directory)
             for listener in on_built:
@@ -175,6 +178,7 @@ class Runtime(NamedTuple):
     supervisor: Supervisor
     scheduler: Scheduler
     core_clock: Callable[[], float]  # with read leases it counts suspended time, which the scheduler's clock does not
+    process: str  # a name that no other run of any node has
     credentials: Credentials | None = None  # None without TLS
     dialler: type[Dialler] = Dialler
     gauge: memory.Gauge = memory.UNLIMITED
@@ -189,7 +193,7 @@ class Node:
 
     def __init__(self, config: NodeConfig, recovered: Recovered, runtime: Runtime) -> None:
         journal, checkpoints, machine, replica, joined = recovered
-        supervisor, scheduler, core_clock, credentials, dialler, gauge = runtime
+        supervisor, scheduler, core_clock, process, credentials, dialler, gauge = runtime
         clock = scheduler.clock
         self._config = config
         self._supervisor = supervisor
@@ -225,11 +229,13 @@ class Node:
         )
         admin = Admin(service, self.changes, Backups(checkpointer.copy, supervisor.spawn), self._shrinker)
         metrics = Metrics(config, service, mesh, writer, checkpointer, self.recent, credentials)
-        self.api = NodeApi(config, service, handshake, admin, metrics, self.resizer)
+        self.lookout = Lookout(config, replica, machine, mesh, supervisor, process)
+        self.api = NodeApi(config, service, handshake, admin, metrics, self.resizer, self.lookout)
         self._clients = Clients(self.api)
         service.on_rights.append(self._clients.on_rights)
         service.on_leader.append(self._clients.on_leader)
-        for part in (self._health, memory_left, checkpointer, service, self.changes, views, self.resizer, self.recent):
+        members_parts = self.changes, views, self.resizer, self.lookout
+        for part in (self._health, memory_left, checkpointer, service, *members_parts, self.recent):
             self.status.gauges.update(part.gauges())
         self.status.gauges.update(clients=self._clients.__len__, journal_bytes=journal.file_bytes)
 
@@ -253,6 +259,7 @@ class Node:
             self.status.gauges["authority_days_left"] = lambda: credentials.authority_days_left
             self._supervisor.inform(credentials.watch, "certificates")
         await self._listen(lambda: Inbound(self.mesh), peer_socket, self._config.listen_peer, "peers")
+        await self.lookout.begin()
         await self._listen(lambda: ClientStream(self._clients), client_socket, self._config.listen_client, "clients")
         self.mesh.start()
         self._ticker.start()

@@ -371,7 +371,7 @@ def serve(
     status = SimpleNamespace(cluster="c1", report=lambda: {"node": 1})
     config = configured(kv_limits=limits, key_bytes_max=limits.key_bytes_max, **settings)
     service = Service(config, lab.engine, lab.mesh, scheduler, status)
-    service.api = NodeApi(config, service, lab.mesh.handshake, Admin(service, None, None, None), None, None)
+    service.api = NodeApi(config, service, lab.mesh.handshake, Admin(service, None, None, None), None, None, None)
     service.requests = Requests(service.api)
     lab.seat.listeners.append(service)
     return service

@@ -127,11 +127,17 @@ class Lookout:
             node = next((node for node, its in self._members.items() if its == address), 0)
             self._diallers[address] = self._mesh.dialler_to(parse_address(self._config.routes.get(node, address)))
         dialler, own = self._diallers[address], self._standing(address)
+
+        def question() -> bytes:
+            nonlocal own
+            own = self._standing(address)
+            return own.encode()
+
         try:
             async with asyncio.timeout(ANSWER_S):
-                other = decode_standing(await exchange(dialler, own.encode()))
+                other = decode_standing(await exchange(dialler, question))
                 if other is None:
-                    other = Standing(decode_answer(await exchange(dialler, Question("", 0, 0).encode())).cluster)
+                    other = Standing(decode_answer(await exchange(dialler, Question("", 0, 0).encode)).cluster)
         except (OSError, Refused, ProtocolError) as error:
             log.debug("a listed address does not say who it is", extra={"address": address, "reason": str(error)})
             return

@@ -24,8 +24,11 @@ def are_rivals(one: Standing, other: Standing) -> bool:
 
 
 def _has_forked(one: Standing, other: Standing) -> bool:
-    """Whether `one` is a copy from before its cluster grew. The real sole voter would have given out that number."""
-    return one.voters == 1 and not one.is_at_home and other.node > one.highest
+    """Whether `one` is a copy from before its cluster grew. The real sole voter would have given out that number.
+
+    Right after its start, the real one may not have applied its last slots yet.
+    """
+    return one.voters == 1 and (one.has_leader or not one.is_at_home) and other.node > one.highest
 
 
 def loser(asker: Standing, asked: Standing) -> Standing | None:

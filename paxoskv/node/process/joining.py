@@ -343,7 +343,7 @@ async def _ask_as_known(member: Dialler, wanted: JoinRequest) -> Joined:
 async def _ask(member: Dialler, wanted: JoinRequest | Offer) -> Joined:
     """Raises: Refused, _NotYet, _WhichAddress, ProtocolError; OSError, TimeoutError."""
     try:
-        return _decode_answer(await exchange(member, wanted.encode()))
+        return _decode_answer(await exchange(member, wanted.encode))
     except Refused as refused:
         if isinstance(wanted, Offer) or not (wanted.incarnation and str(refused).startswith(_TOO_LONG)):
             raise

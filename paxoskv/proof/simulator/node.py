@@ -18,6 +18,7 @@ from paxoskv.kv.snapshot import Loading
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.peering import RosterSnapshot
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.lookout import Outranked
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.runtime.exits import BUG, OK, USAGE, NodeFailure, as_failure
 from paxoskv.node.runtime.supervisor import Supervisor
@@ -61,6 +62,7 @@ class SimulatedNode:
 
     life: how many processes it has had. exit_code: of the last one that ended, KILLED if it did not end by itself.
     joined: the member list that a node received when it joined; None for a founding member.
+    listed: the addresses at which it looks for rivals from its next start on, as an embedded replica does.
     retired: why it is never started again, "" if it may be.
     replica, machine, server: of the current process, None while it starts.
     """
@@ -76,6 +78,7 @@ class SimulatedNode:
         self.exit_reason = ""
         self.retired = ""
         self.joined: RosterSnapshot | None = None
+        self.listed: tuple[str, ...] = ()
         self.process: Process | None = None
         self.replica: WatchedReplica | None = None
         self.machine: WatchedMachine | None = None
@@ -158,9 +161,11 @@ class SimulatedNode:
         rng = Random(f"{self._world.seed}/node {self.node}/{self.life}")
         replica = WatchedReplica(*replica_arguments(config, journal), rng, loop.time(), self._watcher)
         stop = asyncio.Event()
-        runtime = Runtime(supervisor, Scheduler(loop, loop.time), loop.time, dialler=SimulatedDialler)
+        runtime = Runtime(supervisor, Scheduler(loop, loop.time), loop.time, process.name, dialler=SimulatedDialler)
         server = Node(config, Recovered(journal, checkpoints, machine, replica, self.joined), runtime)
         server.status.gauges["journal_bytes"] = lambda: 0  # there is no file
+        if self.listed:
+            server.lookout.follow(config.listen_peer, self.listed)
         await server.start(_socket(config.listen_client), _socket(config.listen_peer))
         self.replica, self.machine, self.server, self._stop = replica, machine, server, stop
         await supervisor.wait(stop)
@@ -174,7 +179,8 @@ class SimulatedNode:
         assert process is not None, f"node {self.node} ended without a process"
         self.exit_code, self.exit_reason = exit_code(error), str(error or "")
         self._tell_life(f"{process.name} ends with code {self.exit_code} {self.exit_reason}", is_up=False)
-        if self.exit_code in (BUG, USAGE):  # all run the same version, so that each can read what the others wrote
+        # All run the same version, so that each can read what the others wrote.
+        if self.exit_code in (BUG, USAGE) and not isinstance(error, Outranked):
             self._world.fail("bug", f"{process.name} ended: {describe(error)}")
         self._forget(process, reset=True)
         if self.on_exit is not None:

@@ -78,7 +78,7 @@ def test_a_damaged_reservation_is_replaced(tmp_path, damaged):
 @pytest.mark.parametrize("has_lost", [False, True])
 async def test_a_member_of_an_earlier_release_is_asked_in_its_own_form(has_lost, monkeypatch):
     async def older_member(_, question):
-        asked.append(decode_request(question).incarnation)
+        asked.append(decode_request(question()).incarnation)
         return encode_refusal("expected an array of 3, got an array of 4" if asked[-1] else "its own answer")
 
     asked = []
