@@ -117,4 +117,6 @@ def _holder(state: State, party: Party) -> dict[str, Any]:
 
 
 def _origin(origin: Origin | None) -> dict[str, Any] | None:
-    return origin and {"host": name(origin.host), "pid": origin.process, "since_s": origin.since_ms / 1000}
+    if origin is None:
+        return None
+    return {"host": name(origin.host), "pid": origin.process, "since_s": origin.since_ms / 1000}
