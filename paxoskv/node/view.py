@@ -23,6 +23,7 @@ from paxoskv.kv.operations import Compare
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query, Selection, Totals, contains, select
 from paxoskv.kv.records import DEADLINE, Record, is_deadline, lend
 from paxoskv.kv.rights import READ, Interval, Need
+from paxoskv.kv.schema import Origin
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Refusal
 from paxoskv.node.keys.revision_times import Timekeeper
@@ -291,6 +292,11 @@ class View:
         found = self.machine.list_leases(after, limit + 1)
         self.looked_at += PAGE_KEYS_MAX
         return list(map(self._aged, found[:limit])), len(found) > limit
+
+    def origin(self, lease: int) -> Origin | None:
+        """Return the process that has asked for a lease to an administrator, if it is known."""
+        self.check_admin()
+        return self.machine.origin(lease)
 
     def some_leased(self, lease: int, limit: int) -> list[bytes]:
         """Return a few keys of a lease to an administrator."""

@@ -47,7 +47,7 @@ def leases(after: int) -> Work:
                     "left_ms": one.remaining_ms,
                     "keys": one.keys,
                     "first": [{"key": name(key), **identity(key)} for key in view.some_leased(one.lease, FIRST_KEYS)],
-                    "origin": _origin(state.node.state.origin(one.lease)),
+                    "origin": _origin(view.origin(one.lease)),
                     "user": owners.get((Rights.LEASE, one.lease)),
                 }
             )
