@@ -74,7 +74,7 @@ def connect(
         raise BadRequest(f"max_in_flight is {max_in_flight}: it must be at least 1")
     if endpoints is None:
         named = {field: os.environ.get(variable) or None for field, variable in VARIABLES.items()}
-        given = Access(**named | ({"user": user} if user else {}))
+        given = Access(named["ca"], named["cert"], named["key"], user or named["user"])
         endpoints, access = completed(os.environ.get(ENDPOINTS_VARIABLE) or None, given, "endpoints")
         ssl = access.tls()["ssl"] if ssl is None else ssl
         user, password = access.user, access.password() if password is None else password

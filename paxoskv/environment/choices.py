@@ -77,7 +77,8 @@ class Choices(NamedTuple):
         if not self.tls:
             return Access()
         names = "ca.pem", f"{ADMIN}.pem", f"{ADMIN}.key"
-        return Access(*(os.path.join(directory, CERTIFICATES, name) for name in names))
+        ca, cert, key = (os.path.join(directory, CERTIFICATES, name) for name in names)
+        return Access(ca, cert, key)
 
 
 def read(directory: str | Path) -> Choices | None:

@@ -215,7 +215,7 @@ class Job:
     keys: int
     timeout_s: float
     seed: int
-    access: Sequence[str | None] = ()
+    access: Sequence[Any] = ()
 
     def client(self) -> Client:
         """Return a client that is not connected yet."""
