@@ -6,5 +6,5 @@ Its reply passes through `answers`.
 
 - In the background: `background` (tasks and cleanups), `keeper` (renews leases), `follower` (notices their lost keys),
   `watch_streams` (resumes watches).
-- `probe` is a separate connection to one given node.
+- `probe` is a separate connection to one given node. `routes` lets an embedded client reach its nodes.
 """
