@@ -5,7 +5,6 @@
 - `last`: the last run, as `paxoskv.kv.job_runs` describes.
 - `since SCHEDULE`: when `run_forever` first had this schedule. No earlier period counts as missed.
 - `again`: somebody has asked for another run.
-- `unasked`: the period and the code of the last block that did not ask whether the job was done.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ T = TypeVar("T")
 STARTS_KEPT = 60
 """A clock may step back by this many periods, and none of them runs again."""
 
-STARTS, AGAIN, UNASKED = "starts", "again", "unasked"
+STARTS, AGAIN = "starts", "again"
 
 
 class Records:
@@ -73,12 +72,6 @@ class Records:
         entry = self._entries.get(self._name + LAST)
         return None if entry is None else parse_run(entry.value)
 
-    @property
-    def has_succeeded(self) -> bool:
-        """Whether any period was ever marked as done, by a client of any release."""
-        lengths = (key.removeprefix(self.key(""))[:1].isdigit() for key in self._entries)
-        return self.entry(STARTS) is not None or any(lengths)
-
     def is_done(self, schedule: Schedule, period: Span, now_s: float) -> bool:
         """Whether a run has succeeded in this period or a later one.
 
@@ -118,7 +111,7 @@ class Records:
         again = ops.put(self.key(AGAIN), "")
         if schedule is None:
             return [*(ops.delete(key) for key in self._entries if key != self.key(AGAIN)), again]
-        return [*(ops.delete(self.key(record)) for record in (schedule, STARTS, UNASKED)), again]
+        return [*(ops.delete(self.key(record)) for record in (schedule, STARTS)), again]
 
     def _starts(self) -> dict[str, list[float]]:
         return self.value(STARTS, dict[str, list[float]]) or {}

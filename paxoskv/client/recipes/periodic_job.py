@@ -21,7 +21,7 @@ from paxoskv.client.arguments import to_int, to_key
 from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.recipes import periods
-from paxoskv.client.recipes.job_records import AGAIN, UNASKED, Records
+from paxoskv.client.recipes.job_records import AGAIN, Records
 from paxoskv.client.recipes.line import RETRY_S, Place, directory, unless_lost
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.rounds import Due, Rounds
@@ -40,12 +40,13 @@ _TEXT_LENGTH_MAX = 200
 
 @dataclass
 class _Turn:
-    """One holder's time with the job. records: as they were at its start. period: the one in which it began.
+    """One holder's time with the job. period: the one in which it began.
 
+    records: as they were at its start, if it has read them.
     block: the function that has entered a block, until that asks whether the job is done.
     """
 
-    records: Records
+    records: Records | None
     period: Span
     started_s: float
     block: str | None = None
@@ -63,8 +64,7 @@ class PeriodicJob(Holding):
     ttl_s, value, timeout_s: as for a `Lock`, which is held while the job runs.
 
     Host clocks should differ by less than one period. A block only holds the lock, so it has to call `is_done` and
-    `finish`. One that calls neither gets a warning. If the job has never been finished, entering that block again in
-    the period raises RuntimeError.
+    `finish`. One that calls neither gets a warning.
     """
 
     def __init__(
@@ -88,8 +88,8 @@ class PeriodicJob(Holding):
         """Run `work` unless it has run in this period. Return whether this call ran it.
 
         If another host is running it, wait, and take over if that host fails. work: an `async def` function is
-        cancelled if the lock is lost, and a plain one runs in a thread. Its errors propagate, and the job then still
-        counts as not done.
+        cancelled if the lock is lost, and a plain one runs in a thread unless its own code needs the loop, as
+        `lambda: asyncio.gather(...)` does. Its errors propagate, and the job then still counts as not done.
         Raises: LeaseLost after a long pause or disconnection, when another host may repeat the work; TimeoutError.
         """
         check_work(work)
@@ -159,12 +159,13 @@ class PeriodicJob(Holding):
         """
         span, patient = self._schedule.numbered(to_int("period", period)), self._kv.with_timeout(FOREVER_S)
         guarded = patient.guarded(self.guard)
-        turn = self._turn() or self._begin_turn(await Records.read(patient, self._name))
+        turn = self._turn() or self._begin_turn(None)
         turn.block = None
         run = self._run_of(turn, span, "")
+        records = await Records.read(patient, self._name) if turn.records is None else turn.records
         while True:
             with suppress(QuotaExceeded):
-                await guarded.txn(then=turn.records.success(self._schedule, span, run))
+                await guarded.txn(then=records.success(self._schedule, span, run))
                 return
             await asyncio.sleep(RETRY_S)
 
@@ -174,42 +175,26 @@ class PeriodicJob(Holding):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        async with AsyncExitStack() as held:
-            leave = super().__aexit__
-            held.push_async_exit(leave if error is None else lambda *_: leave(kind, error, traceback))
-            turn = self._turn()
-            if error is None and turn is not None and turn.block is not None and self.is_held:
-                log.warning("%s: the block in %s never asked `is_done`: call `run` instead", self._what, turn.block)
-                with suppress(PaxoskvError):  # the warning is given
-                    await self._briefly().put(turn.records.key(UNASKED), self._mark(turn))
+        turn = self._turn()
+        if error is None and turn is not None and turn.block is not None and self.is_held:
+            log.warning("%s: the block in %s never asked `is_done`: call `run` instead", self._what, turn.block)
+        await super().__aexit__(kind, error, traceback)
 
     async def _enter_block(self, block: str) -> Self:
-        """Take the job for a block in the named function. Raises: RuntimeError if that would blindly repeat it."""
-        async with AsyncExitStack() as held:
-            await super().__aenter__()
-            held.push_async_exit(super().__aexit__)
-            turn = self._begin_turn(await self._read())
-            turn.block = block
-            unasked = None if turn.records.has_succeeded else turn.records.entry(UNASKED)
-            if unasked is not None and unasked.value == self._mark(turn):
-                raise RuntimeError(
-                    f"{self._what}: the block in {block} has already run in this period, and never asks `is_done`."
-                    " Call `run` instead, or use a Lock for work that may be repeated"
-                )
-            held.pop_all()
+        """Take the job for a block in the named function."""
+        await super().__aenter__()
+        self._begin_turn(None).block = block
         return self
-
-    def _mark(self, turn: _Turn) -> bytes:
-        return f"{self._schedule.name} {turn.period.number} {turn.block}".encode(errors="replace")
 
     async def _begin(self, wanted: int) -> int | None:
         """With the lock held, return the period to run, or None. wanted: the period in which the caller came.
 
         The wait for the lock may have taken many periods. The run belongs to the one in which it begins.
         """
-        turn = self._begin_turn(await self._read())
+        records = await self._read()
+        turn = self._begin_turn(records)
         spans = self._schedule.numbered(wanted), turn.period
-        is_done = any(turn.records.is_done(self._schedule, span, turn.started_s) for span in spans)
+        is_done = any(records.is_done(self._schedule, span, turn.started_s) for span in spans)
         return None if is_done else turn.period.number
 
     async def _perform(self, call: JobCall, period: int) -> None:
@@ -233,7 +218,7 @@ class PeriodicJob(Holding):
         if turn is not None:
             run = self._run_of(turn, turn.period, error)
             with suppress(PaxoskvError):  # the caller reports the run's own error
-                await self._briefly().txn(then=[turn.records.outcome(run)])
+                await self._briefly().txn(then=[Records(self._name, {}).outcome(run)])
 
     async def _find_due(self, began_s: float) -> Due | None:
         """Return the run that `run_forever` owes, if any. began_s: when this replica began to follow the schedule."""
@@ -261,7 +246,7 @@ class PeriodicJob(Holding):
     def _briefly(self) -> Store:
         return self._kv.with_timeout(GIVE_UP_S).guarded(self.guard)
 
-    def _begin_turn(self, records: Records) -> _Turn:
+    def _begin_turn(self, records: Records | None) -> _Turn:
         now_s = periods.now_s()
         self._turns[self._held()] = turn = _Turn(records, self._schedule.at(now_s), now_s)
         return turn

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 
 from paxoskv.client.threads import in_thread
 
@@ -13,6 +15,9 @@ Work = Callable[[], object]
 
 _NEEDS_LOOP = ("no running event loop", "There is no current event loop")
 """How asyncio's errors begin in a thread without a loop."""
+
+_LOOP_CALLS = {"Future", "create_task", "ensure_future", "gather", "get_event_loop", "get_running_loop", "shield"}
+"""The plain functions of asyncio that fail in a thread without a loop."""
 
 
 class UnusableWork(TypeError):
@@ -40,6 +45,8 @@ def call_blocking(work: Work) -> None:
     if inspect.iscoroutine(result):
         result.close()
         raise UnusableWork("the work returned a coroutine, which `paxoskv.sync` cannot run: wrap it in `asyncio.run`")
+    if asyncio.isfuture(result) and not result.done() and not result.get_loop().is_running():
+        raise UnusableWork("the work returned a future whose event loop does not run: await it under `asyncio.run`")
     _refuse_generator(result)
 
 
@@ -62,6 +69,7 @@ async def uncancelled(work: Work) -> None:
 class JobCall:
     """Calls a job's work for the asyncio client. A plain function gets a thread, because the loop renews the lock.
 
+    The thread is chosen before the call, because a function that has begun must not be called again.
     has_succeeded: a plain function has returned, although the call was cancelled.
     """
 
@@ -70,25 +78,43 @@ class JobCall:
         self._work = work
 
     async def __call__(self) -> None:
-        if inspect.iscoroutinefunction(self._work):
+        if inspect.iscoroutinefunction(self._work) or _needs_loop(self._work):
             return await call_on_loop(self._work)
         calling = in_thread(self._work)
         try:
             await asyncio.wait([calling])
         except asyncio.CancelledError:
-            await asyncio.wait([calling])  # a thread cannot be stopped, and must not outlast the lock
+            while not calling.done():  # a thread cannot be stopped, and must not outlast the lock
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([calling])
             if calling.exception() is None:
                 self._note(calling.result())
             raise
         error = calling.exception()
-        if isinstance(error, RuntimeError) and str(error).startswith(_NEEDS_LOOP):  # as in `lambda: gather(...)`
-            return await call_on_loop(self._work)
+        if isinstance(error, RuntimeError) and str(error).startswith(_NEEDS_LOOP):
+            raise UnusableWork("the work needs the event loop, but ran in a thread: make it `async def`") from error
         return await _complete(calling.result())
 
     def _note(self, result: object) -> None:
         if inspect.iscoroutine(result):
             result.close()
         self.has_succeeded = not (inspect.isawaitable(result) or _is_generator(result))
+
+
+def _needs_loop(work: object) -> bool:
+    """Whether the function's own code names one of `_LOOP_CALLS`, and runs no loop of its own."""
+    while isinstance(work, partial):
+        work = work.func
+    function = work if inspect.isroutine(work) or inspect.isclass(work) else type(work).__call__
+    function = getattr(function, "__func__", function)
+    if not inspect.isfunction(function):
+        return False
+    names = set(function.__code__.co_names)
+    named = [function, *(function.__globals__.get(name) for name in names)]
+    if "asyncio" in names or any(one is asyncio for one in named):
+        named += [getattr(asyncio, name, None) for name in names]
+    calls = {name for name in (*_LOOP_CALLS, "run") if any(one is getattr(asyncio, name) for one in named)}
+    return bool(calls) and "run" not in calls and "run_until_complete" not in names
 
 
 async def _complete(result: object) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import threading
+from contextlib import closing
 from datetime import UTC, datetime
 from functools import partial
 
@@ -152,14 +153,47 @@ async def test_the_asyncio_job_runs_any_function_once(kv):
     assert [thread is threading.current_thread() for thread in threads] == [False, True, True]
 
 
+async def test_a_plain_function_that_needs_the_loop_is_never_called_twice(kv):
+    began = []
+
+    def gathers():
+        began.append("gathers")
+        return asyncio.gather(nothing(), nothing())
+
+    def runs_a_loop():
+        began.append("runs")
+        asyncio.run(nothing() if began else asyncio.gather())
+
+    def helper():
+        return asyncio.get_running_loop().create_task(nothing())
+
+    def hides_it():
+        began.append("hides")
+        return helper()
+
+    assert await PeriodicJob(kv, "gathers", 1e7).run(partial(gathers))
+    assert await PeriodicJob(kv, "runs", 1e7).run(runs_a_loop)
+    with pytest.raises(TypeError, match="make it `async def`"):
+        await PeriodicJob(kv, "hides", 1e7).run(hides_it)
+    assert began == ["gathers", "runs", "hides"]
+
+
+async def test_a_future_that_nothing_runs_leaves_the_period_open(blocking):
+    job = sync.PeriodicJob(blocking, "name", 1e7)
+    with closing(asyncio.SelectorEventLoop()) as idle, pytest.raises(TypeError, match="returned a future"):
+        await asyncio.to_thread(job.run, idle.create_future)
+    assert await asyncio.to_thread(job.run, list)
+
+
 @pytest.mark.real_time
 async def test_a_cancelled_run_keeps_the_lock_until_its_thread_ends_and_is_done(kv, other):
     began, go_on = threading.Event(), threading.Event()
     job, rival = PeriodicJob(kv, "name", 1e7), PeriodicJob(other, "name", 1e7)
     running = asyncio.create_task(job.run(lambda: (began.set(), go_on.wait(PATIENCE_S))))
     await eventually(began.is_set, PATIENCE_S)
-    running.cancel()
-    assert not await rival.acquire(blocking=False)
+    for _ in range(3):
+        running.cancel()
+        assert not await rival.acquire(blocking=False)
     go_on.set()
     await asyncio.wait([running])
     assert running.cancelled()
@@ -181,7 +215,7 @@ async def test_work_that_runs_nothing_is_refused_and_leaves_the_period_open(kv, 
     assert await run(list, period_s=1e7)
 
 
-async def test_a_block_that_never_asks_is_warned_and_not_repeated(kv, blocking, caplog):
+async def test_a_block_that_never_asks_is_warned_and_works_as_a_lock(kv, blocking, caplog):
     ran = []
 
     async def block():
@@ -194,18 +228,16 @@ async def test_a_block_that_never_asks_is_warned_and_not_repeated(kv, blocking, 
 
     for blind in (block, partial(asyncio.to_thread, blocking_block)):
         await blind()
-        with pytest.raises(RuntimeError, match=r"test_jobs\..*block has already run in this period"):
-            await blind()
-    assert ran == ["asyncio", "blocking"]
-    assert caplog.text.count("never asked `is_done`") == 2
+        await blind()
+    assert ran == ["asyncio", "asyncio", "blocking", "blocking"]
+    assert caplog.text.count("block never asked `is_done`") == 4
+    assert not (await kv.range("name/")).entries
     for _ in range(2):
         async with PeriodicJob(kv, "name", 1e7) as job:
             if not await job.is_done(job.period):
                 ran.append("asked")
                 await job.finish(job.period)
-    assert (ran[2:], caplog.text.count("never asked")) == (["asked"], 2)
-    await block()
-    await block()  # it may keep a working job away for a while
+    assert (ran[4:], caplog.text.count("never asked")) == (["asked"], 4)
 
 
 async def test_a_block_that_has_lost_the_job_says_so(kv, other):
