@@ -298,11 +298,16 @@ class Queue:
     async def _finish(self, taken: Taken, lease: Lease, then: Sequence[ops.Operation[Any]]) -> TxnResult:
         """Remove a claimed item, and run `then` in the same transaction. Raises: LeaseLost if the claim was lost."""
         finishing = ops.txn([self._is_claimed(taken)], [*self._removal(taken.item.number), *then])
-        done = await txn_and_revoke(self._kv, lease, finishing)
+        try:
+            done = await txn_and_revoke(self._kv, lease, finishing)
+        except TooLarge:  # the counter must not take the room of the program's operations, so `_sweep` gets it
+            _, compare, (_, *others), _ = finishing
+            done = await txn_and_revoke(self._kv, lease, ops.txn(compare, others))
+        else:  # programs find the results of their operations by position, after those of two deletes
+            done = done._replace(results=done.results[1:], operations=done.operations[1:])
         if not done.succeeded:
             raise LeaseLost("the claim was lost before the block ended: another consumer may be processing the item")
-        # Programs find the results of their operations by position, after those of two deletes.
-        return done._replace(results=done.results[1:], operations=done.operations[1:])
+        return done
 
     def _removal(self, number: int) -> list[ops.Operation[Any]]:
         keys = self._keys

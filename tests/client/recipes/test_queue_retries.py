@@ -8,7 +8,7 @@ import pytest
 from paxoskv import client
 from paxoskv.client import Queue, ops
 from paxoskv.client.recipes import queue as queues
-from paxoskv.errors import BadRequest, GuardFailed
+from paxoskv.errors import BadRequest, GuardFailed, TooLarge
 from paxoskv.kv import growth, schema
 from paxoskv.net import protocol
 from tests.client.fake import refuse
@@ -113,6 +113,15 @@ async def test_an_error_after_finishing_leaves_nothing(kv):
     assert done.results == (True, True, 7)
     await claim.__aexit__(ValueError, ValueError(), None)
     assert await keys_of(kv) == [b"last"]
+
+
+async def test_finishing_takes_as_many_operations_as_it_did_without_a_counter(kv):
+    claim = (await filled(kv, "1")).claim()
+    async with claim:
+        with pytest.raises(TooLarge):
+            await claim.finish([ops.incr("sold")] * 127)
+        done = await claim.finish([ops.incr("sold")] * 126)
+    assert done.results == (True, True, *range(1, 127))
 
 
 async def test_a_failure_that_cannot_be_recorded_gives_the_item_back(node, caplog):
