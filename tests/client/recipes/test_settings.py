@@ -237,6 +237,17 @@ async def test_without_a_history_a_new_replica_leaves_out_the_single_key_that_is
         await Settings(kv, "config/", kind).open()
 
 
+@each_kind
+async def test_without_a_history_the_newest_of_two_suspects_is_not_blamed(kv, kind):
+    """Running replicas hold back `high` and use `low`. The check passes without either."""
+    await kv.put("config/low", "8")
+    await kv.put("config/high", "5")
+    await kv.put("config/low", "7")
+    await kv.compact((await kv.put("config/name", "kept")).revision)
+    with pytest.raises(InvalidValue, match="low is above high"):
+        await Settings(kv, "config/", kind).open()
+
+
 async def test_settings_outlast_a_loss_of_permission(kv, node):
     async with Settings(kv, "config/", Plain) as settings:
         node.always |= dict.fromkeys(["watch", "range"], refuse(protocol.DENIED))

@@ -124,7 +124,8 @@ class _Blame(NamedTuple, Generic[T]):
 
 def _blame(fields: Fields[T], stored: Stored, held: Mapping[str, int] | None) -> _Blame[T]:
     """Find the keys at fault. Running and new replicas both use this, so they report the same."""
-    suspects = stored.modified if held is None else held
+    # The newest change need not be the bad one, so without a history no key is more suspect than another.
+    suspects = dict.fromkeys(stored.values, 0) if held is None else held
     faults: dict[str, Fault] = {}
     while True:
         values = with_writes(stored.values, dict.fromkeys(faults))
@@ -153,10 +154,10 @@ def _blame(fields: Fields[T], stored: Stored, held: Mapping[str, int] | None) ->
 
 
 def _cures(fields: Fields[T], values: Mapping[str, bytes], suspects: Mapping[str, int]) -> dict[str, T]:
-    """Return the keys without each of which the values are valid, of the newest revision that has any."""
+    """Return up to two keys without each of which the values are valid, of the newest revision that has any."""
     cures: dict[str, T] = {}
     for key in sorted(suspects.keys() & values.keys(), key=suspects.__getitem__, reverse=True):
-        if cures and suspects[key] < suspects[next(iter(cures))]:
+        if len(cures) > 1 or (cures and suspects[key] < suspects[next(iter(cures))]):
             break
         with suppress(Invalid):
             cures[key] = fields.build(with_writes(values, {key: None}))
