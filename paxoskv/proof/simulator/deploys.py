@@ -30,12 +30,16 @@ _STOPPED = "the orchestrator has stopped it"
 
 
 class Machine:
-    """The place of one replica. node: its directory, or None if that is empty. listed: its list while it runs."""
+    """The place of one replica. node: its directory, or None if that is empty. listed: its list while it runs.
+
+    peers: the addresses of the members when its node last ran.
+    """
 
     def __init__(self, scene: Scene, address: str, node: SimulatedNode | None) -> None:
         self.address = address
         self.node = node
         self.listed: tuple[str, ...] = ()
+        self.peers: set[str] = set()
         self._scene = scene
         self._waiter: Process | None = None
         self._told: object = None
@@ -68,6 +72,8 @@ class Machine:
         self.listed = ()
         self._end_waiter()
         if self.node is not None:
+            if self.node.server is not None:
+                self.peers = {member.address for member in self.node.server.mesh.handshake.roster.members}
             self.node.kill()
             self.node.retired = self.node.retired or _STOPPED
 
@@ -211,7 +217,7 @@ class Orchestrator:
 
     def _take_spare(self, is_fresh: bool) -> Machine:
         machine = self._spare.pop(self._rng.randrange(len(self._spare)))
-        if is_fresh:
+        if is_fresh or machine.peers.isdisjoint(self._addresses):  # only a former peer tells a node of its removal
             machine.wipe()
         self._running.append(machine)
         return machine
