@@ -156,6 +156,7 @@ def _merged(stored: bytes, known: bytes, new: bytes) -> bytes:
 
 def _merged_lists(stored: list[bytes], known: list[bytes], new: list[bytes]) -> bytes:
     """An item keeps its unknown fields if it is unchanged, or was changed in place in a list of the same length."""
+    stored = _in_order_of(known, stored)
     places: defaultdict[bytes, deque[int]] = defaultdict(deque)
     for at, item in enumerate(known if len(known) == len(stored) else ()):
         places[item].append(at)
@@ -166,6 +167,24 @@ def _merged_lists(stored: list[bytes], known: list[bytes], new: list[bytes]) -> 
         item if at is None else _merged(stored[at], known[at], item) for at, item in zip(sources, new, strict=True)
     )
     return b"[%b]" % b",".join(items)
+
+
+def _in_order_of(known: list[bytes], stored: list[bytes]) -> list[bytes]:
+    """Return the stored objects in the order in which the class has them. A set or a validator may change that."""
+    if len(known) != len(stored) or not all(item.lstrip().startswith(b"{") for item in known + stored):
+        return stored
+    seen, was = ([json.loads(item) for item in items] for items in (known, stored))
+
+    def marks(objects: list[dict[str, Any]], names: list[str]) -> list[str]:
+        return [repr([one[name] for name in names]) for one in objects]
+
+    shared = [name for first in seen[:1] for name in first if all(name in one for one in seen + was)]
+    intact = [name for name in shared if sorted(marks(seen, [name])) == sorted(marks(was, [name]))]
+    found: defaultdict[str, deque[bytes]] = defaultdict(deque)
+    for mark, item in zip(marks(was, intact), stored, strict=True):
+        found[mark].append(item)
+    ordered = [found[mark].popleft() for mark in marks(seen, intact) if found[mark]]
+    return ordered if len(ordered) == len(stored) else stored
 
 
 def _check_class(kind: type, value: object) -> None:

@@ -1,6 +1,8 @@
 """`update` of a typed view keeps what a newer program has stored."""
 
 import dataclasses
+import json
+from typing import Annotated
 
 import msgspec
 import pydantic
@@ -45,3 +47,20 @@ async def test_another_alias_does_not_override_the_new_value(kv):
     await kv.put("k", '{"old": 1}')
     await kv.typed(Renamed).update("k", lambda _: Renamed(new=2))
     assert (await kv.typed(Renamed).get("k")).new == 2
+
+
+@dataclasses.dataclass(frozen=True)
+class Member:
+    name: str
+
+
+class Ranking(pydantic.BaseModel):
+    members: Annotated[list[Member], pydantic.AfterValidator(lambda members: sorted(members, key=repr, reverse=True))]
+
+
+@pytest.mark.parametrize("kind", [Ranking, msgspec.defstruct("Team", [("members", frozenset[Member])])])
+async def test_unknown_fields_stay_with_their_items_if_the_class_reorders_them(kv, kind):
+    members = [{"name": name, "mail": f"{name}@example.org"} for name in "abcdefgh"]
+    await kv.put("team", json.dumps({"members": members}))
+    await kv.typed(kind).update("team", lambda team: team)
+    assert sorted(json.loads((await kv.get("team")).value)["members"], key=repr) == members
