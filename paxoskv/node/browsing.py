@@ -217,11 +217,15 @@ class Listing:
                 yield keys, at
 
     def sizes(self, prefix: bytes, start: bytes) -> Iterator[Sized | None]:
-        """Yield what `children` yields, with sizes. It visits every key, and None is a step without a result."""
-        store, last = self._machine.store, None
+        """Yield what `children` yields, with sizes. It visits every key, and None is a step without a result.
+
+        Between two steps, a peer's state may replace the store. Raises: Expiring.
+        """
+        last = None
+        self._check_overdue(prefix)
         for keys, _ in self.names(prefix, start, SIZED_KEYS):
             found = []  # nothing is yielded before all of them are measured, because the store may change then
-            records = iter(store.packed_of(keys))
+            records = iter(self._machine.store.packed_of(keys))
             for name, group in groupby(keys, lambda key: key[: key.find(SEPARATOR, len(prefix)) + 1] or key):
                 lengths = list(map(len, group))
                 size_bytes = sum(lengths) + KEY_BYTES * len(lengths) + sum(map(len, islice(records, len(lengths))))
@@ -232,7 +236,12 @@ class Listing:
                     last = Sized(name, len(lengths), name.endswith(SEPARATOR) and name != prefix, size_bytes)
             yield from found
             yield None
+            self._check_overdue(prefix)
         yield last
+
+    def _check_overdue(self, prefix: bytes) -> None:
+        if self._machine.store.has_many_overdue(prefix, prefix_end(prefix)):
+            raise Expiring
 
     def sized_folder(self, prefix: bytes, start: bytes, limit: int) -> Steps[tuple[list[Sized], bytes | None]]:
         """Return a page of `sizes`, and where the next one starts."""

@@ -3,6 +3,7 @@
 import asyncio
 import time
 from datetime import datetime
+from types import SimpleNamespace
 from unittest.mock import ANY
 
 import pytest
@@ -202,6 +203,35 @@ async def test_the_sizes_of_folders_add_up_to_the_keys_share_of_the_quota(node, 
         assert [child[:3] for child in found.children] == list((await kv.ls(prefix)).children)
     assert sum(child.size_bytes for child in found.children) == (await node.status())["quota_parts"]["keys"]
     assert [child.name for child in sizes.largest_first(found.children)[:2]] == [b"c/", b"a/"]
+
+
+def machine_with(*keys, lease=0):
+    machine = FakeStore(KvLimits()).machine
+    for key in keys:
+        machine.store.seal({key: machine.store.write(key, b"", lease)})
+    return machine
+
+
+def sizes_in(machine):
+    view = SimpleNamespace(machine=machine, caller=SimpleNamespace(user_in=lambda rights: None), looked_at=0)
+    return browsing.Listing(view, b"", b"").sizes(b"", b"")
+
+
+def test_sizes_continue_in_a_state_that_came_from_a_peer(monkeypatch):
+    monkeypatch.setattr(browsing, "SIZED_KEYS", 2)
+    machine = machine_with(b"a/1", b"a/2", b"a/3")
+    steps = sizes_in(machine)
+    next(steps)
+    machine.adopt(machine_with(b"a/1", b"a/2", b"a/4", b"b"))
+    assert [child[:2] for child in steps if child] == [(b"a/", 3), (b"b", 1)]
+
+
+def test_sizes_do_not_skip_a_mass_of_overdue_keys_in_one_step(monkeypatch):
+    monkeypatch.setattr("paxoskv.kv.store.SKIPPED_KEYS_MAX", 2)
+    machine = machine_with(b"a", b"b", b"c", b"d", b"e", lease=DEADLINE + 1)
+    machine.store.expire(10, 1, hides_rest=True)
+    with pytest.raises(browsing.Expiring):
+        next(sizes_in(machine))
 
 
 async def test_an_older_node_is_named_as_the_cause(monkeypatch):
