@@ -177,12 +177,18 @@ class Checkpointer:
                 await self._do_what_is_due()
 
     async def _do_what_is_due(self) -> None:
-        if self.written_bytes >= self._interval_bytes or self._is_needed:
+        if self.written_bytes >= self._interval_bytes or self._is_needed or self._is_damage_covered:
             await self.save()
         elif self._has_one_state:
             await self._save_second()
         elif self._is_scrub_due:
             await self.verify()
+
+    @property
+    def _is_damage_covered(self) -> bool:
+        """Whether one more checkpoint would trim a damaged vote that no other voter can send (P5)."""
+        replica, files = self._engine.replica, self.checkpoints
+        return len(replica.members) == 1 and any(files.safe_slot < slot <= files.slot for slot in replica.damaged_slots)
 
     @property
     def _is_scrub_due(self) -> bool:

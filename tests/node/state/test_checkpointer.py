@@ -192,6 +192,7 @@ async def test_a_state_that_is_the_only_one_gets_company(tmp_path: Path, monkeyp
 def checkpointer_of(checkpoints: Checkpoints, journal: Any, machine: Machine, mesh: Any = None) -> Checkpointer:
     """One of a node that has nobody to ask."""
     replica = SimpleNamespace(node=1, members=[1], promised=HIGH, log=SimpleNamespace(chosen_ballot=B1))
+    replica.damaged_slots = []
     engine: Any = SimpleNamespace(machine=machine, replica=replica, on_trim=lambda slot: None)
     return Checkpointer(configured(scrub_s=0), engine, mesh or FakeMesh(), journal, checkpoints, lambda: 0.0)
 
@@ -501,3 +502,21 @@ async def test_large_checkpoints_are_verified_some_time_after_a_start_and_small_
             checkpointer._clock = lambda now_s=now_s: now_s
             await checkpointer._do_what_is_due()
             assert [head.slot for _, head in checkpoints.heads] == ([7, 7] if now_s >= found_s else [7, 4])
+
+
+@pytest.mark.parametrize("large_bytes", [1, 1 << 30])
+@pytest.mark.parametrize(("members", "damaged_slot", "trimmed"), [([1], 6, 7), ([1], 8, 4), ([1, 2, 3], 6, 4)])
+async def test_a_node_without_peers_trims_a_damaged_vote_that_its_checkpoint_covers(
+    tmp_path, monkeypatch, large_bytes, members, damaged_slot, trimmed
+):
+    """A quick start does not find the damage, so no restart would make the node healthy again."""
+    monkeypatch.setattr(files, "LARGE_BYTES", large_bytes)
+    checkpoints = await directory(tmp_path, states=(4, 7), trimmed=4)
+    async with opened(tmp_path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, await load(checkpoints, journal, new))
+        replica = checkpointer._engine.replica
+        replica.members, replica.damaged_slots = members, [damaged_slot]
+        for _ in range(3):
+            await checkpointer._do_what_is_due()
+        assert (journal.compacted_slot, checkpoints.safe_slot) == (trimmed, trimmed)
+        assert checkpointer._is_damage_covered is False
