@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from paxoskv.client.admin.availability import ERROR, WARNING, Problem
+from paxoskv.client.admin.availability import ERROR, WARNING, Problem, answers
 from paxoskv.client.admin.remedies import Row, named, with_restart
 from paxoskv.client.admin.survey import Survey
 from paxoskv.kv.quota import WARNING_SHARE, megabytes
@@ -88,7 +88,8 @@ def _more_room(survey: Survey, quota_bytes: int) -> str:
     sizes = capacities(survey)
     known = {node: size for node, size in sizes.items() if size is not None}
     small = [node for node, size in known.items() if size * WARNING_SHARE < quota_bytes]
-    if small or not known:
+    has_older = any(answers(row) and sizes.get(row["node"], 0) is None for row in survey.rows)  # it lacks the command
+    if small or has_older or not known:
         nodes = small or list(sizes) or [row["node"] for row in survey.rows if row["node"]]
         what = "more memory" if small else "more memory or a higher quota_bytes"
         return f"A higher quota needs more memory. {with_restart(survey, nodes, f'Give {named(nodes)} {what}')}"

@@ -41,11 +41,11 @@ def with_restart(survey: Survey, nodes: Iterable[int], step: str) -> str:
     """
     nodes = sorted(nodes, key=lambda node: (not _is_spare(survey, node), node == survey.leader, node))
     first = nodes[0]
-    again = " Run `paxoskv doctor` again before you restart the next." if len(nodes) > 1 else ""
     if _is_spare(survey, first):
         row = next((row for row in survey.rows if row["node"] == first and "log" in row), None)
         command = service("restart", first) if row is None else f"{local('kill', row)} && {local('start', row)}"
-        return f"{step}. Node {first} can be restarted now: `{command}`.{again}"
+        again = "Run `paxoskv doctor` again before you restart another."  # other problems may name other nodes
+        return f"{step}. Node {first} can be restarted now: `{command}`. {again}"
     if _could_spare_one(survey):
         missing = _missing(survey)
         repair = f"bring back {named(missing)}" if missing else "resolve the other problems"

@@ -69,6 +69,18 @@ def test_a_full_store_with_a_dead_node_names_the_dead_node_before_any_restart():
     assert restarts(survey_of(World({1: WELL, 2: WELL, 3: WELL}), "no memory for a higher quota")) == {1}
 
 
+def test_each_of_several_restarts_says_to_ask_again_before_the_next():
+    survey = survey_of(World({1: WELL, 2: WELL, 3: WELL}), "a slow disk")
+    survey.rows[1].update(TROUBLES["a slow disk"])
+    assert restarts(survey) == {1, 2}
+    assert all("Run `paxoskv doctor` again before" in problem.remedy for problem in advice.problems(survey))
+
+
+def test_no_quota_is_advised_that_an_older_voter_would_refuse():
+    survey = survey_of(World({1: WELL, 2: WELL, 3: WELL}), "memory for a higher quota")
+    assert "limit set" not in advice.problems(survey)[0].remedy
+
+
 def test_a_higher_quota_is_advised_as_far_as_the_memory_holds_it():
     survey = survey_of(World({1: WELL, 2: WELL, 3: DEAD}), "memory for a higher quota")
     survey.rows[1]["quota_safe_bytes"] = 12_500_000
