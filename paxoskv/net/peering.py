@@ -258,13 +258,16 @@ def decode_request(payload: bytes) -> Request | None:
     fields = decode(payload, items_max=256)
     if fields[:2] == (PEER_MAGIC, REJOIN):
         _, _, address = items(fields[:3], 3)
-        return Request(_name(address, ENDPOINT_CHARS_MAX), 0, True, *map(_name, fields[3:4]), *map(number, fields[4:5]))
+        return Request(_name(address, ENDPOINT_CHARS_MAX), 0, True, *_newcomer(fields[3:]))
     if fields[:2] != (PEER_MAGIC, JOIN):
         return None
     _, _, address, node = items(fields[:4], 4)
-    return Request(
-        _name(address, ENDPOINT_CHARS_MAX), number(node), False, *map(_name, fields[4:5]), *map(number, fields[5:6])
-    )
+    return Request(_name(address, ENDPOINT_CHARS_MAX), number(node), False, *_newcomer(fields[4:]))
+
+
+def _newcomer(rest: tuple[Any, ...]) -> tuple[str, int]:
+    """Return the incarnation and the quota at the end of a request. An earlier version sends neither."""
+    return _name(rest[0]) if rest else "", number(rest[1]) if len(rest) > 1 else 0
 
 
 def decode_roster(raw: Any) -> RosterSnapshot:

@@ -224,7 +224,7 @@ class Listing:
         last = None
         self._check_overdue(prefix)
         for keys, _ in self.names(prefix, start, SIZED_KEYS):
-            found = []  # nothing is yielded before all of them are measured, because the store may change then
+            found: list[Sized | None] = []  # yielded only after the step, because the store may change then
             records = iter(self._machine.store.packed_of(keys))
             for name, group in groupby(keys, lambda key: key[: key.find(SEPARATOR, len(prefix)) + 1] or key):
                 lengths = list(map(len, group))

@@ -7,8 +7,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from paxoskv.kv.limits import ITEMS_MAX
+from paxoskv.kv.members import NODE_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX
-from paxoskv.node.settings import NODE_MAX, Setting
+from paxoskv.node.settings import Setting
 
 REJOIN_DELAY_S = 3.0
 

@@ -68,7 +68,11 @@ def set_command(client: ClientOptions, name: str, number: str) -> int:
       paxoskv limit set quota_bytes 2GB
       paxoskv limit set leases_max 100000
     """
-    value = parse_quota(number) if name == QUOTA else click.IntRange(1, COUNT_MAX).convert(number, None, None)
+    value = (
+        parse_quota(number)
+        if name == QUOTA
+        else click.IntRange(1, COUNT_MAX).convert(click.INT.convert(number, None, None), None, None)
+    )
     _, (_, revision, slot, *_) = perform(
         client, lambda kv: kv._write(answers.write_answer, commands.set_limit, name, value)
     )

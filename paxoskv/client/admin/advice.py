@@ -15,7 +15,6 @@ from paxoskv.client.admin.availability import (
     ERROR,
     WARNING,
     Problem,
-    Row,
     absences,
     answers,
     build_of,
@@ -27,7 +26,7 @@ from paxoskv.client.admin.availability import (
     tolerated,
 )
 from paxoskv.client.admin.quota import quota_use
-from paxoskv.client.admin.remedies import named, with_restart
+from paxoskv.client.admin.remedies import Row, named, with_restart
 from paxoskv.client.admin.survey import Survey
 from paxoskv.kv.operations import LARGE_STORE
 from paxoskv.kv.quota import WARNING_SHARE

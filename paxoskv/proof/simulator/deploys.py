@@ -46,7 +46,7 @@ class Machine:
         self._directories = 0
 
     def __repr__(self) -> str:
-        server = self.node and self.node.server
+        server = None if self.node is None else self.node.server
         return f"{self.address}: {server.resizer.why_not_ready() if server else 'no node serves'}"
 
     @property
