@@ -13,7 +13,7 @@ from paxoskv.client.caller import BLOCKED
 from paxoskv.client.results import LeaseNumber
 from paxoskv.client.transport.keeper import KeptLease, LeaseOwner
 from paxoskv.client.transport.state import ClientState
-from paxoskv.errors import LeaseLost, LeaseNotFound, OutcomeUnknown, PaxoskvError
+from paxoskv.errors import BadRequest, LeaseLost, LeaseNotFound, OutcomeUnknown, PaxoskvError
 
 GIVE_UP_S = 1.0
 """The longest wait for a revocation by a caller that was cancelled, has failed or has timed out."""
@@ -139,16 +139,22 @@ class Lease:
         """Wrap a write that grants this lease under a chosen number. The lease is entered unless that is refused.
 
         So `end` and closing the client also revoke a lease whose outcome is unknown. Its key would block others.
+        Raises: BadRequest also if only a retry was refused, as after a failover during an upgrade.
         """
         kept = self._keep(id, ttl_s, self._now_s_at_entry())
         kept.was_acquired = kept.is_in_doubt = kept.is_renewing = True  # a renewal could overtake the grant
         try:
             yield
         except PaxoskvError as error:
-            if not isinstance(error, OutcomeUnknown):
-                self._kept = None
-                self._state.keeper.drop(kept)
-            raise
+            refusal = error.__cause__ if isinstance(error, OutcomeUnknown) else error
+            if refusal is not error and not isinstance(refusal, BadRequest):
+                raise
+            self._kept = None
+            self._state.keeper.drop(kept)
+            if refusal is error:
+                raise
+            self._state.keeper.revoke(id, kept)  # in case the first attempt was applied
+            raise BadRequest(str(refusal)) from error
         kept.is_in_doubt = kept.is_renewing = False
         self._state.keeper.schedule(kept)
 

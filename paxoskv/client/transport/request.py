@@ -112,6 +112,8 @@ class Request(Struct, eq=False):
         final = QuotaExceeded if is_over_quota else _FINAL.get(refusal.status)
         if final is None:
             return None
+        if final is BadRequest and self.uncertain:  # the cause lets a caller fall back to an older command
+            return self.refuse(BadRequest(refusal.message))
         return OutcomeUnknown(self._in_doubt(refusal.message)) if self.uncertain else final(refusal.message)
 
     def give_up(self, why: str) -> PaxoskvError:

@@ -144,6 +144,16 @@ async def test_an_unfinished_upgrade_gets_single_steps_and_is_asked_again_later(
     assert (len(node.received("acquire")), len(node.received("grant")), node.store.machine.leases) == (2, 3, 0)
 
 
+@pytest.mark.parametrize("wrong", [drop, apply_and_drop])
+@pytest.mark.parametrize("make", RECIPES.values(), ids=RECIPES)
+async def test_a_failover_during_an_unfinished_upgrade_fails_no_recipe(node, kv, make, wrong):
+    await Queue(kv, "name").put("job")
+    node.plan["acquire"].extend([wrong, refuse(protocol.BAD_REQUEST)])
+    async with make(kv):
+        await asyncio.sleep(3)
+        assert (len(node.received("grant")), node.store.machine.leases) == (1, 1)
+
+
 async def test_an_impossible_ttl_is_refused_and_slows_no_other_lock(node, kv):
     with pytest.raises(BadRequest, match="the TTL of a lease must be"):
         await Lock(kv, "name", ttl_s=0.001).acquire()
