@@ -38,6 +38,9 @@ class Followers:
         for lease in leases:
             counts.append(len(machine.leased(lease)) if machine.may_use_lease(user, lease) else 0)
             if counts[-1]:
+                if (former := self._of.get(lease, follower)) is not follower:
+                    # This may be a late request on a connection that the client has left. The client then asks again.
+                    former.notify(protocol.encode(0, protocol.DETACHED, lease))
                 self._of[lease] = follower
                 machine.store.on_detached = self._on_detached  # the store may have been replaced since the last call
         return counts

@@ -90,6 +90,16 @@ async def test_many_held_locks_take_no_watch_and_are_listed_in_pages(kv, monkeyp
     assert sum(lock.is_lost for lock in locks) == 1
 
 
+async def test_a_late_request_on_another_connection_does_not_take_the_holders_notice(kv, config):
+    lock = Lock(kv, "name", ttl_s=TTL_S)
+    await lock.acquire()
+    await eventually(lambda: kv._state.follower._connection, PATIENCE_S)
+    async with paxoskv.connect(config.listen_client, timeout_s=PATIENCE_S) as abandoned:
+        await abandoned._state.follower._ask([(await lock.holder()).lease])
+    await kv.delete(lock.key)
+    await asyncio.wait_for(lock.lost.wait(), PATIENCE_S)
+
+
 async def test_the_holder_of_a_long_line_is_its_oldest_key(kv, monkeypatch):
     monkeypatch.setattr("paxoskv.node.holders.PARTIES_MAX", 3)
     for key in "zyxwv":
@@ -103,7 +113,7 @@ async def test_the_holder_of_a_long_line_is_its_oldest_key(kv, monkeypatch):
 async def test_a_command_waits_for_the_other_kind_and_lets_a_program_nest_them(kv, is_job_first):
     kinds = [lambda **more: PeriodicJob(kv, "name", 60, **more), lambda **more: Lock(kv, "name", **more)]
     outer, inner = kinds if is_job_first else kinds[::-1]
-    held, command = outer(ttl_s=TTL_S), inner(ttl_s=TTL_S, value=rivals.owner())
+    held, command = outer(ttl_s=TTL_S), inner(ttl_s=TTL_S, value=rivals.owner("name"))
     await held.acquire()
     with pytest.raises(TimeoutError):
         await rivals.acquire(command, 0)
@@ -114,4 +124,19 @@ async def test_a_command_waits_for_the_other_kind_and_lets_a_program_nest_them(k
     await nested.release()
     assert not waiting.done()
     await held.release()
+    await asyncio.wait_for(waiting, PATIENCE_S)
+
+
+async def test_a_nested_command_passes_one_that_waits_for_the_enclosing_command(kv, monkeypatch):
+    enclosing = Lock(kv, "name", ttl_s=TTL_S, value=rivals.owner("name"))
+    await rivals.acquire(enclosing, None)
+    other = PeriodicJob(kv, "name", 60, ttl_s=TTL_S, value=rivals.owner("name"))
+    waiting = asyncio.create_task(rivals.acquire(other, None))
+    await eventually(lambda: kv._state.channel.streams, PATIENCE_S)
+    monkeypatch.setenv("PAXOSKV_LOCK_KEY", enclosing.key.decode())
+    nested = PeriodicJob(kv, "name", 60, ttl_s=TTL_S, value=rivals.owner("name"))
+    await rivals.acquire(nested, PATIENCE_S)
+    assert not waiting.done()
+    await nested.release()
+    await enclosing.release()
     await asyncio.wait_for(waiting, PATIENCE_S)

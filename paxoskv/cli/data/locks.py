@@ -111,7 +111,7 @@ def lock_command(
         raise click.UsageError("Missing argument 'CMD...'.")
 
     async def work(kv: Client) -> int:
-        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=rivals.owner())
+        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=rivals.owner(name))
         return await _run(client, holding, name, words, wait_s, forever)
 
     return run_loop(connected(client, work))

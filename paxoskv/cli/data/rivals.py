@@ -21,9 +21,13 @@ _RIVALS = {b"lock": "job", b"job": "lock"}
 _COMMAND = re.compile(rb"\S* process \d+")
 
 
-def owner() -> str:
-    """Return the value of a command's key, which identifies this process."""
-    return f"{socket.gethostname()} process {os.getpid()}"
+def owner(name: str) -> str:
+    """Return the value of a command's key, which identifies this process.
+
+    A command that runs within its rival says so. Those ahead of it wait for that rival, and have to let it pass.
+    """
+    is_nested = os.environ.get("PAXOSKV_LOCK_KEY", "").startswith((f"{name}/.lock/", f"{name}/.job/"))
+    return f"{socket.gethostname()} process {os.getpid()}" + ", nested" * is_nested
 
 
 async def acquire(holding: Holding, wait_s: float | None) -> None:
@@ -59,7 +63,7 @@ async def _outwait(holding: Holding, rival: bytes, until_s: float | None) -> boo
                 lease.check()
                 return True
             ours = await through_outages(kv, lambda: line_now(kv, holding._directory, keys_only=False), until_s)
-        if not all(_COMMAND.fullmatch(entry.value) for entry in ours.entries):
+        if not all(_COMMAND.fullmatch(entry.value) for entry in ours.entries if entry.created != token):
             return False  # the program that waits behind this command may be the one that holds the rival
         async with asyncio.timeout_at(until_s):
             await unless_lost(lease, _next_change(holding, rival, theirs.revision))
