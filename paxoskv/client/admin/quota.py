@@ -96,6 +96,7 @@ def _more_room(survey: Survey, quota_bytes: int) -> str:
     command = f"paxoskv limit set quota_bytes {min(2 * quota_bytes, *known.values()) // _MB}MB"
     unknown = [node for node in sizes if node not in known]
     caveat = f" Check first that {named(unknown)} will have the memory for it." if unknown else ""
+    caveat += " That closes the way back to the previous release." if survey.can_downgrade else ""
     return f"Or raise the quota, which needs no restart: `{command}`.{caveat}"
 
 
