@@ -41,7 +41,11 @@ def loser(asker: Standing, asked: Standing) -> Standing | None:
         return asked if asker.has_leader else None
     # The asked node has not claimed to belong here, so a wrong list cannot stop it. Neither can it stop a cluster by
     # taking over the address of a member: that is one failed node, which a cluster has to survive.
-    return None if asker.holds_list and asker.dials_other else asker
+    if asker.holds_list and asker.dials_other:
+        return None
+    # A wrong list fails a start, which halts the deploy. It must not stop all running members at once. But a node of an
+    # earlier version does not tell its list, and may be a replica of this application.
+    return None if asker.holds_list and asker.is_serving and asked.node else asker
 
 
 def _rank(one: Standing, is_copy: bool) -> tuple[object, ...]:

@@ -52,8 +52,13 @@ def test_the_side_with_more_to_lose_serves(winner, beaten):
 def test_a_node_that_lists_nobody_stops_only_if_it_is_alone_and_the_asker_has_a_quorum():
     alone = replace(STRAY, is_alone=True)
     assert [loser(asker, alone) for asker in (MEMBER, RESTARTING, STARTING)] == [alone, None, STARTING]
-    assert loser(MEMBER, STRAY) is MEMBER
-    assert loser(replace(MEMBER, dials_other=True), STRAY) is None
+
+
+def test_a_foreign_node_at_a_listed_address_fails_a_start_but_stops_no_running_cluster():
+    assert [loser(asker, STRAY) for asker in (MEMBER, RESTARTING)] == [None, RESTARTING]
+    assert loser(replace(RESTARTING, dials_other=True), STRAY) is None
+    assert loser(unlisted := replace(MEMBER, holds_list=False), STRAY) is unlisted
+    assert loser(MEMBER, Standing("of an earlier version, which may have the same list")) is MEMBER
 
 
 def test_members_of_one_cluster_are_no_rivals():
