@@ -144,12 +144,14 @@ class Attachment:
 
     is_required: if not, a node that this machine cannot run is only logged, and tried again.
     greeting: the node's first one. started: done when the worker may go on, or with the reason why the node cannot
-    start. ended: done when the node has answered `release`, or has stopped.
+    start. ended: done when the node has answered `release`, or has stopped. refusal: why the node has ended and
+    needs an operator, as after giving way to a rival. It is None while the node runs.
     """
 
     def __init__(self, options: Options, is_required: bool, finishes_upgrade: bool) -> None:
         refuse_uwsgi_master()
         self.greeting: Greeting | None = None
+        self.refusal: str | None = None
         self.started: Future[None] = Outcome()
         self.ended: Future[None] = Outcome()
         for future in (self.started, self.ended):
@@ -204,6 +206,8 @@ class Attachment:
             except (ConfigError, NodeFailure) as failure:
                 if not self.started.done():
                     self._go_on_without_node(failure)
+                if isinstance(failure, ConfigError):
+                    self.refusal = str(failure)
                 if time.monotonic() - began_s > RESTART_S_MAX:
                     pause_s = RESTART_S_MIN
                 log.warning("the node in %s starts again in %g s: %s", self._options.directory, pause_s, failure)
@@ -318,7 +322,7 @@ class Attachment:
             run.yields = True
             run.send(_NO_MASTER)
             run.leave()
-        self.greeting = self.greeting or greeting
+        self.greeting, self.refusal = self.greeting or greeting, None
         if not self.started.done():
             self.started.set_result(None)
 

@@ -9,7 +9,7 @@ from paxoskv.client.transport.probe import node_status
 from paxoskv.client.transport.routes import Routes
 from paxoskv.embedded.attachment import Attachment
 from paxoskv.embedded.control import Options
-from paxoskv.errors import Unavailable
+from paxoskv.errors import PaxoskvError, Unavailable
 from paxoskv.launcher.ports import PEER_PORT_OFFSET
 
 _LOOPBACK_OF = {"0.0.0.0": "127.0.0.1", "::": "::1"}
@@ -47,6 +47,11 @@ class ReplicaRoutes(Routes):
         addresses = {member.get("address") for member in status.get("members", ())}
         if addresses.isdisjoint(self._options.others):
             raise Unavailable(f"{endpoint}: this node belongs to a cluster with other members")
+
+    def explained(self, endpoint: Endpoint, problem: PaxoskvError) -> PaxoskvError:
+        """Say why the own node is down, if it refuses to run."""
+        refusal = self._attachment.refusal
+        return problem if refusal is None or endpoint != self.own else Unavailable(f"{endpoint}: {refusal}")
 
 
 def endpoints_of_others(options: Options) -> tuple[Endpoint, ...]:

@@ -62,3 +62,19 @@ async def test_doctor_finds_an_ordinary_node_of_another_cluster_at_the_address_o
     async with running(replace(stray, ballast_bytes=0)) as one, Running(real) as other:
         for node in (one, other):
             await eventually(partial(found, node), PATIENCE_S)
+
+
+async def test_calls_name_both_sides_after_a_running_replica_has_given_way(tmp_path, members, ports):
+    foreign = replace(config_in(tmp_path / "foreign", ports), ballast_bytes=0)
+    async with serve(tmp_path / "own", members[0]) as kv:
+        await kv.put("kept", "yes")
+    async with serve(tmp_path / "own", members[0], [members[0], foreign.listen_peer]) as kv, running(foreign):
+
+        async def is_explained():
+            try:
+                await kv.with_timeout(0.3).get("kept")
+            except paxoskv.Unavailable as error:
+                return all(words in str(error) for words in (members[0], foreign.listen_peer, "correct members"))
+            return False
+
+        await eventually(is_explained, PATIENCE_S)

@@ -252,7 +252,7 @@ class Navigator:
             dialler = self._diallers.setdefault(endpoint, new)
             connection = await dial(endpoint, self._channel, timeout_s, self._security, dialler, self.cluster)
         except PaxoskvError as problem:
-            self._note(endpoint, problem)
+            self._note(endpoint, self._security.routes.explained(endpoint, problem))
             if isinstance(problem, LoginFailed) and not isinstance(problem, LoginDoubted):
                 self._refusals.append(problem)
             return None

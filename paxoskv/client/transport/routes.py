@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from paxoskv.client.arguments import Endpoint
+from paxoskv.errors import PaxoskvError
 
 
 class Routes:
@@ -14,3 +15,7 @@ class Routes:
 
     async def check(self, endpoint: Endpoint) -> None:
         """Check an endpoint before its node decides which cluster the client uses. Raises: PaxoskvError."""
+
+    def explained(self, endpoint: Endpoint, problem: PaxoskvError) -> PaxoskvError:
+        """Return the error to report for an endpoint that could not be dialled."""
+        return problem
