@@ -268,7 +268,8 @@ class Switch(asyncio.Protocol):
             return
         self._timer.cancel()
         if is_grpc:
-            self._timer = asyncio.get_running_loop().call_later(HELD_S, self.transport.abort)
+            has_room = len(self._undecided) <= CONNECTIONS_MAX // 2  # the rest is for probes, or they would fail too
+            self._timer = asyncio.get_running_loop().call_later(HELD_S if has_room else 0, self.transport.abort)
         self.transport.pause_reading()
         self._preparing = preparing
         preparing.add_done_callback(self._on_prepared)

@@ -5,7 +5,7 @@ import hmac
 import re
 import socket
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 from hypothesis import given, strategies as st
@@ -65,6 +65,21 @@ async def test_a_node_that_was_never_current_completes_no_grpc_connection(tmp_pa
                 assert await asyncio.get_running_loop().sock_recv(sock, 1) == b""
         async with visitor.session.post("/v3/maintenance/snapshot") as snapshot:
             assert b'"blob"' in await snapshot.read(), "its state may be all that is left"
+
+
+async def test_grpc_clients_that_wait_for_the_node_leave_room_for_probes(tmp_path, ports, monkeypatch):
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 4)
+    monkeypatch.setattr(server, "HELD_S", 600)
+    config = config_in(tmp_path, ports, members=3)
+    async with running(config, is_ready=False) as visitor, AsyncExitStack() as stack:
+        for _ in range(4):
+            sock = stack.enter_context(socket.create_connection(parse_address(config.http_address)))
+            sock.sendall(http2.PREFACE)
+            await visitor.get("/livez")  # on a connection that is open already; the node reads meanwhile
+        stream, writer = await asyncio.open_connection(*parse_address(config.http_address))
+        stack.callback(writer.close)
+        writer.write(b"GET /livez HTTP/1.0\r\nHost: localhost\r\n\r\n")
+        assert b" 200 " in await stream.readline()
 
 
 async def test_the_http_port_probes_its_clients_as_the_client_port_does(tmp_path, ports, monkeypatch):
