@@ -63,7 +63,10 @@ def refusal(context: Context, reply: WriteResult, puts: Iterable[PutRequest]) ->
     """
     if reply.code != DENIED:
         return errors.of_reply(reply.code)
-    lacks_lease = any(one.lease and not context.node.reader.has_lease(one.lease & MASK_64) for one in puts)
+    try:
+        lacks_lease = any(one.lease and not context.node.reader.has_lease(one.lease & MASK_64) for one in puts)
+    except Refusal as loading:  # the node has dropped its state; raised in the callback of a put, this would end it
+        return errors.of_status(loading.status, loading.message)
     return errors.lease_not_found() if lacks_lease else context.denial()
 
 

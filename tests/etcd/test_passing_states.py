@@ -9,8 +9,13 @@ from paxoskv.etcd.context import Context
 from paxoskv.kv import snapshot
 from paxoskv.kv.gaps import GapSearch
 from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.replies import DENIED
+from paxoskv.net import protocol
 from paxoskv.node import view
+from paxoskv.node.answers import Refusal
+from paxoskv.node.api import WriteResult
 from paxoskv.node.keys.watches import Watches
+from paxoskv.node.replication.engine import LOADING
 from tests.etcd.conftest import error_of
 from tests.kv.driver import restored
 from tests.support import eventually
@@ -159,3 +164,16 @@ async def test_a_quiet_watch_outlives_a_state_transfer(backend, etcd, config, mo
             assert (await error_of(loud.receive())).startswith("UNAVAILABLE")
         await etcd.put(b"quiet")
         assert [event.kv.key for event in (await quiet.receive()).events] == [b"quiet"]
+
+
+async def test_a_denied_put_is_answered_although_the_node_has_dropped_its_leases(backend, etcd, monkeypatch):
+    def refuse(*_):
+        raise Refusal(protocol.UNAVAILABLE, LOADING)
+
+    def deny(caller, command, call, done):  # as the answer of a leader arrives
+        asyncio.get_running_loop().call_soon(done, WriteResult(DENIED, 1, 1, []))
+
+    await etcd.put(b"k")
+    monkeypatch.setattr(backend.node, "write", deny)
+    monkeypatch.setattr(backend.node.reader, "has_lease", refuse)
+    assert (await error_of(etcd.put(b"k", lease=7))).startswith("UNAVAILABLE")
