@@ -65,7 +65,10 @@ def test_what_a_client_makes_has_every_name_of_the_asyncio_one_with_its_argument
     assert public(ours).keys() == public(theirs).keys()
     for attribute, call in public(theirs).items():
         if callable(call):
-            assert parameters(getattr(ours, attribute)) == parameters(call), attribute
+            expected = parameters(call)
+            if call in (aio.PeriodicJob.run, aio.PeriodicJob.run_forever):  # blocking work has the caller's thread
+                assert expected.pop()[0] == "in_thread"
+            assert parameters(getattr(ours, attribute)) == expected, attribute
             assert not inspect.iscoroutinefunction(getattr(ours, attribute))
 
 

@@ -84,12 +84,14 @@ class PeriodicJob(Holding):
         self._schedule = to_schedule(period_s, cron, timezone)
         self._turns: WeakKeyDictionary[Place, _Turn] = WeakKeyDictionary()
 
-    async def run(self, work: Work) -> bool:
+    async def run(self, work: Work, *, in_thread: bool = False) -> bool:
         """Run `work` unless it has run in this period. Return whether this call ran it.
 
         If another host is running it, wait, and take over if that host fails. work: an `async def` function is
-        cancelled if the lock is lost, and a plain one runs in a thread unless its own code needs the loop, as
-        `lambda: asyncio.gather(...)` does. Its errors propagate, and the job then still counts as not done.
+        cancelled if the lock is lost. A plain one is called on the loop, and its result is awaited if possible. Its
+        errors propagate, and the job then still counts as not done.
+        in_thread: call a plain function in a thread, so that the loop can renew the lock during slow work. A call that
+        is cancelled keeps the lock until the thread has ended.
         Raises: LeaseLost after a long pause or disconnection, when another host may repeat the work; TimeoutError.
         """
         check_work(work)
@@ -103,18 +105,19 @@ class PeriodicJob(Holding):
                 period = await self._begin(wanted)
                 if period is None:
                     return False
-                await self._perform(JobCall(work), period)
+                await self._perform(JobCall(work, self._what, self._ttl_s, in_thread=in_thread), period)
                 was_done = True
         except LeaseLost:  # a loss after the work has finished does not matter
             if not was_done:
                 raise
         return True
 
-    async def run_forever(self, work: Work) -> None:
+    async def run_forever(self, work: Work, *, in_thread: bool = False) -> None:
         """Run `work` at the start of each period, until the client closes. Call this on every replica.
 
         A new job waits for its next period. If periods are missed, the job runs once as soon as it can. Errors are
-        logged, and the replicas try again, with pauses that double from a second to an hour. work: as for `run`.
+        logged, and the replicas try again, with pauses that double from a second to an hour.
+        work, in_thread: as for `run`.
         """
         check_work(work)
         self._kv._state.now_s()  # refuses a client that is not open
@@ -122,7 +125,7 @@ class PeriodicJob(Holding):
         while not rounds.is_over():
             with rounds.round():
                 if rounds.may_try(await self._find_due(rounds.began_s)):
-                    await uncancelled(partial(self.run, work))
+                    await uncancelled(partial(self.run, work, in_thread=in_thread))
             for pause_s in rounds.pauses():
                 await asyncio.sleep(pause_s)
 

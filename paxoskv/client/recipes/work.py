@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
+import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 
-from paxoskv.client.threads import in_thread
+from paxoskv.client import threads
+
+log = logging.getLogger(__name__)
 
 Work = Callable[[], object]
 """The work of a holder. An `async def` function is cancelled when the lock or leadership is lost."""
 
 _NEEDS_LOOP = ("no running event loop", "There is no current event loop")
 """How asyncio's errors begin in a thread without a loop."""
-
-_LOOP_CALLS = {"Future", "create_task", "ensure_future", "gather", "get_event_loop", "get_running_loop", "shield"}
-"""The plain functions of asyncio that fail in a thread without a loop."""
 
 
 class UnusableWork(TypeError):
@@ -67,20 +67,41 @@ async def uncancelled(work: Work) -> None:
 
 
 class JobCall:
-    """Calls a job's work for the asyncio client. A plain function gets a thread, because the loop renews the lock.
+    """Calls a job's work once for the asyncio client, and awaits its result if possible.
 
-    The thread is chosen before the call, because a function that has begun must not be called again.
-    has_succeeded: a plain function has returned, although the call was cancelled.
+    what, ttl_s: the job's name in messages, and the TTL of its lock. in_thread: a plain function gets a thread.
+    has_succeeded: a plain function has returned, even if the call was cancelled or the lock was lost meanwhile.
     """
 
-    def __init__(self, work: Work) -> None:
+    def __init__(self, work: Work, what: str, ttl_s: float, *, in_thread: bool) -> None:
         self.has_succeeded = False
         self._work = work
+        self._what = what
+        self._ttl_s = ttl_s
+        self._in_thread = in_thread and not inspect.iscoroutinefunction(work)
 
     async def __call__(self) -> None:
-        if inspect.iscoroutinefunction(self._work) or _needs_loop(self._work):
-            return await call_on_loop(self._work)
-        calling = in_thread(self._work)
+        result = await self._call_in_thread() if self._in_thread else self._call_on_loop()
+        self.has_succeeded = _is_finished(result)
+        await _complete(result)
+
+    def _call_on_loop(self) -> object:
+        began_s = time.monotonic()
+        try:
+            return self._work()
+        finally:
+            blocked_s = time.monotonic() - began_s
+            if blocked_s > self._ttl_s / 3:
+                log.warning(
+                    "%s: the work blocked the event loop for %.1f s, and the lock expires after %g s without the loop: "
+                    "pass `in_thread=True`",
+                    self._what,
+                    blocked_s,
+                    self._ttl_s,
+                )
+
+    async def _call_in_thread(self) -> object:
+        calling = threads.in_thread(self._work)
         try:
             await asyncio.wait([calling])
         except asyncio.CancelledError:
@@ -88,33 +109,20 @@ class JobCall:
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([calling])
             if calling.exception() is None:
-                self._note(calling.result())
+                result = calling.result()
+                self.has_succeeded = _is_finished(result)
+                if inspect.iscoroutine(result):
+                    result.close()
             raise
         error = calling.exception()
         if isinstance(error, RuntimeError) and str(error).startswith(_NEEDS_LOOP):
-            raise UnusableWork("the work needs the event loop, but ran in a thread: make it `async def`") from error
-        return await _complete(calling.result())
-
-    def _note(self, result: object) -> None:
-        if inspect.iscoroutine(result):
-            result.close()
-        self.has_succeeded = not (inspect.isawaitable(result) or _is_generator(result))
+            raise UnusableWork("the work needs the event loop, but ran in a thread: leave out `in_thread`") from error
+        return calling.result()
 
 
-def _needs_loop(work: object) -> bool:
-    """Whether the function's own code names one of `_LOOP_CALLS`, and runs no loop of its own."""
-    while isinstance(work, partial):
-        work = work.func
-    function = work if inspect.isroutine(work) or inspect.isclass(work) else type(work).__call__
-    function = getattr(function, "__func__", function)
-    if not inspect.isfunction(function):
-        return False
-    names = set(function.__code__.co_names)
-    named = [function, *(function.__globals__.get(name) for name in names)]
-    if "asyncio" in names or any(one is asyncio for one in named):
-        named += [getattr(asyncio, name, None) for name in names]
-    calls = {name for name in (*_LOOP_CALLS, "run") if any(one is getattr(asyncio, name) for one in named)}
-    return bool(calls) and "run" not in calls and "run_until_complete" not in names
+def _is_finished(result: object) -> bool:
+    """Whether a function that returned this has done its work."""
+    return not (inspect.isawaitable(result) or _is_generator(result))
 
 
 async def _complete(result: object) -> None:

@@ -9,6 +9,7 @@ import threading
 from contextlib import closing
 from datetime import UTC, datetime
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -135,7 +136,8 @@ async def test_the_due_time_stays_while_a_run_goes_on(kv, clock):
     assert [*seen, job.due] == [datetime(2024, 10, 4, tzinfo=UTC), datetime(2024, 10, 5, tzinfo=UTC)]
 
 
-async def test_the_asyncio_job_runs_any_function_once(kv):
+@pytest.mark.parametrize("options", [{}, {"in_thread": True}])
+async def test_the_asyncio_job_runs_any_function_once(kv, options):
     threads = []
 
     def note():
@@ -144,38 +146,59 @@ async def test_the_asyncio_job_runs_any_function_once(kv):
     async def note_later():
         note()
 
-    def start_task():
-        return asyncio.get_running_loop().create_task(note_later())
-
-    for name, work in enumerate([note, partial(lambda: note_later()), start_task]):
+    for name, work in enumerate([note, partial(lambda: note_later()), note_later]):
         job = PeriodicJob(kv, str(name), 1e7)
-        assert [await job.run(work), await job.run(work)] == [True, False]
-    assert [thread is threading.current_thread() for thread in threads] == [False, True, True]
+        assert [await job.run(work, **options), await job.run(work, **options)] == [True, False]
+    assert [thread is threading.current_thread() for thread in threads] == [not options, True, True]
 
 
-async def test_a_plain_function_that_needs_the_loop_is_never_called_twice(kv):
-    began = []
+async def test_a_plain_function_may_use_the_loop_through_a_helper(kv):
+    steps = []
 
-    def gathers():
-        began.append("gathers")
-        return asyncio.gather(nothing(), nothing())
+    async def step():
+        await asyncio.sleep(0.01)
+        steps.append("ended")
 
-    def runs_a_loop():
-        began.append("runs")
-        asyncio.run(nothing() if began else asyncio.gather())
+    def start_all():
+        return asyncio.gather(step(), step())
 
-    def helper():
-        return asyncio.get_running_loop().create_task(nothing())
+    def work():
+        steps.append("began")
+        return start_all()
 
-    def hides_it():
-        began.append("hides")
-        return helper()
+    job = PeriodicJob(kv, "name", 1e7)
+    with pytest.raises(TypeError, match="leave out `in_thread`"):
+        await job.run(asyncio.get_running_loop, in_thread=True)
+    assert [await job.run(work), await job.run(work)] == [True, False]
+    assert steps == ["began", "ended", "ended"]
 
-    assert await PeriodicJob(kv, "gathers", 1e7).run(partial(gathers))
-    assert await PeriodicJob(kv, "runs", 1e7).run(runs_a_loop)
-    with pytest.raises(TypeError, match="make it `async def`"):
-        await PeriodicJob(kv, "hides", 1e7).run(hides_it)
-    assert began == ["gathers", "runs", "hides"]
+
+@pytest.mark.parametrize(("took_s", "in_thread", "warnings"), [(9, False, 0), (11, False, 1), (11, True, 0)])
+async def test_a_function_that_blocks_the_loop_for_long_is_warned(kv, monkeypatch, caplog, took_s, in_thread, warnings):
+    steps_s = []
+    monkeypatch.setattr("paxoskv.client.recipes.work.time", SimpleNamespace(monotonic=lambda: sum(steps_s)))
+    assert await PeriodicJob(kv, "name", 1e7, ttl_s=30).run(partial(steps_s.append, took_s), in_thread=in_thread)
+    assert caplog.text.count("pass `in_thread=True`") == warnings
+
+
+async def test_a_plain_function_that_returns_is_done_despite_a_cancellation_or_a_doubt_about_the_lock(kv):
+    cancelled, doubted = PeriodicJob(kv, "cancelled", 1e7), PeriodicJob(kv, "doubted", 1e7)
+    running = asyncio.create_task(cancelled.run(lambda: running.cancel()))
+    await asyncio.wait([running])
+    assert running.cancelled()
+    assert await doubted.run(lambda: doubted.lost.set())
+    assert [await cancelled.run(nothing), await doubted.run(nothing)] == [False, False]
+
+
+@pytest.mark.parametrize("options", [{}, {"in_thread": True}])
+async def test_run_forever_uses_a_thread_only_if_asked(kv, options):
+    job, threads = PeriodicJob(kv, "name", 1e7), []
+    await job.reset()
+    running = asyncio.create_task(job.run_forever(lambda: threads.append(threading.current_thread()), **options))
+    await eventually(lambda: threads, PATIENCE_S)
+    running.cancel()
+    await asyncio.wait([running])
+    assert [thread is threading.current_thread() for thread in threads] == [not options]
 
 
 async def test_a_future_that_nothing_runs_leaves_the_period_open(blocking):
@@ -189,7 +212,7 @@ async def test_a_future_that_nothing_runs_leaves_the_period_open(blocking):
 async def test_a_cancelled_run_keeps_the_lock_until_its_thread_ends_and_is_done(kv, other):
     began, go_on = threading.Event(), threading.Event()
     job, rival = PeriodicJob(kv, "name", 1e7), PeriodicJob(other, "name", 1e7)
-    running = asyncio.create_task(job.run(lambda: (began.set(), go_on.wait(PATIENCE_S))))
+    running = asyncio.create_task(job.run(lambda: (began.set(), go_on.wait(PATIENCE_S)), in_thread=True))
     await eventually(began.is_set, PATIENCE_S)
     for _ in range(3):
         running.cancel()
