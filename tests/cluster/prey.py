@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from paxoskv.kv.gate import FEATURES
 from paxoskv.net.frames import frame
 from paxoskv.net.peering import PEER_MAGIC, Hello, Life
 from tests.cluster.clusters import Cluster, Node
@@ -37,7 +38,16 @@ class Prey:
 
     def hello(self, known: dict[int, Life] | None = None) -> Hello:
         """Return how the third member introduces itself to the victim."""
-        return Hello(self.cluster_id, MEMBER, INCARNATION, "127.0.0.1:1", self.victim.number, known or {}, seq=1)
+        return Hello(
+            self.cluster_id,
+            MEMBER,
+            INCARNATION,
+            "127.0.0.1:1",
+            self.victim.number,
+            known or {},
+            seq=1,
+            features=FEATURES,
+        )
 
     @asynccontextmanager
     async def member(self) -> AsyncIterator[Wire]:

@@ -120,7 +120,7 @@ async def test_the_rest_of_a_line_with_many_keys_is_not_called_imported(
     """Consul and etcd write all of their keys as one document."""
     monkeypatch.setattr(importing, "BATCH_KEYS", 2)
     entries = [{"key": f"k{number}", "value": "v"} for number in range(4)]
-    (tmp_path / "f").write_text('{"key": "a", "value": "v"}\n' + json.dumps([*entries, {"key": "bad", "value": 5}]))
+    (tmp_path / "f").write_text('{"key": "a", "value": "v"}\n' + json.dumps([*entries, {"key": "bad", "value": None}]))
     outcome = await shell("import", str(tmp_path / "f"))
     assert "line 2: entry 5 " in outcome.err
     assert "again, with --from-line 2" in outcome.err

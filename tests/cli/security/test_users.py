@@ -71,7 +71,7 @@ def test_what_is_not_there_is_not_done(call: Call, endpoints: str, line: str) ->
 
 def test_a_kept_login_counts_for_its_user_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     remember(HERE, "ana", "token")
-    assert remembered(Access(), HERE)[-2:] == ("ana", "token")
+    assert remembered(Access(), HERE) == Access(user="ana", token="token")
     assert remembered(Access(user="ana"), HERE).token == "token"
     assert remembered(Access(user="bob"), HERE).token is None
     assert remembered(Access(user="ana"), "127.0.0.1:2").token is None
