@@ -45,9 +45,9 @@ def uses_asyncio(code: str) -> bool:
 def programs(page: str) -> Iterator[str]:
     for block in blocks(page):
         if block.language == "python":
-            yield ("" if re.search(r"\b(connect|serve)\(", block.text) else BLOCKING) + block.text.replace(
-                "from store import kv\n", ""
-            )
+            text = block.text.replace("from store import kv\n", "")
+            has_client = text == block.text and re.search(r"\b(connect|serve)\(", text)
+            yield text if has_client else BLOCKING + text
     yield from fragments(read(page))
 
 

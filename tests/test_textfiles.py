@@ -70,7 +70,7 @@ def test_whoever_reads_text_reads_it_here() -> None:
         for path in sorted((sources / package).rglob("*.py"))
         if reads.search(path.read_text(encoding="utf-8"))
     ]
-    assert found == ["cli/docs.py", "node/runtime/memory.py", "node/runtime/ports.py"]
+    assert found == ["cli/docs.py", "node/runtime/cgroups.py", "node/runtime/ports.py"]
 
 
 def test_a_line_is_there_as_soon_as_it_is_written() -> None:

@@ -125,7 +125,7 @@ class Queue:
         return number
 
     async def size(self) -> int:
-        """Return the number of items, including those that are claimed or await a retry, but no parked ones."""
+        """Return the number of items, including those that are claimed or wait for a retry, but no parked ones."""
         return (await self._kv.count(self._keys.items)).key_count
 
     async def get(self, timeout_s: float | None = None) -> bytes:
