@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from decimal import Decimal
 from typing import get_args
 
@@ -68,11 +69,7 @@ def set_command(client: ClientOptions, name: str, number: str) -> int:
       paxoskv limit set quota_bytes 2GB
       paxoskv limit set leases_max 100000
     """
-    value = (
-        parse_quota(number)
-        if name == QUOTA
-        else click.IntRange(1, COUNT_MAX).convert(click.INT.convert(number, None, None), None, None)
-    )
+    value = parse_quota(number) if name == QUOTA else _parse_count(number)
     _, (_, revision, slot, *_) = perform(
         client, lambda kv: kv._write(answers.write_answer, commands.set_limit, name, value)
     )
@@ -84,6 +81,14 @@ def set_command(client: ClientOptions, name: str, number: str) -> int:
         client.as_json, {"name": name, "limit": value, "revision": revision, "slot": slot, "warnings": warnings}, text
     )
     return DONE
+
+
+def _parse_count(text: str) -> int:
+    """Return a limit on a count. Raises: UsageError."""
+    with suppress(ValueError):
+        if 1 <= (count := int(text)) <= COUNT_MAX:
+            return count
+    raise click.UsageError(f"{text!r:.40} is no possible limit: give a number from 1 to {COUNT_MAX}.")
 
 
 def parse_quota(text: str) -> int:

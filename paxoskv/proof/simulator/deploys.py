@@ -52,7 +52,7 @@ class Machine:
     @property
     def is_ready(self) -> bool:
         """Whether `ready()` would be true."""
-        server = self.node and self.node.server
+        server = None if self.node is None else self.node.server
         return server is not None and server is self._told and server.resizer.why_not_ready() is None
 
     @property
