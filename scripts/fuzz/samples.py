@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from paxoskv.kv import commands, operations
+from paxoskv.kv.gate import FEATURES
 from paxoskv.net import codec, peering, protocol
 from paxoskv.net.flow import MARK, MARKED, PIECE
 from paxoskv.net.peering import Life
@@ -219,7 +220,9 @@ def hellos(to_node: int = NODE, seq: int = SEQ, cluster: str = CLUSTER) -> list[
     """Return the hello of node 2, which is at transaction `seq`, and a refusal, as arrays."""
     incarnation = INCARNATIONS[PEER].incarnation
     founding = peering.InitialState(1, "0" * 16, is_first=False)
-    hello = peering.Hello(cluster, PEER, incarnation, "127.0.0.1:7302", to_node, INCARNATIONS, seq, founding=founding)
+    hello = peering.Hello(
+        cluster, PEER, incarnation, "127.0.0.1:7302", to_node, INCARNATIONS, seq, FEATURES, founding=founding
+    )
     return [protocol.decode(hello.encode()), protocol.decode(peering.encode_refusal("who are you", hello.life))]
 
 
