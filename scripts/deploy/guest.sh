@@ -71,6 +71,15 @@ limit() {  # a unit, a limit of its cgroup, and the quota that node 1 must deriv
     echo "ok  with $2 on $1, the quota is $3 bytes"
 }
 
+fill() {  # under the limit that node 1 has now
+    systemctl start paxoskv@2
+    /opt/paxoskv/bin/python fill.py
+    local group=/sys/fs/cgroup$(property 1 ControlGroup)
+    [[ $(property 1 NRestarts) == 0 && $(property 1 ActiveState) == active ]]
+    grep -qx 'oom_kill 0' "$group/memory.events"
+    echo "ok  node 1 has run on, with at most $(<"$group/memory.peak") of $(<"$group/memory.max") bytes, files included"
+}
+
 [[ $(</proc/1/comm) == systemd ]]
 source install.sh
 cp /etc/paxoskv/node2.toml example.toml
@@ -80,4 +89,5 @@ rm -r /var/lib/paxoskv /var/lib/private/paxoskv
 try plain
 limit system-paxoskv.slice MemoryMax=600M $((150 << 20))
 limit paxoskv@1 MemoryMax=400M $((75 << 20))
+fill
 echo "all steps passed"

@@ -52,7 +52,7 @@ def download() -> None:
 
 
 def run() -> None:
-    """Start, use, restart and stop nodes, without and with TLS. Raises: ClickException."""
+    """Start, use, restart and stop nodes, without and with TLS, and fill one under a limit. Raises: ClickException."""
     _check_machine()
     if not (DEBIAN.exists() and WHEELS.exists()):
         raise click.ClickException(f"{BUILD} is incomplete: run `python -m scripts.deploy download` first")
@@ -86,7 +86,8 @@ def _fill(root: Path, unit: str) -> None:
     trial.mkdir(parents=True)
     output("tar", "-xf", DEBIAN, "-C", root)
     shutil.copytree(WHEELS, trial / "wheels")
-    shutil.copy(Path(__file__).with_name("guest.sh"), trial)
+    for name in ("guest.sh", "fill.py"):
+        shutil.copy(Path(__file__).with_name(name), trial)
     _build_wheel(trial)
     for arguments in ("init --name trial", "node 1 --host 127.0.0.1", "node 2 --host 127.0.0.1", "client admin"):
         output(sys.executable, "-m", "paxoskv", "certs", *arguments.split(), "--dir", trial / "certs")
