@@ -134,6 +134,8 @@ async def test_a_nested_command_passes_one_that_waits_for_the_enclosing_command(
     waiting = asyncio.create_task(rivals.acquire(other, None))
     await eventually(lambda: kv._state.channel.streams, PATIENCE_S)
     monkeypatch.setenv("PAXOSKV_LOCK_KEY", enclosing.key.decode())
+    for variable, value in {**rivals.variables(), "PAXOSKV_LOCK_KEY": "between/.lock/1"}.items():
+        monkeypatch.setenv(variable, value)  # a command with another name runs between the two
     nested = PeriodicJob(kv, "name", 60, ttl_s=TTL_S, value=rivals.owner("name"))
     await rivals.acquire(nested, PATIENCE_S)
     assert not waiting.done()

@@ -236,6 +236,7 @@ async def _run(
             "PAXOSKV_LOCK_KEY": os.fsdecode(holding.key),
             "PAXOSKV_LOCK_NAME": name,
             "PAXOSKV_ENDPOINTS": client.endpoints,
+            **rivals.variables(),
             **client.access.variables(),
             **more,
         }

@@ -11,6 +11,7 @@ import os
 import re
 import socket
 from contextlib import suppress
+from urllib.parse import quote, unquote_to_bytes
 
 from paxoskv.client.recipes.line import asking, directory, line_now, through_outages, unless_lost, until
 from paxoskv.client.recipes.locks import Holding
@@ -21,12 +22,25 @@ _RIVALS = {b"lock": "job", b"job": "lock"}
 _COMMAND = re.compile(rb"\S* process \d+")
 
 
+def enclosing_keys() -> list[bytes]:
+    """Return the keys of the commands that have started this one, the innermost last. 0.3.0 passes on only that."""
+    outer = os.environ.get("PAXOSKV_LOCK_OUTER_KEYS", "").split()
+    inner = os.fsencode(os.environ.get("PAXOSKV_LOCK_KEY", ""))
+    return [*map(unquote_to_bytes, outer), *([inner] if inner else [])]
+
+
+def variables() -> dict[str, str]:
+    """Return what a child needs in its environment to know all enclosing keys."""
+    return {"PAXOSKV_LOCK_OUTER_KEYS": " ".join(map(quote, enclosing_keys()))}
+
+
 def owner(name: str) -> str:
     """Return the value of a command's key, which identifies this process.
 
     A command that runs within its rival says so. Those ahead of it wait for that rival, and have to let it pass.
     """
-    is_nested = os.environ.get("PAXOSKV_LOCK_KEY", "").startswith((f"{name}/.lock/", f"{name}/.job/"))
+    directories = os.fsencode(f"{name}/.lock/"), os.fsencode(f"{name}/.job/")
+    is_nested = any(key.startswith(directories) for key in enclosing_keys())
     return f"{socket.gethostname()} process {os.getpid()}" + ", nested" * is_nested
 
 
@@ -51,7 +65,7 @@ async def acquire(holding: Holding, wait_s: float | None) -> None:
 async def _outwait(holding: Holding, rival: bytes, until_s: float | None) -> bool:
     """Wait until the rival's line has no older key. Return False if this command should go to the end of its own."""
     kv, lease, token = holding._kv, holding._held().lease, holding.token
-    enclosing = os.fsencode(os.environ.get("PAXOSKV_LOCK_KEY", ""))  # that of a command which has started this one
+    enclosing = set(enclosing_keys())
     while True:
         async with asking(holding._what, until_s):
             try:
@@ -59,7 +73,7 @@ async def _outwait(holding: Holding, rival: bytes, until_s: float | None) -> boo
             except PermissionDenied:  # the role covers only this recipe's directory, as it could before 0.4.0
                 return True
             older = [entry.key for entry in theirs.entries if entry.created < token]
-            if not older or enclosing in older:
+            if not older or not enclosing.isdisjoint(older):
                 lease.check()
                 return True
             ours = await through_outages(kv, lambda: line_now(kv, holding._directory, keys_only=False), until_s)
