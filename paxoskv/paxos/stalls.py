@@ -26,7 +26,7 @@ class Stalls:
     def __init__(self, election_timeout_s: float) -> None:
         self._timeout_s = election_timeout_s
         self._recent: deque[tuple[float, float]] = deque()
-        self._work_s = self._work_ended_s = 0.0
+        self._work: dict[float, float] = {}  # how long a slot took, and until when that counts
         self.allowance_s = 0.0
 
     def add(self, stall_s: float, now: float) -> None:
@@ -35,15 +35,18 @@ class Stalls:
         self._add_up()
 
     def add_work(self, work_s: float, now: float) -> None:
-        """Record that this node has been applying for `work_s`. Its peers may need twice as long."""
-        if work_s >= self._work_s:
-            self._work_s, self._work_ended_s = work_s, now
-            self._add_up()
+        """Record that this node has been applying for `work_s`. Its peers may need twice as long.
+
+        A slot that follows a longer one is recorded too, because the longer one may be forgotten first.
+        """
+        self._work = {took_s: until_s for took_s, until_s in self._work.items() if took_s > work_s}
+        self._work[work_s] = now + work_s + self._timeout_s
+        self._add_up()
 
     def expire(self, now: float) -> None:
         """Forget the stalls that are too old."""
-        if self._work_s and now - self._work_ended_s > self._work_s + self._timeout_s:
-            self._work_s = 0.0
+        if self._work:
+            self._work = {took_s: until_s for took_s, until_s in self._work.items() if until_s >= now}
             self._add_up()
         while self._recent and now - self._recent[0][0] > REMEMBERED_TIMEOUTS * self._timeout_s:
             self._recent.popleft()
@@ -51,4 +54,4 @@ class Stalls:
 
     def _add_up(self) -> None:
         self.allowance_s = min(sum(stall_s for _, stall_s in self._recent), ALLOWED_TIMEOUTS_MAX * self._timeout_s)
-        self.allowance_s += 2 * self._work_s
+        self.allowance_s += 2 * max(self._work, default=0.0)

@@ -7,7 +7,7 @@ import pytest
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.lease import LeaseTerms
 from paxoskv.paxos.messages import Heartbeat
-from paxoskv.paxos.stalls import ALLOWED_TIMEOUTS_MAX, REMEMBERED_TIMEOUTS
+from paxoskv.paxos.stalls import ALLOWED_TIMEOUTS_MAX, REMEMBERED_TIMEOUTS, Stalls
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 
@@ -105,3 +105,15 @@ def test_a_slot_that_takes_long_to_apply_causes_no_election(c, busy):
     assert [c.replica(node).ballot for node in c.nodes] == [ballot] * 3
     c.pause(1)
     c.tick_until("the long slot is forgotten", within_s=FAILOVER_S, leader_in=[2, 3])
+
+
+def test_a_long_slot_counts_after_a_longer_one_is_forgotten() -> None:
+    """Otherwise repeated slow writes cause failovers, each of which extends every lease."""
+    stalls = Stalls(election_timeout_s=0.4)
+    stalls.add_work(3.0, now=3.0)
+    stalls.add_work(2.5, now=6.0)
+    allowances_s = []
+    for now in (6.0, 7.0, 9.0):
+        stalls.expire(now)
+        allowances_s.append(stalls.allowance_s)
+    assert allowances_s == [6.0, 5.0, 0.0]
