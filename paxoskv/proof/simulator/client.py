@@ -199,7 +199,7 @@ def _opened(desk: Desk) -> Open:
 
 
 class Holder:
-    """Relies on its lease while the client says that it is valid. That must be true unless clocks are wrong (P24)."""
+    """Relies on its lease while the client says that it is valid. Only a leader's fast clock excuses an error (P24)."""
 
     def __init__(self, judge: Judge, rng: Random) -> None:
         self._judge = judge
@@ -223,5 +223,5 @@ class Holder:
         for _ in range(self._rng.randrange(5, 150)):
             if lease.is_lost or is_quiet():
                 return
-            self._judge.holds(lease.id)
+            self._judge.holds(lease.id, lease.left_s)
             await asyncio.sleep(_POLL_S)

@@ -322,10 +322,10 @@ class Judge:
         if not any(list(keys) == some for some in held):
             self._fail("I8", f"lease {lease} was reported with the keys {keys}, which it did not have in slots {slots}")
 
-    def holds(self, lease: int) -> None:
-        """A program is sure that its lease lives, by its own clock (P24, P26)."""
-        if not self._world.clocks_differ and lease not in self.model.leases.alive:
-            self._fail("I8", f"lease {lease} is gone, but its owner still considered it valid")
+    def holds(self, lease: int, left_s: float) -> None:
+        """A program is sure that its lease lives for `left_s` more, by its own clock (P24, P26)."""
+        if lease not in self.model.leases.alive and left_s >= self._world.gains.of_lease.get(lease, 0.0):
+            self._fail("I8", f"lease {lease} is gone, but its owner considered it valid for {left_s:.3f} s more")
 
     # The end
 

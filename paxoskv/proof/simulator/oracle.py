@@ -165,6 +165,7 @@ class Oracle(Agreement):
         self._origins: dict[Slot, dict[Value, _Origin]] = defaultdict(dict)
         self._expiries_seen = 0
         self._batch_proposed_s = self._ttl_started_s = -math.inf
+        self._ttl_slot = 0
 
     # A process starts
 
@@ -299,12 +300,19 @@ class Oracle(Agreement):
         if elapsed_ms and proposed_s < self._batch_proposed_s:
             self._fail("I8", f"slot {slot} adds {elapsed_ms} ms that had passed before an earlier slot was proposed")
         early_s = self._ttl_started_s - (proposed_s - elapsed_ms / 1000)
-        if elapsed_ms and early_s > 1.001 * _TICK_S and not self._world.clocks_differ:
+        excess_s = early_s - 1.001 * _TICK_S
+        if elapsed_ms and excess_s > 0 and excess_s > self._gained_s(self._ttl_slot, self._ttl_started_s):
             self._fail("I8", f"slot {slot} adds {elapsed_ms} ms that began {early_s:.3f} s before an earlier TTL did")
         if self.chosen[slot]:
             self._batch_proposed_s = max(self._batch_proposed_s, proposed_s)
         if self._has_started_a_ttl(slot):
-            self._ttl_started_s = max(self._ttl_started_s, proposed_s)
+            self._ttl_slot, self._ttl_started_s = slot, max(self._ttl_started_s, proposed_s)
+
+    def _gained_s(self, first_slot: Slot, since_s: float) -> float:
+        """Return what the clocks of the leaders of the slots from `first_slot` on have gained since a time."""
+        slots = range(first_slot, self.model.applied_slot + 1)
+        leaders = {ballot.node for slot in slots for ballot in self._proposers(slot)}
+        return self._world.gains.between(leaders, since_s, self._world.now)
 
     def _has_started_a_ttl(self, slot: Slot) -> bool:
         """Whether the slot that the model has just applied granted or renewed a lease, or gave a key a deadline."""
@@ -324,9 +332,12 @@ class Oracle(Agreement):
             if not led & ended:
                 who = f"{ended}, which never set its deadline: it was last set by {led} in slot {led_slot}"
                 self._fail("P18", f"lease {lease} is due in slot {due_slot} by the clock of {who}")
-            lived_s = self._world.now - self._origins[renewed_slot][self.chosen[renewed_slot]].time
-            if lived_s < ttl_ms / 1000 - _TICK_S and not self._world.clocks_differ:
-                self._fail("I8", f"lease {lease} of {ttl_ms} ms ended after {lived_s:.3f} s, in slot {slot}")
+            renewed_s = self._origins[renewed_slot][self.chosen[renewed_slot]].time
+            lived_s = self._world.now - renewed_s
+            gained_s = self._world.gains.of_lease[lease] = self._gained_s(renewed_slot, renewed_s)
+            if lived_s + gained_s < ttl_ms / 1000 - _TICK_S:
+                when = f"after {lived_s:.3f} s, in which its leaders' clocks gained {gained_s:.3f} s"
+                self._fail("I8", f"lease {lease} of {ttl_ms} ms ended in slot {slot} {when}")
 
     def _authors(self, slot: Slot) -> set[Ballot]:
         """Return the ballots that may have created the value of a slot, rather than proposed it again."""

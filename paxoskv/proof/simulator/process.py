@@ -14,19 +14,24 @@ _NEVER = float("inf")
 
 
 class Clock:
-    """A monotonic clock, in seconds: it may run fast, slow or not at all, and jump ahead, but never back (P30)."""
+    """A monotonic clock, in seconds: it may run fast, slow or not at all, and jump ahead, but never back (P30).
 
-    __slots__ = ("_local", "_since", "_world", "rate")
+    worked_until: the end of the work that a turn has done. The clock shows that time until the world has caught up.
+    """
 
-    def __init__(self, world: World, begin: float, rate: float = 1.0) -> None:
+    __slots__ = ("_host", "_local", "_since", "_world", "rate", "worked_until")
+
+    def __init__(self, world: World, host: int) -> None:
         self._world = world
-        self._local = begin
-        self._since = world.now
-        self.rate = rate
+        self._host = host
+        self._local = 1000.0 * host
+        self._since = self.worked_until = world.now
+        self.rate = 1.0
 
     def read(self) -> float:
         """Return the local time."""
-        return self._local + (self._world.now - self._since) * self.rate
+        now = self._world.now
+        return self._local + ((now if now > self.worked_until else self.worked_until) - self._since) * self.rate
 
     def world_time(self, local: float) -> float:
         """Return when, in world time, the clock will show `local`, if its rate stays."""
@@ -36,9 +41,14 @@ class Clock:
 
     def set(self, *, rate: float | None = None, ahead_s: float = 0.0) -> None:
         """Change the rate from now on, or jump ahead."""
-        self._world.clocks_differ |= bool(ahead_s) or rate not in (None, 1.0)
-        self._local, self._since = self.read() + ahead_s, self._world.now
+        self._local, self._since = self.read() + ahead_s, max(self._world.now, self.worked_until)
         self.rate = self.rate if rate is None else rate
+        self._world.gains.on_change(self._host, self._world.now, ahead_s, self.rate)
+
+    def work(self, seconds: float) -> None:
+        """Let time pass within a turn. The world stands still meanwhile, so to the checks this is a gain."""
+        self.worked_until = max(self._world.now, self.worked_until) + seconds
+        self._world.gains.on_change(self._host, self._world.now, seconds * self.rate, self.rate)
 
 
 class Process:
@@ -53,7 +63,7 @@ class Process:
         self.network = network
         self.host = host
         self.name = name
-        self.clock = Clock(world, begin=1000.0 * host)
+        self.clock = Clock(world, host)
         self.loop = Loop(self)
         self.alive = True
         self.turn_s = turn_s
@@ -85,9 +95,15 @@ class Process:
         """Pause the process (SIGSTOP). The kernel keeps receiving for it, and its timers become overdue (S19)."""
         self._free_at = max(self._free_at, self.world.now + seconds)
 
+    def work(self, seconds: float) -> None:
+        """Spend time in the running turn. What it writes from now on is sent after that time (S21)."""
+        self.clock.work(seconds)
+        self.writes_leave = max(self.writes_leave, self.clock.worked_until)
+        self._free_at = max(self._free_at, self.writes_leave + self.turn_s)
+
     def wake_up(self) -> None:
         """Continue after a pause (SIGCONT)."""
-        self._free_at = min(self._free_at, self.world.now)
+        self._free_at = min(self._free_at, max(self.world.now, self.clock.worked_until))
         self.stall_s = 0.0
         self.kick()
 

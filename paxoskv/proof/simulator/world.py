@@ -7,6 +7,8 @@ from collections.abc import Callable
 from hashlib import blake2b
 from random import Random
 
+from paxoskv.proof.simulator.clock_gains import ClockGains
+
 Act = Callable[[], None]
 
 
@@ -34,7 +36,7 @@ class World:
     Events run one after the other, and two runs of one seed run the same events. `note` adds what distinguishes runs to
     a hash. `tell` adds a line to the trace.
     telling: whether a trace is wanted, so that other runs do not pay for it. speaker: the running process.
-    clocks_differ: the clock of some process has been wrong at some time.
+    gains: how far the clocks of the processes have run ahead of this one.
     """
 
     def __init__(self, seed: int, events_max: int = 5_000_000) -> None:
@@ -43,7 +45,7 @@ class World:
         self.events = 0
         self.violation: Violation | None = None
         self.telling = False
-        self.clocks_differ = False
+        self.gains = ClockGains()
         self.speaker = ""
         self._story: Callable[[float, str], None] | None = None
         self._events_max = events_max

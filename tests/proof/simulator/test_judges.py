@@ -310,10 +310,12 @@ def test_an_owner_that_is_sure_of_its_lease_is_right() -> None:
     """P24, P26."""
     court = Court()
     court.model.apply(3, commands.encode_batch(0, [commands.grant(1, 3, 2, 500)]))
-    court.judge.holds(1)
-    assert court.verdict == ""
+    court.judge.holds(1, 0.4)
     court.model.apply(4, commands.encode_batch(501, []))
-    court.judge.holds(1)
+    court.world.gains.of_lease[1] = 0.2
+    court.judge.holds(1, 0.1)
+    assert court.verdict == "", "the leader's clock has gained more than is left"
+    court.judge.holds(1, 0.3)
     assert court.verdict.startswith("I8")
 
 

@@ -253,12 +253,29 @@ def test_a_new_leader_that_counts_time_twice_is_seen() -> None:
     assert bench.verdict == "I8"
 
 
-def test_where_clocks_are_wrong_log_time_may_be() -> None:
+@pytest.mark.parametrize("steps", [1, 4], ids=["in one slot", "in several"])
+@pytest.mark.parametrize(
+    ("node", "changes", "verdict"),
+    [
+        pytest.param(1, [(1.0, 0.11, 1.0)], "", id="a jump of the leader"),
+        pytest.param(1, [(0.0, 0.0, 1.3)], "", id="a fast leader"),
+        pytest.param(1, [(1.0, 0.09, 1.0)], "I8", id="too short a jump"),
+        pytest.param(1, [(0.0, 0.0, 1.2)], "I8", id="too little speed"),
+        pytest.param(1, [(0.0, 0.0, 0.5)], "I8", id="a slow leader"),
+        pytest.param(1, [(0.9, 3600.0, 1.0)], "I8", id="a jump before the grant"),
+        pytest.param(1, [(0.0, 0.0, 2.0), (0.9, 0.0, 1.0)], "I8", id="speed before the grant"),
+        pytest.param(2, [(1.0, 3600.0, 2.0)], "I8", id="a follower's clock"),
+    ],
+)
+def test_a_lease_may_end_early_only_by_the_gain_of_its_leaders_clock(node, changes, verdict, steps):
+    """The lease of 0.5 s is granted at 1 s, and ends at 1.4 s."""
     bench = LeaseOwner()
-    bench.world.clocks_differ = True
-    bench.go_on(B1, 0, *GRANT)
-    bench.go_on(B1, 501, pass_s=0.4)
-    assert bench.verdict == ""
+    for change in changes:
+        bench.world.gains.on_change(node, *change)
+    bench.go_on(B1, 0, *GRANT, pass_s=1.0)
+    for _ in range(steps):
+        bench.go_on(B1, 504 // steps, pass_s=0.4 / steps)
+    assert (bench.leases, bench.verdict) == (0, verdict)
 
 
 @pytest.mark.parametrize(
