@@ -1,7 +1,7 @@
 """The one time budget of the event loop, so that long work makes neither heartbeats nor writes late (P42).
 
 Whatever can take long runs in steps, and spends the time of each step from a `Budget`. A step that finds the budget
-used up waits for a later turn of the loop. Scans, watches and the web page each have a share of the budget.
+used up waits for a later turn of the loop. Scans, watches, checkpoints and the web page each have a share of it.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ TURN_S = 0.02
 SLICE_S = 0.004
 """The time for scans in one turn. A write takes several turns, so it would feel a longer slice several times."""
 PAGE_SLICE_S = 0.001
+CHECKPOINT_SLICE_S = 0.001
+"""A shorter one would cost more: waking the loop takes longer than a piece of large values."""
 REST_S_MAX = 1.0
 """The longest pause after a step. One that seems to take longer was interrupted, as by a suspended machine."""
 _CARRIED_SHARE = 0.1
@@ -147,3 +149,5 @@ class Scheduler(Budget):
         self.scans = Budget(loop, clock, SLICE_S, whole=self)
         self.watches = Budget(loop, clock, TURN_S, rest=1, whole=self)  # half of the time is left for writes
         self.page = Budget(loop, clock, PAGE_SLICE_S, rest=9, whole=self)  # a tenth, however many visitors it has
+        self.checkpoints = Budget(loop, clock, CHECKPOINT_SLICE_S, rest=4, whole=self)  # a fifth
+        self.urgent_checkpoints = Budget(loop, clock, TURN_S, whole=self)  # no rest, or the journal would fill the disk

@@ -58,7 +58,7 @@ def test_a_share_waits_while_other_work_has_used_up_the_turn(lab):
     assert scans.done == 1
 
 
-@pytest.mark.parametrize("share", ["scans", "watches", "page"])
+@pytest.mark.parametrize("share", ["scans", "watches", "page", "checkpoints"])
 def test_a_share_does_not_wait_behind_all_other_work(lab, share):
     requests, shared = Work(lab, lab.scheduler, TURN_S), Work(lab, getattr(lab.scheduler, share), SLICE_S)
     requests.defer(100)

@@ -12,7 +12,7 @@ import logging
 from contextlib import suppress
 
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.state.checkpointer import REST_SHARE, Checkpointer
+from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
@@ -89,7 +89,7 @@ class DiskRoom:
         """Write a checkpoint. Votes continue meanwhile, but must not use up the room for the next one."""
         guard = asyncio.create_task(self._pause_writes_when_space_runs_low(), name="room during a checkpoint")
         try:
-            return await self._checkpointer.save(rest_share=0)
+            return await self._checkpointer.save(is_urgent=True)
         finally:
             if not guard.cancel():
                 guard.result()
@@ -164,7 +164,7 @@ class Shrinker:
             elif self._largest_bytes - size >= max(size, SHRINK_BYTES_MIN):
                 if clock() - since_s < SHRINK_DELAY_S or not self._checkpointer.digests.is_confirmed(since_slot):
                     continue
-                await self._shrink(REST_SHARE)
+                await self._shrink(is_urgent=False)
             since_s, since_slot = clock(), self._machine.applied_slot
 
     async def _serve_requests(self, size: int) -> None:
@@ -174,15 +174,15 @@ class Shrinker:
         checkpoints = self._checkpointer.checkpoints
         is_tiny = max(self._largest_bytes, await checkpoints.folder.size(JOURNAL_NAME) or 0) < SHRINK_BYTES_MIN // 4
         is_tight = is_tiny or (checkpoints.is_large and self._largest_bytes < size + size // 8)
-        is_done = is_tight or await self._shrink(rest_share=0)
+        is_done = is_tight or await self._shrink(is_urgent=True)
         for request in requests:
             if not request.done():
                 request.set_result(is_done)
 
-    async def _shrink(self, rest_share: int) -> bool:
+    async def _shrink(self, is_urgent: bool) -> bool:
         """Replace both checkpoints, and then trim and shrink the journal. Return False if a checkpoint fails."""
         checkpointer, size = self._checkpointer, self._machine.snapshot_bytes
-        if not (await checkpointer.save(rest_share) and await checkpointer.save(rest_share)):
+        if not (await checkpointer.save(is_urgent) and await checkpointer.save(is_urgent)):
             return False
         slot = checkpointer.checkpoints.safe_slot
         for _ in range(CONFIRMATION_CHECKS):

@@ -55,7 +55,7 @@ class Disk:
     async def spare_bytes(self):
         return self.spare
 
-    async def save(self, rest_share):
+    async def save(self, is_urgent):
         self.saves += 1
         self.written_bytes = 0 if self.room_for_saves else self.written_bytes
         self.spare = self.spare_after_saves
@@ -156,7 +156,7 @@ async def test_a_real_directory_knows_its_disk(tmp_path):
 async def test_votes_stop_if_they_use_up_the_room_while_a_checkpoint_is_written():
     disk = Disk(free=ENOUGH, written=50 * MB)
 
-    async def save(rest_share):
+    async def save(is_urgent):
         disk.free, disk.written_bytes = ENOUGH - 1, 0
         await eventually(lambda: disk.told, 10, "votes that are held back")
         disk.free = 2 * ENOUGH

@@ -20,6 +20,7 @@ from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.state.divergence import DISPUTE_S, Divergence
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.messages import Accept, Grant
+from paxoskv.scheduler import Scheduler
 from paxoskv.storage.checkpoints import NEWEST, WRONG, Checkpoints
 from paxoskv.storage.directory import check_quarantine
 from paxoskv.storage.errors import JournalCorrupt
@@ -46,7 +47,8 @@ class DivergenceHarness:
         self.mesh = mesh = FakeMesh(1, self.lab.seats)
         self.founders = mesh.handshake.founders = Founders(configured(), self.engine.machine, mesh.handshake.roster)
         clock, config = self.lab.clock, configured(scrub_s=0)
-        self.checkpointer = Checkpointer(config, self.engine, mesh, journal, self.checkpoints, clock)
+        scheduler = Scheduler(asyncio.get_running_loop(), clock)
+        self.checkpointer = Checkpointer(config, self.engine, mesh, journal, self.checkpoints, scheduler)
         self.digests = self.checkpointer.digests
         transfer = SimpleNamespace(on_behind=lambda peer, needed_slot: self.asked.append(peer))
         self.divergence = Divergence(self.engine, mesh, self.checkpointer, transfer, clock, self.sent_away.append)
@@ -333,7 +335,8 @@ async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_spe
     checkpoints.check_room, checkpoints.removable_bytes = check_room, 0
     checkpoints.is_large, checkpoints.make_room, checkpoints.moved_bytes = False, make_room, 0
     journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
-    checkpointer = Checkpointer(configured(scrub_s=0), engine, FakeMesh(), journal, checkpoints, lambda: 0.0)
+    scheduler = Scheduler(asyncio.get_running_loop(), lambda: 0.0)
+    checkpointer = Checkpointer(configured(scrub_s=0), engine, FakeMesh(), journal, checkpoints, scheduler)
     checkpointer.digests.hear(2, {20: "a"})
     checkpointer.digests.judge()
     for _ in range(4):
