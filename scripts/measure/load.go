@@ -33,7 +33,7 @@ var (
 )
 
 const (
-	prefix   = "load/"
+	prefix   = "bench/"
 	watchers = 100
 	patience = 300 * time.Second
 )

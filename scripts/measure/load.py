@@ -14,68 +14,55 @@ import json
 import os
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
 from itertools import cycle, islice
-from random import random
+from pathlib import Path
+from random import Random
 from typing import TYPE_CHECKING, Any
 
 import uvloop
 
-from paxoskv import Client, Watch, connect, ops
+from paxoskv import Client, Watch, connect
 
 if TYPE_CHECKING:
+    from paxoskv.cli.proof import bench_operations
     from scripts.measure import bare
-else:
-    import bare  # the top of this checkout is not on the path, because it would hide the paxoskv of another build
+else:  # the top of this checkout is not on the path, because it would hide the paxoskv of another build
+    sys.path.append(str(Path(__file__).resolve().parents[2] / "paxoskv/cli/proof"))
+    import bare
+    import bench_operations
 
-PREFIX = b"load/"
 WATCHERS = 100
-TXN_KEYS = 3
 FILLERS = 64
 TIMEOUT_S = 300.0
 """Generous, because nodes run many times slower while their instructions are counted."""
 
 
 class Load:
-    """The operations. Each takes a client and the number of a key."""
+    """Repeats an operation of `paxoskv bench`. For "watch" that is a put, which all watchers receive."""
 
-    def __init__(self, keys: int, value_bytes: int) -> None:
-        self.keys = [b"%s%08d" % (PREFIX, number) for number in range(keys)]
+    def __init__(self, op: str, keys: int, value_bytes: int) -> None:
+        self._op, self._keys, self._value_bytes = op, bench_operations.Keys(keys), value_bytes
         self._value = os.urandom(value_bytes)
+        checks: dict[str, Callable[[Any], bool]] = {
+            "get": lambda result: result.value == self._value,
+            "range": lambda count: count == keys,
+            "txn": lambda result: result.succeeded,
+        }
+        self._is_right = checks.get(op)
         self._events_due = 0
         self._has_all_events = asyncio.Event()
 
-    def put(self, kv: Client, number: int) -> Awaitable[object]:
-        """Set a key."""
-        return kv.put(self.keys[number], self._value)
+    async def fill(self, kv: Client, numbers: Iterator[int]) -> None:
+        """Write the keys that reads will find."""
+        for number in numbers:
+            await kv.put(self._keys.key(number), self._value)
 
-    async def get(self, kv: Client, number: int) -> None:
-        """Read a key, linearizably."""
-        if (await kv.get(self.keys[number])).value != self._value:
-            raise SystemExit("a get did not return what was written")
-
-    async def range(self, kv: Client, _: int) -> None:
-        """Read all keys."""
-        if len((await kv.range(PREFIX, limit=len(self.keys))).entries) != len(self.keys):
-            raise SystemExit("a range did not return all keys")
-
-    async def txn(self, kv: Client, number: int) -> None:
-        """Compare three keys with conditions that always hold, and set them."""
-        keys = [self.keys[number - back] for back in range(TXN_KEYS)]
-        compares = [ops.version(key, "<", 1 << 30) for key in keys]
-        if not (await kv.txn(compare=compares, then=[ops.put(key, self._value) for key in keys])).succeeded:
-            raise SystemExit("the compares of a transaction did not hold")
-
-    async def lease(self, kv: Client, _: int) -> None:
-        """Grant a lease and revoke it."""
-        await kv.revoke((await kv.grant(60)).lease)
-
-    def watch(self, kv: Client, number: int) -> Awaitable[object]:
-        """Set a key that all watchers watch."""
-        self._events_due += WATCHERS
-        self._has_all_events.clear()
-        return self.put(kv, number)
+    def call_of(self, kv: Client, random: Random) -> bench_operations.Call:
+        """Return the call that one client repeats."""
+        make = bench_operations.OPERATIONS["put" if self._op == "watch" else self._op]
+        return make(kv, self._keys, random, self._value_bytes)
 
     async def count_events(self, watch: Watch) -> None:
         """Receive the events of one watcher."""
@@ -84,42 +71,46 @@ class Load:
             if not self._events_due:
                 self._has_all_events.set()
 
-    async def turn(self, op: str, clients: list[Any], seconds: float, calls: int) -> dict[str, float]:
-        """Let each client repeat an operation, and return the figures."""
-        operation: Callable[[Any, int], Awaitable[object]] = getattr(self, op)
+    async def turn(self, clients: list[bench_operations.Call], seconds: float, calls: int) -> dict[str, float]:
+        """Let each client repeat its call, and return the figures."""
         latencies_s: list[float] = []
         tickets, began_s = iter(range(calls)), time.perf_counter()
 
-        async def repeat(kv: Any) -> None:
+        async def repeat(call: bench_operations.Call) -> None:
             asked_s = time.perf_counter()
             for _ in tickets:
-                await operation(kv, int(random() * len(self.keys)))  # randrange costs as much as a bare put
+                result = await call()
+                if self._is_right and not self._is_right(result):
+                    raise SystemExit(f"a {self._op} had a wrong result")
                 now_s = time.perf_counter()
                 latencies_s.append(now_s - asked_s)
                 if (asked_s := now_s) - began_s >= seconds:
                     return
 
         await asyncio.gather(*map(repeat, clients))
-        if op == "watch":
-            await asyncio.wait_for(self._has_all_events.wait(), TIMEOUT_S)
-        took_s, count = time.perf_counter() - began_s, len(latencies_s)
+        ops = count = len(latencies_s)
+        if self._op == "watch":
+            ops *= WATCHERS
+            await self._await_events(ops)
+        took_s = time.perf_counter() - began_s
         latencies_s.sort()
         return {
-            "ops": count * (WATCHERS if op == "watch" else 1),
+            "ops": ops,
             "seconds": took_s,
             "p50_ms": 1000 * latencies_s[count // 2],
             "p99_ms": 1000 * latencies_s[count * 99 // 100],
         }
 
-    async def fill(self, kv: Client, numbers: Iterator[int]) -> None:
-        """Write the keys that reads will find."""
-        for number in numbers:
-            await self.put(kv, number)
+    async def _await_events(self, count: int) -> None:
+        self._events_due += count  # those that have arrived during the turn are subtracted already
+        if self._events_due:
+            self._has_all_events.clear()
+            await asyncio.wait_for(self._has_all_events.wait(), TIMEOUT_S)
 
 
 async def main(given: argparse.Namespace) -> None:
     """Connect, and obey the lines on stdin until it ends."""
-    load = Load(given.keys, given.value_size)
+    load = Load(given.op, given.keys, given.value_size)
     async with AsyncExitStack() as stack:
         pool: list[Any] = [
             await bare.Client().connect(given.bare_port)
@@ -131,13 +122,14 @@ async def main(given: argparse.Namespace) -> None:
             numbers = iter(range(given.keys))
             await asyncio.gather(*(load.fill(kv, numbers) for kv in islice(cycle(pool), FILLERS)))
         for kv in islice(cycle(pool), WATCHERS if given.op == "watch" else 0):
-            watch = await stack.enter_async_context(kv.watch(PREFIX))
+            watch = await stack.enter_async_context(kv.watch(bench_operations.PREFIX))
             stack.callback(asyncio.create_task(load.count_events(watch)).cancel)
         _answer("ready")
-        clients = list(islice(cycle(pool), given.clients))
+        random = Random()
+        clients = [load.call_of(kv, random) for kv in islice(cycle(pool), given.clients)]
         while line := await asyncio.to_thread(sys.stdin.readline):
             seconds, calls = line.split()
-            _answer(json.dumps(await load.turn(given.op, clients, float(seconds), int(calls))))
+            _answer(json.dumps(await load.turn(clients, float(seconds), int(calls))))
 
 
 def _answer(line: str) -> None:

@@ -1,1 +1,1 @@
-"""Commands that measure and test: `bench` with `bench_worker`, `simulate`, `verify`, and `check`."""
+"""Commands that measure and test: `bench` (with `bench_worker`, `bench_operations`), `simulate`, `verify`, `check`."""

@@ -21,7 +21,8 @@ from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import count_text, print_message, print_result
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import perform
-from paxoskv.cli.proof.bench_worker import ANY_KEY, OPERATIONS, PREFIX, STAMP_BYTES, VALUES, Job, Keys, job_line
+from paxoskv.cli.proof.bench_operations import ANY_KEY, OPERATIONS, PREFIX, STAMP_BYTES, VALUES, Keys
+from paxoskv.cli.proof.bench_worker import Job, job_line
 from paxoskv.client import Client, Lease, ops
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import LoginFailed, PaxoskvError, PermissionDenied
