@@ -372,7 +372,6 @@ def uses_of_the_store(source: str) -> list[str]:
 def test_a_translator_never_reads_the_store(folder: str) -> None:
     sources = {str(path.relative_to(SOURCES)): path.read_text() for path in (SOURCES / folder).rglob("*.py")}
     found = {name: uses for name, source in sources.items() if (uses := uses_of_the_store(source))}
-    assert found.pop("web/logins.py", ["machine.lease"]) == ["machine.lease"]  # whether a login has ended
     assert found == {}
 
 

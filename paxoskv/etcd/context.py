@@ -177,11 +177,6 @@ class Context:
         """Whether a login is required, and that of this call does not count."""
         return self.machine.rights.is_enforced and self.user is None
 
-    def check_read(self, start: bytes, end: bytes) -> None:
-        """Raise RpcError unless the user may read an interval."""
-        if not self.node.may_read(self.caller, start, end):
-            raise self.denial()
-
     def denial(self) -> RpcError:
         """Return the error for a missing permission. Without a login, it is the one that makes clients log in."""
         if self.user is not None:

@@ -10,6 +10,7 @@ from paxoskv.etcd import errors, messages as m
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.ranges import Scan
 from paxoskv.grpc.protobuf import MASK_64, Part, decode, encode, signed
+from paxoskv.grpc.status import RpcError
 from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
 from paxoskv.kv.records import is_deadline
 from paxoskv.net import protocol
@@ -72,14 +73,20 @@ async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, 
         await asyncio.sleep(0)
         return context.header(), {}
     if context.lacks_login:
-        raise errors.rights_changed()
+        raise _denial(context)
     reply = await context.write((KEEP_ALIVE, leases), has_session=False)
     ttls_ms, *_ = reply.values
     if not all(ttls_ms):  # the store answers the same for a lease that is gone and for one that is not the user's
         for lease in (lease for lease, ttl_ms in zip(leases, ttls_ms, strict=True) if not ttl_ms):
             if context.node.reader.is_foreign_lease(context.caller, lease):
-                raise errors.rights_changed() if context.lacks_login else errors.denied()
+                raise _denial(context)
     return context.backend.header(reply.revision), dict(zip(leases, ttls_ms, strict=True))
+
+
+def _denial(context: Context) -> RpcError:
+    """Audit a renewal that is denied, and return its error. Clients resume a stream that has lost its login."""
+    context.node.denial(context.caller, action="keep alive")
+    return errors.rights_changed() if context.lacks_login else errors.denied()
 
 
 async def time_to_live(context: Context, request: m.LeaseTimeToLiveRequest) -> bytes | None:

@@ -126,6 +126,10 @@ class ShortCall:
 class Sink(Receiver, Protocol):
     """A connection with numbered requests, of a client or of a peer. A closed sink discards its answers."""
 
+    @property
+    def peername(self) -> str:
+        """The sender of the requests, for the audit log. It is "" if a denial needs no line there."""
+
     def answer(self, number: int, *fields: Any) -> None:
         """Answer a request with the fields of `paxoskv.net.protocol`. It is sent at the end of this turn."""
 
@@ -138,6 +142,7 @@ class Callback(Struct, eq=False):
 
     answer: Callable[..., None]
     receiver: Receiver | None = None
+    peername: str = ""
 
     @property
     def is_writable(self) -> bool:

@@ -8,7 +8,7 @@ from typing import Any
 
 from paxoskv.backlog import Backlog, budget_bytes
 from paxoskv.kv.replies import Reply
-from paxoskv.node.access import audit
+from paxoskv.node.access.audit import Audit, RightsAudit
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.forwards import CommitNotices, Forwards
 from paxoskv.node.keys.proposals import Proposals
@@ -45,20 +45,22 @@ class Service:
         self.on_leader: list[Callable[[], None]] = []  # the known leader or the members have changed
         self.on_rights: list[Callable[[], None]] = []  # users or roles have changed
         self.counts = Counts(engine, mesh)
+        self.audit = Audit(clock)
         self.upgrade = Upgrade(engine, mesh.handshake)
         self.proposals = Proposals(config, engine, mesh, scheduler, self.upgrade)
+        self.proposals.on_denied = self.audit.denied_write
         self._notices = CommitNotices(engine, self.proposals, loop)
         self.forwards = Forwards(config, mesh, self._notices, clock)
         self.gate = ReadGate(engine, loop)
         self.waits = RevisionWaits(engine, clock)
         self.freshness = Freshness(engine, mesh)
-        self._trail = audit.RightsAudit(engine.machine, self.freshness.age_ms)
+        self._trail = RightsAudit(engine.machine, self.freshness.age_ms)
         self.transfers = Transfers(engine, mesh, clock)
         self.backlog = Backlog(budget_bytes(config.kv_limits.quota_bytes))
-        self.watches = Watches(config, engine.machine, self.freshness, scheduler, self.backlog)
+        self.watches = Watches(config, engine.machine, self.freshness, scheduler, self.backlog, self.audit)
         self.reads = Reads(engine, self.gate, self.waits, scheduler.scans)
         self.timekeeper = Timekeeper(engine, self.freshness)
-        self.router = Router(engine, self.proposals, self.forwards, self.reads, config.kv_limits)
+        self.router = Router(engine, self.proposals, self.forwards, self.reads, self.audit, config.kv_limits)
         mesh.on_writes(self.router.write_forwarded, self.router.write_all_forwarded)
 
     @property
@@ -136,6 +138,7 @@ class Service:
         self.proposals.quota.check()
         self.freshness.update()
         self._trail.flush()
+        self.audit.on_timer()
         self.forwards.on_timer()
         self.waits.on_timer()
         self.watches.on_timer()

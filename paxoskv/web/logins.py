@@ -19,10 +19,9 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.rights import Rights
 from paxoskv.node.answers import Caller
-from paxoskv.node.api import sign, verified
+from paxoskv.node.api import NodeApi, sign, verified
 
 LOGIN_S = 12 * 3600
 LEASE_MS = LOGIN_S * 1000 + 137
@@ -51,11 +50,11 @@ class Login(NamedTuple):
 
 
 class Logins:
-    """Creates and checks the cookies of one cluster. machine: the state on this node. cluster: the cluster's ID."""
+    """Creates and checks the cookies of one cluster."""
 
-    def __init__(self, machine: Machine, cluster: str, now_s: Callable[[], float] = time.time) -> None:
-        self.cookie = f"paxoskv-{blake2b(cluster.encode(), digest_size=6).hexdigest()}"
-        self._machine = machine
+    def __init__(self, node: NodeApi, now_s: Callable[[], float] = time.time) -> None:
+        self.cookie = f"paxoskv-{blake2b(node.cluster.encode(), digest_size=6).hexdigest()}"
+        self._node = node
         self._now_s = now_s
         self._own: dict[bytes, None] = {}
 
@@ -88,10 +87,10 @@ class Logins:
         self._own.pop(login.nonce, None)
 
     def _counts(self, login: Login) -> bool:
-        machine, rights = self._machine, self._machine.rights
+        rights = self._node.state.rights
         if self._now_s() >= login.end_s:
             return False
-        is_behind = machine.applied_slot < login.slot
+        is_behind = self._node.state.applied_slot < login.slot
         if login.caller("").user_in(rights) is None:
             if is_behind:  # the password may be newer than this node's state
                 raise web.HTTPServiceUnavailable(text="this node is behind, and does not know this login yet\n")
@@ -100,10 +99,10 @@ class Logins:
             return login.nonce in self._own
         if is_behind:  # so it does not know of the lease yet
             return True
-        return machine.lease(login.lease) is not None and rights.owners.get((Rights.LEASE, login.lease)) == login.user
+        return self._node.reader.has_lease(login.lease) and rights.owners.get((Rights.LEASE, login.lease)) == login.user
 
     @property
     def _key(self) -> bytes:
         """A key of its own, so that cookies are not valid as tokens. Empty until there is a user."""
-        secret = self._machine.rights.secret
+        secret = self._node.state.rights.secret
         return secret and hmac.digest(secret, _PURPOSE, "sha256")

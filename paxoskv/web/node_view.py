@@ -24,7 +24,7 @@ class NodeView:
     def __init__(self, node: NodeApi, dialling: SSLContext | None) -> None:
         self.node = node
         self.members = Members(node, dialling)
-        self.logins = Logins(node.state, node.cluster)
+        self.logins = Logins(node)
 
 
 FRESH_S = 0.5

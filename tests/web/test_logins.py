@@ -44,9 +44,10 @@ class LoginsHarness:
         """That of ana's password."""
         return self.first.machine.rights.epoch_of("ana")
 
-    def logins(self, machine: Machine) -> Logins:
+    def logins(self, machine: Machine, cluster: str = "harness") -> Logins:
         """Return what checks cookies on a node."""
-        return Logins(machine, "harness", lambda: self.now_s)
+        reader = SimpleNamespace(has_lease=lambda lease: machine.lease(lease) is not None)
+        return Logins(SimpleNamespace(state=machine, reader=reader, cluster=cluster), lambda: self.now_s)
 
 
 @pytest.fixture
@@ -114,7 +115,7 @@ def test_without_a_leader_a_login_counts_on_one_node(harness: LoginsHarness) -> 
 def test_a_cookie_is_worth_nothing_elsewhere_and_cannot_be_made(harness: LoginsHarness) -> None:
     here = harness.logins(harness.first.machine)
     cookie = here.begin("ana", harness.epoch, 0, 0)
-    clients = ClientLogins(harness.first.machine, None, lambda: harness.now_s)
+    clients = ClientLogins(harness.first.machine, None, None, lambda: harness.now_s)
     assert clients.of_token("", TOKEN_PREFIX + cookie).user is None
     assert here.check(clients._signed("ana", harness.epoch, 1 << 40).removeprefix(TOKEN_PREFIX)) is None
     forged = [cookie[:at] + ("B" if cookie[at] == "A" else "A") + cookie[at + 1 :] for at in range(len(cookie) - 2)]
@@ -122,4 +123,4 @@ def test_a_cookie_is_worth_nothing_elsewhere_and_cannot_be_made(harness: LoginsH
         assert here.check(wrong) is None, wrong
     request = cast(web.Request, SimpleNamespace(cookies={here.cookie: cookie}))
     assert here.read(request)
-    assert Logins(harness.first.machine, "another").cookie != here.cookie, "two clusters on a host share no cookie"
+    assert harness.logins(harness.first.machine, "another").cookie != here.cookie, "two clusters share no cookie"

@@ -110,7 +110,7 @@ class Write(Struct, eq=False):
 
     def send(self) -> None:
         """Make an attempt: under its number if it has a session."""
-        command, session = self.command, self.session
+        caller, command, session = self.caller, self.command, self.session
         head = (command[0], 0, 0, 0) if session is None else (command[0], session.id, self.seq, session.acked)
         try:
             encoded = pack(head + command[1:])
@@ -119,7 +119,7 @@ class Write(Struct, eq=False):
             return
         if self.retries.is_closed:
             self.fail(Refusal(protocol.SHUTTING_DOWN, "this node has stopped"))
-        elif act := self.retries.prepare(self.caller, encoded, Waiter(Callback(self._on_answer))):
+        elif act := self.retries.prepare(caller, encoded, Waiter(Callback(self._on_answer, None, caller.address))):
             act()
 
     def _send_again(self) -> None:

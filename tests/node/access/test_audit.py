@@ -22,7 +22,7 @@ DONE = (protocol.OK, (1, 1), (0, 1, 1))
 def lines_for(command: bytes, caplog: pytest.LogCaptureFixture) -> list[str]:
     """Return what a node logs of a write, in JSON."""
     client = Answers()
-    audit.writing("ana", "127.0.0.1:9", client.waiter(1), command).sink.answer(1, *DONE)
+    audit.Audit(float).writing("ana", "127.0.0.1:9", client.waiter(1), command).sink.answer(1, *DONE)
     assert client.got == {1: DONE}
     return [render_json(fields_of(record, 1)) for record in caplog.records]
 

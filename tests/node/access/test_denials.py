@@ -1,0 +1,161 @@
+"""A denied request changes nothing and is audited, also if its permission is taken while it is under way (P35, P56)."""
+
+import pytest
+
+from paxoskv.kv import commands, gate, operations as ops, rights
+from paxoskv.kv.replies import APPLIED, DENIED
+from paxoskv.net import protocol
+from paxoskv.node.access import audit
+from paxoskv.node.answers import Caller
+from tests.node.access.test_lost_rights import RightsHarness, Somebody
+from tests.node.lab import do
+
+REVOCATION = rights.TAKE, "ana", "team"
+COUNTER = ops.incr(b"jobs/n", 1, 60_000)
+"""It needs a feature that the log does not require yet."""
+
+
+class Race(RightsHarness):
+    """An upgraded node that takes several writes before it proposes the first."""
+
+    def __init__(self):
+        super().__init__()
+        self.lab, self.service = self.harness.lab, self.harness.service
+        self.lab.mesh.handshake.supported.update(gate.FEATURES)
+        self.enforce()
+
+    def command(self, user, make, *arguments):
+        self.seq[user] += 1
+        return make(self.sessions[user], self.seq[user], 0, *arguments)
+
+    def send(self, user, command):
+        """Return the answers of a new connection that has sent a command."""
+        do(self.service.requests.parse((protocol.WRITE, 1, command), sender := Somebody(user)))
+        return sender.got
+
+    def revoke(self):
+        self.send("root", self.command("root", commands.govern, REVOCATION))
+
+
+def denials(caplog):
+    return [
+        (one.user, one.remote, one.action, one.on) for one in caplog.records if vars(one).get("outcome") == "denied"
+    ]
+
+
+@pytest.mark.parametrize("audit_writes", [False, True])
+def test_a_write_that_only_the_log_denies_is_audited_once(caplog, audit_writes):
+    race = Race()
+    race.service.api.config.audit_writes = audit_writes
+    race.revoke()
+    got = race.send("ana", race.command("ana", commands.put, b"jobs/1", b"v"))
+    race.lab.settle()
+    assert got[1][2][0] == DENIED
+    assert [(user, action, on) for user, _, action, on in denials(caplog)] == [("ana", "put", ["jobs/1"])]
+
+
+def test_a_write_of_another_port_that_only_the_log_denies_is_audited_with_its_address(caplog):
+    race, caller, results = Race(), Caller("10.0.0.7:9", "ana"), []
+    for _ in range(2):  # the first write opens the session
+        race.service.api.write(caller, ops.put(b"jobs/1", b"v"), None, results.append)
+        race.lab.settle()
+        race.revoke()
+    assert [result.code for result in results] == [APPLIED, DENIED]
+    assert denials(caplog) == [("ana", "10.0.0.7:9", "put", ["jobs/1"])]
+
+
+def test_the_leader_audits_a_write_that_a_follower_has_let_pass(caplog):
+    race, follower = Race(), Somebody(None)
+    follower.peername = "node 2"
+    command, _ = gate.admit(
+        race.command("ana", commands.put, b"secret", b"v"), race.service.api.config.kv_limits, "ana"
+    )
+    do(race.service.router.write_forwarded(command, follower.waiter(1)))
+    race.lab.settle()
+    assert follower.statuses == {1: protocol.DENIED}
+    assert denials(caplog) == [("ana", "node 2", "put", ["secret"])]
+
+
+@pytest.mark.parametrize("revocation", ["in the same batch", "in flight", "overtakes"])
+def test_a_write_that_meets_a_revocation_keeps_the_way_back(caplog, revocation):
+    race = Race()
+    large = [ops.put(b"jobs/large", bytes(1 << 17))] * (revocation == "overtakes")
+    command, before = (
+        race.command("ana", commands.write, ops.txn([], [COUNTER, *large])),
+        race.lab.engine.machine.features,
+    )
+    race.lab.disk.backlog_bytes = 1 << 30  # a large command waits
+    if large:
+        got = race.send("ana", command)
+    race.revoke()
+    if revocation == "in flight":
+        race.lab.end_turn()
+    if not large:
+        got = race.send("ana", command)
+    race.lab.settle()
+    race.lab.disk.backlog_bytes = 0
+    race.service.on_timer()
+    race.lab.settle()
+    retried = race.send("ana", command)
+    race.lab.settle()
+    assert (got[1][0], retried[1][0]) == (protocol.OVERLOADED, protocol.DENIED)
+    assert race.lab.engine.machine.features == before
+    assert "way back" not in caplog.text
+
+
+def test_a_permitted_write_that_meets_another_change_succeeds_when_it_is_repeated(caplog):
+    race = Race()
+    race.send("root", race.command("root", commands.govern, (rights.TAKE, "ana", "readers")))
+    race.send("ana", command := race.command("ana", commands.write, COUNTER))
+    race.lab.settle()
+    assert race.ask("ana", command)[0] == APPLIED
+    assert "closing the way back" in caplog.text
+
+
+def test_an_administrator_who_loses_the_role_meanwhile_finishes_no_upgrade(caplog):
+    race, ana = Race(), Somebody("ana")
+    race.govern((rights.GIVE, "ana", rights.ADMIN))
+    waiting = []
+    race.service.reads.read = lambda mode, least, serve, waiter: waiting.append(lambda: serve(waiter))
+    do(race.service.requests.parse((protocol.UPGRADE, 1, 0), ana))
+    race.govern((rights.TAKE, "ana", rights.ADMIN))
+    waiting.pop()()
+    assert ana.statuses == {1: protocol.DENIED}
+    assert [action for _, _, action, _ in denials(caplog)] == ["finish upgrade"]
+
+
+def test_a_watch_that_loses_its_permission_is_audited(caplog):
+    race = Race()
+    do(race.service.requests.parse((protocol.WATCH, 1, b"a", b"b", 0, 0), Somebody("ana")))
+    race.govern((rights.TAKE, "ana", "readers"))
+    assert denials(caplog) == [("ana", "", "watch", ["[a, b)"])]
+
+
+def omitted(caplog):
+    return {(one.user, one.remote): one.count for one in caplog.records if one.message == "denials omitted"}
+
+
+@pytest.mark.parametrize("key", [b"k", b"k" * 60_000], ids=["short", "long"])
+def test_a_flood_of_denials_is_counted_and_hides_no_other_client(caplog, key):
+    race = Race()
+    for port in range(500):
+        race.service.audit.denial("ana", f"10.0.0.7:{port}", "read", [key])
+    logged = len(denials(caplog))
+    assert 0 < logged * (100 + len(key)) < 2 * audit.CLIENT_CHARS_MAX
+    race.service.audit.denial("bob", "10.0.0.7:1", "read", [b"k"])
+    assert denials(caplog)[-1][0] == "bob"
+    race.lab.now_s += audit.PERIOD_S
+    race.service.on_timer()
+    assert omitted(caplog) == {("ana", "10.0.0.7"): 500 - logged}
+    race.service.audit.denial("ana", "10.0.0.7:1", "read", [key])
+    assert len(denials(caplog)) == logged + 2
+
+
+async def test_denials_of_many_hosts_take_few_lines_and_are_counted_when_the_node_stops(caplog):
+    race = Race()
+    for host in range(300):
+        race.service.audit.denial(None, f"10.0.{host >> 8}.{host & 255}:1", "read", [b"k" * 60_000])
+    await race.service.api.close()
+    assert len(denials(caplog)) < 10
+    assert len(omitted(caplog)) == audit.CLIENTS_MAX + 1
+    assert len(denials(caplog)) + sum(omitted(caplog).values()) == 300
