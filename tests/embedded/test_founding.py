@@ -186,6 +186,21 @@ async def test_founding_waits_for_every_member(trio: Replicas) -> None:
     assert trio.processes[FOUNDER].problems == {3: "no answer"}
 
 
+@pytest.mark.parametrize("is_wiped", [False, True])
+async def test_founding_needs_the_pledge_of_every_member(trio: Replicas, is_wiped: bool) -> None:
+    """A member that gave a ticket may have got its directory back since, and with it another cluster."""
+    for node in trio.nodes:
+        trio.start(node)
+    trio.act(1)
+    for to_node in (2, 3, 2):
+        await trio.exchange(1, to_node)
+    trio.crash(3)
+    if is_wiped:
+        trio.start(3)
+    await trio.exchange(1, 3)
+    assert (trio.processes[1].outcome, trio.directories[1].pledge) == (None, "")
+
+
 async def test_a_wiped_majority_founds_nothing_whether_or_not_it_reaches_the_survivor(trio: Replicas) -> None:
     await trio.calm()
     trio.wipe(1), trio.wipe(2), trio.crash(3)
