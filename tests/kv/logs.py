@@ -160,7 +160,30 @@ def bounds(random: Random) -> tuple[bytes, bytes]:
     return (start, end) if not end or start < end else (end, b"")
 
 
-def governed_log(seed: int, slots: int = 120) -> list[bytes]:
+def recipe_command(random: Random, header: tuple[int, int, int], slot: int) -> bytes:
+    """Return any command, but mostly one about the lines of locks. Some of the others set the quota."""
+    if random.random() < 0.25:
+        return command(random, header, slot)
+    number, name = random.randint(1, 12), random.choice([b"key-1", b"key-2"])
+    directory = name + random.choice([b"/.lock/", b"/.lock/", b"/.election/"])
+    _, compares, then, otherwise = transaction(random) if random.random() < 0.4 else ops.txn((), ())
+    waits = (*then, ops.put(directory + b"%x" % number, b"", number))
+    origin, line = (b"host" * random.randrange(3), 7, 0), random.choice([directory, directory, b""])
+    acquire = (commands.ACQUIRE, compares, waits, otherwise, number, random.choice([5, 60]), origin, line)
+    of_etcd = any_lease(random)
+    named = name + b"/%x" % (of_etcd if of_etcd < 1 << 63 else of_etcd - (1 << 64))
+    choices = [
+        *[commands.write(*header, acquire)] * 3,
+        *[commands.write(*header, (commands.RELEASE, compares, then, otherwise, number))] * 2,
+        commands.grant(*header, 60, of_etcd, commands.SHARED),
+        commands.write(*header, ops.put(named, b"", of_etcd)),
+        commands.put_expiring(*header, directory + key(random), b"", 3),
+        commands.set_limit(*header, "quota_bytes", random.choice([0, 1 << 20, 1 << 30])),
+    ]
+    return random.choice(choices)
+
+
+def governed_log(seed: int, slots: int = 120, command=command) -> list[bytes]:
     """Return the values of a log whose commands are those of users, and change what they may do."""
     random = Random(seed)
     founding = [

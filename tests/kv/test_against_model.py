@@ -8,14 +8,14 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import commands, digest, operations as ops, replies
+from paxoskv.kv import commands, digest, lines, operations as ops, replies
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query, Shape, select
 from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.proof.simulator.model import Model
-from tests.kv.logs import LIMITS, command, governed_log, key, random_log
+from tests.kv.logs import LIMITS, command, governed_log, key, random_log, recipe_command
 from tests.kv.snapshots import reloaded
 
 SEEDS = 20
@@ -34,6 +34,7 @@ def assert_same_state(machine: Machine, model: Model) -> None:
         assert sorted(machine.leased(lease)) == [key for key, record in records if record[4] == lease]
     contents = sum(digest.of_record(key, *record) for key, record in records)
     assert machine._store.contents == contents % 2**64, "the incremental digest is the one made from nothing"
+    assert (machine.usage().data_bytes, machine.set_quota_bytes) == (model.data_bytes, model.quota_bytes)
     expiries = [one.expires_ms + 1 for _, one in leases]
     expiries += [record[4] - DEADLINE + 1 for _, record in records if is_deadline(record[4])]
     expiries += [session.active_ms + LIMITS.session_idle_ms + 1 for session in model._sessions.values()]
@@ -109,6 +110,32 @@ def test_both_agree_while_expired_keys_wait_to_be_removed(seed: int) -> None:
             assert counted == sum(start <= one < (end or b"z") for one, _ in model.range_at(slot))
     assert model.beside_overdue > 10
     assert_same_past(machine, model)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_both_agree_on_locks_and_on_the_size_of_the_data(seed, monkeypatch):
+    """Lines are long from three keys on. Half of the logs have strict expiry, and keys that wait to be removed."""
+    monkeypatch.setattr(lines, "AHEAD_MAX", 2)
+    limits = replace(LIMITS, expiry_keys_max=1, session_idle_ms=10_000, leases_max=8)
+    machine, model, random, seq = Machine(limits), Model(limits), Random(seed), 0
+    for slot in range(1, 100):
+        batch = [commands.open_session()] if slot == 1 else []
+        batch += [recipe_command(random, (1, seq := seq + 1, seq - 1), slot - 1) for _ in range(random.randrange(5))]
+        features = [ops.STRICT_EXPIRY, ops.LARGE_STORE] if slot == 20 and seed % 2 else []
+        value = commands.encode_batch(random.choice([0, 2, 10]), batch, features)
+        assert machine.apply(slot, value) == model.apply(slot, value), f"slot {slot}"
+        assert (machine.revision, machine.leases) == (model.revision, len(model.leases.alive))
+        assert (machine.usage().data_bytes, machine.set_quota_bytes) == (model.data_bytes, model.quota_bytes)
+    applied = {deed[0] for deed, done in model.done.items() if done[0].reply[0] == replies.APPLIED}
+    assert applied >= {commands.ACQUIRE, commands.RELEASE, commands.SET_LIMIT}
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_both_agree_on_the_locks_of_users(seed):
+    limits = replace(LIMITS, session_idle_ms=400)
+    machine, model = Machine(limits), Model(limits)
+    for slot, value in enumerate(governed_log(seed, command=recipe_command), 1):
+        assert machine.apply(slot, value) == model.apply(slot, value), f"slot {slot}"
 
 
 def test_the_random_logs_reach_every_reply() -> None:

@@ -11,12 +11,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from paxoskv.kv import commands, operations as ops, replies, schema
+from paxoskv.kv import commands, operations as ops, quota, replies, schema
 from paxoskv.kv.gate import as_tuple, decode_command
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.records import HEADER_BYTES
 from paxoskv.proof.simulator.electorate import Electorate
 from paxoskv.proof.simulator.key_leases import KeyLeases
 from paxoskv.proof.simulator.model_history import Past, Record
+from paxoskv.proof.simulator.model_lines import line_of, names_of
 from paxoskv.proof.simulator.model_operations import DEADLINES, EXPIRES_BY_ITSELF, GONE_BY_ITSELF, Refusal, Trial
 from paxoskv.proof.simulator.permissions import Permissions, written_keys
 
@@ -59,6 +61,7 @@ class Model:
     compactions: (slot, revision) of each. forgotten: the oldest readable revisions that any node has had.
     oldest: the present one of each node. jumps: 0, and each revision to which the store was raised.
     electorate: the members of each slot. limits: those of the machines.
+    quota_bytes: the quota that a command has set, or 0. closed: the sessions that a leader has closed to make room.
     """
 
     def __init__(self, limits: KvLimits) -> None:
@@ -75,6 +78,7 @@ class Model:
         self.jumps = [0]
         self.lapsed = self.beside_overdue = 0
         self.repeats = self.txn_repeats = self.expired = self.late = self.refused = self.extended = self.resumed = 0
+        self.quota_bytes = self.closed = 0
         self.electorate = Electorate()
         self._batch_slot = 0
         self.limits = limits
@@ -82,6 +86,7 @@ class Model:
         self._sessions: dict[int, _Session] = {}
         self.permissions = Permissions(self._keys_of_shared)
         self._shared: dict[int, bool] = {}
+        self._hosts: dict[int, bytes] = {}  # of the leases that ACQUIRE has granted
         self._keys: dict[bytes, Record] = {}
         self._is_strict = self._is_large = False
         self._most = {"leases_max": limits.leases_max, "sessions_max": limits.sessions_max}
@@ -96,6 +101,16 @@ class Model:
     def keys(self) -> int:
         """How many keys exist."""
         return len(self._keys)
+
+    @property
+    def data_bytes(self) -> int:
+        """What the keys and leases count toward the quota, without users and owners."""
+        keys, leases = self._keys, self.leases.alive
+        size = sum(quota.KEY_BYTES + HEADER_BYTES + len(key) + len(record[0]) for key, record in keys.items())
+        size += sum(quota.INDEX_BYTES + len(key) for key, record in keys.items() if record[4])
+        groups = {record[4] for record in keys.values() if record[4] in leases} | set(names_of(keys).values())
+        origins = sum(quota.ORIGIN_BYTES + len(self._hosts[lease]) for lease in leases if lease in self._hosts)
+        return size + quota.GROUP_BYTES * len(groups) + quota.LEASE_BYTES * len(leases) + origins
 
     def apply(self, slot: int, value: bytes) -> list[Reply]:
         """Execute the next slot; return the expected reply to each command."""
@@ -278,20 +293,31 @@ class Model:
         if deed[0] == commands.REVOKE and not self.permissions.may_end(user, deed[1]):
             return self._reply(replies.LEASE_NOT_FOUND)
         if deed[0] == commands.CLOSE_SESSION:
-            del self._sessions[number]
+            self.closed += self._sessions.pop(number).acked == commands.NUMBER_MAX - 1
             return self._reply(replies.APPLIED)
-        reply = self._reply(*(special(self, *deed[1:]) if special is not None else self._try(deed)))
+        if deed[0] in (commands.ACQUIRE, commands.RELEASE):
+            reply = self._reply(*(self._acquire if deed[0] == commands.ACQUIRE else self._release)(user, deed))
+        else:
+            reply = self._reply(*(special(self, *deed[1:]) if special is not None else self._try(deed)))
         if deed[0] in (commands.GRANT, commands.GRANT_WITH) and reply[0] == replies.APPLIED:
             self.permissions.owners["lease", reply[3]] = None if self._shared[reply[3]] else user
         self.done.setdefault(deed, []).append(Done(deed, self.applied_slot, reply))
         return reply
 
-    def _try(self, deed: Deed) -> replies.Result:
-        """Carry out an operation or a transaction, or nothing of it; return code and rest of the reply."""
+    def _remove_overdue(self, deed: Deed) -> None:
+        """Remove the expired keys that a deed may write."""
+        self._lapse({key for key, record in self._keys.items() if record[4] in self._overdue} & written_keys(deed))
+
+    def _try(self, deed: Deed, new_lease: int = 0) -> replies.Result:
+        """Carry out an operation or a transaction, or nothing of it; return code and rest of the reply.
+
+        new_lease: one that it may use, although it is granted only afterward.
+        """
         room = {one: 50_000 if self._shared[one] else self.limits.lease_keys_max for one in self.leases.alive}
+        if new_lease:
+            room[new_lease] = self.limits.lease_keys_max
+        self._remove_overdue(deed)
         overdue = {key: record for key, record in self._keys.items() if record[4] in self._overdue}
-        self._lapse(overdue.keys() & written_keys(deed))
-        overdue = {key: record for key, record in overdue.items() if key in self._keys}
         self.beside_overdue += bool(overdue)
         live = {key: record for key, record in self._keys.items() if key not in overdue}
         trial = Trial(live, self.revision, room, self.limits, self.now_ms, self._is_large)
@@ -308,13 +334,45 @@ class Model:
             self.written[value] = (self.applied_slot, self.revision)
         return outcome
 
-    def _grant(self, ttl_ms: int, chosen: int = 0, options: int = 0) -> replies.Result:
+    def _acquire(self, user: str | None, deed: Deed) -> replies.Result:
+        """Run a transaction, and grant its lease unless the transaction is refused."""
+        txn, (lease, ttl_ms, (host, _, _), directory) = (ops.TXN, *deed[1:4]), deed[4:]
+        self._remove_overdue(txn)
+        if refusal := self._why_no_lease(lease):
+            return refusal
+        ahead = (self._line_for(user, directory),) if directory else ()
+        outcome = self._try(txn, lease)
+        self.permissions.owners["lease", lease] = user
+        if outcome[0] != replies.APPLIED:
+            return outcome
+        self._grant(ttl_ms, lease)
+        self._hosts[lease] = host
+        return (*outcome[:2], outcome[2] + ahead)
+
+    def _line_for(self, user: str | None, directory: bytes) -> tuple[bytes, ...] | None:
+        name = directory[: directory.rindex(b"/.")]
+        if not self.permissions.may(user, ops.read_range(name + b"/-", name + b"/g")):
+            return None
+        return line_of(directory, self._keys, self._shared, self._overdue)
+
+    def _release(self, user: str | None, deed: Deed) -> replies.Result:
+        """Run a transaction, and revoke a lease if its compares hold."""
+        outcome, lease = self._try((ops.TXN, *deed[1:4])), deed[4]
+        if outcome[:2] == (replies.APPLIED, 1) and self.permissions.may_end(user, lease):
+            self._revoke(lease)
+        return outcome
+
+    def _why_no_lease(self, chosen: int) -> replies.Result | None:
         if chosen in self.leases.alive:
             return (replies.LEASE_EXISTS,)
-        if len(self.leases.alive) >= self._most["leases_max"]:
-            return (replies.TOO_MANY_LEASES,)
+        return (replies.TOO_MANY_LEASES,) if len(self.leases.alive) >= self._most["leases_max"] else None
+
+    def _grant(self, ttl_ms: int, chosen: int = 0, options: int = 0) -> replies.Result:
+        if refusal := self._why_no_lease(chosen):
+            return refusal
         lease = self.leases.grant(ttl_ms, self.now_ms, self.applied_slot, chosen)
         self._shared[lease] = options == commands.SHARED
+        self._hosts.pop(lease, None)
         return (replies.APPLIED, lease, ttl_ms)
 
     def _keys_of_shared(self, lease: int) -> list[bytes] | None:
@@ -335,7 +393,10 @@ class Model:
         return (replies.APPLIED,)
 
     def _set_limit(self, limit: str, value: int) -> replies.Result:
-        self._most[limit] = value
+        if limit == "quota_bytes":
+            self.quota_bytes = value
+        else:
+            self._most[limit] = value
         return (replies.APPLIED,)
 
     def _raise_revision(self, revision: int) -> replies.Result:

@@ -21,6 +21,7 @@ Touch = tuple[int, bytes, bytes | None]
 
 _SECRETIVE = ops.PREVIOUS | ops.IF_ABSENT | ops.IF_PRESENT
 _FOR_ADMINS = (commands.COMPACT, commands.RAISE_REVISION, commands.GOVERN, commands.SET_LIMIT)
+_TXNS = (ops.TXN, commands.ACQUIRE, commands.RELEASE)
 _OWN = (commands.CLOSE_SESSION, commands.GRANT, commands.GRANT_WITH, commands.REVOKE)
 
 
@@ -132,8 +133,8 @@ def written_keys(deed: Deed) -> set[bytes]:
 def _touched(deed: Deed) -> list[Touch]:
     """Return what a deed writes, and what its reply could reveal."""
     op, *arguments = deed
-    if op == ops.TXN:
-        compares, then, otherwise = arguments
+    if op in _TXNS:
+        compares, then, otherwise = arguments[:3]
         return [(READ, one[2], one[3]) for one in compares] + [
             touch for branch in (then, otherwise) for one in branch for touch in _touched(one)
         ]
@@ -152,8 +153,9 @@ def _touched(deed: Deed) -> list[Touch]:
 def _attached(deed: Deed) -> list[int]:
     """Return the leases that a deed attaches keys to."""
     op, *arguments = deed
-    if op == ops.TXN:
-        return [lease for branch in arguments[1:] for one in branch for lease in _attached(one)]
+    if op in _TXNS:
+        leases = [lease for branch in arguments[1:3] for one in branch for lease in _attached(one)]
+        return [lease for lease in leases if op != commands.ACQUIRE or lease != arguments[3]]
     if op == ops.PUT_WITH and arguments[3] & ops.EXPIRES:
         return []
     return [arguments[2]] if op in (ops.PUT, ops.PUT_WITH) and arguments[2] else []
