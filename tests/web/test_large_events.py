@@ -9,7 +9,7 @@ from hypothesis import given, strategies as st
 
 import paxoskv
 from paxoskv import backlog
-from paxoskv.etcd import client, encodings, messages as m, methods, outbox
+from paxoskv.etcd import client, encodings, messages as m, methods, outbox, watch as watches_of_etcd
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import from_json, to_json, transcode
 from paxoskv.kv.history import Event
@@ -155,6 +155,22 @@ async def test_watchers_of_different_ranges_take_turns_at_a_delete_beyond_the_bu
     told = await asyncio.gather(*(watcher(30 - at) for at, watcher in enumerate(watchers)))
     assert told == [list(VALUES.items())[at:] for at in range(8)]
     assert node.peak_bytes < 4_000_000 + 2 * BUDGET_BYTES, "one revision in JSON, and what waits in connections"
+
+
+async def test_a_watch_that_is_cancelled_within_a_revision_gives_its_memory_back(node, monkeypatch):
+    def cancelling(stream, events, watches):
+        on_events(stream, events, watches)
+        assert events.unfinished
+        asyncio.get_running_loop().call_soon(stream.cancel, 0)
+
+    await fill(node)
+    revision, on_events = (await node.kv.delete_range(b"d/")).revision, watches_of_etcd._Stream.on_events
+    monkeypatch.setattr(watches_of_etcd._Stream, "on_events", cancelling)
+    channel = await node.stack.enter_async_context(await dial(node.config.http_address))
+    with client.stream(channel, methods.WATCH) as stream:
+        stream.send(_request(b"d/", revision))
+        assert [(await stream.receive()).canceled for _ in range(2)] == [False, True]
+        assert (node.peak_bytes > 0, node.backlog.reserved_bytes) == (True, 0)
 
 
 async def test_a_watch_that_falls_behind_within_a_revision_gets_all_of_it_once(node, monkeypatch):

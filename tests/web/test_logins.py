@@ -70,6 +70,15 @@ def test_a_login_counts_on_every_node_until_its_lease_ends(harness: LoginsHarnes
     assert (here.check(cookie), there.check(cookie)) == (None, None)
 
 
+def test_a_login_stays_ended_when_another_user_takes_the_number_of_its_lease(harness: LoginsHarness) -> None:
+    logins = harness.logins(harness.first.machine)
+    _, _, slot, lease, _ = harness.both(harness.as_ana(commands.grant(1, *harness.next(), LOGIN_S * 1000)))
+    cookie = logins.begin("ana", harness.epoch, lease, slot)
+    harness.both(harness.as_ana(commands.revoke(1, *harness.next(), lease)))
+    harness.both(admit(commands.grant(1, *harness.next(), 1000, lease), KvLimits(), "bob")[0])
+    assert (harness.first.machine.lease(lease) is not None, logins.check(cookie)) == (True, None)
+
+
 def test_a_login_ends_with_its_password_its_user_and_its_time(harness: LoginsHarness) -> None:
     here = harness.logins(harness.first.machine)
     _, _, slot, lease, _ = harness.both(harness.as_ana(commands.grant(1, *harness.next(), LOGIN_S * 1000)))

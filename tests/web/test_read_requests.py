@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv.web import history, read_requests, reading
+from paxoskv.web import history, holders, read_requests, reading
 from paxoskv.web.entries import ESCAPED_BYTES_MAX, VALUE_BYTES_SHOWN, to_id
 from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, running
@@ -71,6 +71,36 @@ async def test_long_lists_come_in_pages(served: tuple[Visitor, paxoskv.Client, A
         assert (len(rest["rows"]), rest["next"], rest["total"]) == (1, None, len(names))
     await kv.put_many({"long/" + "x" * 4000 + str(number): "x" for number in range(40)})
     assert 1 < len((await ask("keys", prefix=b"long/"))["rows"]) < 40, "an answer has bounds in bytes as well"
+
+
+@pytest.mark.parametrize("count", [6, 8])
+async def test_the_pages_of_every_list_have_each_row_once(served, monkeypatch, count: int) -> None:
+    _, kv, ask = served
+
+    async def pages(name: str, field: str, going_on: str = "after", **query: object) -> list[dict[str, Any]]:
+        found = [await ask(name, **query)]
+        while found[-1]["next"] is not None and len(found) < 4:
+            found.append(await ask(name, **query, **{going_on: found[-1]["next"]}))
+        assert [len(page[field]) for page in found] == {6: [3, 3], 8: [3, 3, 2]}[count]
+        return [row for page in found for row in page[field]]
+
+    for module, limit in ((read_requests, "ROWS"), (history, "CHANGES"), (holders, "LEASES"), (holders, "LOCKS")):
+        monkeypatch.setattr(module, limit, 3)
+    names, leases, revisions = [f"n/{number}" for number in range(count)], [], []
+    for name in names:
+        leases.append((await kv.grant(600)).lease)
+        await kv.put(f"{name}/.lock/{leases[-1]:016x}", "", lease=leases[-1])
+        revisions.append((await kv.put_many({f"k/{name}": "", "one": ""})).revision)
+    for how in ({"prefix": b"k/n/"}, {"prefix": b"k/", "flat": 1}, {"text": "K/N"}):
+        assert called(await pages("keys", "rows", **how)) == [f"k/{name}" for name in names]
+    assert called(await pages("keys", "rows", prefix=b"n/")) == [(f"{name}/", 1) for name in names]
+    assert [int(row["lease"]) for row in await pages("leases", "leases")] == sorted(leases)
+    assert [row["text"] for row in await pages("locks", "locks")] == names
+    assert [row["revision"] for row in await pages("history", "changes", "before", id=b"one")] == revisions[::-1]
+    assert [row["revision"] for row in (await ask("recent", prefix=b"k/"))["changes"]] == revisions[:-4:-1]
+    await kv.put_many({"k/n/2": bytes(1000), "k/n/0": bytes(500)})
+    largest = await ask("sizes", prefix=b"k/n/")
+    assert (called(largest["rows"])[:2], len(largest["rows"]), largest["total"]) == (["k/n/2", "k/n/0"], 3, count)
 
 
 async def test_a_search_looks_at_names_and_says_how_far_it_came(

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv import InvalidValue, LeaseLost, PeriodicJob, client, sync
+from paxoskv import GuardFailed, InvalidValue, LeaseLost, PeriodicJob, client, sync
 from paxoskv.client.recipes import periods, rounds
 from tests.support import Clock, eventually
 
@@ -271,6 +271,25 @@ async def test_a_block_that_has_lost_the_job_says_so(kv, other):
 
     with pytest.raises(LeaseLost):
         await block()
+
+
+async def test_a_holder_that_has_lost_the_job_unawares_records_nothing(kv, other, clock, unwatched):
+    """P27."""
+    job = PeriodicJob(kv, "name", HOUR_S)
+    await job.acquire()
+    await other.delete(job.key)
+    with pytest.raises(GuardFailed):
+        await job.finish(job.period)
+    with pytest.raises(LeaseLost):
+        await job.release()
+
+    async def fail():
+        await other.delete(job.key)
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        await job.run(fail)
+    assert (await job.last_run(), await job.is_done(job.period)) == (None, False)
 
 
 class Replicas:
