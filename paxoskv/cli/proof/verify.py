@@ -87,7 +87,8 @@ def verify_command(
 
     This starts a temporary cluster on free local ports, and reads and writes through the public client. It injects
     random faults into processes, links, disks, clocks and files, and then repairs them. It checks that the history is
-    linearizable, no acknowledged write is lost, counters are exact, and all nodes have the same state.
+    linearizable, no acknowledged write is lost, counters are exact, leases and TTLs end on time, and all nodes have
+    the same state.
 
     Faults that this machine does not support are listed as not run. The same seed produces the same plan.
 

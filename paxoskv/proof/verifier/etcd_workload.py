@@ -22,7 +22,7 @@ from paxoskv.proof.verifier.workload import OPERATION_TIMEOUTS_S, PAUSE_AFTER_ER
 
 STEPS_PER_CONNECTION = 100
 LEASE_TTL_S = 1_000_000_000
-"""No lease expires during a run, whatever happens to the clocks."""
+"""These leases never expire, because the history has no operation for that. `expiry_workload` lets leases expire."""
 
 _MIX = {"get": 35, "put": 27, "cas": 20, "delete": 3, "transfer": 6, "lease": 3}
 _CAUSED_BY_FAULTS = (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from paxoskv.proof.checker import Operation
 from paxoskv.proof.checker.page import counterexample_section
+from paxoskv.proof.checker.revisions import UNDECIDED
 from paxoskv.proof.report.document import Chart, Legend, Plot, Point, Report, Section, Span, Table, Text
 from paxoskv.proof.report.viewer import render
 from paxoskv.proof.verifier.faults import FAULTS
@@ -209,6 +210,8 @@ def _costs(bands: Sequence[Band]) -> Iterator[Cost]:
 def text_of(evidence: Evidence, verdict: Verdict, figures: Figures, history: Path, page: Path) -> str:
     """Return what `paxoskv verify` prints."""
     lines = [headline(evidence, verdict), *_what_was_done(evidence, figures), "", *_verdicts(evidence, verdict)]
+    if verdict.history.revisions.status == UNDECIDED:
+        lines.append("       the revisions of some keys were checked only in part: too many outcomes are unknown")
     lines += ["", *_cost_lines(figures)]
     if evidence.not_run:
         lines += ["", "not run:", *_not_run(evidence)]
@@ -258,12 +261,18 @@ def verdict_lines(evidence: Evidence, verdict: Verdict) -> Iterator[tuple[bool, 
     yield not verdict.wrong_counters, f"{len(verdict.wrong_counters)} of {len(evidence.counters)} counters wrong"
     yield not verdict.unseen, f"{len(verdict.unseen)} writes that the watches of {len(evidence.news)} keys missed"
     yield not verdict.unbalanced, f"{len(verdict.unbalanced)} reads of a torn transaction"
+    wrong = len(verdict.wrong_expiries)
+    yield not wrong, f"{wrong} leases and TTLs ended early or late, and {_expired(evidence)} were seen to end"
     if evidence.recipe_writes is not None:
         flaws = len(verdict.recipe_flaws)
         yield not flaws, f"{flaws} flaws in {evidence.recipe_writes:,} writes with locks, elections and queues"
     yield verdict.agreed, f"all {evidence.nodes} nodes reached the same slot after everything was healed"
     yield verdict.digests_equal, "nodes at the same slot always had the same digest"
     yield not verdict.surprises, f"{len(verdict.surprises)} cases of unexpected behaviour"
+
+
+def _expired(evidence: Evidence) -> int:
+    return sum(life.gone_s is not None for life in evidence.lives)
 
 
 def _cost_lines(figures: Figures) -> Iterator[str]:
@@ -411,6 +420,9 @@ def document_of(evidence: Evidence, verdict: Verdict, figures: Figures, history:
         "unbalanced": len(verdict.unbalanced),
         "recipe_writes": evidence.recipe_writes,
         "recipe_flaws": list(verdict.recipe_flaws),
+        "expiries": _expired(evidence),
+        "wrong_expiries": list(verdict.wrong_expiries),
+        "revisions": verdict.history.revisions.status,
         "agreed": verdict.agreed,
         "digests_equal": verdict.digests_equal,
         "surprises": list(verdict.surprises),

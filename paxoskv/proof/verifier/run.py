@@ -9,13 +9,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TextIO
 
-from paxoskv import Client, PaxoskvError, connect
+from paxoskv import BadRequest, Client, PaxoskvError, connect
 from paxoskv.launcher.process import THIS, Build
 from paxoskv.proof.checker import HistoryWriter
 from paxoskv.proof.testbed.builds import NEXT
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.library import prepare
 from paxoskv.proof.verifier.etcd_workload import EtcdWatch, EtcdWorkload
+from paxoskv.proof.verifier.expiry_workload import ExpiryWorkload
 from paxoskv.proof.verifier.faults import Fault
 from paxoskv.proof.verifier.nemesis import Nemesis, mend, unavailable
 from paxoskv.proof.verifier.recipes import RecipeWorkers
@@ -126,6 +127,7 @@ class Run:
         self._observer = observer = Observer(cluster)
         stage = Stage(cluster, observer, workers)
         self._nemesis = nemesis = Nemesis(stage, faults, self._options.seed)
+        expiring = ExpiryWorkload(lambda: cluster.endpoints)
         watching = [
             asyncio.create_task(observer.run(), name="observer"),
             asyncio.create_task(
@@ -134,7 +136,7 @@ class Run:
             *(asyncio.create_task(watch.run(lambda: cluster.http_ports)) for watch in self._etcd_watches),
         ]
         try:
-            began_ns, ended_ns = await self._load(cluster, stage, nemesis)
+            began_ns, ended_ns = await self._load(stage, nemesis, expiring)
             if workers is not None:
                 await workers.finish()
             finals = await self._read_back(cluster, stage)
@@ -167,7 +169,12 @@ class Run:
             samples=observer.samples,
             states=states,
             disagreements=observer.disagreements,
-            surprises=[*stage.surprises, *self._watch_recorder.troubles, *self._etcd.surprises],
+            surprises=[
+                *stage.surprises,
+                *self._watch_recorder.troubles,
+                *self._etcd.surprises,
+                *self._errors(expiring),
+            ],
             finals=finals,
             counters={key: self._counter(key) for key in counters},
             not_run={**reasons, **short},
@@ -178,19 +185,29 @@ class Run:
             etcd_unseen=etcd_unseen,
             recipe_writes=workers.writes if workers else None,
             recipe_flaws=workers.flaws if workers else (),
+            lives=expiring.lives,
+            skews=stage.skews,
         )
+
+    def _errors(self, expiring: ExpiryWorkload) -> list[str]:
+        """Return each error that no fault explains, once. An older version may refuse a command as unknown."""
+        errors = [*self._workload.unexplained, *expiring.unexplained]
+        if self._options.build != THIS:
+            errors = [error for error in errors if not isinstance(error, BadRequest)]
+        return list(dict.fromkeys(f"a client received {type(error).__name__}: {error}" for error in errors))
 
     async def _etcd_unseen(self, cluster: Cluster) -> list[str]:
         if cluster.build not in (THIS, NEXT) and not self._etcd.answered:  # an older version does not have that API
             return []
         return [line for watch in self._etcd_watches for line in await watch.compare(self._watch_recorder.told)]
 
-    async def _load(self, cluster: Cluster, stage: Stage, nemesis: Nemesis) -> tuple[int, int]:
+    async def _load(self, stage: Stage, nemesis: Nemesis, expiring: ExpiryWorkload) -> tuple[int, int]:
         """Run the clients while faults are injected. Return when the faults began and ended."""
-        stop = asyncio.Event()
+        cluster, stop = stage.cluster, asyncio.Event()
         if stage.workers is not None:
             await stage.workers.start()
         async with asyncio.TaskGroup() as group:
+            group.create_task(expiring.run(stop))
             for number in range(self._options.clients):
                 if number < self._options.clients - self._options.etcd_clients:
                     group.create_task(self._workload.run_client(number, lambda: cluster.endpoints, stop))

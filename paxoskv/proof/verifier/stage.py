@@ -12,6 +12,7 @@ from paxoskv.launcher.process import NodeProcess
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.links.disturbance import CLIENTS
 from paxoskv.proof.testbed.links.network import Direction
+from paxoskv.proof.verifier.expiries import Skew
 from paxoskv.proof.verifier.recipes import RecipeWorkers
 
 ANSWER_TIMEOUT_S = 120.0
@@ -29,13 +30,17 @@ Status = Mapping[str, Any] | None
 
 
 class Stage:
-    """A running cluster. surprises: messages about unexpected behaviour. Any of them fails the run."""
+    """A running cluster.
+
+    surprises: messages about unexpected behaviour. Any of them fails the run. skews: when clocks ran at a wrong speed.
+    """
 
     def __init__(self, cluster: Cluster, observer: Observer, workers: RecipeWorkers | None = None) -> None:
         self.cluster = cluster
         self.observer = observer
         self.workers = workers
         self.surprises: list[str] = []
+        self.skews: list[Skew] = []
         cluster.on_end = self._on_end
 
     def surprise(self, what: str) -> None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from paxoskv.proof.checker import Operation, Verdict as HistoryVerdict, judge
 from paxoskv.proof.checker.unknowns import product
+from paxoskv.proof.verifier.expiries import STOPPING_TIME, Life, Period, Skew, wrong_expiries
 from paxoskv.proof.verifier.nemesis import Injection
 from paxoskv.proof.verifier.stage import Sample
 from paxoskv.proof.verifier.watch_recorder import WatchEvent, unseen
@@ -47,6 +48,7 @@ class Evidence:
     not_run: kind of fault -> why it was not injected. links: the proxies' counts, by direction and kind.
     etcd_operations: how many were answered through etcd's API. etcd_unseen: the errors of its watches.
     recipe_writes: how many the workers of recipes had acknowledged. None without them. recipe_flaws: their errors.
+    lives: the leases and keys that were left to expire. skews: when clocks ran at a wrong speed.
     """
 
     nodes: int
@@ -71,6 +73,8 @@ class Evidence:
     etcd_unseen: Sequence[str] = ()
     recipe_writes: int | None = None
     recipe_flaws: Sequence[str] = ()
+    lives: Sequence[Life] = ()
+    skews: Sequence[Skew] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +84,7 @@ class Verdict:
     faults: how many were injected. A run without any proves nothing. history: the checker's verdict.
     lost_writes, phantoms, wrong_counters: one message for each. unseen: the same for writes that a watch missed or
     changed. unbalanced: the same for torn transactions. recipe_flaws: the same for locks, elections and queues.
+    wrong_expiries: the same for leases and keys that ended early or late.
     agreed: whether all nodes reached the same slot. digests_equal: whether nodes at the same slot always had the same
     state.
     """
@@ -92,6 +97,7 @@ class Verdict:
     unseen: tuple[str, ...]
     unbalanced: tuple[str, ...]
     recipe_flaws: tuple[str, ...]
+    wrong_expiries: tuple[str, ...]
     agreed: bool
     digests_equal: bool
     surprises: tuple[str, ...]
@@ -118,6 +124,7 @@ class Verdict:
         found += [f"watch: {line}" for line in self.unseen]
         found += [f"torn: {line}" for line in self.unbalanced]
         found += [f"recipe: {line}" for line in self.recipe_flaws]
+        found += [f"expiry: {line}" for line in self.wrong_expiries]
         if not self.digests_equal:
             found.append("nodes at the same slot have different states")
         if not self.agreed:
@@ -134,6 +141,9 @@ def judge_run(evidence: Evidence) -> Verdict:
         for key in operation.keys:
             by_key.setdefault(key, []).append(operation)
     states = evidence.states
+    stops = [
+        Period(one.began_ns / 1e9, one.ended_ns / 1e9) for one in evidence.injections if one.fault in STOPPING_TIME
+    ]
     return Verdict(
         faults=len(evidence.injections),
         history=judge(evidence.operations),
@@ -143,6 +153,7 @@ def judge_run(evidence: Evidence) -> Verdict:
         unseen=(*unseen(evidence.operations, evidence.news), *evidence.etcd_unseen),
         unbalanced=tuple(evidence.unbalanced),
         recipe_flaws=tuple(evidence.recipe_flaws),
+        wrong_expiries=tuple(wrong_expiries(evidence.lives, evidence.skews, stops)),
         agreed=states is not None,
         digests_equal=len(set((states or {}).values())) <= 1 and not evidence.disagreements,
         surprises=(*evidence.surprises, *evidence.disagreements),

@@ -13,7 +13,7 @@ from itertools import count, islice
 from random import Random
 from typing import TypeVar
 
-from paxoskv import BadRequest, Client, GetResult, Overloaded, PaxoskvError, Unavailable, connect, ops
+from paxoskv import BadRequest, Client, GetResult, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable, connect, ops
 from paxoskv.proof.checker import HistoryWriter, Step, Txn, TxnOutcome
 
 KEYS_HOT = 6
@@ -44,6 +44,7 @@ COUNTER_PREFIX = b"counter-"
 
 _Result = TypeVar("_Result")
 
+CAUSED_BY_FAULTS = (Unavailable, Overloaded, OutcomeUnknown)
 _SURELY_NOT_APPLIED = (Unavailable, Overloaded, BadRequest)
 
 
@@ -86,7 +87,8 @@ class Workload:
     """All clients.
 
     added, perhaps_added: key -> acknowledged additions, and additions of unknown outcome. unbalanced: a message for
-    each read of a bank whose sum was not zero. make_client: `connect`, unless a test substitutes a faulty client.
+    each read of a bank whose sum was not zero. unexplained: the errors that no fault explains.
+    make_client: `connect`, unless a test substitutes a faulty client.
     """
 
     def __init__(self, history: HistoryWriter, seed: int, make_client: Callable[..., Client] = connect) -> None:
@@ -97,6 +99,7 @@ class Workload:
         self.texts = Rotation(b"text-", 1, OPERATIONS_PER_TEXT)
         self.banks = Rotation(b"bank-", 1, OPERATIONS_PER_BANK)
         self.unbalanced: list[str] = []
+        self.unexplained: list[PaxoskvError] = []
         self.added: dict[bytes, int] = {}
         self.perhaps_added: dict[bytes, int] = {}
         self._seed = seed
@@ -130,6 +133,8 @@ class Workload:
             try:
                 await self._do(random.choices(kinds, weights)[0], process, kv, mark, random)
             except PaxoskvError as error:
+                if not isinstance(error, CAUSED_BY_FAULTS):
+                    self.unexplained.append(error)
                 if leaves_open(error):
                     process = self.recorder.history.new_process()
                 await asyncio.sleep(PAUSE_AFTER_ERROR_S)

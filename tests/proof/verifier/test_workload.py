@@ -255,6 +255,7 @@ async def test_failures_are_recorded_as_what_they_are() -> None:
     assert outcomes == {"ok", "fail", "info"}
     assert workload.recorder.unknown == sum(op.outcome == "info" for op in history.operations())
     assert sum(workload.perhaps_added.values()) > 0
+    assert {type(error) for error in workload.unexplained} == {BadRequest}
 
 
 async def test_a_client_that_cannot_connect_tries_again() -> None:

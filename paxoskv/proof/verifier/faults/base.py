@@ -77,10 +77,13 @@ def fault(
 
 @asynccontextmanager
 async def in_background(*loops: Coroutine[object, object, None]) -> AsyncIterator[None]:
-    """Run endless loops while the context is open."""
+    """Run endless loops while the context is open. Raises: the error of a loop that has ended before."""
     tasks = [asyncio.create_task(loop) for loop in loops]
     try:
         yield
+        for task in tasks:
+            if task.done():
+                task.result()
     finally:
         for task in tasks:
             task.cancel()

@@ -121,7 +121,7 @@ async def _stale_backup(stage: Stage, random: Random) -> AsyncIterator[str]:
         shutil.rmtree(kept)  # the node has continued from the old copy, so that is its state now
     else:
         _put_back(kept, directory)
-    yield f"node {node}" + ", which wrote nothing meanwhile: not tried" * (not has_gone_on)
+    yield f"node {node}" if has_gone_on else ""  # a copy that is not stale is no fault
     await stage.bring_back(node)
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import time
 from collections.abc import AsyncIterator, Callable
 from random import Random
 
 from paxoskv.node.runtime.exits import JOURNAL_FAILED
 from paxoskv.proof.testbed.shim.library import Page
+from paxoskv.proof.verifier.expiries import Skew
 from paxoskv.proof.verifier.faults.base import Lane, Need, fault, in_background
 from paxoskv.proof.verifier.stage import Stage
 
@@ -169,7 +171,8 @@ async def _clock_step(stage: Stage, random: Random) -> AsyncIterator[str]:
 )
 async def _clock_skew(stage: Stage, random: Random) -> AsyncIterator[str]:
     node, rate = stage.victim(random), random.choice(RATES)
-    page = page_of(stage, node)
+    page, began_s = page_of(stage, node), time.monotonic()
     page.set_rate(rate)
     yield f"node {node}, {rate:g} times"
     page.set_rate(1.0)
+    stage.skews.append(Skew(began_s, time.monotonic(), rate))
