@@ -140,7 +140,7 @@ def _rivals(survey: Survey) -> Iterator[Problem]:
     first: dict[tuple[str, int], Row] = {}
     for row in filter(answers, survey.rows):
         other = first.setdefault((str(row.get("cluster")), row["node"]), row)
-        if other.get("process") != row.get("process"):
+        if other.get("run_id") != row.get("run_id"):
             what = (
                 f"Node {row['node']} runs twice, on copies of one directory: {other['endpoint']} and {row['endpoint']}"
             )

@@ -227,5 +227,5 @@ class Lookout:
         return list(self._seen_s)
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
-        """Return the status fields. rivals: a sentence for each that was seen lately. process: see the class."""
-        return {"rivals": self._sightings, "process": lambda: self._process}
+        """Return the status fields. rivals: a sentence for each that was seen lately. run_id: unique to the process."""
+        return {"rivals": self._sightings, "run_id": lambda: self._process}

@@ -41,7 +41,7 @@ async def test_only_upgraded_nodes_say_whether_the_way_back_is_open(shell: Shell
 
 async def test_copies_of_one_directory_are_found_by_their_endpoints(shell: Shell) -> None:
     for number, node in enumerate(shell.nodes):
-        node.always["status"] = reports(node=1, role="leader", leader=1, cluster="c1", process=f"run {number}")
+        node.always["status"] = reports(node=1, role="leader", leader=1, cluster="c1", run_id=f"run {number}")
     outcome = await shell("doctor")
     assert outcome.code == 1
     assert f"copies of one directory: {shell.nodes[0].endpoint} and {shell.nodes[2].endpoint}" in outcome.out.decode()
