@@ -25,6 +25,19 @@ settings.configure(DATABASES={"default": database}, INSTALLED_APPS=["reports"])
 application = get_wsgi_application()
 """
 
+COMMAND = """
+import sys
+from django.core.management.base import BaseCommand
+from reports.models import Report
+
+class Command(BaseCommand):
+    requires_system_checks = []
+
+    def handle(self, **options):
+        Report.objects.get_or_create(due=sys.modules["wsgi"].nightly.due)
+"""
+"""It takes the place of Django's `clearsessions`, which the manual calls."""
+
 MODELS = """
 import os, time
 from django.db import connection, models
@@ -67,7 +80,8 @@ def test_a_job_that_uses_the_orm_runs_once_a_period(tmp_path, ports, kind, nodes
         pytest.importorskip(package)
     (example,) = (block.text for block in blocks("docs/jobs.md") if "django" in block.text)
     (tmp_path / "wsgi.py").write_text(SETUP + example.replace('"30 3 * * *"', '"* * * * * *", ttl_s=3'))
-    (tmp_path / "reports").mkdir()
+    (tmp_path / "reports/management/commands").mkdir(parents=True)
+    (tmp_path / "reports/management/commands/clearsessions.py").write_text(COMMAND)
     (tmp_path / "reports/models.py").write_text(MODELS)
     (tmp_path / "runs").touch()
 

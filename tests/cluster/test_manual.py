@@ -15,7 +15,9 @@ import re
 import shlex
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import redirect_stdout
 from doctest import ELLIPSIS, NORMALIZE_WHITESPACE, OutputChecker
 from pathlib import Path
@@ -23,12 +25,14 @@ from pathlib import Path
 import pytest
 
 import paxoskv
+from paxoskv import testing
 from tests.manual import PAGES, Block, blocks
 from tests.support import PortLease
 
 pytestmark = pytest.mark.cluster
 
 BINARIES = Path(sys.executable).parent
+WITH_OWN_TESTS = {"docs/tutorial.md"}
 
 
 class Reader:
@@ -95,24 +99,66 @@ class Reader:
 
 
 @pytest.fixture
-def reader(tmp_path: Path, ports: PortLease) -> Iterator[Reader]:
-    """A reader whose `make run` goes on."""
+def reader(page: str, tmp_path: Path, ports: PortLease) -> Iterator[Reader]:
+    """A reader whose `make run` goes on. One node is enough for a page that shows only Python."""
+    nodes = 3 if any(block.language == "sh" for block in examples(page)) else 1
     one = Reader(tmp_path, ports.base(3), ports.base(5))
-    one.run("paxoskv", *one.adapt("cluster up --detach --base-port 7300").split())
+    one.run("paxoskv", *one.adapt(f"cluster up --nodes {nodes} --detach --base-port 7300").split())
     yield one
     one.run("paxoskv", "cluster", "down")
 
 
 def examples(page: str) -> list[Block]:
     """Return the blocks of a page that run here: `make` runs already, and tests and servers run elsewhere."""
-    elsewhere = re.compile(r"^make |^(async )?def test_|^kv = paxoskv.(sync.)?serve\(|^from store ", re.MULTILINE)
+    elsewhere = re.compile(r"^make |^(async )?def test_|^kv = paxoskv\.|^from store ", re.MULTILINE)
     return [block for block in blocks(page) if block.language in {"sh", "python"} and not elsewhere.search(block.text)]
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if examples(page)])
+@pytest.mark.parametrize("page", [page for page in PAGES if examples(page) and page not in WITH_OWN_TESTS])
 def test_what_a_page_shows_works_when_pasted(page: str, reader: Reader) -> None:
     for block in examples(page):
         reader.paste(block)
+
+
+def test_the_crontab_line_runs_its_command_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (line,) = (block.text for block in blocks("docs/jobs.md") if block.language == "crontab")
+    *schedule, command = line.split(maxsplit=5)
+    assert " ".join(schedule) in shlex.split(command)
+    (tmp_path / "backup.sh").write_text('#!/bin/sh\necho "$PAXOSKV_JOB_DUE" >>runs\n')
+    (tmp_path / "backup.sh").chmod(0o755)
+    monkeypatch.setenv("PATH", str(BINARIES), prepend=os.pathsep)
+    with testing.node() as node:
+        monkeypatch.setenv("PAXOSKV_ENDPOINTS", node.endpoints)
+        for _ in range(2):
+            subprocess.run(["sh", "-c", command], cwd=tmp_path, check=True, timeout=120)
+    runs = (tmp_path / "runs").read_text().split()
+    assert len(runs) == len(set(runs)) > 0
+
+
+def test_the_existing_scheduler_runs_until_the_client_closes() -> None:
+    scheduler = pytest.importorskip("apscheduler.schedulers.background").BackgroundScheduler(timezone="UTC")
+    (example,) = (block.text for block in blocks("docs/jobs.md") if "scheduler.pause" in block.text)
+    scheduler.add_job((has_run := threading.Event()).set, misfire_grace_time=None)
+    with testing.node() as node, ThreadPoolExecutor() as threads:
+        with node.client() as kv:
+            leading = threads.submit(exec, example, {"kv": kv, "paxoskv": paxoskv, "scheduler": scheduler})
+            assert has_run.wait(120)
+        leading.result(120)
+    scheduler.shutdown()
+
+
+def test_the_store_overrides_the_environment_of_pydantic_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Config(pytest.importorskip("pydantic_settings").BaseSettings, env_prefix="shop_"):
+        stored: int = 1
+        exported: int = 1
+        default: int = 1
+
+    monkeypatch.setenv("SHOP_STORED", "2")
+    monkeypatch.setenv("SHOP_EXPORTED", "2")
+    with testing.node() as node, node.client() as kv:
+        kv.put("shop/stored", "3")
+        with paxoskv.sync.Settings(kv, "shop/", Config) as settings:
+            assert settings.current.model_dump() == {"stored": 3, "exported": 2, "default": 1}
 
 
 def test_the_first_two_commands_are_make_run_and_make_test() -> None:

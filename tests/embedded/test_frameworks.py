@@ -18,6 +18,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 import paxoskv
+from paxoskv import testing
 from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S, port_of, serve
 from tests.manual import blocks
@@ -144,6 +145,16 @@ def test_gunicorn_with_preload(server: Server) -> None:
     (server.root / "gunicorn.conf.py").write_text(recipe("post_worker_init"))
     server.start(FLASK, *server.gunicorn("--preload", "--workers", "2"))
     has_one_node_before_any_request_and_through_a_reload(server)
+
+
+def test_a_client_of_a_separate_cluster_is_opened_after_the_fork(server: Server, monkeypatch) -> None:
+    (server.root / "store.py").write_text(recipe("sync.connect("))
+    (server.root / "gunicorn.conf.py").write_text(recipe("post_worker_init"))
+    with testing.node() as node:
+        monkeypatch.setenv("PAXOSKV_ENDPOINTS", node.endpoints)
+        server.start(FLASK, *server.gunicorn("--preload"))
+        assert server.visit() != server.process.pid
+        server.stop()
 
 
 @pytest.mark.long

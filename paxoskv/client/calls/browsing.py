@@ -28,6 +28,7 @@ class BrowsingCalls(Calls):
         """Return the keys and folders directly below `prefix`, in key order, and the number of keys in each folder.
 
         A folder is a prefix that ends with the next "/". Only keys that the user may read are listed and counted.
+        A listing of more than about 100 folders or 200 keys takes several requests, and is not a snapshot.
         after: start after the child with this name. limit: the maximum number of children.
         Raises: PermissionDenied if the user may read nothing below `prefix`.
         """

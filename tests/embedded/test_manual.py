@@ -1,0 +1,88 @@
+"""The manual's embedded clusters, with only their addresses and directories changed."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.embedded.conftest import PATIENCE_S, SECRET
+from tests.manual import blocks
+from tests.support import eventually, processes_with, wait_for
+
+pytestmark = [pytest.mark.cluster, pytest.mark.linux]
+
+
+@pytest.fixture(autouse=True)
+def path(monkeypatch):
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+
+
+def shown(page, word):
+    (text,) = (block.text for block in blocks(page) if word in block.text)
+    return text
+
+
+@pytest.mark.parametrize("restores", [False, pytest.param(True, marks=pytest.mark.long)])
+async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members, monkeypatch, restores):
+    monkeypatch.setenv("PAXOSKV_SECRET", SECRET)
+
+    def example(word, number):
+        text = shown("docs/embedding.md", word).replace('me="app-1', f'me="app-{number}')
+        text = text.replace("--node 1", f"--node {number}").replace("/var/lib/app", f"{tmp_path}/data/{number}")
+        return re.sub(r"app-(\d):7401", lambda host: sorted(members[:3])[int(host[1]) - 1], text)
+
+    async def start(stack, keywords=""):
+        clients = []
+        for number in (1, 2, 3):
+            exec(example("paxoskv.serve(", number).replace("secret=", f"{keywords}secret="), names := {})
+            clients.append(await stack.enter_async_context(names["kv"]))
+        for kv in clients:
+            await eventually(kv.ready, PATIENCE_S)
+        return clients[0]
+
+    async with AsyncExitStack() as stack:
+        kv = await start(stack)
+        assert await kv.with_timeout(PATIENCE_S).put("greeting", "hello")
+        if not restores:
+            return
+        await kv.backup(tmp_path / "FILE")
+    shutil.rmtree(tmp_path / "data")
+    monkeypatch.setenv("PAXOSKV_CLUSTER_TOKEN", "second")
+    for number in (1, 2, 3):
+        command = await asyncio.create_subprocess_shell(example("paxoskv restore", number), cwd=tmp_path)
+        assert await command.wait() == 0
+    async with AsyncExitStack() as stack:
+        kv = await start(stack, 'cluster_token="second", ')
+        assert (await kv.with_timeout(PATIENCE_S).get("greeting")).value == b"hello"
+
+
+@pytest.mark.long
+@pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
+def test_the_lines_that_start_the_fastapi_application(tmp_path, ports):
+    (tmp_path / "app.py").write_text(shown("docs/frameworks.md", "FastAPI("))
+    base = ports.base(3)
+    script = shown("docs/frameworks.md", "uvicorn app:app")
+    for digits, first in (("740", base + 100), ("800", base + 300)):
+        script = re.sub(rf"\b{digits}(\d|\$n)", rf"$(({first} + \1))", script)
+    given = {"PAXOSKV_ENDPOINTS": f"127.0.0.1:{base + 1}", "no_proxy": "*", "UNDER_TEST": str(tmp_path)}
+    with (tmp_path / "out").open("w") as out:
+        shell = subprocess.Popen(
+            ["bash", "-euc", script], cwd=tmp_path, env=os.environ | given, stdout=out, start_new_session=True
+        )
+    try:
+        assert shell.wait(2 * PATIENCE_S) == 0
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(shell.pid, signal.SIGKILL)
+        shell.wait()
+        wait_for(lambda: not processes_with("UNDER_TEST", str(tmp_path)), PATIENCE_S)
+    assert ", ana: visit 1" in (tmp_path / "out").read_text()
