@@ -18,8 +18,8 @@ Found = tuple[bytes, Record]
 def key_value(tag: bytes, key: bytes, record: Record) -> bytes:
     """Return a `KeyValue` as a field. A key that expires by itself is shown without a lease."""
     value, created, modified, version, lease = record
-    numbers = varint(created), varint(modified), varint(version)
-    body = b"\x0a%b%b\x10%b\x18%b\x20%b\x2a%b" % (varint(len(key)), key, *numbers, varint(len(value)))
+    fields = varint(len(key)), key, varint(created), varint(modified), varint(version), varint(len(value))
+    body = b"\x0a%b%b\x10%b\x18%b\x20%b\x2a%b" % fields
     if not value:  # left out as in etcd: Go programs can tell an empty value from nil
         body = body[:-2]
     tail = b"\x30" + varint(lease) if lease and not is_deadline(lease) else b""

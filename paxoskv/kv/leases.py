@@ -112,7 +112,8 @@ class Leases:
         self._ids.add(lease_id)
         self._due.add(lease.expires_ms << _ID_BITS | lease_id)
         self._shared += lease.is_shared
-        self.origin_bytes += origin_bytes(lease.origin)
+        if lease.origin is not None:
+            self.origin_bytes += origin_bytes(lease.origin)
         self.contents = (self.contents + _digest(lease_id, lease)) & MASK
 
     def renew(self, lease_id: int, now_ms: int) -> int:
@@ -162,7 +163,8 @@ class Leases:
         self._ids.remove(lease_id)
         self._due.remove(lease.expires_ms << _ID_BITS | lease_id)
         self._shared -= lease.is_shared
-        self.origin_bytes -= origin_bytes(lease.origin)
+        if lease.origin is not None:
+            self.origin_bytes -= origin_bytes(lease.origin)
         self.contents = (self.contents - _digest(lease_id, lease)) & MASK
         self._on_end(lease_id)
         return self._store.remove_leased(lease_id)

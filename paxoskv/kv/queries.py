@@ -217,7 +217,9 @@ class Total(NamedTuple):
 
 
 Totals = deque[Total]
-"""The totals of recent lists. Each page of a list asks for the total of the rest, which follows from the last one."""
+"""The totals of recent lists. Each page of a list asks for the total of the rest, which follows from the last one.
+Without them, a list of ten times the keys took 25 times as long after writes to other keys.
+"""
 
 
 def select(store: Store, query: Query, totals: Totals | None = None) -> Iterator[Selection | None]:

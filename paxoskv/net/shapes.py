@@ -32,12 +32,16 @@ _NUMBER_BYTES = 8
 _ROW_BYTES = 4 * _NUMBER_BYTES
 
 
-class Columns(Struct, forbid_unknown_fields=True, gc=False):
-    """A page of a range, as `paxoskv.net.protocol` describes it. Raises: ValueError if the fields do not match."""
+class SentColumns(Struct, forbid_unknown_fields=True, gc=False):
+    """A page of a range, as `paxoskv.net.protocol` describes it."""
 
     keys: _Column
     values: _Column
     numbers: bytes
+
+
+class Columns(SentColumns):
+    """Such a page as a client receives it. Raises: ValueError if the fields do not match."""
 
     def __post_init__(self) -> None:
         count = len(self.keys)
