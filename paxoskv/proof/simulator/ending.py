@@ -13,8 +13,10 @@ from random import Random
 from paxoskv.node.replication import engine
 from paxoskv.node.replication.engine import BACKLOG_BYTES_MAX
 from paxoskv.proof.simulator.disk import ROOM_BYTES
+from paxoskv.proof.simulator.expiry import deadlines
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
+from paxoskv.proof.simulator.sessionless import put_expiring
 from paxoskv.storage.checkpoints import WRONG
 
 PROGRESS_S = 30.0
@@ -30,7 +32,10 @@ TOLD_S = 20.0
 """Every watch must have received all its events within this time after that."""
 
 EXPIRY_S = 20.0
-"""Every lease must have ended within this time after that. None lives longer than a few seconds."""
+"""Every lease and every key with a TTL must have ended within this time after that. None has more than 2 s."""
+
+PUT_S = 1.0
+"""The longest wait for the outcome of the last put."""
 
 REJOIN_S = 60.0
 """Every machine that has lost its disk must have taken its place this long after everything was healed."""
@@ -172,10 +177,16 @@ class Ending:
             self._world.fail("P29", f"{TOLD_S} s after everything was healed, at revision {newest}: {late}")
 
     def _demand_expiry(self) -> None:
-        """Leases that are not kept alive end, even in an idle cluster (P26)."""
-        leases = self._scene.judge.model.leases
-        if not self._wait(EXPIRY_S, lambda: not leases.alive):
-            self._world.fail("I8", f"{EXPIRY_S} s after the last renewal these leases still exist: {leases.alive}")
+        """Keys with a TTL and leases that are not kept alive end, even in an idle cluster (I13).
+
+        A last key is put for this. If it is refused, as by a full store, the others are still checked.
+        """
+        model = self._scene.judge.model
+        outcomes = put_expiring(self._scene, ttl_ms=50)
+        self._wait(PUT_S, lambda: bool(outcomes))
+        if not self._wait(EXPIRY_S, lambda: not deadlines(model)):
+            left = ", ".join(map(str, deadlines(model)))
+            self._world.fail("I13", f"{EXPIRY_S} s after the last operation these have not expired: {left}")
 
     def _wait(self, seconds: float, done: Callable[[], bool]) -> bool:
         """Let time pass until `done` holds, checking it at intervals. Raises: Violation."""

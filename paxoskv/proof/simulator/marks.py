@@ -153,6 +153,8 @@ MARKS: dict[str, str] = {
     "heartbeat of a leader of former members": "it reaches a follower of the current leader (P17)",
     "key expired by itself": "it was put with a time to live",
     "write beside overdue keys": "expired keys wait to be removed, and have to count as absent",
+    "idle leader meets a deadline": "no write carries the time, so the leader has to propose a slot for it (I13)",
+    "long slot of a leader": "the leader sends heartbeats while it applies a slot, and log time may leave it out (P57)",
     "lease expired": "the time of a lease is over",
     "lease gone while its owner asked for more time": "a lease ends while a renewal is under way",
     "lease lost by its owner": "an owner that keeps its lease alive has to give it up",

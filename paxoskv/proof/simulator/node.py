@@ -225,6 +225,9 @@ class Watcher:
     def on_step(self, replica: Replica, out: Effects, now: float) -> None:
         """A step is over; this is what it asks for. now: of the replica's clock."""
 
+    def on_tick(self, replica: Replica, now: float) -> None:
+        """The step of the timer is over."""
+
     def on_applied(self, node: NodeId, slot: Slot, value: Value, replies: list[Reply], machine: Machine) -> None:
         """A machine has applied a slot, for the first time or after a restart."""
 
@@ -248,6 +251,11 @@ class WatchedReplica(Replica):
         self._watcher.on_message(self, sender, message)
         return super().on_message(sender, message, now)
 
+    def on_timer(self, now: float) -> Effects:
+        out = super().on_timer(now)
+        self._watcher.on_tick(self, now)
+        return out
+
     def has_lease(self, now: float) -> bool:
         holds = super().has_lease(now)
         self._watcher.on_lease_asked(self, holds)
@@ -261,12 +269,16 @@ class WatchedReplica(Replica):
 
 
 class WatchedMachine(Machine):
-    """A state machine whose every slot is shown to a watcher."""
+    """A state machine whose every slot is shown to a watcher.
 
-    __slots__ = ("_node", "_watcher")
+    work: lets a slot with commands take time. It is given the function that long work has to call.
+    """
+
+    __slots__ = ("_node", "_watcher", "work")
 
     def __init__(self, limits: KvLimits, node: NodeId, watcher: Watcher) -> None:
         super().__init__(limits)
+        self.work: Callable[[Callable[[], None]], None] | None = None
         self._node = node
         self._watcher = watcher
 
@@ -283,4 +295,6 @@ class WatchedMachine(Machine):
     ) -> list[Any]:
         replies = super().apply(slot, value, decoded, pulse)
         self._watcher.on_applied(self._node, slot, value, replies, self)
+        if self.work is not None and pulse is not None and replies:
+            self.work(pulse)
         return replies

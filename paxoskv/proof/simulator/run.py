@@ -24,6 +24,7 @@ from paxoskv.proof.simulator.client import Habits, Program
 from paxoskv.proof.simulator.cluster import PEER_PORT, Cluster
 from paxoskv.proof.simulator.deploys import Orchestrator
 from paxoskv.proof.simulator.ending import Ending, excesses
+from paxoskv.proof.simulator.expiry import ExpiryWatch
 from paxoskv.proof.simulator.faults import CATALOGUE
 from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.links import Mood
@@ -130,6 +131,7 @@ class Run(Watcher):
         self._reign = Reign(world, plan)
         self._notes: dict[NodeId, Note] = {}
         self._cluster = cluster = Cluster(world, network, configs, self, self.marks, plan.turn_s)
+        self._expiry = ExpiryWatch(world, cluster, self._model, self.marks)
         leases.cluster = cluster
         leases.let_drift(world.rng("clocks"))
         self._oracle.disks = cluster.disks
@@ -238,6 +240,7 @@ class Run(Watcher):
             self._chronicle.on_message(replica, sender, message)
         self._sightings.on_message(replica, sender, message)
         self._oracle.on_message(replica, sender, message)
+        self._expiry.on_message(replica)
 
     def on_step(self, replica: Replica, out: Effects, now: float) -> None:
         for note in out.notes:
@@ -250,6 +253,9 @@ class Run(Watcher):
         self._sightings.on_step(replica, out, now)
         self._leases.on_step(replica)
         self._reign.on_step(replica, out)
+
+    def on_tick(self, replica: Replica, now: float) -> None:
+        self._expiry.on_tick(replica, now)
 
     def on_applied(self, node: NodeId, slot: Slot, value: Value, replies: list[Reply], machine: Machine) -> None:
         self._oracle.on_applied(node, slot, value, replies, machine)

@@ -23,6 +23,7 @@ from paxoskv.proof.simulator.calls.desk import ANY
 from paxoskv.proof.simulator.judge import Open
 from paxoskv.proof.simulator.model_history import Interval, Question
 from paxoskv.proof.simulator.scene import Scene
+from paxoskv.proof.simulator.users import PROGRAM
 
 SHARE = 0.25
 """The share of the runs that have such callers."""
@@ -34,6 +35,20 @@ LIST_PAUSE_S = 0.5
 def are_wanted(seed: int) -> bool:
     """Whether the run of a seed has such callers."""
     return Random(f"{seed}/sessionless").random() < SHARE
+
+
+def put_expiring(scene: Scene, ttl_ms: int) -> list[WriteResult | Refusal]:
+    """Ask the leader to put a key with a TTL. Return a list that receives the outcome, if there is one.
+
+    Programs mostly overwrite their keys before these expire, but they never put this one.
+    """
+    outcomes: list[WriteResult | Refusal] = []
+    leader = scene.leader()
+    if leader is not None and leader.process is not None and leader.server is not None:
+        caller = Caller("a caller with a TTL", PROGRAM if scene.network.users else None)
+        put = operations.put_with(b"expiring", b"expiring.%d" % scene.world.events, ttl_ms, operations.EXPIRES)
+        leader.process.report(leader.server.api.write, caller, put, None, outcomes.append)
+    return outcomes
 
 
 class Sessionless:

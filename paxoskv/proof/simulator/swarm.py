@@ -14,6 +14,7 @@ from paxoskv.proof.simulator.bulk import BANDWIDTH, perhaps_with_bulk
 from paxoskv.proof.simulator.changing_members import MADE, RUINOUS, perhaps_with_members
 from paxoskv.proof.simulator.faults import CATALOGUE
 from paxoskv.proof.simulator.knobs import KNOBS, TICK, TICKS_S
+from paxoskv.proof.simulator.long_slots import LONG_SLOTS, perhaps_with_long_slots
 from paxoskv.proof.simulator.plan import FaultEvent, Plan
 from paxoskv.proof.simulator.read_leases import perhaps_with_leases
 
@@ -70,7 +71,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         events=_events(rng, safety_s, _theme(rng, kinds)),
     )
     plan = perhaps_with_bulk(perhaps_with_leases(plan, () if tuple(kinds) == ALL else kinds), kinds)
-    return perhaps_with_members(plan, kinds, _RUINOUS)
+    return perhaps_with_long_slots(perhaps_with_members(plan, kinds, _RUINOUS), kinds)
 
 
 def _settings(rng: Random, nodes: int, tiny: bool) -> dict[str, Any]:
@@ -163,7 +164,7 @@ def _events(rng: Random, safety_s: float, kinds: Sequence[str]) -> tuple[FaultEv
     eager = rng.choice((0.5, 1.0, 2.5)) * (1 if share < 0.4 else 0.5)
     events = []
     for kind in kinds:
-        if kind not in (BANDWIDTH, *MADE) and rng.random() < share:
+        if kind not in (BANDWIDTH, LONG_SLOTS, *MADE) and rng.random() < share:
             per_s = CATALOGUE[kind].per_minute / 60 * eager * rng.choice((0.3, 1.0, 2.0))
             at_s = rng.expovariate(per_s)
             while at_s < safety_s:

@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from random import Random
 
+from paxoskv.node.replication.engine import LONG_SLOT_S
 from paxoskv.proof.simulator.faults.catalogue import fault
+from paxoskv.proof.simulator.long_slots import LONG_SLOTS
 from paxoskv.proof.simulator.node import SimulatedNode
+from paxoskv.proof.simulator.process import Process
 from paxoskv.proof.simulator.scene import Scene
+from paxoskv.proof.simulator.sessionless import put_expiring
 from paxoskv.storage.checkpoints import DRAFT, FETCHED
+
+WORK_STEP_S = 0.02
+"""A long slot calls its pulse this often."""
 
 
 def _restart_later(scene: Scene, node: SimulatedNode, delay_s: float) -> None:
@@ -91,6 +100,26 @@ def stall(scene: Scene, rng: Random) -> None:
     process = scene.process(rng)
     if process is not None:
         process.stall_s = rng.choice((0.02, 0.3, 0.9, 2.0))
+
+
+@fault(LONG_SLOTS, "S21", "each slot with commands takes up to 1.2 s to apply, once or for seconds")
+def long_slots(scene: Scene, rng: Random) -> None:
+    """Mostly on all nodes, since they apply the same commands. A key has to expire meanwhile (I13)."""
+    put_expiring(scene, ttl_ms=2000)
+    slot_s, until_s = rng.choice((0.1, 0.3, 0.3, 0.6, 1.2)), scene.world.now + rng.choice((0.2, 1.0, 3.0, 8.0))
+
+    def work(node: SimulatedNode, process: Process, pulse: Callable[[], None]) -> None:
+        if not scene.anything_goes or max(scene.world.now, process.clock.worked_until) > until_s:
+            return
+        if slot_s > LONG_SLOT_S and node is scene.leader():
+            scene.judge.marks.hit("long slot of a leader")
+        for _ in range(round(slot_s / WORK_STEP_S)):
+            process.work(WORK_STEP_S)
+            pulse()
+
+    for node in scene.cluster.nodes.values() if rng.random() < 0.7 else [scene.victim(rng)]:
+        if node.machine is not None and node.process is not None:
+            node.machine.work = partial(work, node, node.process)
 
 
 @fault("late timers", "S21", "timers do not run for a while, messages do")
