@@ -1,9 +1,9 @@
-"""One matrix of calls, ports and roles (P56). A call without a row fails, and so does a denial that is not audited."""
+"""One matrix of calls, ports and roles (P56). A denied call is audited, changes nothing and reveals nothing."""
 
 import asyncio
 import json
+from base64 import b64encode
 from contextlib import AsyncExitStack
-from enum import IntEnum
 from itertools import count
 
 import aiohttp
@@ -11,134 +11,48 @@ import pytest
 
 import paxoskv
 from paxoskv.client.admin import users
-from paxoskv.etcd import client, messages as m, methods
+from paxoskv.etcd import client, methods
 from paxoskv.etcd.api import ROUTES
+from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.kv import commands, rights, schema
 from paxoskv.kv.replies import DENIED
 from paxoskv.net import passwords, protocol
 from paxoskv.net.frames import FrameReader, frame
 from paxoskv.node.settings import parse_address
-from paxoskv.web.entries import to_id
-from paxoskv.web.read_requests import READS
+from paxoskv.web import grpc_over_http1
+from paxoskv.web.site import Site
+from scripts.fuzz.grpc import framed
 from tests.etcd.conftest import dial
 from tests.web.nodes import config_in, running
+from tests.web.permitted import ADMIN, ALLOWED, ANYBODY, BOTH, COMMANDS, COPY, ETCD, HTTP, OWN, READ, USER, WRITE
 
-Level = IntEnum("Level", "ANYBODY USER READ WRITE ADMIN")
-ANYBODY, USER, READ, WRITE, ADMIN = Level
-ROLES = {None: ANYBODY, "ended": ANYBODY, "stranger": USER, "reader": READ, "writer": WRITE, "root": ADMIN}
-"""`ended` could write, but its password has changed since its login."""
-
-ALLOWED = b"a/", b"a0"
-KEYS = [(b"a/k", True), (b"b/k", False)]
-RANGES = [(ALLOWED, True), ((b"a/", b"b0"), False), ((b"0", b"a0"), False)]
-"""The subjects of a call, and whether the roles cover them. Two of the ranges are covered in part."""
-PREFIXES = [(b"a/", True), (b"b/", False)]
-
-
-def once(level, request):
-    return [(level, request)]
-
-
-def each(subjects, level, make):
-    return [(level if is_covered else ADMIN, make(subject)) for subject, is_covered in subjects]
-
-
-def writes(make):
-    return lambda session: make(*session)
-
-
-def operation(one):
-    return (writes(lambda *head: commands.write(*head, one)),)
-
-
-ANONYMOUS = "user name is empty"
-FRESH = protocol.LINEARIZABLE
-OWN = {
-    protocol.WRITE: [
-        *each(KEYS, WRITE, lambda key: operation(ops.put(key, b"1"))),
-        *each(KEYS, WRITE, lambda key: operation(ops.incr(key, 1, 60_000))),
-        *each(RANGES, WRITE, lambda bounds: operation(ops.delete_range(*bounds))),
-        *each(RANGES, READ, lambda bounds: operation(ops.txn([], [], [ops.read_range(*bounds)]))),
-        *once(USER, (writes(lambda *head: commands.grant(*head, 60_000)),)),
-        *once(ADMIN, (writes(lambda *head: commands.compact(*head, 0)),)),
-        *once(ADMIN, (writes(lambda *head: commands.raise_revision(*head, 1)),)),
-        *once(ADMIN, (writes(lambda *head: commands.set_limit(*head, "leases_max", 100_000)),)),
-        *once(ADMIN, (writes(lambda *head: commands.govern(*head, (rights.DROP_USER, "nobody"))),)),
-    ],
-    protocol.GET: each(KEYS, READ, lambda key: (FRESH, key)),
-    protocol.RANGE: each(RANGES, READ, lambda bounds: (FRESH, *bounds, 10, 0)),
-    protocol.HISTORY: each(KEYS, READ, lambda key: (FRESH, key, 0, 10)),
-    protocol.LS: each(PREFIXES, READ, lambda prefix: (FRESH, prefix, b"", 10)),
-    protocol.SIZES: each(PREFIXES, READ, lambda prefix: (FRESH, prefix, b"", 10)),
-    protocol.HOLDERS: each(PREFIXES, READ, lambda prefix: (prefix, b"", 0)),
-    protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
-    protocol.LEASE: once(ADMIN, (FRESH, 7)),  # not the user's own
-    protocol.FOLLOW: once(ANYBODY, ((7).to_bytes(8, "little"),)),
-    protocol.LEASES: once(ADMIN, (FRESH, 0, 10)),
-    protocol.STATUS: once(ANYBODY, ()),
-    protocol.SYNC: once(ANYBODY, (FRESH,)),
-    protocol.CANCEL: once(ANYBODY, (1,)),
-    protocol.LOGIN: [],  # every role but one begins with it
-    protocol.RIGHTS: once(ADMIN, ()),
-    protocol.MEMBERS: once(ADMIN, (FRESH,)),
-    protocol.TRANSFER: once(ADMIN, (1,)),
-    protocol.CHANGE: once(ADMIN, (3, 9, "", 0, 1)),
-    protocol.UPGRADE: once(ADMIN, (1,)),
-    protocol.BACKUP: once(ADMIN, (FRESH,)),
-    protocol.PART: once(ADMIN, (99, 0)),
+ROLES = {
+    None: ANYBODY,
+    "new password": ANYBODY,
+    "deleted": ANYBODY,
+    "logged out": ANYBODY,
+    "stranger": USER,
+    "reader": USER | READ,
+    "copier": USER | COPY,
+    "blind": USER | WRITE,
+    "writer": USER | BOTH,
+    "root": USER | BOTH | COPY | ADMIN,
 }
+ENDED = ("new password", "deleted", "logged out")
+"""These users were administrators until their logins ended."""
+
+SECRETS = dict.fromkeys(["0/hidden", "b/k", "b/hidden", "b/e/1", "b/hidden/.lock/1"], "classified")
+LEAKS = ["hidden", "classified", *(b64encode(text).decode() for text in (b"0/hidden", b"b/hidden", b"classified"))]
+NEVER_MADE = (methods.AUTH_DISABLE, methods.SNAPSHOT)
+"""These are only denied here. One would end the test, and the other starts a process."""
 
 
-def leader_key(key):
-    return m.LeaderKey(key[:1], key, 1)
-
-
-ETCD = {
-    methods.RANGE: each(KEYS, READ, m.RangeRequest) + each(RANGES, READ, lambda bounds: m.RangeRequest(*bounds)),
-    methods.PUT: each(KEYS, WRITE, m.PutRequest),
-    methods.DELETE_RANGE: each(RANGES, WRITE, lambda bounds: m.DeleteRangeRequest(*bounds)),
-    methods.TXN: each(RANGES, READ, lambda bounds: m.TxnRequest((), [m.RequestOp(m.RangeRequest(*bounds))]))
-    + each(KEYS, WRITE, lambda key: m.TxnRequest((), (), [m.RequestOp(None, m.PutRequest(key))])),
-    methods.WATCH: each(RANGES, READ, lambda bounds: m.WatchRequest(m.WatchCreateRequest(*bounds))),
-    methods.COMPACT: once(ADMIN, m.CompactionRequest(1 << 40)),
-    methods.GRANT: once(USER, m.LeaseGrantRequest(60)),
-    **dict.fromkeys([methods.REVOKE, methods.KEEP_ALIVE], once(USER, m.LeaseId(7))),
-    methods.TIME_TO_LIVE: once(USER, m.LeaseTimeToLiveRequest(7)),
-    methods.LEASES: once(USER, m.Empty()),  # no lease has a key
-    methods.LOCK: each(KEYS, WRITE, lambda key: m.LockRequest(key, 7)),
-    methods.CAMPAIGN: each(KEYS, WRITE, lambda key: m.CampaignRequest(key, 7)),
-    methods.UNLOCK: each(KEYS, WRITE, m.UnlockRequest),
-    methods.PROCLAIM: each(KEYS, WRITE, lambda key: m.ProclaimRequest(leader_key(key))),
-    methods.RESIGN: each(KEYS, WRITE, lambda key: m.ResignRequest(leader_key(key))),
-    methods.LEADER: each(KEYS, READ, m.LeaderRequest),
-    methods.OBSERVE: each([(b"a/e", True), (b"b/e", False)], READ, m.LeaderRequest),
-    methods.AUTHENTICATE: [],  # every role but one begins with it
-    methods.AUTH_DISABLE: once(ADMIN, m.Empty()),
-    methods.USER_ADD: once(ADMIN, m.AuthUserAddRequest("root")),
-    methods.MOVE_LEADER: once(ADMIN, m.MoveLeaderRequest(9)),
-    **{
-        method: once(level, method.request())
-        for level, names in {
-            ANYBODY: "MEMBER_LIST STATUS ALARM HEALTH_CHECK HEALTH_WATCH AUTH_STATUS",
-            ADMIN: "DEFRAGMENT HASH HASH_KV SNAPSHOT AUTH_ENABLE USER_GET USER_LIST USER_DELETE USER_PASSWORD"
-            " USER_GRANT USER_REVOKE ROLE_ADD ROLE_GET ROLE_LIST ROLE_DELETE ROLE_GRANT ROLE_REVOKE",
-        }.items()
-        for method in map(vars(methods).get, names.split())
-    },
-}
-NOT_FOR_ROOT = (methods.AUTH_DISABLE, methods.SNAPSHOT)
-"""One would end the test, and the other starts a process. Both have tests of their own."""
-
-PAGE = {
-    **{
-        name: each(PREFIXES, READ, lambda prefix: {"prefix": to_id(prefix)})
-        for name in ("keys", "recent", "locks", "sizes")
-    },
-    **{name: each(KEYS, READ, lambda key: {"id": to_id(key)}) for name in ("key", "value", "history")},
-    "leases": once(ADMIN, {}),
-}
+def is_refusal(code, text):
+    """Whether an answer of etcd's API is a denial. A watch has its error in the text."""
+    texts = "rpc error", "user name is empty", "authentication failed"
+    return code in (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED) or any(one in text for one in texts)
 
 
 class OwnPort:
@@ -161,12 +75,13 @@ class OwnPort:
                     return answer
         raise ConnectionResetError
 
-    async def is_denied(self, kind, fields):
-        seq = next(self.numbers)
-        _, status, *rest = await self.ask(
-            kind, *(one((self.session, seq, 0)) if callable(one) else one for one in fields)
-        )
-        return status == protocol.DENIED or (kind == protocol.WRITE and status == protocol.OK and rest[1][0] == DENIED)
+    async def call(self, kind, fields):
+        """Return whether a call is denied, and the answer as text."""
+        if kind == protocol.WRITE and type(fields[0]) is tuple:
+            fields = (commands.write(self.session, next(self.numbers), 0, *fields),)
+        _, status, *rest = await self.ask(kind, *fields)
+        is_in_log = kind == protocol.WRITE and status == protocol.OK and rest[1][0] == DENIED
+        return status == protocol.DENIED or is_in_log, repr(rest)
 
 
 class GrpcPort:
@@ -177,15 +92,16 @@ class GrpcPort:
         if user is not None:
             await client.log_in(self.channel, user, "password")
 
-    async def is_denied(self, method, request):
+    async def call(self, method, request):
         try:
             if not method.has_responses:
-                return not await client.call(self.channel, method, request)
+                return False, repr(await client.call(self.channel, method, request))
             with client.stream(self.channel, method) as stream:
                 stream.send(request)
-                return "rpc error" in getattr(await stream.receive(), "cancel_reason", "")
+                text = repr(await stream.receive())
+                return is_refusal(Code.OK, text), text
         except RpcError as error:
-            return error.code in (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED) or ANONYMOUS in error.message
+            return is_refusal(error.code, error.message), error.message
 
 
 class JsonPort:
@@ -197,31 +113,57 @@ class JsonPort:
             async with self.http.post("/v3/auth/authenticate", json={"name": user, "password": "password"}) as login:
                 self.http.headers["Authorization"] = (await login.json())["token"]
 
-    async def is_denied(self, method, request):
+    async def call(self, method, request):
         async with self.http.post(f"/v3/{method.urls.split()[0]}", json=to_json(request)) as response:
             text = (await response.content.readline()).decode()
-        return response.status in (401, 403) or "rpc error" in text or ANONYMOUS in text
+        return response.status in (401, 403) or is_refusal(Code.OK, text), text
 
 
-class PagePort:
-    rows = PAGE
+class WebSocketPort(JsonPort):
+    rows = {method: rows for method, rows in JsonPort.rows.items() if method.has_responses}  # noqa: RUF012
+
+    async def call(self, method, request):
+        async with self.http.ws_connect(f"/v3/{method.urls.split()[0]}") as socket:
+            await socket.send_json(to_json(request))
+            text = await socket.receive_str()
+        return is_refusal(json.loads(text).get("error", {}).get("grpc_code"), text), text
+
+
+class ProxiedGrpcPort(JsonPort):
+    """gRPC over HTTP/1.1. It has the routes of `GrpcPort`, so a call of each shape shows that the login arrives."""
+
+    rows = {method: ETCD[method] for method in (methods.PUT, methods.OBSERVE, methods.WATCH)}  # noqa: RUF012
+
+    async def call(self, method, request):
+        headers = {"Content-Type": "application/grpc"}
+        async with self.http.post(method.path, data=framed(encode(request)), headers=headers) as response:
+            text = response.headers.get("grpc-message") or repr(await response.content.readany())
+        return is_refusal(int(response.headers.get("grpc-status", 0)), text.replace("%20", " ")), text
+
+
+class HttpPort:
+    rows = HTTP
 
     async def open(self, stack, config, user):
-        session = aiohttp.ClientSession(f"http://{config.http_address}", cookie_jar=aiohttp.CookieJar(unsafe=True))
+        session = aiohttp.ClientSession(f"http://{config.http_address}", cookie_jar=aiohttp.DummyCookieJar())
         self.http = await stack.enter_async_context(session)
-        if user is not None:
+        if user is not None:  # unlike a browser, this client keeps a cookie that the node deletes
             async with self.http.post("/page/login", json={"user": user, "password": "password"}) as login:
-                assert json.loads(await login.text())["user"] == user
+                self.http.headers["Cookie"] = login.headers["Set-Cookie"].partition(";")[0]
 
-    async def is_denied(self, name, query):
-        async with self.http.get(f"/page/{name}", params=query) as response:
-            return response.status in (401, 403)
+    async def call(self, route, request):
+        verb, path = route.split()
+        async with self.http.request(verb, path, **{"params" if verb == "GET" else "json": request}) as response:
+            return response.status in (401, 403), await response.text()
 
 
 def test_every_call_has_a_row():
     assert OWN.keys() == protocol.KINDS.keys()
+    of_nodes = {commands.ON_BEHALF, *(op for op, kind in schema.KINDS.items() if kind.is_for_leaders)}
+    assert COMMANDS.keys() == schema.KINDS.keys() - of_nodes
     assert {*ETCD, *methods.NOT_OFFERED} == {route.method for route in ROUTES.values()}
-    assert PAGE.keys() == READS.keys()
+    of_etcd = grpc_over_http1.ROUTE, "/{version:v3|v3beta}/{method:.*}"
+    assert HTTP.keys() == {f"{one.method} {one.path}" for one in Site(None).routes() if one.path not in of_etcd}
 
 
 async def create_users(kv):
@@ -230,39 +172,68 @@ async def create_users(kv):
         kv,
         *((rights.SET_USER, user, verifier, b"s" * 32) for user in filter(None, ROLES)),
         (rights.ALLOW, "reading", *ALLOWED, rights.READ),
-        (rights.ALLOW, "writing", *ALLOWED, rights.READ | rights.WRITE),
-        (rights.GIVE, "reader", "reading"),
-        *((rights.GIVE, user, "writing") for user in ("writer", "ended")),
-        (rights.GIVE, "root", rights.ADMIN),
+        (rights.ALLOW, "writing", *ALLOWED, rights.WRITE),
+        (rights.COPY, "copying", 1),
+        *((rights.GIVE, user, "reading") for user in ("reader", "writer")),
+        *((rights.GIVE, user, "writing") for user in ("blind", "writer")),
+        (rights.GIVE, "copier", "copying"),
+        *((rights.GIVE, user, rights.ADMIN) for user in ("root", *ENDED)),
     )
 
 
-@pytest.mark.parametrize("kind", [OwnPort, GrpcPort, JsonPort, PagePort])
-async def test_each_role_may_make_exactly_the_calls_of_its_level(tmp_path, ports, monkeypatch, caplog, kind):
+async def end_login(root, port, user):
+    """End the login of one of ENDED. Return whether its client can still make calls."""
+    if user == "logged out":  # only the page has that
+        return isinstance(port, HttpPort) and not (await port.call("POST /page/logout", {}))[0]
+    another = rights.SET_USER, user, passwords.make_verifier("another"), b""
+    await users.govern(root, (rights.DROP_USER, user) if user == "deleted" else another)
+    if isinstance(port, OwnPort):
+        with pytest.raises(ConnectionError):
+            await port.ask(protocol.STATUS)
+    return not isinstance(port, OwnPort)
+
+
+async def mistakes(root, port, has, caplog):
+    """Make all calls of a port with some permissions, and yield what is wrong."""
+    for call, rows in port.rows.items():
+        if call is methods.OBSERVE and READ in has:  # it answers only once there is a leader
+            await root.put_many({"a/e/1": "leads"} | (SECRETS if ADMIN in has else {}))
+        for needs, request in rows:
+            if needs in has and call in NEVER_MADE:
+                continue
+            caplog.clear()
+            is_denied, text = await port.call(call, request)
+            is_audited = any(getattr(record, "outcome", "") == "denied" for record in caplog.records)
+            problems = {
+                "is allowed": needs not in has and not is_denied,
+                "is denied": needs in has and is_denied,
+                "is not audited": is_denied and not is_audited,
+                "reveals a secret": ADMIN not in has and any(leak in text for leak in LEAKS),
+            }
+            for problem in filter(problems.get, problems):
+                yield f"{getattr(call, 'path', call)} {request} {problem}: {text[:100]}"
+
+
+@pytest.mark.parametrize("kind", [OwnPort, GrpcPort, JsonPort, WebSocketPort, ProxiedGrpcPort, HttpPort])
+async def test_each_role_may_make_exactly_the_calls_that_it_has_permissions_for(
+    tmp_path, ports, monkeypatch, caplog, kind
+):
     monkeypatch.setitem(passwords._COST, "n", 2)
+    monkeypatch.setattr("paxoskv.node.access.logins.FAILURE_PAUSE_S", 0)
     monkeypatch.setattr("paxoskv.web.page.LOGIN_WRITE_S", 60.0)
     config, wrong = config_in(tmp_path, ports), []
-    async with running(config), AsyncExitStack() as stack, asyncio.timeout(100):
-        await create_users(await stack.enter_async_context(paxoskv.connect(config.listen_client, timeout_s=30)))
+    async with running(config), AsyncExitStack() as stack, asyncio.timeout(200):
+        nobody = await stack.enter_async_context(paxoskv.connect(config.listen_client, timeout_s=30))
+        await nobody.put_many({"a/k": "1", **SECRETS})
+        await create_users(nobody)
         login = paxoskv.connect(config.listen_client, timeout_s=30, user="root", password="password")
         await users.govern(root := await stack.enter_async_context(login), (rights.ENFORCE, 1))
-        for user, level in ROLES.items():
-            port = kind()
-            await port.open(stack, config, user)
-            if user == "ended":
-                await users.govern(root, (rights.SET_USER, user, passwords.make_verifier("another"), b""))
-                if kind is OwnPort:
-                    with pytest.raises(ConnectionError):
-                        await port.ask(protocol.STATUS)
-                    continue
-            for call, rows in port.rows.items():
-                if call is methods.OBSERVE:  # it answers only once there is a leader
-                    await root.put_many({"a/e/1": "leads", "b/e/1": "leads"})
-                for needed, request in [] if level == ADMIN and call in NOT_FOR_ROOT else rows:
-                    caplog.clear()
-                    is_denied = await port.is_denied(call, request)
-                    is_logged_out = kind is PagePort and user == "ended"  # the page drops the login before any read
-                    is_audited = any(getattr(record, "outcome", "") == "denied" for record in caplog.records)
-                    if is_denied != (level < needed) or is_denied > (is_audited or is_logged_out):
-                        wrong.append((user, getattr(call, "path", call), needed.name, is_denied, is_audited))
-    assert not wrong, "\n".join(map(str, wrong))
+        for user, has in ROLES.items():
+            await (port := kind()).open(stack, config, user)
+            if user in ENDED and not await end_login(root, port, user):
+                continue
+            wrong += [f"{user}: {one}" async for one in mistakes(root, port, has, caplog)]
+            stored = {entry.key.decode(): entry.modified async for entry in root.scan("")}
+            unchanged = [] if ADMIN in has else [*SECRETS] if WRITE in has else [*SECRETS, "a/k"]
+            wrong += [f"{user} has changed {key}" for key in unchanged if stored.get(key) != 1]
+    assert not wrong, "\n".join(wrong)
