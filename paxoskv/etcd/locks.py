@@ -1,6 +1,9 @@
 """The Lock and Election services. They use the same keys as etcd's client libraries, so both exclude each other.
 
 Everybody who wants NAME puts the key NAME/LEASE. The key that was created first holds the lock, or leads.
+
+A waiter here waits for every older key under NAME/, and meanwhile blocks paxoskv's own clients that come after it.
+Those wait only for keys NAME/LEASE whose lease is shared, as all of this API are.
 """
 
 from __future__ import annotations

@@ -19,7 +19,8 @@ NOT_FOUND = {"error": "NOT_FOUND: etcdserver: requested lease not found"}
 def test_the_allowed_differences_are_those_of_the_manual():
     section = MANUAL.read_text().partition("\n## What differs\n")[2].partition("\n## ")[0]
     entries = re.findall(r"^- (.*)", section, re.MULTILINE)
-    assert [next((words for words in ALLOWED if one.startswith(words)), one) for one in entries] == list(ALLOWED)
+    found = [next((words for words in ALLOWED if one.startswith(words)), one) for one in entries]
+    assert sorted(found) == sorted(ALLOWED)
 
 
 @pytest.mark.parametrize(

@@ -74,7 +74,8 @@ def range_command(
     """Print the keys that begin with PREFIX and their values, in order of the keys: KEY, a tab, VALUE.
 
     An empty PREFIX ("") means all keys. Long ranges are read in pages of 1,000 keys, all at one revision.
-    A long range is sorted in temporary files.
+    A long range is sorted in temporary files of its size, or of up to three times that for a sort by value. With a
+    --limit of at most 1,000 it is sorted in memory.
 
     \b
       paxoskv range config/

@@ -146,7 +146,8 @@ class Quota:
     def _room_bytes(self, usage: Usage) -> int:
         """Return how much the data may grow. In a full store that is the rest of the reserve.
 
-        The reserve begins at the size that the full store has, because that may be far above the quota.
+        The reserve begins at the size that the full store has, because that may be far above the quota. Any program
+        can use it up. A node that leads the full store for the first time since its start grants a new one.
         """
         if not usage.is_full:
             self._reserve_end_bytes = None

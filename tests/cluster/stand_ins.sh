@@ -1,0 +1,48 @@
+# Stand-ins for the commands of the manual that need root, systemd, other machines or a package index.
+# A machine is the folder $MACHINES/ADDRESS. On a machine, $ROOT is its own folder. $PROGRAM is the installed paxoskv.
+
+pip() { touch paxoskv-0-py3-none-any.whl; }
+
+# python3 -m venv DIRECTORY. Its pip only checks that the wheel is there.
+python3() {
+    mkdir -p "$3/bin" && ln -s "$PROGRAM" "$3/bin/"
+    printf '#!/bin/sh\ntest -f "$2"\n' >"$3/bin/pip" && chmod +x "$3/bin/pip"
+}
+
+groupadd() { :; }
+
+# install -g GROUP ..., without the group.
+install() { command install "${@:3}"; }
+
+# scp FILE... root@ADDRESS:[PATH]
+scp() {
+    local target=${!#}
+    local host=${target%%:*} path=${target#*:}
+    cp "${@:1:$#-1}" "$MACHINES/${host#root@}${path:-/root}/"
+}
+
+# Runs a node, which holds a file lock until it has ended. It ends by itself if the test is killed.
+in_background() (
+    exec 9>"$ROOT/run/running" && flock --nonblock 9
+    timeout 600 "$@" </dev/null >>"$ROOT/log" 2>&1 &
+    echo $! >"$ROOT/run/pid"
+)
+
+stop_node() { kill "$(cat "$ROOT/run/pid")" && flock "$ROOT/run/running" rm "$ROOT/run/pid"; }
+
+# Starts the command of the installed unit, with the directory and the link that DynamicUser gives it.
+systemctl() {
+    local unit=${!#}
+    local node=${unit#paxoskv@} state=$ROOT/var/lib command
+    case $* in
+        stop*) stop_node; return ;;
+        start* | "enable --now"*) ;;
+        *) return 1 ;;
+    esac
+    mkdir -p "$state/private/paxoskv/node$node" "$state/paxoskv"
+    ln -sfT "../private/paxoskv/node$node" "$state/paxoskv/node$node"
+    command=$(sed -n "/^ExecStart=/{s///; s#/opt/\|/etc/#$ROOT&#g; s#%S#$state#; s#%i#$node#g; p}" \
+        "$ROOT/etc/systemd/system/paxoskv@.service")
+    local variables=$ROOT/run/paxoskv-bootstrap-$node.env
+    touch "$variables" && in_background env $(cat "$variables") $command && rm "$variables"
+}
