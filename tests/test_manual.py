@@ -6,7 +6,7 @@ import re
 import shlex
 import socket
 import subprocess
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 
 import click
 import pytest
@@ -18,7 +18,6 @@ from paxoskv.cli.local.layout import plan
 from paxoskv.cli.local.startup import check_ports
 from paxoskv.client import recipes
 from paxoskv.environment.choices import HOST
-from paxoskv.node import config
 from paxoskv.node.runtime import exits
 from scripts.measure import __main__ as measure
 from tests.manual import PAGES, ROOT, blocks, read
@@ -80,13 +79,6 @@ def test_commands_that_are_only_shown_can_be_understood(line: str) -> None:
     command = group.get_command(context, verb)
     assert command is not None
     command.make_context(verb, arguments, parent=context)  # parses them, and does nothing
-
-
-def test_the_configuration_for_three_machines_is_valid(tmp_path: Path) -> None:
-    (shown,) = (block.text for block in blocks("docs/deployment.md") if block.language == "toml")
-    file = tmp_path / "node1.toml"
-    file.write_text(shown)
-    assert config.load({"dir": str(tmp_path)}, {}, file).tls is not None
 
 
 @pytest.mark.parametrize("page", PAGES)

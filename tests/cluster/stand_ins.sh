@@ -36,7 +36,7 @@ systemctl() {
     local node=${unit#paxoskv@} state=$ROOT/var/lib command
     case $* in
         stop*) stop_node; return ;;
-        start* | "enable --now"*) ;;
+        "enable --now"*) ;;
         *) return 1 ;;
     esac
     mkdir -p "$state/private/paxoskv/node$node" "$state/paxoskv"

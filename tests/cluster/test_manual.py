@@ -26,13 +26,13 @@ import pytest
 
 import paxoskv
 from paxoskv import testing
-from tests.manual import PAGES, Block, blocks
+from tests.manual import ON_THREE_MACHINES, PAGES, Block, blocks
 from tests.support import PortLease
 
 pytestmark = pytest.mark.cluster
 
 BINARIES = Path(sys.executable).parent
-WITH_OWN_TESTS = {"docs/tutorial.md"}
+WITH_OWN_TESTS = {"docs/tutorial.md", *ON_THREE_MACHINES}
 
 
 class Reader:
