@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: help setup run test test-rest test-all test-deploy lint check fix mutants fuzz etcd network prove clean
+.PHONY: help setup run test test-rest test-all test-deploy docs lint check fix mutants fuzz etcd network prove clean
 
 # Processes that tests start would compile all sources anew each time, for most of the time that it takes to run them.
 unexport PYTHONDONTWRITEBYTECODE
@@ -55,6 +55,9 @@ test-all: $(INSTALLED)  ## all tests; 10 minutes
 
 test-deploy: $(INSTALLED)  ## run the unit under systemd in qemu, and the alerts in Prometheus; needs root, and Linux
 	@exec $(BIN)/python -m scripts.deploy
+
+docs: $(INSTALLED)  ## build the manual as a site with search, in build/manual/site; a warning fails
+	@exec $(BIN)/python -m scripts.manual
 
 lint: $(INSTALLED)  ## check format, lint, and types for Linux and macOS; changes no file
 	$(BIN)/ruff format --check

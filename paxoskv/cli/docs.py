@@ -17,6 +17,8 @@ _PACKAGE = Path(paxoskv.__file__).parent
 _IN_WHEEL = _PACKAGE / "manual"
 """The wheel's copy of the README and of the files that it links to; see pyproject.toml."""
 
+_OTHERS_MAX = 5
+
 
 class Page(NamedTuple):
     """A page of the manual, with a short summary."""
@@ -45,8 +47,11 @@ def _listed_in(index: Path) -> list[Page]:
 def docs_command(topic: str | None, as_json: bool) -> int:
     """Print the manual page for TOPIC, or list the topics.
 
+    Any other word prints the page that says most about it.
+
     \b
       paxoskv docs
+      paxoskv docs cron
       paxoskv docs client | less
       paxoskv docs rules | grep P29
       paxoskv docs node.example.toml > node.toml
@@ -55,21 +60,47 @@ def docs_command(topic: str | None, as_json: bool) -> int:
     if topic is None:
         _show_topics(manual, as_json)
         return DONE
-    name = _find(manual, topic.lower())
-    if name is None:
-        raise click.UsageError(f"The manual has no page {topic!r}. Topics: {', '.join(manual)}.")
+    found = _find(manual, topic.lower())
+    if not found:
+        raise click.UsageError(f"The manual has no page about {topic!r}. Topics: {', '.join(manual)}.")
+    name, *others = found
     text = manual[name].path.read_bytes()
     if as_json:
         print_document({"topic": name, "text": text.decode()})
     else:
         click.echo(text, nl=False)
+        if others:
+            click.echo(f"\nThis is the page {name!r}. See also: {', '.join(others[:_OTHERS_MAX])}.", err=True)
     return DONE
 
 
-def _find(manual: dict[str, Page], word: str) -> str | None:
-    """Return the topic of that name, or else the only one whose summary begins with that word."""
-    found = [topic for topic, page in manual.items() if re.split(r"\W", page.summary.lower())[0] == word]
-    return word if word in manual else found[0] if len(found) == 1 else None
+def _find(manual: dict[str, Page], word: str) -> list[str]:
+    """Return the topic of that name, or else the topics of the pages that have the word, the best first."""
+    if word in manual:
+        return [word]
+    pattern = re.compile(rf"(?<!\w){re.escape(word)}s?(?!\w)", re.IGNORECASE)
+    matches = {topic: _match(page, pattern) for topic, page in manual.items() if word.strip()}
+    return sorted((topic for topic in matches if any(matches[topic])), key=matches.__getitem__, reverse=True)
+
+
+class Match(NamedTuple):
+    """Where a page has a word. The fields are in the order of their weight."""
+
+    begins_summary: bool
+    is_in_summary: bool
+    is_in_heading: bool
+    mentions: int
+
+
+def _match(page: Page, word: re.Pattern[str]) -> Match:
+    text = page.path.read_text(encoding="utf-8")
+    headings = re.findall(r"^#+ .+$", text, re.MULTILINE) if page.path.suffix == ".md" else []
+    return Match(
+        begins_summary=word.match(page.summary) is not None,
+        is_in_summary=word.search(page.summary) is not None,
+        is_in_heading=any(map(word.search, headings)),
+        mentions=len(word.findall(text)),
+    )
 
 
 def _show_topics(manual: dict[str, Page], as_json: bool) -> None:

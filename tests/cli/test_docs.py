@@ -37,11 +37,27 @@ def test_every_file_for_deployments_is_printed(call: Call) -> None:
     assert [call("docs", file.name).out == file.read_bytes() for file in files] == [True] * len(files)
 
 
-def test_an_unknown_topic_is_answered_with_those_there_are(call: Call) -> None:
-    outcome = call("docs", "clients")
+@pytest.mark.parametrize(
+    ("word", "topic"),
+    [("cron", "jobs"), ("Django", "frameworks"), ("pytest", "testing"), ("restore", "backup"), ("p29", "rules")],
+)
+def test_a_word_finds_the_page_about_it(call: Call, word: str, topic: str) -> None:
+    assert call("docs", word, "-o", "json").document["topic"] == topic
+
+
+def test_a_word_on_several_pages_names_the_others_on_standard_error(call: Call) -> None:
+    outcome = call("docs", "restore")
+    assert outcome.out == (ROOT / "docs/backup.md").read_bytes()
+    assert "This is the page 'backup'. See also: " in outcome.err
+    assert call("docs", "backup").err == ""
+
+
+@pytest.mark.parametrize("word", ["cleint", "", " ", ".*.*"])
+def test_an_unknown_word_is_answered_with_the_topics(call: Call, word: str) -> None:
+    outcome = call("docs", word)
     assert outcome.code == 2
-    assert "'clients'" in outcome.err
-    assert "client, recipes" in outcome.err
+    assert repr(word) in outcome.err
+    assert " client," in outcome.err
 
 
 def test_the_wheel_brings_the_manual_and_its_licence(tmp_path: Path) -> None:

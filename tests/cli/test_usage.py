@@ -143,6 +143,13 @@ def test_in_json_the_error_is_exactly_one_document(call: Call, tmp_path: Path, a
     assert f"paxoskv: {outcome.document['error']}\n" == outcome.err
 
 
+def test_the_help_lists_each_command_once_with_the_everyday_ones_first(call: Call) -> None:
+    listed = re.findall(r"^  (\w+)  ", call("--help").out.decode().partition("\nEveryday:")[2], re.MULTILINE)
+    assert sorted(listed) == sorted(app.COMMANDS)
+    assert listed[:2] == ["put", "get"]
+    assert listed[-3:] == ["simulate", "verify", "check"]
+
+
 def test_every_command_has_help_that_says_all_in_full(call: Call) -> None:
     """The help has no truncated summary and no unreadably long number."""
     verbs = {tuple(name.split()[1:]) for name, _ in leaves(root, "paxoskv")}

@@ -1,0 +1,43 @@
+"""The pages of the site that the repository has as files: the README, the changelog, docs/ and deploy/."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+
+Section = dict[str, list[dict[str, str]]]
+"""A part of the navigation: its title, and the title and the path of each page."""
+
+_LANGUAGES = {".toml": "toml", ".yml": "yaml", ".yaml": "yaml", ".json": "json", ".sh": "sh", ".service": "ini"}
+
+
+def copy(root: Path, source: Path) -> None:
+    """Copy the manual to `source`. Other files become pages too, because a browser would only download them."""
+    shutil.copytree(root / "docs", source / "docs", ignore=shutil.ignore_patterns("*.md"))
+    for page in (root / "README.md", root / "CHANGELOG.md", *(root / "docs").glob("*.md")):
+        (source / page.relative_to(root)).write_text(_with_links_to_pages(page.read_text("utf-8")), "utf-8")
+    (source / "deploy").mkdir()
+    files = sorted((root / "deploy").iterdir())
+    for file in (root / "LICENSE", *files):
+        text = f"# {file.name}\n\n````{_LANGUAGES.get(file.suffix, 'text')}\n{file.read_text('utf-8')}````\n"
+        (source / f"{file.relative_to(root)}.md").write_text(f"---\nsearch:\n  boost: 0.3\n---\n{text}", "utf-8")
+    links = "".join(f"- [{file.name}]({file.name}.md)\n" for file in files)
+    (source / "deploy" / "index.md").write_text(f"# Files for deployments\n\n{links}", "utf-8")
+
+
+def _with_links_to_pages(text: str) -> str:
+    text = re.sub(r"\]\(((?:\.\./)?(?:deploy/[^)]+|LICENSE))\)", r"](\1.md)", text)
+    return re.sub(r"\]\(((?:\.\./)?deploy)/?\)", r"](\1/index.md)", text)
+
+
+def navigation(root: Path) -> list[Section]:
+    """Return a section for each table of pages in the README, which is the manual's one list of contents."""
+    readme = _with_links_to_pages((root / "README.md").read_text("utf-8"))
+    tables = re.findall(r"^\| (.+?) \|.*\n\|[-|]+\n((?:\| \[.+\n)+)", readme, re.MULTILINE)
+    return [
+        {title: [{name: link} for name, link in re.findall(r"^\| \[(.+?)\]\((.+?)\)", rows, re.MULTILINE)]}
+        for title, rows in tables
+    ]
