@@ -63,6 +63,11 @@ def test_long_slots_delay_an_expiry_within_the_bound():
     assert result.marks["long slot of a leader"] > 15
 
 
+def test_long_slots_that_keep_a_lease_alive_are_seen(monkeypatch):
+    monkeypatch.setattr(log_time, "ALLOWANCE_S", math.inf)
+    assert run_plan(SLOW).rule == "I13"
+
+
 def test_a_share_of_the_seeds_has_long_slots():
     plans = [draw(seed) for seed in range(1, 201)]
     assert 10 < sum(any(event.kind == LONG_SLOTS for event in plan.events) for plan in plans) < 40
