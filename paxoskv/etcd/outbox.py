@@ -107,6 +107,7 @@ class Outbox:
         self.queue.popleft()
         for encoding in response.encodings:
             self.release(encoding)
+        response.encodings = ()  # the gateway refers to its last response until the next one, which may never come
         self._sender = None
         self._on_room()
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import weakref
 from contextlib import AsyncExitStack
 
 import pytest
@@ -142,6 +143,18 @@ async def test_watchers_share_the_encoding_of_a_put_and_of_a_large_delete(node, 
     deleted = list((VALUES | {b"d/00": bytes(500_000)}).items())
     assert await asyncio.gather(*(watcher(30) for watcher in watchers)) == [deleted] * 6
     assert node.encoded == 1 + len(VALUES)
+
+
+@pytest.mark.parametrize("port", ["grpc", "json", "websocket"])
+async def test_an_idle_watcher_does_not_keep_its_last_events_in_memory(node, port, monkeypatch):
+    """The budget no longer counts them, so a few idle watchers could end the node."""
+    alive, finish = weakref.WeakSet(), encodings.Encoding.finish
+    monkeypatch.setattr(encodings.Encoding, "finish", lambda self: alive.add(self) or finish(self))
+    await fill(node)
+    watcher = await getattr(node, port)(b"d/")
+    await node.kv.delete_range(b"d/")
+    assert await watcher(30) == list(VALUES.items())
+    await eventually(lambda: not alive, 10, "that the encoding is freed")
 
 
 @pytest.mark.parametrize("measured_max", [50_000, 3], ids=["of known size", "of unknown size"])
