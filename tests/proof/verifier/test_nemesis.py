@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import islice
 
 import pytest
 
 from paxoskv.node.config import load
 from paxoskv.proof.verifier.faults import FAULTS, Lane, Need
+from paxoskv.proof.verifier.faults.base import in_background
 from paxoskv.proof.verifier.nemesis import plan, tuning, unavailable
 
 ALL = list(FAULTS.values())
@@ -103,3 +105,12 @@ def test_what_cannot_be_injected_says_why() -> None:
     assert unavailable(FAULTS["disk-full"], 3, None) is None
     without_shim = [fault for fault in ALL if Need.SHIM not in fault.needs and Need.FIVE_NODES not in fault.needs]
     assert all(unavailable(fault, 3, "no compiler", has_workers=True) is None for fault in without_shim)
+
+
+async def test_a_loop_of_a_fault_that_crashes_is_not_overlooked() -> None:
+    async def crash() -> None:
+        raise KeyError("port")
+
+    with pytest.raises(KeyError, match="port"):
+        async with in_background(crash()):
+            await asyncio.sleep(0)
