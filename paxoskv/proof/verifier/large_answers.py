@@ -28,18 +28,21 @@ _END = prefix_end(PREFIX)
 _FAILURES = (PaxoskvError, RpcError, OSError)
 
 
-def readers(cluster: Cluster) -> Iterator[Coroutine[object, object, None]]:
-    """Yield endless loops that read and watch all that the fillers have written."""
+def readers(cluster: Cluster, revision: int) -> Iterator[Coroutine[object, object, None]]:
+    """Yield endless loops that read and watch all that the fillers have written.
+
+    revision: where the watches begin. On a busy machine they may be opened only after the delete.
+    """
     for endpoint in cluster.endpoints:
         yield _repeat(partial(_scan, endpoint))
         for _ in range(WATCHERS):
-            yield _repeat(partial(_watch, endpoint))
+            yield _repeat(partial(_watch, endpoint, revision))
     for port in _http_ports(cluster):
         yield _repeat(partial(_http, port, b"GET /page/keys?flat=1", b""))
         for ask in (_grpc, _json):
             yield _repeat(partial(ask, port, methods.RANGE, m.RangeRequest(PREFIX, _END)))
             for number in range(WATCHERS):
-                watch = m.WatchCreateRequest(PREFIX, _END + bytes(number), prev_kv=True)
+                watch = m.WatchCreateRequest(PREFIX, _END + bytes(number), revision, prev_kv=True)
                 yield _repeat(partial(ask, port, methods.WATCH, m.WatchRequest(watch)))
 
 
@@ -70,8 +73,8 @@ async def _scan(endpoint: str) -> None:
             pass
 
 
-async def _watch(endpoint: str) -> None:
-    async with connect(endpoint) as kv, kv.watch(prefix=PREFIX, previous=True) as watch:
+async def _watch(endpoint: str, revision: int) -> None:
+    async with connect(endpoint) as kv, kv.watch(prefix=PREFIX, revision=revision, previous=True) as watch:
         async for _ in watch:
             pass
 

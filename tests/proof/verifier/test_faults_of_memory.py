@@ -1,5 +1,6 @@
 """Nodes with a memory limit on a live cluster, which writers fill."""
 
+import faulthandler
 from random import Random
 
 import pytest
@@ -11,6 +12,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.linux, pytest.m
 
 
 async def test_no_node_runs_out_of_memory_and_one_is_replaced(tmp_path, monkeypatch):
+    faulthandler.cancel_dump_traceback_later()  # a loaded machine may need minutes, and each wait has its own deadline
     monkeypatch.setattr(memory, "ALONE_S", 1.0)
     monkeypatch.setattr(memory, "FULL_S", 1.0)
     monkeypatch.setattr(memory, "WAYS", {name: memory.WAYS[name] for name in ("leases", "kept replies")})

@@ -18,6 +18,7 @@ from paxoskv.proof.verifier.faults.base import Lane, fault, in_background
 from paxoskv.proof.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
 
 MEMORY_BYTES = 300 << 20
+"""The least memory whose default quota fits beside the 200 MiB that the manual plans for the node itself."""
 ALONE_S = 30.0
 """If a writer has not filled the store by then, large values fill the rest while it continues."""
 FULL_S = 5.0
@@ -80,8 +81,8 @@ async def _empty(stage: Stage, number: int) -> None:
     """Empty the store while clients read and watch it through every port. Raises: PaxoskvError."""
     cluster = stage.cluster
     async with (
-        in_background(*large_answers.readers(cluster)),
         connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv,  # it has no session yet
+        in_background(*large_answers.readers(cluster, (await kv.sync()).revision + 1)),
     ):
         await asyncio.sleep(READING_S)
         await large_answers.delete(cluster, number)
