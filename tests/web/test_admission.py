@@ -4,6 +4,7 @@ import asyncio
 import hmac
 import re
 import socket
+import subprocess
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import AsyncExitStack, suppress
 
@@ -14,6 +15,7 @@ import paxoskv
 from paxoskv.client.admin import users
 from paxoskv.etcd import messages as m
 from paxoskv.grpc import http2
+from paxoskv.interpreter import module_command
 from paxoskv.kv import rights
 from paxoskv.net import passwords
 from paxoskv.node.access.logins import sign, verified
@@ -54,8 +56,8 @@ def test_a_token_needs_no_padding_and_one_with_padding_stays_valid(user, end_s):
     assert verified(b"key", token, 3) == verified(b"key", padded, 3) == claim
 
 
-async def test_a_node_that_was_never_current_completes_no_grpc_connection(tmp_path, ports, monkeypatch):
-    monkeypatch.setattr(server, "HELD_S", 0.05)
+async def test_a_node_that_was_never_current_completes_no_grpc_connection(tmp_path, ports, monkeypatch, caplog):
+    monkeypatch.setattr(server, "HELD_S", 0)
     config = config_in(tmp_path, ports, members=3)
     async with running(config, is_ready=False) as visitor:
         with socket.create_connection(parse_address(config.http_address)) as sock:
@@ -65,6 +67,21 @@ async def test_a_node_that_was_never_current_completes_no_grpc_connection(tmp_pa
                 assert await asyncio.get_running_loop().sock_recv(sock, 1) == b""
         async with visitor.session.post("/v3/maintenance/snapshot") as snapshot:
             assert b'"blob"' in await snapshot.read(), "its state may be all that is left"
+    [advice] = [record.advice for record in caplog.records if "etcd's clients wait" in record.message]
+    assert "paxoskv backup FILE --consistency stale" in advice
+
+
+async def test_a_backup_without_a_quorum_names_the_option_that_needs_none(tmp_path, ports):
+    config = config_in(tmp_path, ports, members=3)
+
+    async def back_up(*options):
+        command = [*module_command("paxoskv"), "backup", tmp_path / "copy.db", "--endpoints", config.listen_client]
+        return await asyncio.to_thread(subprocess.run, [*command, *options], capture_output=True, text=True)
+
+    async with running(config, is_ready=False):
+        failed = await back_up("--timeout", "1")
+        assert (failed.returncode, "--consistency stale" in failed.stderr) == (3, True), failed.stderr
+        assert (await back_up("--timeout", "60", "--consistency", "stale")).returncode == 0
 
 
 async def test_grpc_clients_that_wait_for_the_node_leave_room_for_probes(tmp_path, ports, monkeypatch):

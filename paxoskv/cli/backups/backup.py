@@ -13,7 +13,7 @@ from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import connected, run_loop
-from paxoskv.errors import PaxoskvError
+from paxoskv.errors import PaxoskvError, Unavailable
 
 
 @click.command("backup")
@@ -50,6 +50,10 @@ def backup_command(
                     client, lambda kv: kv.backup(file, overwrite=overwrite, consistency=consistency, progress=show)
                 )
             )
+    except Unavailable as error:
+        if consistency == "stale":
+            raise
+        raise type(error)(f"{error}. Without a quorum, --consistency stale saves the state of one node") from error
     except PaxoskvError:  # some of these are also OSErrors
         raise
     except FileExistsError as error:
