@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from ssl import SSLContext
@@ -11,6 +12,7 @@ from ssl import SSLContext
 import aiohttp
 
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.settings import parse_address
 from paxoskv.web import http_port
 from tests import nodes
 from tests.support import LOOPBACK, PortLease, eventually
@@ -57,6 +59,17 @@ async def running(config: NodeConfig, is_ready: bool = True, ssl: SSLContext | N
 
             await eventually(answers, 20, "a node that answers")
             yield visitor
+
+
+async def plain_connection(stack: AsyncExitStack, address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Open a connection that lasts as long as the stack."""
+    reader, writer = await asyncio.open_connection(*parse_address(address))
+    stack.callback(_abort, writer)  # it keeps the writer: newer Pythons close the connection of an unreferenced one
+    return reader, writer
+
+
+def _abort(writer: asyncio.StreamWriter) -> None:
+    writer.transport.abort()
 
 
 def on_its_default_port(config: NodeConfig) -> NodeConfig:

@@ -30,7 +30,7 @@ from paxoskv.node.settings import parse_address
 from paxoskv.web import server
 from scripts.fuzz.grpc import framed, request_headers
 from tests.support import eventually
-from tests.web.nodes import config_in, running
+from tests.web.nodes import config_in, plain_connection, running
 
 
 class Refused(Exception):
@@ -143,8 +143,7 @@ async def port(request, config, stack):
 
 async def opened(stack, address, request):
     """Send bytes on a new connection, and return its reader."""
-    reader, writer = await asyncio.open_connection(*parse_address(address))
-    stack.callback(writer.transport.abort)
+    reader, writer = await plain_connection(stack, address)
     writer.write(request)
     return reader
 

@@ -20,12 +20,11 @@ from paxoskv.kv import commands, rights, schema
 from paxoskv.kv.replies import DENIED
 from paxoskv.net import passwords, protocol
 from paxoskv.net.frames import FrameReader, frame
-from paxoskv.node.settings import parse_address
 from paxoskv.web import grpc_over_http1
 from paxoskv.web.site import Site
 from scripts.fuzz.grpc import framed
 from tests.etcd.conftest import dial
-from tests.web.nodes import config_in, running
+from tests.web.nodes import config_in, plain_connection, running
 from tests.web.permitted import ADMIN, ALLOWED, ANYBODY, BOTH, COMMANDS, COPY, ETCD, HTTP, OWN, READ, USER, WRITE
 
 ROLES = {
@@ -59,8 +58,7 @@ class OwnPort:
     rows = OWN
 
     async def open(self, stack, config, user):
-        self.reader, self.writer = await asyncio.open_connection(*parse_address(config.listen_client))
-        stack.callback(self.writer.transport.abort)
+        self.reader, self.writer = await plain_connection(stack, config.listen_client)
         self.frames, self.numbers, self.session = FrameReader(1 << 24), count(1), 1 << 30
         self.writer.write(frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL)))
         if user is not None:

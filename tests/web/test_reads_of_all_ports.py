@@ -22,7 +22,7 @@ from paxoskv.web.entries import to_id
 from scripts.fuzz.grpc import framed
 from tests.etcd.conftest import Etcd, dial
 from tests.support import eventually
-from tests.web.nodes import config_in, running
+from tests.web.nodes import config_in, plain_connection, running
 
 BUDGET_BYTES = 4 << 20
 LARGE = bytes(200_000)
@@ -296,8 +296,7 @@ async def test_clients_that_stop_reading_do_not_keep_others_from_their_answers(p
     await port.kv.put_all(values)
     async with AsyncExitStack() as stack:
         for _ in range(3):
-            _, writer = await asyncio.open_connection(*parse_address(config.http_address))
-            stack.callback(writer.transport.abort)
+            _, writer = await plain_connection(stack, config.http_address)
             writer.write(json_range(b"k"))
         await eventually(lambda: budget.is_awaited, 20)
         assert await port.range(b"k0") == {key: value for key, value in values.items() if key < b"k1"}
