@@ -348,6 +348,7 @@ def test_the_checker_sees_an_import_from_behind_the_interface(source: str) -> No
 STATE_NAMES = ("machine", "_machine", "state", "_state")
 COUNTERS = {"revision", "applied_slot", "compacted_revision", "keys", "leases", "usage", "features", "rights"}
 """What a port may read of the state. Keys and leases come from `NodeApi.reader`, which checks the permissions."""
+OF_THE_STORE = ("paxoskv.kv.machine", "paxoskv.kv.state", "paxoskv.kv.store")
 OF_A_READ = {"node", "listing", "view", "readable", "now_s", "is_late", "time_s"}
 """The attributes of the page's `State`, which is not that of the node."""
 
@@ -365,6 +366,11 @@ def uses_of_the_store(source: str) -> list[str]:
                 or (owner in ("view", "reader") and node.attr in ("machine", "source"))
             ):
                 found.append(ast.unparse(node))
+        elif isinstance(node, ast.Assign) and getattr(node.value, "attr", None) in STATE_NAMES:
+            names = {ast.unparse(target).rpartition(".")[2] for target in node.targets}
+            found += [] if names <= {*STATE_NAMES} else [ast.unparse(node)]  # under another name, it would go unseen
+        elif isinstance(node, ast.ImportFrom) and node.module in OF_THE_STORE:
+            found.append(ast.unparse(node))
     return found
 
 
@@ -376,7 +382,16 @@ def test_a_translator_never_reads_the_store(folder: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "source", ["api.state.store.packed(key)", "context.machine.get(key)", "machine.query(query)", "scan.view.machine"]
+    "source",
+    [
+        "api.state.store.packed(key)",
+        "context.machine.get(key)",
+        "machine.query(query)",
+        "scan.view.machine",
+        "machine.lease(7)",
+        "replica = node.state",
+        "from paxoskv.kv.machine import Machine",
+    ],
 )
 def test_the_checker_sees_a_read_of_the_store(source: str) -> None:
     assert uses_of_the_store(source)

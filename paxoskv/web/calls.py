@@ -35,6 +35,12 @@ _METADATA = {
 }
 
 
+def address_of(request: web.Request) -> str:
+    """Return the host and the port of a request's sender."""
+    host, port, *_ = request.get_extra_info("peername") or ("unknown", 0)
+    return f"{host}:{port}"
+
+
 class HttpCall:
     """A `paxoskv.etcd.context.Call`.
 
@@ -50,7 +56,7 @@ class HttpCall:
         if token:
             metadata[b"token"] = token.encode(errors="replace")
         self.metadata: Mapping[bytes, bytes] = metadata
-        self.peername = request.remote or ""
+        self.peername = address_of(request)
         # A certificate is no login here, as in etcd: it may be that of a proxy which passes on everybody's requests.
         self.certificate: dict[str, Any] | None = None
         self.requests: deque[bytes] = deque()

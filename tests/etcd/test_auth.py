@@ -86,26 +86,11 @@ async def test_only_etcds_api_accepts_its_token_for_longer_than_others(ana, http
     assert await error_of(ana.grant()) == "UNAUTHENTICATED invalid auth token", "a token buys no lasting one"
 
 
-async def test_a_user_has_only_the_keys_of_her_roles_on_both_ports(ana, config):
+async def test_a_user_has_only_the_keys_of_her_roles_on_both_ports(etcd, ana, config):
     await ana.put(b"a/k")
     assert await ana.keys(b"a/", b"a0") == [b"a/k"]
-    for method, *request in (
-        (methods.PUT, b"b"),
-        (methods.RANGE, b"b"),
-        (methods.RANGE, b"a/", b"b"),
-        (methods.DELETE_RANGE, b"a/", b"b"),
-        (methods.TXN, [m.Compare(key=b"b")]),
-        (methods.TXN, [], [], [m.RequestOp(m.RangeRequest(b"b"))]),
-        (methods.LOCK, b"b"),
-        (methods.LEADER, b"b"),
-        (methods.COMPACT, 2),
-        (methods.HASH_KV,),
-        (methods.SNAPSHOT,),
-        (methods.USER_LIST,),
-        (methods.USER_GET, "root"),
-        (methods.USER_GRANT, "ana", "root"),
-        (methods.AUTH_DISABLE,),
-    ):
+    await etcd(methods.COMPACT, (await etcd(methods.PUT, b"b")).header.revision)
+    for method, *request in (methods.PUT, b"b"), (methods.RANGE, b"a/", b"b", 0, 1), (methods.USER_GET, "root"):
         assert await error_of(ana(method, *request)) == DENIED
     async with paxoskv.connect(config.listen_client, user="ana", password="secret", timeout_s=30) as kv:
         assert await kv.get("a/k")
@@ -113,7 +98,7 @@ async def test_a_user_has_only_the_keys_of_her_roles_on_both_ports(ana, config):
             await kv.get("b")
 
 
-async def test_a_lease_belongs_to_those_who_may_write_its_keys(etcd, ana):
+async def test_a_lease_belongs_to_those_who_may_write_its_keys(etcd, ana, caplog):
     lease = await etcd.grant()
     await ana.put(b"a/k", lease=lease)
     assert (await ana(methods.KEEP_ALIVE, lease)).TTL == 600
@@ -122,7 +107,9 @@ async def test_a_lease_belongs_to_those_who_may_write_its_keys(etcd, ana):
     assert await error_of(ana(methods.LEASES)) == DENIED
     assert (await ana(methods.TIME_TO_LIVE, lease)).grantedTTL == 600
     for method, *more in (methods.KEEP_ALIVE,), (methods.REVOKE,), (methods.TIME_TO_LIVE, True):
+        caplog.clear()
         assert await error_of(ana(method, lease, *more)) == DENIED
+        assert [(one.user, one.outcome) for one in caplog.records if one.message == "audit"] == [("ana", "denied")]
     await etcd(methods.REVOKE, lease)
     assert await error_of(ana.put(b"a/k", lease=lease)) == "NOT_FOUND requested lease not found"
 

@@ -110,7 +110,7 @@ OWN = {
     protocol.SIZES: each(FOLDERS, READ, lambda prefix: (FRESH, prefix, b"", 10)),
     protocol.HOLDERS: each(FOLDERS, READ, lambda prefix: (prefix, b"", 0)),
     protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
-    protocol.LEASE: once(ADMIN, (FRESH, 7)),  # not the user's own
+    protocol.LEASE: once(ADMIN, (FRESH, 1 << 41)),  # not the user's own
     protocol.FOLLOW: once(ANYBODY, ((7).to_bytes(8, "little"),)),
     protocol.LEASES: once(ADMIN, (FRESH, 0, 10)),
     protocol.STATUS: once(ANYBODY, ()),
@@ -190,19 +190,7 @@ HTTP = {
     ],
     "POST /page/login": once(NOBODY, {"user": "root", "password": "wrong"}),
     "POST /page/logout": [],  # it ends one of the logins
-    **{
-        f"GET {path}": once(ANYBODY, {})
-        for path in [
-            "/",
-            "/livez",
-            "/readyz",
-            "/health",
-            "/metrics",
-            "/status",
-            "/version",
-            "/page/overview",
-            "/page/who",
-        ]
-    },
+    **{f"GET /{name}": once(ANYBODY, {}) for name in ("livez", "readyz", "health", "metrics", "status", "version")},
+    **{f"GET {path}": once(ANYBODY, {}) for path in ("/", "/page/overview", "/page/who")},
     "GET /page/{file}": [],  # the same handler as "/"
 }

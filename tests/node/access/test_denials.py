@@ -3,10 +3,12 @@
 import pytest
 
 from paxoskv.kv import commands, gate, operations as ops, rights
+from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
-from paxoskv.node.answers import Caller
+from paxoskv.node.answers import Caller, Refusal, ShortCall
+from paxoskv.node.reader import Reading
 from tests.node.access.test_lost_rights import RightsHarness, Somebody
 from tests.node.lab import do
 
@@ -129,6 +131,13 @@ def test_a_watch_that_loses_its_permission_is_audited(caplog):
     do(race.service.requests.parse((protocol.WATCH, 1, b"a", b"b", 0, 0), Somebody("ana")))
     race.govern((rights.TAKE, "ana", "readers"))
     assert denials(caplog) == [("ana", "", "watch", ["[a, b)"])]
+
+
+async def test_a_denied_read_does_not_wait_for_memory():
+    api = Race().service.api
+    reading = Reading(api.reader, Caller("", "bob"), ShortCall())
+    with await api.backlog.reserve(api.backlog.bytes_max), reading, pytest.raises(Refusal, match="may read all keys"):
+        await reading.select(Query(b"", b""), keys=1_000_000)
 
 
 def omitted(caplog):
