@@ -5,18 +5,15 @@ from __future__ import annotations
 import json
 import signal
 import sys
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
-from scripts.measure import loads, locks, page, recovery, size
+from scripts.measure import loads, locks, page, recovery, size, whole_run
 from scripts.measure.meters import require_proc
-from scripts.measure.results import Results, Table
+from scripts.measure.results import Table
 from scripts.measure.rigs import OPERATIONS, Work
-
-UNFINISHED = Path("build/measure.json")
 
 dir_option = click.option(
     "--dir",
@@ -32,12 +29,21 @@ rounds_option = click.option("--rounds", type=click.IntRange(1, 100), help="Defa
 seconds_option = click.option(
     "--seconds", type=click.FloatRange(0.05, 600), default=loads.SECONDS, show_default=True, help="Of each turn."
 )
-output_option = click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+keys_option = click.option(
+    "--keys", type=click.IntRange(1, 1_000_000), default=size.KEYS, show_default=True, help="Of the large state."
+)
+output_option = click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    help="json adds latencies, the leader's and the client's processor time, and every round.",
+)
 
 
 @click.group()
 def main() -> None:
-    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `locks` and `size`."""
+    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare`."""
     require_proc()
 
 
@@ -88,80 +94,51 @@ def recovery_command(rounds: int | None, parent: Path, output: str) -> None:
 
 @main.command("locks")
 @click.option("--rival", "rivals", type=click.Choice(locks.RIVALS), multiple=True, default=locks.RIVALS)
-@click.option("--write", is_flag=True, help="Put the table into docs/speed.md.")
 @rounds_option
 @seconds_option
 @etcd_option
 @dir_option
 @output_option
-def locks_command(write: bool, rounds: int | None, output: str, **options: Any) -> None:
+def locks_command(rounds: int | None, output: str, **options: Any) -> None:
     """Measure locks from Python, beside etcd, ZooKeeper and Redis. --rival chooses some of them."""
-    table = locks.measure(rounds=rounds or locks.ROUNDS, **options)
-    _show(table, output)
-    if write:
-        results = page.read(page.ROOT / page.RESULTS)
-        results.tables["locks"] = table
-        _publish(results)
+    _show(locks.measure(rounds=rounds or locks.ROUNDS, **options), output)
 
 
 @main.command("size")
-@click.option("--keys", type=click.IntRange(1, 1_000_000), multiple=True, default=size.KEYS, help="Repeatable.")
-@click.option("--write", is_flag=True, help="Put the table into docs/speed.md.")
+@keys_option
 @click.option("--rival/--no-rival", "has_rival", default=True, help="Whether etcd takes turns.")
 @rounds_option
 @etcd_option
 @dir_option
 @output_option
-def size_command(
-    keys: tuple[int, ...], write: bool, has_rival: bool, rounds: int | None, etcd: str, parent: Path, output: str
-) -> None:
+def size_command(keys: int, has_rival: bool, rounds: int | None, etcd: str, parent: Path, output: str) -> None:
     """Measure clusters that hold many values of 5 kB."""
-    table = size.measure(parent, keys, rounds or size.ROUNDS, etcd if has_rival else None)
-    _show(table, output)
-    if write:
-        results = page.read(page.ROOT / page.RESULTS)
-        results.tables["size"] = table
-        _publish(results)
+    _show(size.measure(parent, keys, rounds or size.ROUNDS, etcd if has_rival else None), output)
 
 
 @main.command("page")
 @click.option("--stored", is_flag=True, help=f"Measure nothing. Write the page from {page.RESULTS}.")
+@click.option("--resume", "resumes", is_flag=True, help="Take only the steps that an interrupted run has left.")
+@keys_option
 @rounds_option
 @seconds_option
 @etcd_option
 @dir_option
-def page_command(stored: bool, rounds: int | None, seconds: float, etcd: str, parent: Path) -> None:
-    """Measure for ten minutes, and rewrite the tables and the chart of docs/speed.md, and the README's claim.
+def page_command(stored: bool, resumes: bool, keys: int, **options: Any) -> None:
+    """Measure for about ten minutes, and write all figures of docs/speed.md, its chart, and the README's claim.
 
-    An interrupted run changes none of them, and leaves its rows in build/measure.json.
+    The run stops if other programs use the machine. An interrupted run changes none of those files, and leaves its
+    finished steps in build/measure.json.
     """
-    results = page.read(page.ROOT / page.RESULTS)
     if not stored:
-        loads.etcd_label(etcd)  # fails now, and not after the first table
-        fresh = Results(page.machine(seconds))
-
-        def keep(name: str, table: Table) -> None:
-            fresh.tables[name] = table
-            page.store(fresh, page.ROOT / UNFINISHED)
-
-        for name, comparison in loads.COMPARISONS.items():
-            options = loads.Options(parent, etcd, rounds=rounds, seconds=seconds)
-            _show(loads.measure(comparison, options, on_row=partial(keep, name)), "text")
-        keep("recovery", recovery.measure(parent, rounds or recovery.ROUNDS))
-        _show(fresh.tables["recovery"], "text")
-        results = Results(fresh.machine, results.tables | fresh.tables)
-    _publish(results)
+        page.store(whole_run.measure(loads.Options(**options), keys, resumes), page.ROOT / page.RESULTS)
+    for path, text in page.files(page.read(page.ROOT / page.RESULTS), page.ROOT).items():
+        path.write_text(text, encoding="utf-8")
+        click.echo(f"wrote {path}", err=True)
 
 
 def _show(table: Table, output: str) -> None:
     click.echo(json.dumps(table.document()) if output == "json" else page.markdown(table))
-
-
-def _publish(results: Results) -> None:
-    page.store(results, page.ROOT / page.RESULTS)
-    for path, text in page.files(results, page.ROOT).items():
-        path.write_text(text, encoding="utf-8")
-        click.echo(f"wrote {path}", err=True)
 
 
 if __name__ == "__main__":

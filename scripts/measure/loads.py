@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,7 +16,7 @@ from scripts.etcd.tools import output
 from scripts.measure.results import OURS, Table, Turns
 from scripts.measure.rigs import Rig, Work, bare_rig, etcd_rig, paxoskv_rig
 
-SECONDS = 1.5
+SECONDS = 1.0
 WARM_UP_S = 0.5
 NO_LIMIT = 10**9
 
@@ -43,14 +43,14 @@ COMPARISONS = {
         "Load all nodes of paxoskv and of etcd with one Go program, through etcd's API.",
         rival="etcd",
         uses_etcd_api=True,
-        rounds=6,
+        rounds=4,
         rows="put:1 put:4:4000 txn:4:2000 get:1 put:64 get:64",
     ),
     "compare": Comparison(
         "Load the leaders of paxoskv and of etcd, each with its own client.",
         rival="etcd",
         uses_etcd_api=False,
-        rounds=5,
+        rounds=4,
         rows="put:1 put:64 put:1000 put:64:10000 put:8:1000000 get:1 get:64 txn:64 lease:64 range:8 watch:8",
     ),
 }
@@ -71,8 +71,8 @@ class Options:
     counts_instructions: bool = False
 
 
-def measure(comparison: Comparison, options: Options, on_row: Callable[[Table], None] = lambda _: None) -> Table:
-    """Measure each row on new clusters. on_row: gets the table so far. Raises: ClickException."""
+def measure(comparison: Comparison, options: Options) -> Table:
+    """Measure each row on new clusters. Raises: ClickException."""
     rows = options.rows or [Work.parse(text) for text in comparison.rows.split()]
     labels = {OURS: OURS}
     if options.has_rival and not options.counts_instructions:
@@ -87,7 +87,6 @@ def measure(comparison: Comparison, options: Options, on_row: Callable[[Table], 
         with ExitStack() as stack:
             rigs = {side: stack.enter_context(_rig(side, work, comparison, options)) for side in labels}
             table.rows[str(work)] = _take_turns(rigs, work, options.rounds or comparison.rounds, options)
-        on_row(table)
     return table
 
 

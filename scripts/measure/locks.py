@@ -8,45 +8,54 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
+from importlib.util import find_spec
 from pathlib import Path
-
-import click
 
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from scripts.cluster import NODES, cluster, wait_for
 from scripts.etcd.servers import etcd_cluster
-from scripts.etcd.tools import program
+from scripts.etcd.tools import Missing, program
 from scripts.measure.loads import etcd_label
 from scripts.measure.results import OURS, Table
 from scripts.measure.rigs import HERE, _process, _read_line
 
-ROUNDS = 6
+ROUNDS = 3
 RIVALS = ("etcd", "zookeeper", "redis")
 CONTENDERS = 4
 FREE = "take and release a free lock"
 ROWS = {"put": ("put", 1), "get": ("get", 1), FREE: ("lock", 1), "one lock among four processes": ("lock", CONTENDERS)}
 """The operation of each row, and how many processes repeat it."""
-IN_PUTS = "the time of a free lock, in puts"
+CLIENTS = {"etcd": "aetcd", "zookeeper": "kazoo", "redis": "redis"}
 ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
 
 Loads = Sequence["subprocess.Popen[str]"]
 
 
-def measure(parent: Path, rounds: int, seconds: float, etcd: str, rivals: Sequence[str]) -> Table:
+def measure(parent: Path, rounds: int, seconds: float, etcd: str, rivals: Sequence[str] = RIVALS) -> Table:
     """Return the calls per second of each store. All run at once, and take turns."""
+    require_programs(rivals)
     labels = {OURS: OURS, "zookeeper": "kazoo on ZooKeeper", "redis": "redis-py on one Redis"}
     labels["etcd"] = f"aetcd on {etcd_label(etcd)}" if "etcd" in rivals else ""
-    table = Table({side: labels[side] for side in (OURS, *rivals)})
-    table.rows = {row: {side: [] for side in table.labels} for row in (*ROWS, IN_PUTS)}
+    table = Table({side: labels[side] for side in (OURS, *rivals)}, title="per second")
+    table.rows = {row: {side: [] for side in table.labels} for row in ROWS}
     with ExitStack() as stack:
         loads = {side: _loads(stack, side, _start(stack, side, parent, etcd)) for side in table.labels}
         for number in range(1 + rounds):  # the first round warms up, which Java needs most
             for side, processes in loads.items():
                 rates = {row: _turn(processes[:count], op, seconds) for row, (op, count) in ROWS.items()}
-                rates[IN_PUTS] = rates["put"] / rates[FREE]
                 for row, rate in rates.items() if number else ():
                     table.rows[row][side].append({"value": float(f"{rate:.4g}")})
     return table
+
+
+def require_programs(rivals: Sequence[str]) -> None:
+    """Check that ZooKeeper, Redis and the rivals' clients are installed, as far as needed. Raises: Missing."""
+    if "zookeeper" in rivals and not ZOOKEEPER.exists():
+        raise Missing(f"there is no {ZOOKEEPER}; on Debian: apt install zookeeper")
+    if "redis" in rivals:
+        program("redis-server", "redis-server")
+    if lacking := [CLIENTS[rival] for rival in rivals if find_spec(CLIENTS[rival]) is None]:
+        raise Missing(f"the clients of the rivals are not installed: pip install {' '.join(lacking)}")
 
 
 def _turn(processes: Loads, operation: str, seconds: float) -> float:
@@ -82,8 +91,6 @@ def _start(stack: ExitStack, side: str, parent: Path, etcd: str) -> str:
 
 
 def _zookeeper(stack: ExitStack, directory: Path, ports: Ports) -> str:
-    if not ZOOKEEPER.exists():
-        raise click.ClickException(f"there is no {ZOOKEEPER}; on Debian: apt install zookeeper")
     members = [f"server.{node}={LOOPBACK}:{ports.take()}:{ports.take()}" for node in NODES]
     served = [ports.take() for _ in NODES]
     for node, port in zip(NODES, served, strict=True):

@@ -15,7 +15,7 @@ from paxoskv import connect
 from scripts.cluster import PATIENCE_S, Cluster, cluster, free_base, wait_for
 from scripts.measure.results import OURS, Table
 
-ROUNDS = 5
+ROUNDS = 3
 CALM_S = 2.5
 """After this time, no node lengthens its election timeout for the stalls of a start any more."""
 SERVE = """
@@ -32,8 +32,8 @@ with paxoskv.sync.serve(sys.argv[1], listen_peer=sys.argv[2], timeout_s=60) as k
 def measure(parent: Path, rounds: int) -> Table:
     """Return both times."""
     rows = {
-        "from `kill -9` of the leader to the next acknowledged write, s": _failovers_s(parent, rounds),
-        "from `import paxoskv` to the first write through `serve`, with 1,000 keys, s": _starts_s(parent, rounds),
+        "from `kill -9` of the leader to the next write, s": _failovers_s(parent, rounds),
+        "from `import paxoskv` to an embedded node's first write, s": _starts_s(parent, rounds),
     }
     return Table({OURS: OURS}, {name: {OURS: [{"value": one} for one in times]} for name, times in rows.items()})
 

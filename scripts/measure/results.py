@@ -29,11 +29,15 @@ class Spread(NamedTuple):
 
 
 class Table(msgspec.Struct):
-    """One table of the page. labels: what to call each side in a heading. rows: by their names."""
+    """One table of the page. labels: what to call each side in a heading. rows: by their names.
+
+    title: what all rows have in common, for the corner.
+    """
 
     labels: dict[str, str]
     rows: dict[str, Turns] = {}
     counts_instructions: bool = False
+    title: str = ""
 
     @property
     def rivals(self) -> list[str]:

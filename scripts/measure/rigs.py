@@ -24,6 +24,7 @@ from scripts.measure.results import Figures
 
 HERE = Path(__file__).resolve().parent
 CLIENTS_PER_CONNECTION = 8
+USUAL_BYTES = 256
 OPERATIONS = {
     "put": "put",
     "get": "get",
@@ -39,7 +40,7 @@ class Work(NamedTuple):
 
     op: str
     clients: int
-    value_bytes: int = 256
+    value_bytes: int = USUAL_BYTES
 
     @classmethod
     def parse(cls, text: str) -> Work:
@@ -56,9 +57,10 @@ class Work(NamedTuple):
         return f"{self.op}:{self.clients}:{self.value_bytes}"
 
     def title(self) -> str:
-        """Return the row in words."""
+        """Return the row in words. The usual size of a value is left out."""
         power = (len(str(self.value_bytes)) - 1) // 3
-        value = "" if self.op == "lease" else f", {self.value_bytes / 1000**power:g} {('B', 'kB', 'MB')[power]}"
+        size = f", {self.value_bytes / 1000**power:g} {('B', 'kB', 'MB')[power]}"
+        value = "" if self.value_bytes == USUAL_BYTES else size
         return f"{OPERATIONS[self.op]}, {self.clients:,} client{'s' * (self.clients > 1)}{value}"
 
     def flags(self) -> list[str]:
@@ -162,12 +164,13 @@ def _leader_first(running: Servers) -> list[int]:
 
 
 @cache
-def _go_program() -> str:
+def go_program() -> str:
+    """Compile load.go, once, and return the program. Raises: Missing."""
     return str(compile_go(HERE / "load.go", "build"))
 
 
 def _go_load(endpoints: Sequence[str]) -> list[str]:
-    return [_go_program(), f"--endpoints={','.join(endpoints)}"]
+    return [go_program(), f"--endpoints={','.join(endpoints)}"]
 
 
 @contextmanager

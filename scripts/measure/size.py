@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
-from typing import NamedTuple
 
 import click
 import uvloop
@@ -28,7 +27,7 @@ from scripts.measure.loads import etcd_label
 from scripts.measure.meters import processor_s, resident_mb
 from scripts.measure.results import OURS, Figures, Table
 
-KEYS = (20_000, 200_000)
+KEYS = 20_000
 VALUE_BYTES = 5_000
 ROUNDS = 1
 WRITERS = 16
@@ -36,17 +35,9 @@ TXN_PUTS = 100
 PREFIX, PREFIX_END = b"data/", b"data0"
 
 PATIENCE_S = 1_800.0
-SHRINKING_S = 60.0
 QUIET_S = 1.0
 QUIET_SHARE = 0.04
 """A node has finished its work when it uses less than this share of a core during QUIET_S."""
-
-
-class Usage(NamedTuple):
-    """What a command has used."""
-
-    processor_s: float
-    peak_mb: float
 
 
 class Run:
@@ -64,10 +55,8 @@ class Run:
 
     def measure(self) -> Figures:
         """Take all steps in turn."""
-        self._restart("of an empty store")
-        self.figures["disk of an empty store, MB"] = self._disk_mb(self._node)
         self._write(self._keys)
-        for step in (self._overwrite, self._back_up, self._return, self._replace, self._read_all, self._delete_all):
+        for step in (self._overwrite, self._back_up, self._restart, self._replace, self._read_all, self._delete_all):
             self._settle(*self._nodes)
             click.echo(f"{self._data_mb:,g} MB: {step.__doc__}", err=True)
             known = len(self.figures)
@@ -79,35 +68,27 @@ class Run:
     def _overwrite(self) -> None:
         """Overwrite every key twice."""
         pause_s, disk_mb = self._write(2 * self._keys, is_measured=True)
-        self.figures["longest pause of writes under overwrites, s"] = pause_s
-        self.figures["peak disk under overwrites, times the data"] = disk_mb / self._data_mb
-        self.figures["peak memory under overwrites, MB"] = peak_mb = max(map(self._peak_mb, self._nodes))
-        if isinstance(self._made, Cluster):
-            self.figures["the same, share of the planned memory"] = peak_mb * 1e6 / planned_memory_bytes(self._keys)
+        self.figures["longest pause of overwrites, s"] = pause_s
+        self.figures["peak disk under overwrites, MB"] = disk_mb
+        self.figures["peak memory under overwrites, MB"] = max(map(self._peak_mb, self._nodes))
 
     def _back_up(self) -> None:
         """Take a backup from a follower."""
         made, before_s = self._made, self._processor_s()
         file = made.directory / "backup.db"
         if isinstance(made, Cluster):
-            used = _run(*made.build, "backup", str(file), self._own_port(made))
+            _run(*made.build, "backup", str(file), f"--endpoints=127.0.0.1:{made.base_port + self._node}")
         else:
-            used = _run(*self._etcdctl(), "snapshot", "save", str(file))
-        self.figures["processor time of a backup in the node, s"] = self._processor_s() - before_s
-        self.figures["processor time of a backup in the command, s"] = used.processor_s
+            _run(*self._etcdctl(), "snapshot", "save", str(file))
+        self.figures["backup, processor s"] = self._processor_s() - before_s
         file.unlink()
 
-    def _return(self) -> None:
-        """Restart a follower at once, and again after a long absence."""
-        self._restart("with the data")
+    def _restart(self) -> None:
+        """Restart a follower."""
         self._made.stop(self._node)
-        self._nodes.remove(self._node)
-        self._write(3 * self._keys // 2)
-        peers_mb = max(map(self._peak_mb, self._nodes))
         self._made.start(self._node)
         self._await_catch_up()
-        self._nodes.append(self._node)
-        self.figures["peak memory of a returning node, times its peers'"] = self._peak_mb(self._node) / peers_mb
+        self.figures["restart, processor s"] = self._processor_s()
 
     def _replace(self) -> None:
         """Replace a follower."""
@@ -115,47 +96,26 @@ class Run:
         self._node = made.verb("replace", str(old))["node"] if isinstance(made, Cluster) else made.replace(old)
         self._nodes[self._nodes.index(old)] = self._node
         self._await_catch_up()
-        restart_s = self.figures["processor time of a restart with the data, s"]
-        self.figures["processor time of a replacing node, restarts"] = self._processor_s() / restart_s
+        self.figures["joining as a replacement, processor s"] = self._processor_s()
 
     def _read_all(self) -> None:
         """Read all keys from a follower."""
-        made = self._made
-        commands = {"etcdctl": [*self._etcdctl(), "get", "--prefix"]}
-        if isinstance(made, Cluster):
-            commands["`paxoskv range`"] = [*made.build, "range", "-o", "json", self._own_port(made)]
-        for name, command in commands.items():
-            Path(f"/proc/{made.pid(self._node)}/clear_refs").write_text(
-                "5"
-            )  # the peak starts again at the present size
-            before_mb, used = self._peak_mb(self._node), _run(*command, PREFIX.decode())
-            self.figures[f"further memory of a node for all keys to {name}, MB"] = self._peak_mb(self._node) - before_mb
-            if name != "etcdctl":
-                self.figures[f"peak memory of {name} for all keys, MB"] = used.peak_mb
+        # This lets the peak start again at the present size.
+        Path(f"/proc/{self._made.pid(self._node)}/clear_refs").write_text("5")
+        before_mb = self._peak_mb(self._node)
+        _run(*self._etcdctl(), "get", "--prefix", PREFIX.decode())
+        self.figures["further memory to list all keys, MB"] = self._peak_mb(self._node) - before_mb
 
     def _delete_all(self) -> None:
         """Delete all keys, and defragment one node."""
         leader = self._leader()
         header = _ask(leader, methods.DELETE_RANGE, m.DeleteRangeRequest(PREFIX, PREFIX_END)).header
         assert header is not None, "every response has a header"
-        deadline_s = time.monotonic() + SHRINKING_S
         _ask(leader, methods.COMPACT, m.CompactionRequest(header.revision, physical=True))
         if isinstance(self._made, servers.Etcd):
             self._settle(self._node)  # each member compacts in the background
         _ask(self._endpoint(self._node), methods.DEFRAGMENT, m.Empty())
-        self.figures["disk after deleting everything and Defragment, MB"] = defragmented_mb = self._disk_mb(self._node)
-        if isinstance(self._made, Cluster):
-            self._node = next(node for node in self._nodes if node != self._node)
-            while time.monotonic() < deadline_s and self._disk_mb(self._node) > defragmented_mb + 2:
-                time.sleep(0.5)
-            self.figures["disk a minute after deleting everything, MB"] = self._disk_mb(self._node)
-        self._restart("after deleting everything")
-
-    def _restart(self, when: str) -> None:
-        self._made.stop(self._node)
-        self._made.start(self._node)
-        self._await_catch_up()
-        self.figures[f"processor time of a restart {when}, s"] = self._processor_s()
+        self.figures["disk after deleting all and defragmenting, MB"] = self._disk_mb(self._node)
 
     def _write(self, puts: int, is_measured: bool = False) -> tuple[float, float]:
         """Return the longest time without an acknowledgement, and the largest directory, in MB.
@@ -216,9 +176,6 @@ class Run:
     def _leader(self) -> str:
         return servers.leader_of([self._endpoint(node) for node in self._nodes])
 
-    def _own_port(self, made: Cluster) -> str:
-        return f"--endpoints=127.0.0.1:{made.base_port + self._node}"
-
     def _etcdctl(self) -> list[str]:
         endpoint = self._endpoint(self._node)
         return [program("etcdctl", "etcd-client"), f"--endpoints={endpoint}", f"--command-timeout={PATIENCE_S:g}s"]
@@ -243,17 +200,22 @@ def planned_memory_bytes(keys: int) -> int:
     return 4 * keys * (len(PREFIX) + 8 + VALUE_BYTES + 170) + (200 << 20)
 
 
-def measure(parent: Path, counts: tuple[int, ...], rounds: int, etcd: str | None) -> Table:
-    """Measure a new cluster for each number of keys, side and round. The name of a row ends with its unit."""
-    table = Table({OURS: OURS} | ({} if etcd is None else {"etcd": etcd_label(etcd)}))
-    program("etcdctl", "etcd-client")  # fails now, and not after the fill
-    for keys in counts:
-        for side in [*table.labels] * rounds:
-            with _cluster(parent, keys, None if side == OURS else etcd) as made:
-                figures = Run(made, keys).measure()
-            for name, value in figures.items():
-                turns = table.rows.setdefault(f"{keys * VALUE_BYTES / 1e6:,g} MB: {name}", {})
-                turns.setdefault(side, []).append({"value": round(value, 3)})
+def require_programs() -> None:
+    """Fail now, and not after the fill. Raises: Missing."""
+    program("etcdctl", "etcd-client")
+    program("prlimit", "util-linux")
+
+
+def measure(parent: Path, keys: int, rounds: int, etcd: str | None) -> Table:
+    """Measure a new cluster for each side and round. The name of a row ends with its unit."""
+    require_programs()
+    labels = {OURS: OURS} | ({} if etcd is None else {"etcd": etcd_label(etcd)})
+    table = Table(labels, title=f"{keys * VALUE_BYTES / 1e6:,g} MB of data")
+    for side in [*table.labels] * rounds:
+        with _cluster(parent, keys, None if side == OURS else etcd) as made:
+            figures = Run(made, keys).measure()
+        for name, value in figures.items():
+            table.rows.setdefault(name, {}).setdefault(side, []).append({"value": round(value, 3)})
     return table
 
 
@@ -282,13 +244,8 @@ def _ask(endpoint: str, method: Method[Request, Response], request: Request) -> 
     return uvloop.run(ask())
 
 
-def _run(*command: str) -> Usage:
+def _run(*command: str) -> None:
     """Run a command, and discard its output. Raises: ClickException."""
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
-        assert process.stderr is not None, "it is a pipe"
-        complaint = process.stderr.read()
-        _, status, usage = os.wait4(process.pid, 0)
-        process.returncode = os.waitstatus_to_exitcode(status)
-    if process.returncode:
-        raise click.ClickException(f"{' '.join(command)} ended with {process.returncode}: {complaint.strip()}")
-    return Usage(usage.ru_utime + usage.ru_stime, usage.ru_maxrss * 1024 / 1e6)
+    done = subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, check=False)
+    if done.returncode:
+        raise click.ClickException(f"{' '.join(command)} ended with {done.returncode}: {done.stderr.strip()}")

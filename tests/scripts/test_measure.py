@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import json
+import os
+import re
 import shutil
 import subprocess
 import sys
+from itertools import repeat
+from types import SimpleNamespace
 from xml.etree import ElementTree
 
 import click
 import pytest
 from click.testing import CliRunner
 
-from scripts.measure import page
+from scripts.measure import busy, loads, locks, page, recovery, size, whole_run
 from scripts.measure.__main__ import main
 from scripts.measure.chart import AXIS_LEFT, AXIS_RIGHT, chart
 from scripts.measure.loads import COMPARISONS
@@ -73,16 +77,33 @@ def test_the_page_its_chart_and_the_readme_show_the_stored_results(stored):
 
 
 def test_every_command_and_every_row_is_on_the_page(stored):
-    assert set(stored.tables) == set(main.commands) - {"page"}
-    for name, comparison in COMPARISONS.items():
-        assert list(stored.tables[name].rows) == [str(Work.parse(row)) for row in comparison.rows.split()]
+    assert set(stored.tables) == set(main.commands) - {"page", "bare"}
+    for name in page.COMPARED:
+        assert list(stored.tables[name].rows) == [str(Work.parse(row)) for row in COMPARISONS[name].rows.split()]
+
+
+def test_the_page_and_the_claim_of_the_readme_are_short():
+    assert len((page.ROOT / "docs/speed.md").read_text("utf-8").split()) <= 1_000
+    assert len(page.CLAIM.search((page.ROOT / "README.md").read_text("utf-8"))[0].split()) <= 90
+
+
+def test_a_single_round_shows_no_range():
+    assert "**0.50** |" in page.markdown(table_of(ours=[100], theirs=[200]))
+    alone = Table({"paxoskv": "paxoskv"}, {"start, s": {"paxoskv": [{"value": 0.5}]}})
+    assert page.markdown(alone).split()[-3:] == ["|", "0.500", "|"]
+
+
+def test_a_figure_of_zero_has_no_ratio():
+    turns = {"paxoskv": [{"value": 2.0}], "etcd": [{"value": 0.0}]}
+    table = Table({"paxoskv": "paxoskv", "etcd": "etcd"}, {"memory, MB": turns})
+    assert page.markdown(table).split()[-6:] == ["|", "2.00", "|", "0", "|", "|"]
 
 
 def test_the_top_rate_follows_from_the_leaders_processor_time(stored):
     for turn in stored.tables["compare"].rows["put:1000:256"]["paxoskv"]:
         turn["leader"] = 12.5
     text = page.files(stored, page.ROOT)[page.ROOT / "docs/speed.md"]
-    assert "| put, 1,000 clients, 256 B | 12.5 | 80,000 |" in " ".join(text.split())
+    assert "| put, 1,000 clients | 80,000 |" in " ".join(text.split())
 
 
 def test_a_table_is_never_written_into_another_section(stored, tmp_path):
@@ -108,6 +129,140 @@ def test_a_wrong_option_is_refused_before_anything_starts(arguments, message):
     result = CliRunner().invoke(main, arguments.split())
     assert result.exit_code
     assert message in result.output
+
+
+# A busy machine
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    """A /proc and a clock of its own. cores: what other programs use during each sample."""
+    proc, ticks_per_s = tmp_path / "proc", os.sysconf("SC_CLK_TCK")
+    made = SimpleNamespace(now_s=0.0, used_s=0.0, cores=repeat(0))
+
+    def sleep(seconds):
+        made.now_s += seconds
+        made.used_s += seconds * next(made.cores)
+        (proc / "stat").write_text(f"cpu  {round(made.used_s * ticks_per_s)} 0 0 99 99 0 0 0 0 0\ncpu0 1\n")
+
+    def process(pid, name, used_s, state="S", flags=0):
+        (proc / str(pid)).mkdir(exist_ok=True)
+        (proc / f"{pid}/stat").write_text(
+            f"{pid} ({name}) {state} 1 1 1 0 -1 {flags} 9 9 9 9 {used_s * ticks_per_s} 0 9"
+        )
+
+    proc.mkdir()
+    sleep(0)
+    made.process = process
+    monkeypatch.setattr(busy, "PROC", proc)
+    monkeypatch.setattr(busy, "time", SimpleNamespace(monotonic=lambda: made.now_s, sleep=sleep))
+    return made
+
+
+def test_the_real_proc_can_be_read():
+    assert busy._machine_s() > 0
+    assert os.getpid() not in busy._processes()
+
+
+def test_a_machine_may_take_a_moment_to_become_idle(machine):
+    machine.cores = iter([2, 1, 0.1])
+    busy.require_idle()
+    assert machine.now_s == pytest.approx(3 * busy.SAMPLE_S)
+
+
+@pytest.mark.parametrize("was_running", [True, False])
+def test_a_program_that_worked_only_during_a_step_is_noticed(machine, was_running):
+    if was_running:
+        machine.process(7, "make) (all", used_s=0)
+
+    @busy.undisturbed()
+    def step():
+        machine.now_s += 10
+        machine.process(7, "make) (all", used_s=5)
+
+    with pytest.raises(click.ClickException, match=r"0.50 cores during the last step, most of all make\) \(all"):
+        step()
+
+
+def test_earlier_work_the_kernel_and_ended_nodes_do_not_disturb_a_step(machine):
+    machine.process(1, "editor", used_s=1_000)
+    with busy.undisturbed():
+        machine.now_s += 10
+        machine.process(2, "kworker", used_s=9, flags=0x00208040)
+        machine.process(3, "paxoskv", used_s=9, state="Z")
+        machine.process(os.getpid(), "python", used_s=9)
+    assert machine.now_s == 10 + busy.SAMPLE_S
+
+
+# The whole run
+
+
+@pytest.fixture
+def run(stored, machine, tmp_path, monkeypatch):
+    """`page` in a copy of the manual. Its steps return the stored figures, doubled for paxoskv."""
+    made = SimpleNamespace(taken=[], busy_at=None, commit="0123abcd")
+    for name in ("README.md", "docs/speed.md", page.RESULTS):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(page.ROOT / name, tmp_path / name)
+
+    def take(name, row=None):
+        made.taken.append((name, row))
+        machine.cores = repeat(name == made.busy_at)
+        table = stored.tables[name]
+        rows = {one: dict(turns) for one, turns in table.rows.items() if row in (None, one)}
+        for turns in rows.values():
+            turns["paxoskv"] = [{key: 2 * value for key, value in turn.items()} for turn in turns["paxoskv"]]
+        return Table(table.labels, rows, title=table.title)
+
+    def invoke(*options):
+        return CliRunner().invoke(main, ["page", *options])
+
+    names = {comparison: name for name, comparison in COMPARISONS.items()}
+    monkeypatch.setattr(loads, "measure", lambda comparison, options: take(names[comparison], str(*options.rows)))
+    for name, module in {"locks": locks, "recovery": recovery, "size": size}.items():
+        monkeypatch.setattr(module, "measure", lambda *_, name=name: take(name))
+    monkeypatch.setattr(whole_run, "_require_programs", lambda etcd: None)
+    monkeypatch.setattr(page, "machine", lambda seconds: stored.machine | {"commit": made.commit})
+    monkeypatch.setattr(page, "ROOT", tmp_path)
+    made.invoke, made.page = invoke, lambda: (tmp_path / "docs/speed.md").read_text("utf-8")
+    return made
+
+
+def rows_of_figures(text):
+    return {" ".join(line.split()) for line in text.splitlines() if re.search(r"\| [\d,.]+ +[|(]", line)}
+
+
+def test_one_run_writes_every_figure_of_the_page_and_the_readme(run, tmp_path):
+    before, claim = rows_of_figures(run.page()), page.CLAIM.search((tmp_path / "README.md").read_text("utf-8"))[0]
+    assert run.invoke().exit_code == 0
+    assert len(before) > 30
+    assert not before & rows_of_figures(run.page())
+    assert "0123abcd" in run.page()
+    assert claim not in (tmp_path / "README.md").read_text("utf-8")
+
+
+def test_a_busy_machine_is_refused_before_the_first_step(run, machine):
+    machine.cores = repeat(1.5)
+    result = run.invoke()
+    assert (result.exit_code, run.taken) == (1, [])
+    assert "the machine is busy: other programs use 1.50 cores" in result.output
+
+
+def test_a_disturbed_run_changes_no_page_and_can_be_resumed_on_the_same_commit(run, machine):
+    before, run.busy_at = run.page(), "recovery"
+    result = run.invoke()
+    assert (result.exit_code, run.page()) == (1, before)
+    assert "the machine is busy" in result.output
+    assert "Add --resume" in result.output
+    run.taken, run.busy_at, machine.cores, run.commit = [], None, repeat(0), "another"
+    assert "had another commit" in run.invoke("--resume").output
+    run.commit = "0123abcd"
+    assert run.invoke("--resume").exit_code == 0
+    assert run.taken == [("recovery", None), ("size", None)]
+    assert run.page() != before
+
+
+# Real loads
 
 
 @pytest.mark.cluster

@@ -1,0 +1,78 @@
+"""The one run that measures all figures of docs/speed.md. It keeps each finished step, so that it can be resumed."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import click
+
+from scripts.measure import busy, loads, locks, page, recovery, size
+from scripts.measure.results import Results, Table
+from scripts.measure.rigs import Work, go_program
+
+UNFINISHED = Path("build/measure.json")
+
+
+class Step(NamedTuple):
+    """A part of the run that begins and ends with no server running."""
+
+    table: str
+    row: str | None
+    """None if the step measures the whole table."""
+    measure: Callable[[], Table]
+
+    def is_in(self, results: Results) -> bool:
+        """Return whether these results have the step."""
+        return self.table in results.tables and (self.row is None or self.row in results.tables[self.table].rows)
+
+
+def steps(options: loads.Options, keys: int) -> Iterator[Step]:
+    """Yield the steps in the order of the page. keys: those of the large state."""
+    parent, etcd, rounds = options.parent, options.etcd, options.rounds
+    for name in page.COMPARED:
+        comparison = loads.COMPARISONS[name]
+        for work in map(Work.parse, comparison.rows.split()):
+            yield Step(name, str(work), partial(loads.measure, comparison, replace(options, rows=[work])))
+    yield Step("locks", None, partial(locks.measure, parent, rounds or locks.ROUNDS, options.seconds, etcd))
+    yield Step("recovery", None, partial(recovery.measure, parent, rounds or recovery.ROUNDS))
+    yield Step("size", None, partial(size.measure, parent, keys, size.ROUNDS, etcd))
+
+
+def measure(options: loads.Options, keys: int, resumes: bool) -> Results:
+    """Take all steps, or with `resumes` those that the last run has left. Raises: ClickException."""
+    _require_programs(options.etcd)
+    unfinished, results = page.ROOT / UNFINISHED, Results(page.machine(options.seconds))
+    if resumes:
+        earlier = page.read(unfinished)
+        if changed := [name for name, fact in results.machine.items() if earlier.machine.get(name) != fact]:
+            raise click.ClickException(f"the run in {unfinished} had another {changed[0]}. Leave out --resume")
+        results = earlier
+    busy.require_idle()
+    began_s = time.monotonic()
+    for step in steps(options, keys):
+        if step.is_in(results):
+            continue
+        try:
+            with busy.undisturbed():
+                table = step.measure()
+        except BaseException:
+            if results.tables:
+                click.echo(f"The finished steps are in {unfinished}. Add --resume to take the others.", err=True)
+            raise
+        results.tables.setdefault(step.table, table).rows.update(table.rows)
+        page.store(results, unfinished)
+        click.echo(f"{page.markdown(table)}{time.monotonic() - began_s:.0f} s so far\n")
+    return results
+
+
+def _require_programs(etcd: str) -> None:
+    """Fail now if a late step would lack a program. Raises: ClickException."""
+    loads.etcd_label(etcd)
+    locks.require_programs(locks.RIVALS)
+    size.require_programs()
+    go_program()
