@@ -128,9 +128,14 @@ class Sessions:
                 yield session_id, size_bytes
 
     def has_executed(self, session_id: int, seq: int) -> bool:
-        """Whether a write with these numbers would only be answered: it has run, or its session has ended."""
+        """Whether a write with these numbers would only be answered: it has run, or its session has ended.
+
+        A session that was not opened yet may be opened by a slot that comes before the write.
+        """
         session = self._by_activity.get(session_id)
-        return session is None or seq <= session.acked or seq in session.replies
+        if session is None:
+            return session_id <= self.opened
+        return seq <= session.acked or seq in session.replies
 
     def open(self, now_ms: int) -> int:
         """Return the id of a new session."""

@@ -164,6 +164,14 @@ def test_a_condition_is_not_decided_ahead_if_its_key_may_go_first(leader, earlie
         assert refusal.detail == protocol.OVER_QUOTA
 
 
+def test_a_write_is_checked_although_the_slot_that_opens_its_session_is_not_applied_yet(leader):
+    leader.fill()
+    put = admit_own(commands.put(leader.machine.session_table.opened + 1, 1, 0, b"new", VALUE))[1]
+    [of_a_new_leader] = leader.proposals.quota.refusals([put], [], is_behind=True)
+    [behind_the_opening] = leader.proposals.quota.refusals([put], [admit_own(commands.open_session())[1]], False)
+    assert (of_a_new_leader.status, behind_the_opening.detail) == (protocol.OVERLOADED, protocol.OVER_QUOTA)
+
+
 def test_a_quota_that_is_set_applies_at_once_and_outlasts_a_checkpoint(leader):
     def set_quota(size_bytes):
         seq = next(leader.seqs)
