@@ -16,10 +16,11 @@ Where to start reading: `world` (time), `run` (one run), `plan` and `swarm` (fro
 - Servers: `cluster`, `node`.
 - Workloads: `client`, `calls`, `watches`, `bulk`, `rude`, `users`, `replacement` (of members), `sessionless`
   (as etcd's clients), `deploys` (of embedded replicas).
-- Plans for rare situations: `read_leases`, `changing_members`, `long_slots`.
+- Plans for rare situations: `read_leases`, `changing_members`, `long_slots`, `quota`.
 - Checks: `oracle` (disks and state machines), `judge` (replies to clients), `ending` (progress after healing),
   `clock_gains` (how early a lease may end), `expiry` (how late).
-- The reference state machine: `model`, `model_operations`, `model_history`, `key_leases`, `permissions`, `electorate`.
+- The reference state machine: `model`, `model_operations`, `model_history`, `model_lines`, `key_leases`,
+  `permissions`, `electorate`.
 - Many runs: `runner`, `worker`, `shrink`, `saved`.
 - Traces and coverage of rare events: `trace`, `sightings`, `marks`.
 - Drawing a short run: `chronicle`, `page`.

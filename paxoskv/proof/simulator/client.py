@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from random import Random
 
@@ -36,6 +36,7 @@ class Habits:
     operations_max: of all workers together, after which the program waits for `go_on`.
     lease: share of the linearizable reads that ask for a lease.
     reads: share of the operations that change nothing; 0: by the seed.
+    locks, fills: share of the operations that take or release a lock, and of those that fill or empty the store.
     onlookers, holders: additional tasks that watch keys, and that hold leases.
     """
 
@@ -49,6 +50,8 @@ class Habits:
     onlookers: int = 0
     holders: int = 0
     reads: float = 0.0
+    locks: float = 0.0
+    fills: float = 0.0
 
 
 class Program:
@@ -76,6 +79,7 @@ class Program:
         self._rng = world.rng(f"client {host}")
         by_the_seed = self._rng.choice(_SHARES_OF_READS)
         self.reads = habits.reads or by_the_seed
+        self._client: Client | None = None
         self._life = 0
         self._begun = 0
         self._open: dict[Desk, None] = {}
@@ -97,7 +101,7 @@ class Program:
 
     def kill(self) -> None:
         """End the process at once. Open operations have an unknown outcome."""
-        process, self.process = self.process, None
+        process, self.process, self._client = self.process, None, None
         if process is None:
             return
         opened = list(self._open)  # dying tasks remove their operations from `_open`
@@ -110,6 +114,19 @@ class Program:
         if self.process is None:
             self.start()
 
+    def restart_if_stranded(self, nodes: Iterable[int]) -> None:
+        """Restart with the current addresses if the client has never been told of any of these nodes.
+
+        A client learns of new members only from a node that it reaches. Nothing else could help it.
+        """
+        if self._client is None or (parts := self._client._parts) is None:
+            return
+        known = {self._network.resolve(endpoint.port) for endpoint in parts._navigator._candidates()}
+        if known.isdisjoint(self._network.resolve(CLIENT_PORT + node) for node in nodes):
+            self._judge.marks.hit("client knows only former members")
+            self.kill()
+            self.start()
+
     def _on_exit(self, error: BaseException | None) -> None:
         self._world.fail("bug", f"client {self.host} ended: {error!r}")
 
@@ -119,6 +136,7 @@ class Program:
             self._rng.shuffle(endpoints)
             try:
                 async with Client(endpoints, self._habits.timeout_s, max_in_flight=64) as client:
+                    self._client = client
                     await self._work(client)
             except Unavailable:
                 await asyncio.sleep(self._rng.uniform(0.01, 0.3))
@@ -155,7 +173,7 @@ class Program:
         self._open[desk] = None
         try:
             async with asyncio.timeout(self._patience_s()):
-                await draw(desk, self.reads)(desk)
+                await draw(desk, self.reads, self._habits.locks, self._habits.fills)(desk)
             self.completed += 1
         except TimeoutError:
             return self._lose(desk, "cancelled")

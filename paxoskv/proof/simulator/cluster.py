@@ -67,6 +67,10 @@ class Cluster:
         """The node numbers."""
         return list(self.nodes)
 
+    def slowest_slot(self) -> int:
+        """Return the lowest slot that a running node has applied."""
+        return min((node.machine.applied_slot for node in self.nodes.values() if node.machine is not None), default=0)
+
     def start(self) -> None:
         """Start every node."""
         for node in self.nodes.values():
@@ -91,13 +95,15 @@ class Cluster:
     def let_in(self, address: str = "", joined: Joined | None = None) -> SimulatedNode:
         """Start a node with an empty disk, which waits until it is added to the cluster.
 
-        address: where peers reach it, if it takes over the address of another node. joined: the cluster's answer, if
-        the node has it already.
+        address: where peers reach it, if it takes over the machine of another node. Clients then also reach it where
+        they reached that node. joined: the cluster's answer, if the node has it already.
         """
         some, number = next(iter(self.nodes.values())), max(self.disks) + 1 if joined is None else joined.node
         join = ",".join(f"127.0.0.1:{PEER_PORT + node}" for node in self.nodes)
         address = address or f"127.0.0.1:{PEER_PORT + number}"
         endpoint = f"127.0.0.1:{CLIENT_PORT + number}"
+        if before := [one.node for one in (*self.gone, *self.nodes.values()) if one.config.listen_peer == address]:
+            self.network.aliases[CLIENT_PORT + number] = self.network.resolve(CLIENT_PORT + before[0])
         config = replace(
             some.config, node=number, join=join, listen_peer=address, listen_client=endpoint, advertise_client=""
         )

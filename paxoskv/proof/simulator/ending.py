@@ -22,6 +22,9 @@ from paxoskv.storage.checkpoints import WRONG
 PROGRESS_S = 30.0
 """Every program must complete some operations within this time after the healing."""
 
+STRANDED_S = 10.0
+"""A program that has not heard of any healed node by then gets the current addresses."""
+
 QUIET_S = 20.0
 """Healed nodes must have no open requests this long after the last operation."""
 
@@ -89,8 +92,13 @@ class Ending:
         for program in goals:
             program.go_on()
 
+        stranded_s = self._world.now + STRANDED_S
+
         def has_progressed() -> bool:
             self._calm_leader(core)
+            if self._world.now >= stranded_s:
+                for program in (one for one, goal in goals.items() if one.completed < goal):
+                    program.restart_if_stranded(node.node for node in core)
             return all(one.completed >= goal for one, goal in goals.items())
 
         if not self._wait(PROGRESS_S, has_progressed):

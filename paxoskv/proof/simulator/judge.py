@@ -28,6 +28,7 @@ from paxoskv.proof.checker import HistoryWriter, judge
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.model import Deed, Done, Model
 from paxoskv.proof.simulator.model_history import Question, Record
+from paxoskv.proof.simulator.quota import QuotaCheck
 from paxoskv.proof.simulator.world import World
 
 _MARKS = {
@@ -80,13 +81,14 @@ class Judge:
     """Receives every invocation and every outcome.
 
     done, failed, unknown: the number of operations with each outcome. leases: the granted ones, for use by all
-    programs.
+    programs. quota: the check of a run with a small quota.
     """
 
     def __init__(self, world: World, model: Model, marks: Marks) -> None:
         self.done = self.failed = self.unknown = 0
         self.model = model
         self.leases: list[int] = []
+        self.quota: QuotaCheck | None = None
         self._world = world
         self.marks = marks
         self._history = HistoryWriter()
@@ -143,6 +145,11 @@ class Judge:
         self.failed += 1
         self._look_for_marks(error)
         self._tell(op, f"was not applied: {error}")
+        if "the store is full" in error:
+            if self.quota is None:
+                self._fail("P60", f"{op.f} of {op.key!r} was refused in a run without a quota: {error}")
+            else:
+                self.quota.refused(op.deed, op.floor)
         if op.value:
             if op.value in self.model.written:
                 self._fail("I6", f"the write of {op.value!r} was executed, but was reported as not applied: {error}")

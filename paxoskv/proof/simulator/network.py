@@ -40,6 +40,7 @@ class Network:
     """All links and connections.
 
     servers: by port. hosts: port -> host that owns it. off: hosts without power, which do not even refuse.
+    aliases: port -> another one that is the same address.
     users: host -> the user name in its certificate.
     kernel_bytes: what the kernel buffers for a connection. Further data stays in the transport's own buffer.
     """
@@ -50,6 +51,7 @@ class Network:
         self.kernel_bytes = kernel_bytes
         self.servers: dict[int, Server] = {}
         self.hosts: dict[int, int] = {}
+        self.aliases: dict[int, int] = {}
         self.off: set[int] = set()
         self.users: dict[int, str] = {}
         self.transports: dict[Transport, None] = {}
@@ -79,10 +81,15 @@ class Network:
             for transport in [t for t in self.transports if t.link is link]:
                 transport.release()
 
+    def resolve(self, port: int) -> int:
+        """Return the one port that stands for all names of an address."""
+        return self.aliases.get(port, port)
+
     # For loops
 
     def listen(self, process: Process, factory: Callable[[], Any], port: int) -> Server:
         """Accept connections at `port`."""
+        port = self.resolve(port)
         server = self.servers[port] = Server(self, process, factory, port)
         self.hosts[port] = process.host
         return server
@@ -90,6 +97,7 @@ class Network:
     def connect(self, process: Process, factory: Callable[[], Any], port: int) -> asyncio.Future[Transport]:
         """Begin a handshake; the future gets the dialler's end, or ConnectionRefusedError, or nothing at all."""
         future = process.loop.create_future()
+        port = self.resolve(port)
         to = self.hosts[port]
         out, back = self.link(process.host, to), self.link(to, process.host)
         self.world.after(self.delay(out), lambda: self._greet(process, factory, port, out, back, future))

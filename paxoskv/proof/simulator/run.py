@@ -34,6 +34,7 @@ from paxoskv.proof.simulator.network import Network
 from paxoskv.proof.simulator.node import SimulatedNode, Watcher
 from paxoskv.proof.simulator.oracle import Oracle
 from paxoskv.proof.simulator.plan import Plan
+from paxoskv.proof.simulator.quota import QuotaCheck
 from paxoskv.proof.simulator.read_leases import LeaseWatch
 from paxoskv.proof.simulator.scene import Scene
 from paxoskv.proof.simulator.sessionless import Sessionless
@@ -141,6 +142,8 @@ class Run(Watcher):
             if plan.upgraded:
                 node.disk.inherit()
         self._judge = Judge(world, self._model, self.marks)
+        if "quota_bytes" in plan.limits:
+            self._judge.quota = QuotaCheck(world, self._model, self.marks, cluster.slowest_slot)
         habits = Habits(**plan.habits)
         hosts = range(PROGRAM_HOST, PROGRAM_HOST + plan.programs)
         self._programs = [Program(world, network, host, cluster.nodes, habits, self._judge) for host in hosts]
@@ -260,6 +263,8 @@ class Run(Watcher):
     def on_applied(self, node: NodeId, slot: Slot, value: Value, replies: list[Reply], machine: Machine) -> None:
         self._oracle.on_applied(node, slot, value, replies, machine)
         self._sightings.on_applied(replies)
+        if self._judge.quota is not None:
+            self._judge.quota.on_applied(slot, None if self._cluster.disks[node].has_wrong_state else machine)
 
     def on_state(self, node: NodeId, machine: Machine) -> None:
         self._oracle.on_state(node, machine)
@@ -274,6 +279,8 @@ class Run(Watcher):
         self._oracle.on_recovered(node.node, node.life, recovered)
         if recovered.known_slot < self._oracle.applied.get(node.node, 0):
             self.marks.hit("restart forgets a commit")
+        if journal._is_skimmed:
+            self.marks.hit("restart with a skimmed journal")
         if recovered.open_votes:
             self.marks.hit("restart with open votes")
         if recovered.faulty:
@@ -295,6 +302,7 @@ class Run(Watcher):
             "write beside overdue keys": model.beside_overdue,
             "lease expired": len(model.leases.expiries),
             "session expired": model.expired,
+            "session closed by the leader": model.closed,
             "outcome unknown": judge.unknown,
             "write refused": judge.failed,
         }

@@ -16,6 +16,7 @@ from paxoskv.proof.simulator.faults import CATALOGUE
 from paxoskv.proof.simulator.knobs import KNOBS, TICK, TICKS_S
 from paxoskv.proof.simulator.long_slots import LONG_SLOTS, perhaps_with_long_slots
 from paxoskv.proof.simulator.plan import FaultEvent, Plan
+from paxoskv.proof.simulator.quota import perhaps_with_quota
 from paxoskv.proof.simulator.read_leases import perhaps_with_leases
 
 ALL = tuple(CATALOGUE)
@@ -57,9 +58,9 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         settings=settings,
         forced=forced,
         limits=_limits(rng) if tiny else {},
-        knobs={TICK: tick_s, **knobs, **_life(seed), **_large_state(seed), **_pipelining(seed)},
+        knobs={TICK: tick_s, **knobs, **_life(seed), **_large_state(seed), **_pipelining(seed), **_skimming(seed)},
         mood={"base_s": rng.choice((0.00005, 0.0005)), "delay_s": rng.choice((0.0001, 0.001, 0.005))},
-        habits=_habits(rng, safety_s / programs),
+        habits=_habits(rng, safety_s / programs) | _locks(seed),
         programs=programs,
         turn_s=rng.choice((0.0, 0.00005, 0.002)),
         sync_s=rng.choice((0.0001, 0.0005, 0.005)),
@@ -71,7 +72,8 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         events=_events(rng, safety_s, _theme(rng, kinds)),
     )
     plan = perhaps_with_bulk(perhaps_with_leases(plan, () if tuple(kinds) == ALL else kinds), kinds)
-    return perhaps_with_long_slots(perhaps_with_members(plan, kinds, _RUINOUS), kinds)
+    plan = perhaps_with_long_slots(perhaps_with_members(plan, kinds, _RUINOUS), kinds)
+    return perhaps_with_quota(plan) if kinds else plan
 
 
 def _settings(rng: Random, nodes: int, tiny: bool) -> dict[str, Any]:
@@ -137,6 +139,16 @@ def _large_state(seed: int) -> dict[str, float]:
 def _pipelining(seed: int) -> dict[str, float]:
     """Let half of the runs keep several batches in flight, which otherwise takes hundreds of clients."""
     return {"paxoskv.node.keys.proposals.PIPELINED_COMMANDS": 1} if Random(f"{seed}/pipelining").random() < 0.5 else {}
+
+
+def _skimming(seed: int) -> dict[str, float]:
+    """Let some runs treat the journal as large: a node then starts without verifying the values of chosen slots."""
+    return {"paxoskv.storage.journal.SKIMMED_BYTES_MIN": 1} if Random(f"{seed}/skimming").random() < 0.3 else {}
+
+
+def _locks(seed: int) -> dict[str, float]:
+    """Let the programs of some runs take and release locks."""
+    return {"locks": 0.1} if Random(f"{seed}/locks").random() < 0.25 else {}
 
 
 def _habits(rng: Random, seconds: float) -> dict[str, Any]:

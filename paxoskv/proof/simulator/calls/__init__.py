@@ -2,24 +2,30 @@
 
 Each kind of check has its own keys. a to h are put, deleted and compared individually. n* are only incremented, and t*
 only appended to. m* are accounts whose total every transaction preserves. x* are for any combination of calls.
+l* are the line of a lock, and q* fill a small quota.
 
 To add a kind of call, write a function in one of these modules and list it in the table at the module's end.
 
-Where to start reading: `desk` (the context of one call), `plain` (single keys), `writes`, `reads`, `leases`.
+Where to start reading: `desk` (the context of one call), `plain` (single keys), `writes`, `reads`, `leases`,
+`locks`, `quota`.
 """
 
 from __future__ import annotations
 
-from paxoskv.proof.simulator.calls import leases, plain, reads, writes
+from paxoskv.proof.simulator.calls import leases, locks, plain, quota, reads, writes
 from paxoskv.proof.simulator.calls.desk import Call, Desk
 
 READS = plain.READS | reads.READS | leases.READS
 WRITES = plain.WRITES | writes.WRITES | leases.WRITES
 
 
-def draw(desk: Desk, reads_share: float) -> Call:
-    """Choose a call. reads_share: of those that change nothing."""
-    kinds = READS if desk.rng.random() < reads_share else WRITES
+def draw(desk: Desk, reads_share: float, locks_share: float = 0.0, fills_share: float = 0.0) -> Call:
+    """Choose a call. locks_share, fills_share: of those in `locks` and `quota`. reads_share: of the others."""
+    share = desk.rng.random() if locks_share or fills_share else 1.0
+    if share < locks_share + fills_share:
+        kinds = locks.WRITES if share < locks_share else quota.WRITES
+    else:
+        kinds = READS if desk.rng.random() < reads_share else WRITES
     return desk.rng.choices(list(kinds), list(kinds.values()))[0]
 
 

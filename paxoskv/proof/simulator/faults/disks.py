@@ -170,11 +170,17 @@ def older_image(scene: Scene, rng: Random) -> None:
 
 @fault("emptied directory", "S15", "a directory is emptied, and the node bootstrapped again", per_minute=4)
 def emptied(scene: Scene, rng: Random) -> None:
-    """Peers know the node in another incarnation: it must not take part (P3)."""
+    """Peers know the node in another incarnation: it must not take part (P3).
+
+    A peer that has never met it could not tell it from a founder. The operator must not bootstrap it again then.
+    """
     node = scene.victim(rng)
-    if not scene.may_ruin(node, rng) or not scene.cluster.is_known_to_all(node):
+    if not scene.may_ruin(node, rng):
         return
     node.kill()
+    if not scene.cluster.is_known_to_all(node):
+        node.retired = node.disk.ruined = "the directory was emptied, and not every peer could notice that"
+        return
     before = node.disk.identity
     node.disk.found_anew(Identity(before.cluster, before.node, f"incarnation-{before.node}-{node.life + 1}"))
     node.disk.ruined = "the directory was emptied"

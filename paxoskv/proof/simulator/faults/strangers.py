@@ -3,13 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any
 
 from paxoskv.kv.members import VOTER
-from paxoskv.net.frames import frame
-from paxoskv.net.peering import PEER_MAGIC, PEER_PROTOCOL, Hello, InitialState, Life, RosterSnapshot
+from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, FrameReader, frame
+from paxoskv.net.peering import (
+    PEER_MAGIC,
+    PEER_PROTOCOL,
+    Hello,
+    InitialState,
+    Life,
+    Refused,
+    RosterSnapshot,
+    decode_hello,
+)
 from paxoskv.net.protocol import MAGIC, PROTOCOL, encode
+from paxoskv.node.features import FEATURES
 from paxoskv.proof.simulator.cluster import CLIENT_PORT, PEER_PORT
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.process import Process
@@ -19,10 +31,17 @@ _STRANGERS_HOST = 200
 
 
 class _Stranger(asyncio.Protocol):
-    """Sends one message, and ignores the answer."""
+    """Sends one message. on_answer: receives the first frame that comes back."""
 
-    def __init__(self, speech: bytes) -> None:
+    def __init__(self, speech: bytes, on_answer: Callable[[bytes], None] | None) -> None:
         self._speech = speech
+        self._on_answer = on_answer
+        self._reader = FrameReader(ANSWER_FRAME_BYTES_MAX)
+
+    def data_received(self, data: bytes) -> None:
+        if self._on_answer is not None and (payload := next(iter(self._reader.feed(data)), None)) is not None:
+            on_answer, self._on_answer = self._on_answer, None
+            on_answer(payload)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert hasattr(transport, "write"), "a transport that cannot write"
@@ -30,14 +49,19 @@ class _Stranger(asyncio.Protocol):
 
 
 def _knock(scene: Scene, rng: Random, port_base: int, speech: bytes) -> None:
-    """Connect to a node and send a message. The process ends a little later."""
-    port = port_base + rng.choice(scene.ids)
+    """Send a message to any node."""
+    _send(scene, port_base + rng.choice(scene.ids), speech)
+
+
+def _send(scene: Scene, port: int, speech: bytes, on_answer: Callable[[bytes], None] | None = None) -> None:
+    """Connect to a port and send a message. The process ends a little later."""
     process = Process(scene.world, scene.network, _STRANGERS_HOST, "stranger")
 
     async def call() -> None:
         try:
             async with asyncio.timeout(1.0):
-                await asyncio.get_running_loop().create_connection(lambda: _Stranger(speech), "127.0.0.1", port)
+                stranger = partial(_Stranger, speech, on_answer)
+                await asyncio.get_running_loop().create_connection(stranger, "127.0.0.1", port)
         except OSError:
             return
 
@@ -70,9 +94,30 @@ def wrong_cluster(scene: Scene, rng: Random) -> None:
 @fault("second self", "S27", "a connection claims a member's number, or addresses the wrong node")
 def second_self(scene: Scene, rng: Random) -> None:
     """A number belongs to one incarnation, so a node that every peer has met cannot be impersonated."""
-    if all(scene.cluster.is_known_to_all(node) for node in scene.cluster.nodes.values()):
-        changed = rng.choice(({}, {"node": 77}, {"to_node": 77}))
+    if not all(scene.cluster.is_known_to_all(node) for node in scene.cluster.nodes.values()):
+        return
+    if changed := rng.choice(({}, {"node": 77}, {"to_node": 77})):
         _knock(scene, rng, PEER_PORT, _card(scene, rng, **changed))
+    else:
+        _impersonate(scene, rng)
+
+
+def _impersonate(scene: Scene, rng: Random) -> None:
+    """Send a hello in which only the incarnation is wrong."""
+    claimed, node = rng.sample(list(scene.cluster.nodes.values()), 2)
+
+    def on_answer(payload: bytes) -> None:
+        try:
+            welcome = decode_hello(payload)
+        except Refused as refusal:
+            if "another incarnation" in str(refusal):
+                scene.judge.marks.hit("impostor refused")
+        else:
+            if not scene.cluster.disks[welcome.node].ruined:
+                scene.world.fail("P3", f"node {welcome.node} has welcomed a stranger as node {claimed.node}")
+
+    card = _card(scene, rng, node=claimed.node, to_node=node.node, features=frozenset(FEATURES))
+    _send(scene, int(node.config.listen_peer.rpartition(":")[2]), card, on_answer)
 
 
 @fault("wrong founding", "S35", "a founding member with a different initial state connects", per_minute=10)
