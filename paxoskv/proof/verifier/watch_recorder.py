@@ -83,6 +83,16 @@ def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[WatchE
                 yield f"{key.decode()}: revision {revision} was not delivered: {operation.f} of {value!r}"
             elif found is None or not (found.endswith(value) if is_end else found == value):
                 yield f"{key.decode()}: revision {revision} delivered {found!r}, not {value!r}"
+    yield from _unseen_deletes(operations, news)
+
+
+def _unseen_deletes(operations: Sequence[Operation], news: Mapping[bytes, Sequence[WatchEvent]]) -> Iterator[str]:
+    """Yield a message for each delete after which its key still had a value, for a watch that has gone past it."""
+    for operation in operations:
+        if operation.f == "delete" and operation.outcome == "ok" and (revision := operation.revision) is not None:
+            for before, after in pairwise(news.get(operation.key, ())):
+                if before.revision <= revision < after.revision and before.value is not None:
+                    yield f"{operation.key.decode()}: the delete at or before revision {revision} was not delivered"
 
 
 def last_changes(operations: Sequence[Operation], modified: Mapping[bytes, int]) -> dict[bytes, int]:

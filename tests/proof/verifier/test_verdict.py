@@ -193,3 +193,14 @@ def test_the_sound_history_is_one_that_could_be_wrong() -> None:
     """The history at hand has acknowledged writes of every sort that the judge looks at."""
     outcomes = {(operation.f, operation.outcome) for operation in sound_history().operations}
     assert outcomes == {("put", "ok"), ("get", "ok"), ("cas", "ok")}
+
+
+@pytest.mark.parametrize("is_delivered", [True, False])
+def test_a_watch_has_to_deliver_a_delete_between_two_puts(is_delivered: bool) -> None:
+    history = History()
+    history.put(KEY, b"0.1")
+    history.delete(KEY)
+    history.put(KEY, b"0.2")
+    events = [WatchEvent(1, b"0.1"), *[WatchEvent(2, None)] * is_delivered, WatchEvent(3, b"0.2")]
+    verdict = verdict_on(history, finals={KEY: Final(b"0.2", 3)}, news={KEY: events})
+    assert verdict.passed == is_delivered
