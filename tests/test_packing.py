@@ -44,6 +44,6 @@ def test_a_value_of_a_kind_of_its_own_is_what_it_stands_for(value: object) -> No
     assert pack([value]) == msgpack.packb([value])
 
 
-def test_what_is_no_data_is_refused() -> None:
+def test_an_unsupported_object_cannot_be_packed() -> None:
     with pytest.raises(TypeError, match="object cannot be encoded"):
         pack([object()])

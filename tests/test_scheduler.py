@@ -39,7 +39,7 @@ def test_a_turn_ends_with_the_step_that_uses_up_the_share(lab):
         lab.end_turn()
 
 
-def test_what_a_step_defers_waits_for_the_next_turn(lab):
+def test_work_deferred_by_a_step_waits_for_the_next_turn(lab):
     scans = Work(lab, lab.scheduler.scans, 0)
     lab.scheduler.scans.defer(scans.defer)
     lab.end_turn()

@@ -42,7 +42,7 @@ def test_lines_of_an_old_mac_are_lines() -> None:
         ("a\nb\n".encode("utf-16") + b"x", "line 3: the file starts as UTF-16 but is invalid here (truncated data)"),
     ],
 )
-def test_what_is_no_text_is_named_with_its_line(data: bytes, complaint: str) -> None:
+def test_an_encoding_error_names_its_line(data: bytes, complaint: str) -> None:
     with pytest.raises(NotText) as whole:
         to_utf8(data)
     with pytest.raises(NotText) as by_line:
@@ -60,7 +60,7 @@ def test_any_file_is_utf8_or_refused(data: bytes) -> None:
             assert 1 <= error.line <= data.count(b"\n") + 1  # noqa: PT017 - the other outcome
 
 
-def test_whoever_reads_text_reads_it_here() -> None:
+def test_text_files_are_read_only_through_this_module() -> None:
     """Only our own manual and what the system tells may be read in another way."""
     sources = Path(paxoskv.__file__).parent
     reads = re.compile(r"(?<!stat\"\))\.read_text\(|\b(?:tomllib|json)\.load\(")

@@ -40,7 +40,7 @@ def test_maps_count_as_levels_too() -> None:
 
 
 @pytest.mark.parametrize("header", [b"\xdd\x00\x00\xff\xff", b"\xdc\xff\xff", b"\xdf\x00\x00\xff\xff"])
-def test_what_headers_claim_is_not_reserved_at_any_level(header: bytes) -> None:
+def test_lengths_claimed_by_nested_headers_allocate_no_memory(header: bytes) -> None:
     """A frame of 64 KiB could reserve 65,535 items at each of 1,024 levels: half a gigabyte."""
     payload = b"\x91" + header * 900 + bytes(1 << 16)
     tracemalloc.start()
@@ -119,11 +119,11 @@ def bottomless(levels: int = 100_000) -> Any:
     ],
     ids=lambda value: f"{value!r:.20}" if not isinstance(value, int) else "number",
 )
-def test_how_a_value_is_shown(raw: Any, text: str) -> None:
+def test_values_are_shown_in_a_short_readable_form(raw: Any, text: str) -> None:
     assert shown(raw) == text
 
 
-def test_what_is_nested_too_deeply_to_print_is_shown() -> None:
+def test_a_deeply_nested_value_is_shown_as_a_summary() -> None:
     assert shown(bottomless()) == "an array of 1"
 
 

@@ -117,7 +117,7 @@ async def test_the_members_of_the_old_cluster_are_not_those_of_the_new_one(tmp_p
     assert (await founded(backup, founder(tmp_path / "1", 1))).members == ()
 
 
-def test_whatever_is_in_a_state_has_its_place_in_a_backup() -> None:
+def test_a_backup_refuses_an_unknown_kind_of_snapshot_piece() -> None:
     """A new kind of piece needs a decision: a place in the file, and one in a new cluster; or none, as three have."""
     kinds = {HEAD, LEASES, RECORDS, END, MEMBERS, RIGHTS} | {SESSIONS, REPLIES, EVENTS}
     reading = Reading()

@@ -291,7 +291,7 @@ async def test_keys_and_passwords_may_end_as_they_like(shell: Shell, monkeypatch
     assert (outcome.code, "PAXOSKV_PASSWORD ends with a line break" in outcome.err) == (0, True)
 
 
-async def test_what_begins_with_a_dash_is_given_after_two(shell: Shell) -> None:
+async def test_the_error_for_a_value_with_a_leading_dash_suggests_two_dashes(shell: Shell) -> None:
     """And the message says so, and the help."""
     wrong = await shell("put", "k", "-5")
     assert wrong.code == 2

@@ -182,7 +182,9 @@ async def test_value_that_no_frame_can_hold_is_too_large(node: FakeNode) -> None
 
 
 @pytest.mark.parametrize(("status", "error"), [(protocol.BAD_REQUEST, BadRequest), (protocol.TOO_LARGE, TooLarge)])
-async def test_what_the_node_calls_wrong_is_not_retried(node: FakeNode, status: int, error: type[Exception]) -> None:
+async def test_a_request_that_the_node_rejects_is_not_retried(
+    node: FakeNode, status: int, error: type[Exception]
+) -> None:
     node.always["put"] = node.always["get"] = refuse(status)
     async with client.connect(node.endpoint) as kv:
         with pytest.raises(error, match="scripted refusal"):

@@ -482,7 +482,7 @@ async def test_closing_the_client_does_not_wait_for_a_cluster_that_is_lost(node:
         await asyncio.wait_for(kv.close(), PATIENCE_S)
 
 
-async def test_what_an_outage_has_left_in_the_store_is_revoked(node: FakeNode, clock: Clock) -> None:
+async def test_ending_a_lost_lease_revokes_it_in_the_store(node: FakeNode, clock: Clock) -> None:
     """Time stood still for the store: what its owner has lost by the clock others would wait for, for nothing."""
     async with client.connect(node.endpoint) as kv:
         lease = await kv.lease(10).__aenter__()

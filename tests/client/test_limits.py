@@ -146,7 +146,7 @@ async def test_dead_navigator_fails_calls_instead_of_hanging_them(
     ["keeper.LeaseKeeper._next_s", "keeper.LeaseKeeper._renew", "state.WatchKeepalive._keep"],
     ids=["keeper", "renewal", "keepalive"],
 )
-async def test_whatever_dies_in_the_background_ends_calls_watches_and_leases(
+async def test_a_crashed_background_task_ends_calls_watches_and_leases(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch, part: str
 ) -> None:
     """P38: who relies on a lease that nobody renews any more, or on a watch that nobody looks after, has to know."""

@@ -96,7 +96,7 @@ async def test_a_call_of_a_client_that_is_not_entered_says_so(call: Callable[[cl
         await (anext(begun) if isinstance(begun, AsyncIterator) else begun)
 
 
-async def test_what_is_open_goes_on_after_another_loop_tried_to_use_it(node: FakeNode) -> None:
+async def test_open_objects_keep_working_after_a_call_from_another_loop(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv, kv.lease() as lease, kv.watch("k") as watch:
         lock = client.Lock(kv, "jobs")
         barrier = client.Barrier(kv, "phase", 1)

@@ -40,7 +40,7 @@ def test_a_part_can_be_used_after_importing_the_package_alone(use: str) -> None:
     subprocess.run([sys.executable, "-c", f"import paxoskv; {use}"], check=True)
 
 
-def test_what_does_not_exist_is_said_by_its_name() -> None:
+def test_importing_an_unknown_name_raises_an_error_that_names_it() -> None:
     assert not hasattr(paxoskv, "conect")
     with pytest.raises(ImportError, match="cannot import name 'conect' from 'paxoskv'"):
         exec("from paxoskv import conect")

@@ -54,7 +54,7 @@ async def test_results_arrive_as_they_were(node: FakeNode) -> None:
         there(done).of(count)
 
 
-async def test_what_is_connected_says_that_it_cannot_be_pickled(node: FakeNode) -> None:
+async def test_connected_objects_refuse_to_be_pickled(node: FakeNode) -> None:
     async with paxoskv.connect(node.endpoint) as kv, kv.lease() as lease:
         for thing in (kv, kv.scoped("a"), kv.typed(paxoskv.JSON), kv.watch("a"), lease, paxoskv.Lock(kv, "name")):
             with pytest.raises(TypeError, match="connect in the other process"):

@@ -232,7 +232,7 @@ async def test_a_plain_get_is_as_short_as_ever(node: FakeNode) -> None:
         (replies.REPLY_TOO_LARGE, TooLarge, "reply limit of 1,572,864 bytes"),
     ],
 )
-async def test_what_the_store_refuses_is_told_by_kind_and_never_retried(
+async def test_a_store_error_raises_its_own_exception_and_is_not_retried(
     node: FakeNode, code: int, error: type[Exception], told: str
 ) -> None:
     """And with the limit that was met."""

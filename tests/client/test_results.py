@@ -24,7 +24,7 @@ is_coroutine_function = (inspect if hasattr(inspect, "markcoroutinefunction") el
 """The one that knows functions that are only marked as such."""
 
 
-async def test_what_changed_or_found_nothing_is_false(kv: client.Client) -> None:
+async def test_a_result_is_false_if_nothing_was_changed_or_found(kv: client.Client) -> None:
     assert not await kv.get("k")
     assert not await kv.put("k", "v", if_present=True)
     assert await kv.cas("k", "v", absent=True)

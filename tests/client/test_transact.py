@@ -20,7 +20,7 @@ async def balance(transaction: client.Transaction, account: str) -> int:
     return int(await transaction.get(account) or 0)
 
 
-async def test_what_others_change_meanwhile_is_seen_by_another_attempt(node: FakeNode) -> None:
+async def test_transact_retries_after_a_concurrent_change(node: FakeNode) -> None:
     attempts: list[int] = []
     async with client.connect(node.endpoint) as kv:
         await kv.put_many({"a": "10", "b": "0"})

@@ -94,7 +94,7 @@ async def test_compares(node: FakeNode, compare: ops.Compare, holds: bool) -> No
         assert (await kv.txn(compare=[compare])).succeeded is holds
 
 
-async def test_what_the_store_refuses_names_the_operation_and_changes_nothing(node: FakeNode) -> None:
+async def test_a_refused_transaction_names_the_operation_and_changes_nothing(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv:
         await kv.put("text", "abc")
         with pytest.raises(NotANumber, match="operation 1 of the transaction") as refused:

@@ -90,7 +90,7 @@ async def test_a_number_that_python_cannot_print_is_refused_like_others(
 
 
 @pytest.mark.parametrize(("make", "expected"), MAKERS.values(), ids=MAKERS)
-async def test_what_is_made_with_a_wrong_type_says_what_it_expects(
+async def test_a_constructor_names_the_expected_type_of_a_wrong_argument(
     make: Callable[[client.Client], Any], expected: str
 ) -> None:
     with pytest.raises(TypeError, match=expected):

@@ -70,7 +70,7 @@ async def test_a_damaged_hello_welcomes_nobody(prey: Prey) -> None:
     ],
     ids=str,
 )
-async def test_what_is_no_greeting_is_told_why(prey: Prey, raw: bytes, reason: str) -> None:
+async def test_an_invalid_greeting_is_refused_with_the_reason(prey: Prey, raw: bytes, reason: str) -> None:
     async with wire(prey.victim.client_port) as connection:
         connection.write(raw)
         ((magic, zero, told),) = await connection.until_closed()

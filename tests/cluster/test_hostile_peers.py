@@ -85,7 +85,7 @@ async def test_a_damaged_hello_welcomes_nobody(prey: Prey) -> None:
     ],
     ids=lambda value: f"{value!r:.60}",
 )
-async def test_what_is_no_hello_is_told_why(prey: Prey, raw: bytes, reason: str) -> None:
+async def test_an_invalid_hello_is_refused_with_the_reason(prey: Prey, raw: bytes, reason: str) -> None:
     async with wire(prey.victim.peer_port) as connection:
         connection.write(raw)
         ((magic, zero, told, forgotten),) = await connection.until_closed()
@@ -128,7 +128,7 @@ async def test_a_forged_member_does_not_push_out_the_real_one(prey: Prey) -> Non
     assert 2 in (await prey.victim.status())["peers"]
 
 
-async def test_who_speaks_before_the_welcome_is_not_heard(prey: Prey) -> None:
+async def test_a_peer_that_sends_before_the_welcome_is_refused(prey: Prey) -> None:
     async with wire(prey.victim.peer_port) as connection:
         connection.write(frame(prey.hello().encode()) + frame(codec.encode(Ask(1))))
         said = await connection.until_closed()
@@ -221,7 +221,7 @@ async def test_bytes_that_are_no_message_cost_the_connection(prey: Prey, raw: by
     ],
     ids=lambda value: f"{value!r:.50}",
 )
-async def test_what_no_correct_peer_says_costs_the_connection(prey: Prey, message: Message, reason: str) -> None:
+async def test_an_invalid_peer_message_closes_the_connection(prey: Prey, message: Message, reason: str) -> None:
     """H14: a forged round must not use up the numbers."""
     async with prey.member() as member:
         announced = [1] if isinstance(message, codec.ANNOUNCING) else []

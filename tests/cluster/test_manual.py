@@ -115,7 +115,7 @@ def examples(page: str) -> list[Block]:
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if examples(page) and page not in WITH_OWN_TESTS])
-def test_what_a_page_shows_works_when_pasted(page: str, reader: Reader) -> None:
+def test_the_examples_of_a_page_work_when_pasted(page: str, reader: Reader) -> None:
     for block in examples(page):
         reader.paste(block)
 

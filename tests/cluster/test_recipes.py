@@ -75,7 +75,7 @@ async def holders(cluster: testing.AsyncCluster, ttl_s: float) -> AsyncIterator[
         yield started
 
 
-async def test_what_is_held_survives_the_leader(cluster: testing.AsyncCluster) -> None:
+async def test_held_recipes_survive_the_death_of_the_leader(cluster: testing.AsyncCluster) -> None:
     async with cluster.client(timeout_s=PATIENCE_S) as kv, holders(cluster, LONG_S) as started:
         waiting = {kind: asyncio.ensure_future(make(kv).acquire()) for kind, make in HOLDINGS.items()}
         await kill_leader(cluster)
@@ -111,7 +111,7 @@ async def test_the_dead_hold_nothing(cluster: testing.AsyncCluster) -> None:
             await asyncio.wait_for(make(kv).acquire(), PATIENCE_S)
 
 
-async def test_who_waits_outlives_a_quorum_that_is_lost_for_longer_than_its_lease(
+async def test_a_waiting_candidate_survives_a_quorum_loss_longer_than_its_lease(
     cluster: testing.AsyncCluster,
 ) -> None:
     """The leader of the election knows that it may lead no more, and nobody says meanwhile that it does."""

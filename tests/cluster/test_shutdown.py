@@ -28,7 +28,7 @@ async def test_a_rolling_restart_under_load(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-async def test_what_is_in_flight_gets_an_answer_or_a_goodbye(cluster: Cluster, number: signal.Signals) -> None:
+async def test_replies_during_a_shutdown_agree_with_the_stored_writes(cluster: Cluster, number: signal.Signals) -> None:
     """A client whose connection ends after a goodbye knows that the rest is unknown; nothing ends in silence."""
     leader = await cluster.leader()
     async with plain_client(leader.client_port) as client:

@@ -48,7 +48,7 @@ def correct_commands(draw: st.DrawFn) -> bytes:
 
 @settings(deadline=None)
 @given(headers(), keys, values, conditions)
-def test_what_is_encoded_is_decoded(
+def test_commands_survive_encoding_and_decoding(
     header: tuple[int, int, int], key: bytes, value: bytes, condition: tuple[int, Any]
 ) -> None:
     """Every operation, at every number and byte string that is allowed."""
@@ -170,7 +170,7 @@ def test_maps_and_extension_types_are_refused_in_every_field(foreign: Any) -> No
         (commands.cas(1, 1, 0, b"k", b"v", EXPECT_VALUE, b"o" * 17), "operand has 17 bytes: at most 16"),
     ],
 )
-def test_what_exceeds_a_limit_is_too_large(command: bytes, complaint: str) -> None:
+def test_a_command_over_a_limit_is_refused_as_too_large(command: bytes, complaint: str) -> None:
     """H4: by one byte; the message says how large it was and how large it may be."""
     with pytest.raises(CommandTooLarge, match=complaint):
         admit(command, LIMITS)

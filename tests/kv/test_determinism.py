@@ -110,7 +110,7 @@ def test_the_contents_count_beside_the_log() -> None:
     assert good.machine.digest() != bad.machine.digest()
 
 
-def test_what_the_digest_covers() -> None:
+def test_different_logs_have_different_digests() -> None:
     """Time, an empty slot, another value, another order, a session, a reply: each changes it."""
     put_a, put_b = commands.put(1, 1, 0, b"a", b"1"), commands.put(1, 2, 0, b"b", b"1")
     logs = [

@@ -138,7 +138,7 @@ def test_a_snapshot_knows_when_keys_expire() -> None:
         ops.put_with(b"k", b"", 0, 128),
     ],
 )
-def test_what_makes_no_sense_never_enters_the_log(operation: ops.Operation) -> None:
+def test_an_invalid_expiry_operation_is_not_admitted_to_the_log(operation: ops.Operation) -> None:
     with pytest.raises(BadCommand):
         admit(commands.write(1, 1, 0, operation), KvLimits())
 

@@ -48,7 +48,7 @@ def is_free_compare(target: int, relation: int) -> bool:
     return False
 
 
-def test_whatever_the_first_release_does_not_know_names_what_it_takes() -> None:
+def test_every_operation_newer_than_the_first_release_names_its_feature() -> None:
     """Without a name it would end every node that is not upgraded yet.
 
     A new relation of compares is a new target: what exists keeps its meaning.

@@ -172,7 +172,7 @@ class Life:
         return machine
 
 
-def test_whatever_passes_the_gate_is_applied_and_survives_a_restart() -> None:
+def test_every_admitted_command_is_applied_and_survives_a_restart() -> None:
     """P35: nothing raises, at the limits of every field and beyond; the others' applying comes to the same state."""
     refused: Counter[str] = Counter()
     for seed in range(25):

@@ -144,7 +144,7 @@ def test_a_watch_of_the_future_hears_nothing_yet() -> None:
 # Compaction
 
 
-def test_what_is_compacted_is_refused_by_name() -> None:
+def test_reading_a_compacted_revision_fails_and_names_the_oldest_revision() -> None:
     """P29: the error says from where on the history is there; the present never goes away."""
     d = Driver()
     for value in (b"1", b"2", b"3", b"4"):
@@ -252,7 +252,7 @@ def test_revisions_without_events_count_as_well() -> None:
     assert 28 <= d.machine.revision - d.machine.compacted_revision <= 32
 
 
-def test_what_is_forgotten_leaves_nothing_behind() -> None:
+def test_tombstones_are_freed_when_they_leave_the_history() -> None:
     """Keys deleted long ago cost no memory."""
     d = Driver(KvLimits(history_events_max=32))
     for number in range(200):

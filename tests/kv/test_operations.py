@@ -54,7 +54,7 @@ singles = (
 )
 
 
-def test_whoever_adds_an_operation_learns_what_else_has_to_know_it() -> None:
+def test_every_operation_is_known_to_the_schema_the_model_the_clients_and_the_cli() -> None:
     steps = [kind for op, kind in OPERATIONS.items() if op not in (commands.CAS, TXN)]
     calls = [kind.name.replace(" ", "_") for kind in steps if kind.op not in (PUT_WITH, ops.INCR_WITH)]
     lacking = {
@@ -97,7 +97,7 @@ def correct_requests(draw: st.DrawFn) -> bytes:
 
 @settings(deadline=None)
 @given(headers(), writes, st.lists(st.integers(1, NUMBER_MAX), min_size=1, max_size=9), numbers)
-def test_what_is_encoded_is_decoded(
+def test_operations_survive_encoding_and_decoding(
     header: tuple[int, int, int], operation: ops.Operation, leases: list[int], number: int
 ) -> None:
     """Every operation, every number and byte string that is allowed."""

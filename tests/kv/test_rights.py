@@ -152,7 +152,7 @@ def test_the_right_to_take_backups_waits_for_all_members() -> None:
     assert needed[0] <= FEATURES
 
 
-def test_who_takes_backups_cannot_sign_tokens_of_others() -> None:
+def test_a_snapshot_for_a_backup_omits_the_token_secrets() -> None:
     machine, secret = Machine(LIMITS), bytes(range(32))
     Client(machine).govern((SET_USER, "root", b"verifier", secret))
     found = {form: secret in b"".join(machine.snapshot(form)) for form in Form}

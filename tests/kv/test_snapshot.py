@@ -123,7 +123,7 @@ def pieces_of_two_keys() -> list[bytes]:
         (lambda pieces: [], "truncated after 0 records"),
     ],
 )
-def test_what_is_no_whole_state_is_refused(spoil: object, complaint: str) -> None:
+def test_an_incomplete_or_damaged_snapshot_is_refused(spoil: object, complaint: str) -> None:
     with pytest.raises(BadSnapshot, match=complaint):
         restored(spoil(pieces_of_two_keys()), KvLimits())
 
@@ -148,7 +148,7 @@ def proven(pieces: list[bytes]) -> None:
 
 
 @pytest.mark.parametrize("seed", range(10, 20))
-def test_what_a_start_would_refuse_is_no_proof_of_a_state(seed: int) -> None:
+def test_verifying_a_snapshot_detects_a_changed_or_missing_piece(seed: int) -> None:
     """P15: also if it has all its pieces: the journal would forget what is missing."""
     machine = Machine(LIMITS)
     for slot, value in enumerate(random_log(seed) if seed % 2 else governed_log(seed), 1):

@@ -215,7 +215,7 @@ def test_a_key_deleted_and_created_within_a_transaction_begins_anew(d: Driver) -
     assert d.changes(4) == [(4, ((b"a", (b"new", 4, 4, 1, 0), (b"m", 1, 3, 2, 0)),))]
 
 
-def test_what_leaves_no_key_behind_is_still_a_revision(d: Driver) -> None:
+def test_a_transaction_that_puts_and_deletes_a_key_uses_a_revision(d: Driver) -> None:
     """Its number was seen by the operations after it, so it is never used again (P28)."""
     reply = d.do(ops.txn([], [ops.put(b"t", b"x"), ops.get(b"t"), ops.delete(b"t")]))
     assert reply[1] == 4
@@ -480,7 +480,7 @@ def test_keys_and_values_are_bounded_wherever_they_stand() -> None:
         admit(encoded(ops.txn([], [ops.put(b"k", b"v" * 6)] * 20)), limits)
 
 
-def test_what_was_written_under_larger_limits_is_applied_under_smaller_ones() -> None:
+def test_a_logged_command_is_applied_even_if_it_exceeds_the_current_limits() -> None:
     """P26: limits at the door do not rule the log."""
     d = Driver(KvLimits(key_bytes_max=1, value_bytes_max=1, command_bytes_max=1, txn_operations_max=1, txn_depth_max=1))
     big = ops.txn([], [ops.txn([], [ops.put(b"key-%d" % number, b"value")]) for number in range(9)])

@@ -11,7 +11,7 @@ from paxoskv.net.addresses import why_no_address
     "address",
     ["127.0.0.1:7401", "[::1]:7401", "[fe80::1%eth0]:7401", "db-1.example:1", "my_host:65535", "bücher.example:7401"],
 )
-def test_what_can_be_dialled_is_an_address(address: str) -> None:
+def test_a_valid_address_is_accepted(address: str) -> None:
     assert why_no_address(address) is None
 
 
@@ -33,7 +33,7 @@ def test_what_can_be_dialled_is_an_address(address: str) -> None:
         ("a." * 200 + "a:7401", "at most 253 characters"),
     ],
 )
-def test_what_cannot_is_told_why(address: str, complaint: str) -> None:
+def test_an_invalid_address_is_refused_with_the_reason(address: str, complaint: str) -> None:
     """Copied text brings characters that no terminal shows."""
     with pytest.raises(ValueError, match=complaint):
         raise ValueError(why_no_address(address) or "")

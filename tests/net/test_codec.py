@@ -139,7 +139,7 @@ def test_numbers_have_63_bits() -> None:
         codec.decode(protocol.encode(8, (1, 1), 0, 1))
 
 
-def test_what_stands_in_a_payload_has_exactly_its_type() -> None:
+def test_a_payload_field_of_the_wrong_type_is_refused() -> None:
     """P43."""
     for check, wrong in (
         (checks.blob, "text"),

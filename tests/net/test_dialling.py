@@ -173,14 +173,16 @@ async def test_a_step_gets_more_time_after_each_failure() -> None:
     await dialler.step("no answer", asyncio.sleep(3 * dialling.PATIENCE_S_MIN))
 
 
-async def test_what_cannot_be_a_name_is_an_ordinary_failure(port: int) -> None:
+async def test_an_invalid_host_name_raises_os_error(port: int) -> None:
     """Anything else would end the node that dials it."""
     for name in ("\u200e127.0.0.1", "a..test", "x" * 80 + ".test"):
         with pytest.raises(OSError, match="cannot be the name of a host"):
             await reach(Dialler(name, port))
 
 
-async def test_nobody_is_connected_to_itself(ports: PortLease, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_socket_that_connects_to_itself_counts_as_refused(
+    ports: PortLease, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """With no listener, the system may pick the dialled port as our own, and connect the socket to itself."""
     (free,) = ports.take(1)
 
@@ -195,7 +197,7 @@ async def test_nobody_is_connected_to_itself(ports: PortLease, monkeypatch: pyte
         await reach(Dialler(LOOPBACK, free))
 
 
-async def test_where_a_node_listens_is_looked_up_beside_the_event_loop(names: NameServer, ports: PortLease) -> None:
+async def test_resolving_the_listen_address_does_not_block_the_event_loop(names: NameServer, ports: PortLease) -> None:
     """Else it would hear SIGTERM only when the name server has answered."""
     names.addresses["n1.test"], names.is_slow = [LOOPBACK], True
     binding = asyncio.create_task(bind(f"n1.test:{ports.take(1)[0]}", "peers"))

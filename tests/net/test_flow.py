@@ -114,7 +114,7 @@ def test_a_small_flow_says_nothing_of_what_the_link_carries() -> None:
     assert window.size == WINDOW_BYTES_START
 
 
-def test_what_waits_is_bounded_by_what_the_link_carries_with_one_parcel_beyond() -> None:
+def test_a_lane_queues_at_most_its_bandwidth_limit_plus_one_parcel() -> None:
     pipe = Pipe(1e6)
     assert pipe.lane.has_room()
     pipe.lane.send(cut(bytes(MIB)))
@@ -208,7 +208,7 @@ def test_a_payload_that_begins_where_another_broke_off_is_lost() -> None:
 @pytest.mark.parametrize(
     "piece", [(0, 0, b""), (0, 4, b""), (3, 4, b"ab"), (0, PEER_FRAME_BYTES_MAX + 1, b"a"), (1 << 62, 1 << 62, b"a")]
 )
-def test_what_is_no_piece_is_refused(piece: tuple[int, int, bytes]) -> None:
+def test_a_malformed_piece_is_refused(piece: tuple[int, int, bytes]) -> None:
     """H1."""
     with pytest.raises(ProtocolError, match="no piece"):
         Pieces().add(7, *piece)

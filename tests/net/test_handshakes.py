@@ -133,7 +133,7 @@ async def test_a_hello_may_come_in_parts(port: Port, connect: Callable[[], socke
     assert head == b"\x16", "the handshake goes on"
 
 
-async def test_who_says_nothing_makes_room_for_others(
+async def test_the_oldest_silent_connections_are_closed_at_the_limit(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(handshakes, "SILENT_MAX", 3)
@@ -168,7 +168,7 @@ async def test_without_file_descriptors_who_says_nothing_makes_room(
 
 
 @pytest.mark.linux
-async def test_who_has_left_is_not_answered(
+async def test_a_closed_connection_gets_no_handshake(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Clients that wait too long try elsewhere. Answering them would delay those that still wait."""

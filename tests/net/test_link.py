@@ -211,7 +211,7 @@ async def test_a_peer_that_we_do_not_want_is_not_spoken_to(link: PeerLink, owner
     [b"HTTP/1.1 400 Bad Request\r\n\r\n", frame(protocol.encode("paxoskv", 1)), frame(b"\xc0"), b"\xff" * 100],
     ids=["http", "client port", "nil", "noise"],
 )
-async def test_what_does_not_greet_like_a_peer_is_left_and_tried_again(
+async def test_a_link_redials_after_an_invalid_greeting(
     link: PeerLink, owner: Owner, peer: Peer, greeting: bytes
 ) -> None:
     peer.greeting = greeting

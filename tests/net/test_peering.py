@@ -104,7 +104,7 @@ def test_a_peer_that_dialled_the_client_port_hears_what_that_port_says() -> None
         decode_hello(protocol.encode(protocol.MAGIC, 0, "this is the port for clients"))
 
 
-def test_what_a_later_version_appends_to_a_card_is_ignored() -> None:
+def test_extra_fields_at_the_end_of_a_hello_are_ignored() -> None:
     """Nodes are upgraded one by one (P35)."""
     assert decode_hello(protocol.encode(*FIELDS, "", "more", [1])) == HELLO
 

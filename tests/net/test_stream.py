@@ -171,7 +171,7 @@ async def test_an_error_once_the_node_was_entered_is_not_survived(house: House, 
     ],
     ids=["0", "2 GiB", "4 GiB", "damaged", "before the hello"],
 )
-async def test_what_is_not_a_frame_ends_it_too(house: House, raw: bytes, reason: str) -> None:
+async def test_a_malformed_frame_closes_the_stream(house: House, raw: bytes, reason: str) -> None:
     wire, listener = await house.pair()
     wire.write(raw)
     ((_, told),) = await wire.until_closed()
@@ -187,7 +187,7 @@ async def test_after_the_hello_larger_frames_pass(house: House) -> None:
     await eventually(lambda: listener.got)
 
 
-async def test_who_says_nothing_is_told_so_in_time(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_incomplete_hello_times_out(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also one that sends a byte now and then: only a whole greeting counts (H5)."""
     monkeypatch.setattr(stream, "HELLO_TIMEOUT_S", 0.1)
     house.wires.append(wire := await Wire.dial(house.port))

@@ -157,7 +157,7 @@ async def test_a_port_that_is_taken_between_the_check_and_the_start_is_named(
         (socket.gaierror(socket.EAI_NONAME, "unknown"), NOT_YET, "Name an address of this machine"),
     ],
 )
-def test_what_may_pass_by_itself_is_told_from_what_has_to_be_changed(error: OSError, code: int, remedy: str) -> None:
+def test_a_listen_error_has_an_exit_code_and_a_remedy_for_its_cause(error: OSError, code: int, remedy: str) -> None:
     """At boot, addresses and names come after the node."""
     failure = cannot_listen("db1:7301", "clients", error)
     assert failure.code == code

@@ -21,7 +21,7 @@ def test_terms_are_totally_ordered() -> None:
     assert all(low < high for low, high in pairwise(order))
 
 
-def test_whoever_proposes_with_a_term_is_the_leader_of_that_term() -> None:
+def test_each_ballot_belongs_to_exactly_one_leader() -> None:
     """ "Whenever a Proposer proposes with a term number ... it is the leader for that term." """
     c = Cluster()
     seen = set()

@@ -202,7 +202,7 @@ def restarted(*proposals: Accept | AcceptAgain) -> tuple[Acceptor, Effects]:
 RECORDS = ((3, Vote(LOW, b"c")), (4, Vote(LOW, b"d")))
 
 
-def test_what_has_left_memory_is_read_back_and_compared() -> None:
+def test_an_evicted_vote_is_read_back_and_compared_before_accepting() -> None:
     """We say no yes to a value that we have not compared."""
     acceptor, out = restarted(Accept(HIGH, 3, b"c", 0), AcceptAgain(HIGH, 4, LOW, 0))
     assert out == Effects(load=[Load(1, 3, 4), Load(1, 4, 4)])

@@ -144,7 +144,7 @@ def test_a_damaged_record_counts_for_the_ballot_but_not_for_its_slot() -> None:
 
 
 @pytest.mark.parametrize(("nodes", "sound"), [(1, 1), (2, 1), (3, 2), (4, 2), (5, 3), (6, 3)])
-def test_how_many_sound_reports_a_slot_takes(nodes: int, sound: int) -> None:
+def test_recovering_a_slot_needs_enough_undamaged_reports_to_meet_every_quorum(nodes: int, sound: int) -> None:
     """P5: as many as meet every choice. All nodes promise; all but `sound` lost what they had in slot 1."""
     for enough in (False, True):
         one, trusted = candidate(nodes), sound if enough else sound - 1

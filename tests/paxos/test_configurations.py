@@ -30,7 +30,7 @@ def test_a_change_rules_from_alpha_slots_after_its_own_on(alpha: int, log: list[
         assert applied_slot < open_to <= applied_slot + alpha
 
 
-def test_who_speaks_to_whom() -> None:
+def test_the_peers_of_a_node_are_all_other_voters_and_learners() -> None:
     one = Configuration(1, FOUNDING, (4, 5))
     assert one.peers_of(2) == (1, 3, 4, 5)
     assert one.peers_of(5) == (1, 2, 3, 4)

@@ -160,7 +160,7 @@ def test_while_too_few_have_answered_all_are_asked_for_reads() -> None:
     assert asked(one, 2) == [2, 3, 4, 5]
 
 
-def test_who_answered_first_among_the_former_members_is_not_asked_for_reads() -> None:
+def test_the_fastest_peer_is_forgotten_for_reads_when_the_members_change() -> None:
     """P17: its answer counts no more, and nobody else would be asked before the next heartbeat."""
     one = connectivity()
     one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())))
@@ -179,7 +179,7 @@ def test_one_of_two_that_it_takes_makes_no_quorum() -> None:
     assert one.reaches(2, T0)
 
 
-def test_who_is_gone_or_no_member_is_not_asked_for_reads() -> None:
+def test_reads_are_not_confirmed_with_dead_peers_or_non_members() -> None:
     one = connectivity()
     one.on_members((2, 3, 4), (1, 2, 3))
     number = one.begin_round(MINE, 0, 1, T0, Effects())
@@ -191,7 +191,7 @@ def test_who_is_gone_or_no_member_is_not_asked_for_reads() -> None:
     assert one.is_due(T0), "what node 2 owes, others are asked for at once"
 
 
-def test_who_is_no_member_proves_a_link_and_no_quorum() -> None:
+def test_an_ack_from_a_non_member_proves_a_link_but_not_a_quorum() -> None:
     """P17: learners, and who is not a member any more."""
     one = connectivity()
     one.on_members((2, 3, 4), (1, 2, 5))

@@ -56,7 +56,7 @@ def test_a_full_disk_is_stalled_whatever_it_still_writes() -> None:
     assert not disk.is_stalled(10.1)
 
 
-def test_what_the_journal_was_told_is_known_when_it_is_durable() -> None:
+def test_a_finished_write_reports_the_highest_durable_commit_slot() -> None:
     """A vote's row says up to where slots were chosen; of several that are durable the highest counts."""
     disk = DiskProgress(TIMEOUT_S)
     ballot = Ballot(1, 1)

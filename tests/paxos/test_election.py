@@ -21,7 +21,7 @@ def election(nodes: int = 3, seed: int = 1) -> Election:
     return Election(1, Quorums.of(range(1, nodes + 1)), TIMING, Random(seed), T0)
 
 
-def test_nobody_asks_in_the_first_moment() -> None:
+def test_a_new_node_waits_before_it_asks_for_consent() -> None:
     """A node that has just started listens first, for a random time."""
     one = election()
     assert not one.may_ask(T0)
@@ -160,7 +160,7 @@ def test_hearing_a_new_leader_ends_the_memory_of_losses() -> None:
     assert one.may_ask(T0 + LONG_S + TIMING.heartbeat_s)
 
 
-def test_whoever_promised_another_candidate_leaves_it_the_time_to_win() -> None:
+def test_a_node_that_promised_another_candidate_waits_one_election_timeout() -> None:
     """P19."""
     one = election()
     attempt = one.ask(T0)

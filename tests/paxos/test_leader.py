@@ -222,7 +222,7 @@ def test_a_new_value_travels_whole_once_and_is_named_when_it_is_repeated() -> No
 
 
 @pytest.mark.parametrize("lacks", [Lacks(OTHER, 2), Lacks(MINE, 3)])
-def test_who_lacks_a_value_of_another_leadership_or_one_not_in_flight_gets_nothing(lacks: Lacks) -> None:
+def test_a_request_for_a_value_of_another_ballot_or_not_in_flight_is_ignored(lacks: Lacks) -> None:
     """P11."""
     stage = Stage()
     stage.pump()

@@ -85,7 +85,7 @@ def test_one_question_at_a_time_repeated_when_the_answer_is_overdue() -> None:
     assert out.send_now[1:] == [Envelope(LEADER, CatchUp(1, 7))]
 
 
-def test_nobody_is_asked_for_what_it_does_not_know() -> None:
+def test_a_peer_is_not_asked_for_slots_that_it_does_not_know() -> None:
     learner, _ = chosen(3)
     out = Effects()
     learner.note(PEER, 3)
@@ -262,7 +262,7 @@ def test_our_journal_is_asked_again_when_its_answer_is_overdue() -> None:
     assert out == Effects(load=[Load(NODE, 3, 5)])
 
 
-def test_nobody_is_taught_what_we_know_to_be_chosen_and_cannot_read() -> None:
+def test_a_catch_up_request_for_damaged_slots_gets_no_answer() -> None:
     """P5: slots 2 to 5 are chosen, and our journal has to be repaired before we can tell of any."""
     learner, _ = damaged([2], 5)
     out = Effects()

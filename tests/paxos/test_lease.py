@@ -68,7 +68,7 @@ def test_an_acknowledgement_that_holds_nothing_for_us_is_not_counted(message: He
 
 
 @pytest.mark.parametrize(("phase2", "needed"), [(2, 1), (3, 2), (4, 3), (5, 4)])
-def test_those_who_acknowledge_meet_every_quorum_that_could_elect_another(phase2: int, needed: int) -> None:
+def test_a_lease_needs_acks_that_intersect_every_election_quorum(phase2: int, needed: int) -> None:
     """Flexible quorums: the lease lasts as long as the one of them that acknowledged the oldest round allows."""
     one = lease(5, phase2)
     for count, peer in enumerate(range(2, 2 + needed), 1):

@@ -99,7 +99,7 @@ def test_the_tail_is_bounded_in_bytes_but_keeps_the_last_slot(monkeypatch: pytes
     assert sorted(log.votes) == [7]
 
 
-def test_what_the_journal_does_not_know_to_be_chosen_stays_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chosen_slots_stay_in_memory_until_the_journal_records_them_as_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
     """P15: a laggard that nobody can tell would be left behind until the next write, however long that takes.
 
     A vote's row tells what was chosen before it, so the last slots of a burst are chosen and the journal knows nothing.
@@ -163,7 +163,7 @@ def test_a_log_with_damage_in_its_chosen_part_knows_what_its_journal_still_tells
     assert log.is_repairing
 
 
-def test_what_was_voted_for_anew_in_a_known_slot_is_in_memory_and_no_open_vote() -> None:
+def test_a_new_vote_in_a_known_slot_stays_in_memory_and_is_not_open() -> None:
     """P5: of slots up to known_slot a promise says nothing, and the journal is not asked for them."""
     log = Log(3, {}, [4, 5, 6], 0, known_slot=7)
     assert log.lost_to(4) == 6
@@ -225,7 +225,7 @@ def test_a_full_disk_leaves_no_room_for_any_vote() -> None:
 # States instead of votes (P15)
 
 
-def test_what_a_state_holds_may_leave_the_journal_and_stays_in_memory() -> None:
+def test_trimmed_slots_are_still_served_from_memory() -> None:
     log = chosen_log(5)
     log.trim(3)
     log.trim(2)

@@ -34,14 +34,14 @@ def mender(monkeypatch: pytest.MonkeyPatch) -> Mender:
     return Mender(1, log, learner, Timing(), Quorums.of([1, 2, 3]))
 
 
-def test_what_memory_holds_is_written_again(mender: Mender) -> None:
+def test_a_damaged_slot_is_rewritten_from_memory(mender: Mender) -> None:
     out = Effects()
     mender.on_damaged([8, 9], 10.0, out)
     assert out == Effects(persist=[SaveVote(8, Vote(B1, b"v8"), 8), SaveVote(9, Vote(B1, b"v9"), 8)])
     assert mender.wanted == []
 
 
-def test_what_left_memory_is_asked_of_one_peer_after_the_other(mender: Mender) -> None:
+def test_an_evicted_damaged_slot_is_requested_from_each_peer_in_turn(mender: Mender) -> None:
     out = Effects()
     mender.on_damaged([2, 3, 5], 10.0, out)
     for late in (0.5, 1.1, 2.2):
@@ -79,7 +79,7 @@ def untaught(mender: Mender, *slots: int) -> Effects:
     return out
 
 
-def test_who_knows_of_no_choice_is_asked_for_its_vote_until_somebody_knows(mender: Mender) -> None:
+def test_peers_are_asked_for_their_votes_until_one_knows_the_chosen_value(mender: Mender) -> None:
     assert untaught(mender, 5) == Effects(send_now=[Envelope(peer, Recall(5)) for peer in (2, 3)])
     mender.on_recalled(3, Recalled(5, ()), Effects())
     out = Effects()
@@ -125,7 +125,7 @@ def test_the_last_chosen_slot_is_mended_though_nothing_of_it_is_in_memory() -> N
     assert (mender.wanted, log.faulty) == ([4], [])
 
 
-def test_what_is_trimmed_is_asked_of_nobody(mender: Mender) -> None:
+def test_a_trimmed_slot_is_not_repaired(mender: Mender) -> None:
     """P15: perhaps no peer has it any more, and nobody needs it."""
     mender.on_damaged([2, 3, 5], 10.0, Effects())
     mender._log.trim(3)
@@ -135,7 +135,7 @@ def test_what_is_trimmed_is_asked_of_nobody(mender: Mender) -> None:
     assert mender.wanted == [5]
 
 
-def test_who_decides_today_is_not_asked_for_votes_of_before(mender: Mender) -> None:
+def test_current_members_are_not_asked_for_votes_in_slots_of_earlier_members(mender: Mender) -> None:
     """P17: somebody who voted for the choice need not be among them."""
     for peer in (2, 3):
         mender._learner.note(peer, 5)

@@ -37,7 +37,7 @@ def test_a_round_may_jump_so_far_and_no_further() -> None:
 
 
 @pytest.mark.parametrize(("commit", "known"), [(0, 0), (7, 7), (3, 7)])
-def test_whatever_an_acceptor_has_room_for_may_be_promised(commit: Slot, known: Slot) -> None:
+def test_a_promise_is_plausible_for_every_slot_that_an_acceptor_has_room_for(commit: Slot, known: Slot) -> None:
     """Else the promise of an honest node would cost it its connection, again and again."""
     last = known + SLOT_AHEAD_MAX
     log = Log(commit, {}, [commit + 1] if commit < known else [], 0, known)

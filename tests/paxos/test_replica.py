@@ -271,7 +271,7 @@ def test_an_ack_that_tells_of_a_higher_promise_deposes() -> None:
     assert role_of(one) is Role.FOLLOWER
 
 
-def test_whoever_promised_another_candidate_does_not_ask_at_once() -> None:
+def test_a_node_that_promised_another_candidate_does_not_ask_for_consent_at_once() -> None:
     """P19."""
     one = replica()
     reach(one, NOW, 2)

@@ -243,7 +243,7 @@ def test_a_higher_promise_of_the_same_round_deposes(role: str, kind: str) -> Non
     assert one.role.value == "follower"
 
 
-def test_who_is_stood_back_for_is_the_candidate_that_was_promised() -> None:
+def test_a_node_defers_only_to_the_candidate_that_it_promised() -> None:
     """P46: the loser of a duel holds nobody up."""
     one = replica(promised=MID)
     for node, ballot in ((1, LOW), (3, HIGH)):

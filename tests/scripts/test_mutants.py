@@ -250,7 +250,7 @@ def test_no_mutant_is_begun_after_the_time_is_up(repository: Path) -> None:
     ("new", "status", "test"),
     [("5", KILLED, "tests/paxos/test_wide.py::test_wide"), ("b + a", SURVIVED, "")],
 )
-def test_what_its_own_tests_do_not_see_others_may(
+def test_a_mutant_that_survives_its_own_tests_is_tried_against_the_others(
     repository: Path, tmp_path: Path, new: str, status: str, test: str
 ) -> None:
     verdict = judge(Workplace(repository, tmp_path / "place"), mutant("one", new), LIMITS)

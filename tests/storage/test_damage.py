@@ -85,7 +85,7 @@ async def test_a_missing_chosen_vote_is_faulty(directory: Path) -> None:
             await journal.load(2, 2, 1 << 20)
 
 
-async def test_what_vanished_together_with_a_chosen_vote_is_faulty_too(directory: Path) -> None:
+async def test_open_slots_lost_together_with_a_chosen_vote_are_faulty_too(directory: Path) -> None:
     """Slots 4 and 5 are open and could pass for slots without a vote. But the damage that removed 3 removed them."""
     tamper(directory, "DELETE FROM votes WHERE slot IN (3, 4, 5)")
     async with opened(directory) as journal:

@@ -230,7 +230,7 @@ def make_unreachable(directory: Path) -> None:
         (make_unreachable, JournalFailed, "Check the disk"),
     ],
 )
-async def test_whatever_became_of_the_journal_is_told_as_an_error_of_the_storage(
+async def test_a_journal_file_that_changes_underneath_raises_a_storage_error(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     change: Callable[[Path], None],

@@ -115,7 +115,7 @@ async def test_a_lost_page_costs_the_rows_on_it_alone(tmp_path: Path) -> None:
     assert len(lost) < 20
 
 
-async def test_what_follows_a_damaged_frame_of_the_log_is_read(tmp_path: Path) -> None:
+async def test_commits_after_a_damaged_wal_frame_are_salvaged(tmp_path: Path) -> None:
     """SQLite would drop every commit from there on."""
     directory, copy = tmp_path / "node", tmp_path / "copy"
     copy.mkdir()

@@ -42,7 +42,7 @@ def votes(*slots: int) -> list[Write]:
     return [vote(slot, b"%d" % slot, commit_slot=slot - 1) for slot in slots]
 
 
-async def test_what_was_trimmed_is_gone_and_the_rest_continues_it(
+async def test_trimmed_slots_are_gone_and_later_slots_are_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "TRIM_ROWS_MAX", 2)
@@ -171,7 +171,7 @@ async def test_votes_of_before_a_state_are_never_told_as_chosen(tmp_path: Path) 
         assert await journal.load(6, 9, 1_000) == []
 
 
-async def test_who_writes_and_who_trims_never_take_a_later_compaction_back(tmp_path: Path) -> None:
+async def test_concurrent_writes_and_trims_never_lower_the_compacted_slot(tmp_path: Path) -> None:
     async with opened(tmp_path) as journal:
         await journal.write(votes(*range(1, 9)))
         await asyncio.gather(journal.trim(7), journal.write([SaveCompaction(4)]), journal.trim(5))

@@ -48,7 +48,7 @@ async def test_a_ticket_comes_back_when_its_records_are_durable(
     assert await slots_in(tmp_path) == {1}
 
 
-async def test_what_arrives_during_a_commit_is_the_next_transaction(
+async def test_writes_that_arrive_during_a_commit_share_the_next_transaction(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Group commit: one report for all of them, under the last ticket."""
@@ -68,7 +68,7 @@ async def test_what_arrives_during_a_commit_is_the_next_transaction(
     assert await slots_in(tmp_path) == {1, 2, 3, 4, 5}
 
 
-async def test_what_was_submitted_is_written_before_the_end(tmp_path: Path) -> None:
+async def test_submitted_writes_are_committed_before_closing(tmp_path: Path) -> None:
     """P37."""
     async with writing(tmp_path) as (writer, reports):
         for ticket in range(1, 9):
@@ -136,7 +136,7 @@ async def test_a_full_disk_does_not_hold_up_the_end_and_is_not_reported(
     assert reports.tickets == []
 
 
-async def test_what_a_full_disk_did_not_take_at_the_end_is_not_reported_with_what_came_after_it(
+async def test_a_write_lost_to_a_full_disk_at_close_is_not_covered_by_a_later_ticket(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P1: a ticket covers all earlier ones. The second unit would fit, because the reserve was released."""
@@ -234,7 +234,7 @@ async def test_a_lull_is_told_once() -> None:
     await eventually(lambda: len(told) == 2)
 
 
-async def test_what_happens_meanwhile_puts_it_off() -> None:
+async def test_activity_postpones_the_idle_timer() -> None:
     """A check that finds activity schedules another one. This test looks between the first and the second."""
     told: list[bool] = []
     lull = IdleTimer(LULL_S, lambda: told.append(True))

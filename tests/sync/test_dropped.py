@@ -90,7 +90,7 @@ os._exit(0)
 
 
 @pytest.mark.parametrize("end", ENDS.values(), ids=ENDS)
-def test_what_a_process_holds_at_its_end_is_given_back(node: FakeNode, end: str) -> None:
+def test_held_leases_are_revoked_at_process_exit(node: FakeNode, end: str) -> None:
     """Nobody else leads meanwhile, and the store would keep the lease for its whole time."""
     command = [sys.executable, "-c", HOLDING + end, node.endpoint]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)

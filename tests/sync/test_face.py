@@ -60,7 +60,7 @@ def test_every_call_has_the_arguments_and_the_text_of_the_asyncio_one(name: str)
 
 
 @pytest.mark.parametrize("name", PARTS + RECIPES)
-def test_what_a_client_makes_has_every_name_of_the_asyncio_one_with_its_arguments(name: str) -> None:
+def test_blocking_classes_have_the_methods_and_arguments_of_the_asyncio_ones(name: str) -> None:
     ours, theirs = getattr(sync, name), getattr(aio, name)
     assert public(ours).keys() == public(theirs).keys()
     for attribute, call in public(theirs).items():
@@ -82,7 +82,7 @@ def test_recipes_are_made_with_the_same_arguments(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["connect", "node_status"])
-def test_what_makes_clients_has_the_same_arguments(name: str) -> None:
+def test_blocking_connect_functions_have_the_arguments_of_the_asyncio_ones(name: str) -> None:
     assert parameters(getattr(sync, name)) == parameters(getattr(aio, name))
 
 

@@ -180,7 +180,7 @@ GAINS: dict[str, Callable[[sync.Client], Callable[[], object]]] = {
 
 
 @pytest.mark.parametrize("gain", GAINS)
-def test_what_is_got_at_the_moment_of_an_interrupt_is_given_back(
+def test_a_lease_acquired_at_the_moment_of_an_interrupt_is_revoked(
     node: FakeNode, too_late: Callable[[], None], gain: str
 ) -> None:
     """Nobody has it, so nobody could release it, and the client would renew its lease for ever."""

@@ -85,7 +85,7 @@ def test_a_watch_is_a_loop(kv: sync.Client, node: FakeNode) -> None:
         closed.next()
 
 
-def test_what_is_listened_to_is_told_from_the_call_on(kv: sync.Client) -> None:
+def test_event_iterators_start_at_the_call_and_not_at_the_first_next(kv: sync.Client) -> None:
     """A loop that begins later, or on another thread, misses nothing."""
     with sync.Cache(kv, "a") as cache:
         told = [iter(kv.watch("a")), cache.changes()]
@@ -95,7 +95,7 @@ def test_what_is_listened_to_is_told_from_the_call_on(kv: sync.Client) -> None:
         assert next(batches).revision == 1
 
 
-def test_what_is_there_and_what_comes(kv: sync.Client) -> None:
+def test_observers_yield_the_current_state_and_then_the_changes(kv: sync.Client) -> None:
     seen, all_ = kv.observe("a"), kv.observe_range("a")
     assert (next(seen), next(all_)) == (None, {})
     with kv.watch_key("a") as events, kv.lease(600) as lease:

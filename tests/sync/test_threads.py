@@ -66,7 +66,7 @@ def loop_thread() -> LoopThread:
     return LoopThread("test")
 
 
-def test_what_runs_when_the_loop_is_stopped_may_end_by_itself(loop_thread: LoopThread) -> None:
+def test_a_running_call_may_finish_after_the_loop_is_stopped(loop_thread: LoopThread) -> None:
     began = threading.Event()
 
     async def work() -> str:
@@ -83,7 +83,7 @@ def test_what_runs_when_the_loop_is_stopped_may_end_by_itself(loop_thread: LoopT
         assert result.result() == "done"
 
 
-def test_what_does_not_end_by_itself_is_cancelled_and_its_outcome_unknown(
+def test_a_call_that_outlasts_the_stop_is_cancelled_with_an_unknown_outcome(
     loop_thread: LoopThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(thread_module, "LINGER_S", 0.01)

@@ -24,7 +24,7 @@ def public(thing: object) -> dict[str, object]:
     [(ClusterEngine, testing.Cluster, testing.AsyncCluster), (NodeEngine, testing.Node, testing.AsyncNode)],
     ids=["cluster", "node"],
 )
-def test_what_an_engine_can_do_its_faces_offer(engine: type, blocking: type, aio: type) -> None:
+def test_blocking_and_asyncio_fixtures_offer_every_call_of_the_engine(engine: type, blocking: type, aio: type) -> None:
     able = {name for name, value in public(engine).items() if inspect.iscoroutinefunction(value)} - LIFE
     assert able <= public(blocking).keys()
     assert public(blocking).keys() - {"aio"} == public(aio).keys()

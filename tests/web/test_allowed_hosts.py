@@ -23,7 +23,7 @@ REMOTE = AllowedHosts(["10.0.0.1"], is_local=False)
         "KV.example",
     ],
 )
-def test_whoever_means_this_node_is_answered(host: str) -> None:
+def test_a_host_header_that_names_this_node_is_accepted(host: str) -> None:
     assert LOCAL.refusal({"Host": host}) is None
 
 

@@ -78,6 +78,6 @@ def test_a_key_comes_back_as_it_left(key: bytes) -> None:
 
 
 @pytest.mark.parametrize("text", ["a", "é", "*" * 5])
-def test_what_is_no_id_is_refused(text: str) -> None:
+def test_a_malformed_id_is_refused(text: str) -> None:
     with pytest.raises(BadId):
         from_id(text)

@@ -43,7 +43,7 @@ def test_the_manual_has_every_metric_as_it_is() -> None:
 
 
 @pytest.mark.parametrize("file", ["alerts.yml", "dashboard.json"])
-def test_what_is_deployed_uses_metrics_that_exist(file: str) -> None:
+def test_deployment_files_use_only_metrics_that_exist(file: str) -> None:
     named = {re.sub(r"_bucket$", "", name) for name in re.findall(r"paxoskv_\w+", read(f"deploy/{file}"))}
     assert len(named) >= 10
     assert named <= {PREFIX + metric.name for metric in METRICS}
@@ -68,7 +68,7 @@ async def test_a_node_exposes_what_the_manual_says(tmp_path: Path, ports: PortLe
 
 
 @pytest.mark.usefixtures("unrepeated")
-async def test_what_happened_is_counted(tmp_path: Path, ports: PortLease) -> None:
+async def test_metrics_count_requests_keys_and_disk_writes(tmp_path: Path, ports: PortLease) -> None:
     config = config_in(tmp_path, ports)
     async with running(config) as visitor, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
         before = await samples(visitor)

@@ -66,7 +66,7 @@ async def test_folders_and_keys_can_be_sorted_by_their_bytes(stage: Stage) -> No
         await tab.sees("50.2 KB in 1 key", ".keys .folder")
 
 
-async def test_what_was_asked_first_does_not_replace_what_was_asked_last(stage: Stage) -> None:
+async def test_a_late_response_does_not_replace_a_newer_view(stage: Stage) -> None:
     await stage.kv.put_many({"slow/old": "", "quick/new": ""})
     async with stage.tab("#overview") as tab:
         await tab.sees("Members")
@@ -109,7 +109,7 @@ async def test_a_node_that_stands_still_is_not_well(stage: Stage) -> None:
         await tab.until("document.querySelector('#trouble').innerText === ''")
 
 
-async def test_what_changes_is_shown_in_its_place_also_after_a_restart(stage: Stage) -> None:
+async def test_changed_keys_update_in_place_even_after_a_node_restart(stage: Stage) -> None:
     await stage.kv.put_many({"live/a": "1", "live/b": "1", "live/c": "1"})
     async with stage.tab("#keys?prefix=live/") as tab:
         await stage.kv.put("live/b", "second")
@@ -191,7 +191,7 @@ async def test_a_login_survives_a_reload_holds_on_all_nodes_and_leaves_nothing(s
         await tab.sees("open", ".keys")
 
 
-async def test_who_holds_a_lock_and_since_when(stage: Stage) -> None:
+async def test_the_page_shows_the_holder_of_a_lock_and_since_when(stage: Stage) -> None:
     async def is_dated() -> bool:
         """A node does not know the time of a change that came while it stood still, so this may take another try."""
         async with paxoskv.Lock(stage.kv, "deploy", value="ana@build-7"):

@@ -94,7 +94,7 @@ async def test_typed_text_outlives_a_login_that_ends(stage: Stage) -> None:
         await tab.sees("typed", "#entry pre")
 
 
-async def test_what_others_write_is_shown_before_it_can_be_replaced(stage: Stage) -> None:
+async def test_a_concurrent_change_is_shown_before_it_can_be_overwritten(stage: Stage) -> None:
     await stage.kv.put("race/a", "1")
     async with stage.tab("#keys?prefix=race/", "ana") as tab:
         await tab.click(".keys a", "a")

@@ -161,7 +161,7 @@ async def test_a_key_that_expires_has_no_lease_and_its_past_tells_why_it_is_gone
     assert not (await ask("history", id=b"k"))["changes"][0]["has_expired"]
 
 
-async def test_how_long_leases_live_is_told_anew_without_a_revision(
+async def test_answers_with_remaining_lease_times_are_not_cached_by_revision(
     served: tuple[Visitor, paxoskv.Client, Ask],
 ) -> None:
     _, kv, ask = served
@@ -209,7 +209,7 @@ async def test_the_past_of_a_key_comes_in_pages_across_its_deletion(
         assert (await visitor.get(f"/page/{path}"))[0] == status, path
 
 
-async def test_who_holds_a_lock_and_since_when(served: tuple[Visitor, paxoskv.Client, Ask]) -> None:
+async def test_the_lock_list_has_holders_waiters_and_times(served: tuple[Visitor, paxoskv.Client, Ask]) -> None:
     _, kv, ask = served
     await eventually(lambda: _is_dated(ask), 20, "a look at the state")
     async with paxoskv.RWLock(kv, "files").read(), paxoskv.Election(kv, "boss", value="host7"):

@@ -121,7 +121,7 @@ async def test_nothing_can_be_written(tmp_path: Path, ports: PortLease) -> None:
                 assert response.status == 405
 
 
-async def test_what_is_no_http_ends_its_connection_alone(tmp_path: Path, ports: PortLease) -> None:
+async def test_invalid_http_closes_only_its_own_connection(tmp_path: Path, ports: PortLease) -> None:
     config = config_in(tmp_path, ports)
     async with running(config) as visitor:
         for nonsense in (b"\x00" * 100, b"GET / HTTP/9.9\r\n\r\n", b"GET /" + b"x" * 70_000, b"\x93\xa7paxoskv\x01"):
@@ -160,7 +160,7 @@ async def test_a_connection_too_many_is_closed(
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET / HT"])
-async def test_whoever_connects_and_says_nothing_is_sent_away(
+async def test_a_silent_connection_is_closed(
     sent: bytes, tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """aiohttp before 3.14.4 waits for ever: then as many as may connect keep everybody else out."""
@@ -250,7 +250,7 @@ async def test_with_tls_a_stranger_may_probe_and_no_more(
         assert (status, "https://" in text) == (400, True)
 
 
-async def test_whoever_stays_connected_keeps_no_node_from_ending(tmp_path: Path, ports: PortLease) -> None:
+async def test_an_open_connection_does_not_block_shutdown(tmp_path: Path, ports: PortLease) -> None:
     config = config_in(tmp_path, ports)
     async with running(config):
         reader, writer = await asyncio.open_connection(*str(config.http_address).split(":"))

@@ -64,7 +64,7 @@ def test_a_directory_of_a_node_that_was_killed_stays_as_it_is(call: Call, crashe
     assert picture(crashed) == before
 
 
-def test_what_a_lonely_survivor_has_becomes_a_backup(call: Call, crashed: Path, tmp_path: Path) -> None:
+def test_recover_makes_a_backup_from_a_single_surviving_node(call: Call, crashed: Path, tmp_path: Path) -> None:
     """Also the last put, which was acknowledged, although this node alone cannot know that."""
     before, path = picture(crashed), tmp_path / "backup"
     told = call("recover", str(crashed), str(path), "-o", "json").document
@@ -163,7 +163,7 @@ def test_the_best_of_what_is_left_is_recovered(
         assert (open_backup(path).facts.keys, found.document["missing"] is None) == (keys, not told)
 
 
-async def test_what_the_disk_cannot_read_at_the_end_of_the_log_may_be_missing(
+async def test_recover_warns_of_missing_slots_if_the_end_of_the_log_is_unreadable(
     crashed: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing in the log betrays that its last commit is gone."""
@@ -220,7 +220,9 @@ def test_a_backup_is_told_like_a_directory(call: Call, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "nothing", "file"])
-def test_what_is_neither_is_refused_in_a_line(call: Call, tmp_path: Path, name: str) -> None:
+def test_inspect_refuses_a_path_that_is_neither_backup_nor_data_directory(
+    call: Call, tmp_path: Path, name: str
+) -> None:
     (tmp_path / "file").write_text("hello")
     found = call("inspect", str(tmp_path / name))
     assert (found.code, found.err.count("\n")) == (2, 1)

@@ -87,7 +87,7 @@ async def test_nothing_is_written_to_a_closed_standard_output(shell: Shell, monk
     assert (outcome.code, "standard output is closed" in outcome.err) == (2, True)
 
 
-async def test_what_is_no_file_is_not_replaced(shell: Shell, folder: Path) -> None:
+async def test_export_does_not_replace_a_pipe(shell: Shell, folder: Path) -> None:
     """An export of root to /dev/null made a file of it, for everybody."""
     os.mkfifo("pipe")
     output = os.pipe()

@@ -50,7 +50,7 @@ async def test_a_write_whose_reader_has_left_is_not_called_a_failure(
 
 
 @pytest.mark.parametrize("arguments", [["delete", "k"], ["range", ""], ["get", "k"], ["--help"], ["--version"]])
-async def test_whatever_is_printed_may_go_unread(
+async def test_a_command_exits_quietly_if_its_output_pipe_is_closed(
     shell: Shell, spawn: Spawn, unread_pipe: int, arguments: list[str]
 ) -> None:
     shell.seed({b"k": b"v" * 100_000})

@@ -117,7 +117,7 @@ async def test_standard_input_is_read_no_further_than_a_frame_holds(
     assert shell.value(b"k") is None
 
 
-async def test_what_looks_like_an_option_is_a_value_after_two_dashes(shell: Shell) -> None:
+async def test_arguments_after_two_dashes_are_not_options(shell: Shell) -> None:
     assert (await shell("put", "--", "-k", "--o")).code == 0
     assert shell.value(b"-k") == b"--o"
 

@@ -104,7 +104,7 @@ async def test_a_signal_reaches_the_command_and_the_lock_is_released(
     assert is_free(shell)
 
 
-async def test_what_a_shell_has_started_does_not_outlive_the_lock(shell: Shell, spawn: Spawn) -> None:
+async def test_background_processes_of_a_command_end_before_the_lock_is_released(shell: Shell, spawn: Spawn) -> None:
     """The shell ends at once; the next holder must not find its work still going on."""
     locked = await spawn("lock", "jobs", *IN_THE_BACKGROUND)
     worker = int((await line(locked)).split()[0])
@@ -116,7 +116,9 @@ async def test_what_a_shell_has_started_does_not_outlive_the_lock(shell: Shell, 
 
 
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGQUIT, signal.SIGKILL])
-async def test_what_a_command_has_started_does_not_outlive_its_keeper(spawn: Spawn, number: signal.Signals) -> None:
+async def test_background_processes_of_a_command_end_when_the_lock_process_is_killed(
+    spawn: Spawn, number: signal.Signals
+) -> None:
     """A closed terminal, Ctrl-\\, or memory that has run out: the next holder must be the only one."""
     locked = await spawn("lock", "jobs", *IN_THE_BACKGROUND)
     worker = int((await line(locked)).split()[0])
@@ -353,12 +355,14 @@ async def test_a_lock_that_is_lost_ends_the_command(shell: Shell, spawn: Spawn) 
 
 
 @pytest.mark.parametrize(("command", "code"), [("no-such-command-at-all", NOT_FOUND), ("/", NOT_EXECUTABLE)])
-async def test_what_cannot_be_run_has_the_codes_of_a_shell(shell: Shell, spawn: Spawn, command: str, code: int) -> None:
+async def test_a_command_that_cannot_be_run_gives_the_exit_code_of_a_shell(
+    shell: Shell, spawn: Spawn, command: str, code: int
+) -> None:
     assert (await ending(await spawn("lock", "jobs", command)))[0] == code
     assert is_free(shell)
 
 
-async def test_nobody_waits_for_a_lock_to_run_what_is_not_there(spawn: Spawn) -> None:
+async def test_a_missing_command_is_reported_without_waiting_for_the_lock(spawn: Spawn) -> None:
     """Otherwise a typo would be reported only when the lock is free, perhaps hours later."""
     holder = await spawn("lock", "jobs", *python(WORKING))
     await line(holder)

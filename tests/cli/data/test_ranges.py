@@ -75,7 +75,7 @@ async def test_range_looks_into_the_past(shell: Shell) -> None:
     assert keys(await shell("range", "", "--modified-since", "3", "-o", "json")) == ["a", "c"]
 
 
-async def test_what_is_compacted_cannot_be_read(shell: Shell) -> None:
+async def test_a_compacted_revision_cannot_be_read(shell: Shell) -> None:
     shell.seed({b"a": b"1", b"b": b"1"})
     outcome = await shell("compact", "2", "-o", "json")
     assert (outcome.code, outcome.document["compacted_revision"]) == (0, 2)

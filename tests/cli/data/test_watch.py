@@ -47,7 +47,7 @@ async def test_the_past_is_told_first(shell: Shell) -> None:
     assert "from revision 2" in told.err
 
 
-async def test_what_is_there_is_told_first_if_wanted(shell: Shell) -> None:
+async def test_watch_with_initial_prints_the_current_values_first(shell: Shell) -> None:
     """So a file that a change writes is there from the beginning."""
     shell.seed({b"app": b"1", b"apple": b"1"})
     watch = await watching(shell, "app", "--initial", "--limit", "2", "--exec", "cat; echo")
@@ -67,7 +67,7 @@ async def test_kinds_of_changes_can_be_left_out(shell: Shell) -> None:
     assert (both.code, both.out) == (2, b"")
 
 
-async def test_what_is_compacted_ends_a_watch(shell: Shell) -> None:
+async def test_a_watch_from_a_compacted_revision_fails(shell: Shell) -> None:
     shell.seed({b"a": b"1", b"b": b"2"})
     await shell("compact", "2")
     outcome = await shell("watch", "a", "--revision", "1", "-o", "json")

@@ -36,7 +36,7 @@ FIVE = [(b"a", b"5"), (b"folder/", b""), (b"b", b"\xff")]
 
 @pytest.mark.parametrize("indent", [None, "\t"])
 @pytest.mark.parametrize("document", [CONSUL, CONSUL_API, ETCD], ids=["consul kv export", "Consul's API", "etcdctl"])
-def test_what_other_stores_export_has_its_values(document: Any, indent: str | None) -> None:
+def test_values_are_decoded_from_the_exports_of_other_stores(document: Any, indent: str | None) -> None:
     """`NQ==` was stored instead of 5, and the exit code was 0."""
     text = json.dumps(document, indent=indent)
     assert pairs(text) == FIVE
@@ -103,7 +103,7 @@ def test_a_whole_file_needs_no_warning(document: Any) -> None:
         ([{"key": "a", "value": "NQ=="}, {"key": "b", "value": ""}], "all values look like base64"),
     ],
 )
-def test_what_is_missing_or_not_imported_is_reported(document: Any, warning: str) -> None:
+def test_missing_and_ignored_data_cause_warnings(document: Any, warning: str) -> None:
     assert warning in warnings(document)
 
 
@@ -129,7 +129,7 @@ def test_an_expiry_is_read(monkeypatch: pytest.MonkeyPatch, fields: dict[str, An
     assert (line.ttl_s, line.has_lease) == (ttl_s, ttl_s is not None)
 
 
-def test_what_can_be_read_in_two_ways_takes_a_word() -> None:
+def test_an_ambiguous_file_needs_the_format_option() -> None:
     mixed = json.dumps({"key": "a", "value": "NQ==", "flags": 0, "created": 7})
     with pytest.raises(BadLine, match="has fields of paxoskv and of consul: choose one with --format"):
         read(mixed)
@@ -168,7 +168,7 @@ def test_a_value_of_consul_that_is_no_base64_is_refused() -> None:
         (gzip.compress(TWO.encode(), mtime=0), "gunzip -c FILE"),
     ],
 )
-def test_what_is_no_text_is_called_by_its_name(data: bytes, name: str) -> None:
+def test_a_binary_file_is_refused_with_the_name_of_its_format(data: bytes, name: str) -> None:
     """A backup was said to have the byte 0x9b in some line."""
     with pytest.raises(WrongFile, match=name):
         read(data)

@@ -19,7 +19,7 @@ def written(path: Path, keys: dict[str, str], **more: object) -> str:
     return str(path)
 
 
-async def test_what_was_exported_comes_back(shell: Shell, tmp_path: Path) -> None:
+async def test_import_restores_all_exported_keys(shell: Shell, tmp_path: Path) -> None:
     """Also bytes that are no text, and more keys than one page or one transaction has."""
     keys = {b"k%04d" % number: b"v%d" % number for number in range(1_200)} | {b"\xff\0": b"\xfe", b"a": "ä\n".encode()}
     shell.seed(keys)
@@ -68,7 +68,7 @@ async def test_a_second_try_writes_nothing_twice(shell: Shell, tmp_path: Path) -
     assert shell.nodes[0].store.machine.revision == revision
 
 
-async def test_what_others_have_written_is_kept_unless_it_is_to_be_replaced(shell: Shell, tmp_path: Path) -> None:
+async def test_import_keeps_existing_values_unless_overwrite_is_given(shell: Shell, tmp_path: Path) -> None:
     shell.seed({b"b": b"newer"})
     path = written(tmp_path / "f", {"a": "1", "b": "2"})
     kept = await shell("import", path)
@@ -170,7 +170,7 @@ async def test_ttls_come_back_on_request(shell: Shell, tmp_path: Path) -> None:
     assert (await shell(*copy, "--keep-ttl")).out == b"3 unchanged\n"
 
 
-async def test_what_is_skipped_or_missing_is_reported(shell: Shell, tmp_path: Path) -> None:
+async def test_import_warns_of_skipped_keys_ignored_fields_and_an_empty_file(shell: Shell, tmp_path: Path) -> None:
     path = written(tmp_path / "f", {"a": "1", "b": "2"}, expiration="2001-01-01T00:00:00Z", note="x")
     outcome = await shell("import", path, "--keep-ttl", "-o", "json")
     assert outcome.document["warnings"] == ["these fields were not imported: 'note' (2)", "2 keys skipped: expired"]

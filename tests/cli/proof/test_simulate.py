@@ -192,7 +192,7 @@ def test_the_catalogue(capsys: pytest.CaptureFixture[str]) -> None:
         (["--seed", "1", "--operations", "3"], "--operations requires"),
     ],
 )
-def test_what_cannot_be_done_is_a_usage_error(
+def test_invalid_arguments_are_a_usage_error(
     arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(*arguments) == 2

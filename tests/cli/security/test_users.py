@@ -65,7 +65,7 @@ def test_a_user_who_is_new_by_mistake_is_told_apart_from_another_password(
 
 
 @pytest.mark.parametrize("line", ["user revoke bob team", "user delete bob", "user grant bob admin", "role delete no"])
-def test_what_is_not_there_is_not_done(call: Call, endpoints: str, line: str) -> None:
+def test_a_command_on_a_missing_user_or_role_fails(call: Call, endpoints: str, line: str) -> None:
     assert call(*line.split(), "--endpoints", endpoints).code == 1
 
 

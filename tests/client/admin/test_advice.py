@@ -115,7 +115,7 @@ def test_a_refused_client_does_not_report_the_cluster_as_down() -> None:
     assert seen[0].what.startswith("Only 0 of 3 members accept our connection")
 
 
-def test_nobody_leads() -> None:
+def test_a_quorum_without_a_leader_is_an_error() -> None:
     [problem] = found(*(answering(node, role="follower", leader=0) for node in (1, 2, 3)))
     assert (problem.severity, problem.what) == (ERROR, "Enough members are running, but there is no leader")
 

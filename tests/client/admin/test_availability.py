@@ -121,7 +121,7 @@ def test_a_leader_of_former_members_is_not_named() -> None:
     assert Survey((*rows, old)).leader == 1
 
 
-def test_what_a_member_says_of_others_may_be_anything() -> None:
+def test_a_survey_ignores_a_malformed_list_of_members() -> None:
     row = World({1: WELL, 2: WELL, 3: WELL}).answer(endpoint(1))
     for members in ("many", [1, 2], [{"node": "1"}], {"node": 1}, None, [{}]):
         picture = Survey(({**row, "members": members, "gaps": members, "failure_tolerance": "all"},))

@@ -90,7 +90,7 @@ async def test_a_block_that_was_left_early_does_not_end_that_of_another(kv: clie
     await following
 
 
-async def test_what_one_task_has_acquired_another_may_give_back(kv: client.Client) -> None:
+async def test_a_lock_can_be_released_by_another_task(kv: client.Client) -> None:
     lock = Lock(kv, "name")
     await asyncio.wait_for(lock.acquire(), PATIENCE_S)
     assert lock.token
@@ -98,7 +98,7 @@ async def test_what_one_task_has_acquired_another_may_give_back(kv: client.Clien
     assert not lock.is_held
 
 
-async def test_what_was_acquired_within_a_time_is_ours(kv: client.Client) -> None:
+async def test_a_lock_acquired_through_wait_for_can_be_entered_by_the_caller(kv: client.Client) -> None:
     """`wait_for` may let a task of its own do it, which has ended when others want the same lock."""
     lock, may_leave = Lock(kv, "name"), asyncio.Event()
 
@@ -121,7 +121,7 @@ async def test_a_mocked_lock_can_be_awaited() -> None:
     assert not isinstance(MagicMock(spec=sync.Lock).acquire, AsyncMock)
 
 
-async def test_what_a_task_has_acquired_outlives_it(kv: client.Client) -> None:
+async def test_a_lock_stays_held_after_the_acquiring_task_ends(kv: client.Client) -> None:
     """It may have been a mere helper, as `asyncio.wait_for` makes one before Python 3.12."""
     lock, readers = Lock(kv, "name"), RWLock(kv, "name").read()
 

@@ -63,7 +63,7 @@ def test_a_masked_secret_is_not_stored():
 
 @pytest.mark.parametrize("codec", [JSON, to_codec(Plain), to_codec(Model)])
 @pytest.mark.parametrize("data", [b"", b"{", b'"\xff"', b"[" * 10**5, b"1" * 10**4], ids=range(5))
-def test_what_cannot_be_decoded_is_an_invalid_value(codec, data):
+def test_undecodable_data_raises_invalid_value(codec, data):
     with pytest.raises(InvalidValue) as caught:
         codec.decode(data)
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)  # noqa: S301 - the test made it

@@ -140,7 +140,7 @@ async def test_a_barrier_has_a_limit_for_its_block(node: FakeNode, kv: client.Cl
     assert (node.store.machine.leases, node.store.machine.keys) == (0, 0)
 
 
-async def test_what_was_acquired_may_be_entered_and_is_released_once(kv: client.Client) -> None:
+async def test_an_acquired_lock_can_be_entered_and_is_released_once(kv: client.Client) -> None:
     """`if lock.acquire(timeout): with lock:` is how people combine a limit with a block."""
     lock = Lock(kv, "name")
     for _ in range(2):

@@ -53,7 +53,9 @@ async def restore(nodes: list[FakeNode]) -> None:
 
 
 @pytest.mark.parametrize("work", [_watch, _observe, _cache, _wait_for_lock, _watch_leaders])
-async def test_nobody_waits_for_a_cluster_that_is_gone(work: Callable[[Any, asyncio.Event], Awaitable[None]]) -> None:
+async def test_waiting_calls_fail_when_the_cluster_is_replaced_by_a_restored_one(
+    work: Callable[[Any, asyncio.Event], Awaitable[None]],
+) -> None:
     async with fake_cluster(2) as nodes, client.connect([node.endpoint for node in nodes]) as kv:
         begun = asyncio.Event()
         task = asyncio.ensure_future(work(kv, begun))

@@ -61,7 +61,7 @@ async def test_refusal_is_told_with_its_reason(node: FakeNode) -> None:
     assert node.accepted > 1, "a refusal may pass, so it is worth another try"
 
 
-async def test_nobody_listening_is_told_after_the_timeout(ports: PortLease) -> None:
+async def test_refused_connections_are_reported_after_the_timeout(ports: PortLease) -> None:
     where = ",".join(f"127.0.0.1:{port}" for port in ports.take(2))
     with pytest.raises(Unavailable, match=r"no node answered within 0.5 s.*refused.*refused"):
         async with client.connect(where, timeout_s=0.5):

@@ -71,7 +71,7 @@ class RightsHarness:
         return [ttl_ms == TTL_MS for ttl_ms in self.ask(user, commands.keep_alive(leases))[3]]
 
 
-def test_who_had_a_certificate_all_the_time_keeps_his_leases_when_permissions_begin() -> None:
+def test_a_certificate_user_keeps_its_leases_when_permissions_are_enabled() -> None:
     harness = RightsHarness()
     own, nobodys = harness.lock("ana"), harness.lock(None, b"jobs/other")
     harness.enforce()

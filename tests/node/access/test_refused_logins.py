@@ -65,7 +65,7 @@ WORK: dict[str, Callable[[Any, asyncio.Event], Awaitable[None]]] = {
 }
 
 
-async def test_whoever_has_the_old_password_hears_of_it(place: Place) -> None:
+async def test_waiting_calls_fail_with_login_failed_after_a_password_change(place: Place) -> None:
     """One user and one client for each kind of work: what one of them asks must not help another one."""
     tasks = {}
     for name, work in WORK.items():

@@ -45,7 +45,7 @@ def test_without_a_leader_a_write_is_surely_not_applied() -> None:
 
 
 @pytest.mark.parametrize("leader", [2, None])
-def test_what_was_passed_on_is_not_passed_on_again(leader: int | None) -> None:
+def test_a_forwarded_write_is_not_forwarded_again(leader: int | None) -> None:
     """Two nodes that each take the other for the leader must not play ball."""
     harness = RequestsHarness(nodes=3, leader=leader)
     do(harness.service.router.write_forwarded(OPEN, harness.answers.waiter(1)))

@@ -118,7 +118,7 @@ def test_the_bytes_on_their_way_are_bounded() -> None:
     assert len(harness.sent) == 2
 
 
-def test_what_was_lost_on_the_way_is_given_up_in_time() -> None:
+def test_a_lost_forwarded_write_times_out_with_an_unknown_outcome() -> None:
     """P31, found by the simulator: a frame lost on a connection that stands kept its client and its bytes for ever."""
     harness = ForwardsHarness()
     lost = harness.submit(2, 71)

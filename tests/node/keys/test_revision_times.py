@@ -21,7 +21,7 @@ def test_a_change_is_dated_by_the_look_that_found_it() -> None:
     assert times.since_s == 1000.0
 
 
-def test_what_came_while_the_node_was_away_has_no_time_until_that_is_long_ago() -> None:
+def test_a_revision_from_a_downtime_has_no_time_until_the_gap_is_within_the_precision() -> None:
     times = Times()
     times.record(10, 7200.0, 10_000.0)
     times.record(20, 7201.0, 10_001.0)

@@ -59,7 +59,7 @@ def test_there_is_no_other_change_before_the_last_one_has_settled() -> None:
 
 
 @pytest.mark.parametrize("part", [VOTER, FORMER])
-def test_who_was_removed_goes_on_until_then(part: int) -> None:
+def test_a_removed_member_runs_until_the_change_has_settled(part: int) -> None:
     """The log is carried on for that, and who has not heard is asked."""
     harness = ChangesHarness(part)
     harness.changes.advance()

@@ -54,7 +54,9 @@ def exact(quorums: Quorums, seen: Reachability) -> int:
         (Quorums.of(range(1, 6), 2), sight(range(1, 5)), 0),
     ],
 )
-def test_how_many_may_fail(quorums: Quorums, seen: Reachability, tolerated: int) -> None:
+def test_failure_tolerance_is_computed_from_the_quorums_and_the_live_members(
+    quorums: Quorums, seen: Reachability, tolerated: int
+) -> None:
     assert failure_tolerance(quorums, seen) == tolerated
 
 

@@ -35,7 +35,7 @@ async def test_a_node_that_was_away_learns_of_an_upgrade_or_a_downgrade_from_the
         assert (await heard(started(journal), two.hello(1))).who_lacks(STRICT_EXPIRY) == lacking
 
 
-async def test_what_a_member_says_itself_counts_more_than_an_earlier_report():
+async def test_a_direct_announcement_overrides_an_earlier_report_by_another_member():
     two = await heard(started(FakeJournal(), 2), hello(3, NEW, to_node=2))
     one = await heard(started(FakeJournal()), hello(3, OLD), two.hello(1))
     assert one.who_lacks(STRICT_EXPIRY) == (3, True)

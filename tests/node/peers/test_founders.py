@@ -96,7 +96,7 @@ def test_members_of_an_old_cluster_come_to_name_the_same_state(
     assert founders(OLD_LOG, node2=told).agreed(lambda _: agreed_slot) == best
 
 
-def test_who_has_no_state_yet_is_taken_but_not_by_the_odd_one() -> None:
+def test_a_node_without_a_founding_state_is_admitted_only_by_the_majority() -> None:
     """It would take over a state that most others do not share."""
     founders(MONDAY, node2=MONDAY, node3=LATER).check(4, None)
     with pytest.raises(Refused, match="most others with another state"):

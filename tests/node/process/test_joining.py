@@ -27,7 +27,7 @@ from paxoskv.storage.lockfile import DirectoryLock, holder
 from tests.support import eventually
 
 
-def test_who_waits_to_join_holds_its_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_joining_node_locks_its_directory_while_it_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Others find the process there, to stop it, and a second one does not wait beside it."""
     directory = tmp_path / "node4"
     values = {"join": "host1:7401", "listen_peer": "host4:7401", "directory": directory}
@@ -78,7 +78,7 @@ FOUNDER = {
 }
 
 
-async def test_who_has_lost_its_directory_asks_for_another_number(
+async def test_a_founder_that_lost_its_directory_asks_for_a_new_number(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """And follows the word of who does not lead."""
@@ -244,12 +244,12 @@ def test_systemd_is_asked_for_more_time_while_a_node_waits(tmp_path: Path, monke
         assert manager.recv(100) == b"EXTEND_TIMEOUT_USEC=30000000\nSTATUS=waiting to join"
 
 
-def test_who_is_told_to_found_a_cluster_asks_nobody(tmp_path: Path) -> None:
+def test_a_bootstrapping_node_does_not_ask_to_join(tmp_path: Path) -> None:
     values = {**FOUNDER, "directory": tmp_path / "data", "bootstrap": True}
     assert join(values, settings(), print) == values
 
 
-def test_who_could_ask_nobody_says_so(tmp_path: Path) -> None:
+def test_joining_without_another_member_to_ask_is_a_config_error(tmp_path: Path) -> None:
     values = {**FOUNDER, "cluster": {2: "host2:7401"}, "directory": tmp_path / "data"}
     with pytest.raises(ConfigError, match="set cluster"):
         join(values, settings(), print)

@@ -48,7 +48,7 @@ def test_to_ask_twice_is_to_ask_once() -> None:
     assert plan(THREE, ChangeRequest(REMOVE, 4)).members == THREE.members
 
 
-def test_who_asks_again_after_a_change_changes_nothing_more() -> None:
+def test_a_repeated_membership_change_has_no_further_effect() -> None:
     """The leader may have died before it answered; then its successor is asked for what has happened."""
     known = Membership(0, 5, plan(WITH_LEARNER, ChangeRequest(PROMOTE, 5, other=2)).members)
     for change in (
@@ -66,7 +66,7 @@ def test_one_step_puts_a_learner_in_the_place_of_another_node() -> None:
     assert planned.quorums.members == (1, 3, 5)
 
 
-def test_who_was_removed_before_is_named_no_more() -> None:
+def test_the_next_removal_drops_the_former_member_from_the_list() -> None:
     known = Membership(0, 4, (*THREE.members, member(4, FORMER)))
     assert parts(plan(known, ChangeRequest(REMOVE, 3))) == {1: VOTER, 2: VOTER, 3: FORMER}
 
@@ -91,7 +91,7 @@ def test_addresses_and_quorums_change_in_the_same_way() -> None:
         (ChangeRequest(99, 1), "upgrade all nodes"),
     ],
 )
-def test_what_makes_no_sense_is_refused_with_the_reason(change: ChangeRequest, why: str) -> None:
+def test_an_invalid_membership_change_is_refused_with_the_reason(change: ChangeRequest, why: str) -> None:
     with pytest.raises(Refused) as refused:
         plan(THREE, change)
     assert why in str(refused.value)
@@ -121,7 +121,7 @@ def alive(known: Membership, *able: int) -> list[dict[int, int]]:
     return steps
 
 
-def test_who_lost_its_disk_gets_a_new_number_at_the_same_address() -> None:
+def test_a_member_that_lost_its_disk_gets_a_new_number_at_the_same_address() -> None:
     """It is a learner beside its former self, which keeps the vote that nobody can cast, until it is level."""
     planned = plan(THREE, ChangeRequest(ADD, 0, "host2:7400", 2))
     assert parts(planned) == {1: VOTER, 2: VOTER, 3: VOTER, 5: LEARNER}
@@ -162,7 +162,7 @@ def test_members_at_addresses_of_their_own_are_left_alone() -> None:
     assert alive(WITH_LEARNER, 1, 2, 3, 5) == []
 
 
-def test_who_has_left_its_address_to_another_member_is_not_dialled() -> None:
+def test_a_member_replaced_at_the_same_address_is_no_longer_dialled() -> None:
     roster = Roster({node: f"host{node}:7400" for node in (1, 2, 3)})
     both = plan(THREE, ChangeRequest(ADD, 0, "host2:7400", 2)).members
     roster.follow([Change(1, 65, 0, 5, both)])

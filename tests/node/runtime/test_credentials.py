@@ -196,7 +196,7 @@ def test_an_encrypted_key_is_refused_instead_of_asking_on_the_terminal(place: Pa
         Credentials(terms(place))
 
 
-async def test_where_clients_have_authorities_of_their_own_members_get_in_as_well_and_former_clients_do_not(
+async def test_a_separate_client_authority_admits_members_and_rejects_former_clients(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Or each node would call the others dead. That authority is the only way to take back a client's certificate."""

@@ -131,7 +131,7 @@ def test_the_level_holds_and_warnings_are_logged() -> None:
     assert "a resource was not closed" in json_of(write)["message"]
 
 
-def test_what_was_set_before_is_set_again(pipe: tuple[int, int]) -> None:
+def test_the_previous_logging_settings_are_restored_on_exit(pipe: tuple[int, int]) -> None:
     root = logging.getLogger()
     before = (root.handlers, root.level, warnings.showwarning)
     with structured_logs(level="error", fd=pipe[1]):

@@ -48,7 +48,7 @@ async def test_a_task_that_dies_ends_the_node_and_keeps_its_traceback() -> None:
     assert failure.__cause__ is error
 
 
-async def test_what_comes_of_something_that_was_given_up_ends_nothing(caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_error_in_an_abandoned_future_does_not_stop_the_node(caplog: pytest.LogCaptureFixture) -> None:
     """R22: a name server that fails after we have stopped to wait for it would end every node that dials by name."""
     supervisor = Supervisor()
     loop = asyncio.get_running_loop()
@@ -88,7 +88,7 @@ async def test_the_exit_code_says_what_the_operator_has_to_do(error: Exception, 
     assert (failure.code, str(failure)) == (code, str(error))
 
 
-async def test_what_only_tells_how_the_node_does_costs_no_node(
+async def test_a_failed_monitoring_task_is_restarted_without_stopping_the_node(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """R24: in a crowd of clients there was no file descriptor for a sample of the statistics, and the leader ended."""

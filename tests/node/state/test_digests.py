@@ -66,7 +66,7 @@ def test_that_all_were_equal_once_does_not_settle_what_differs_now():
     assert DigestsHarness(3, dict(SAME)).judge(node2=OTHER, node3={8: "a"}) == Verdict(16, ((1,), (2,)), ())
 
 
-def test_who_is_no_member_is_not_counted_and_can_be_wrong():
+def test_the_digest_of_a_non_member_is_checked_but_not_counted():
     """It listens, or was removed: also what it said while it decided."""
     harness = DigestsHarness(3, dict(SAME))
     harness.replica.members = [2, 3]
@@ -78,7 +78,7 @@ def test_who_is_no_member_is_not_counted_and_can_be_wrong():
     assert harness.judge(node2=SAME) is None
 
 
-def test_who_knows_that_its_state_is_wrong_does_not_count():
+def test_a_node_that_knows_its_state_is_wrong_is_not_counted():
     """Also what it said before: or one right node and a wrong one would be nobody's majority for ever."""
     harness = DigestsHarness(3, dict(SAME))
     assert harness.judge(node2=OTHER) is not None
@@ -93,7 +93,7 @@ def test_a_slot_is_confirmed_by_any_other_member_and_alone_at_once():
     assert DigestsHarness(1, {}).digests.is_confirmed(1_000)
 
 
-def test_whoever_asks_or_is_silent_confirms_nothing():
+def test_a_peer_without_a_digest_or_a_silent_peer_cannot_confirm_a_state():
     harness = DigestsHarness(3, {})
     assert not harness.digests.can_be_confirmed(2)
     harness.judge(node2=SAME)
@@ -132,7 +132,7 @@ def test_any_two_that_came_so_far_have_a_milestone_in_common(apart):
     assert len(faster) <= 13
 
 
-def test_what_is_told_is_what_a_peer_takes():
+def test_no_more_digests_are_sent_than_a_peer_accepts():
     """One of an earlier version refuses more, and hangs up."""
     harness = DigestsHarness(3, dict.fromkeys(range(10_000, 10_000 + MARKS_MAX), "a"))
     harness.machine.milestones = dict.fromkeys(range(MARKS_MAX), "a")

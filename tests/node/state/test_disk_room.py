@@ -122,7 +122,7 @@ async def test_free_pages_are_no_room_for_the_write_ahead_log():
     assert disk.told == []
 
 
-async def test_what_the_write_ahead_log_still_lacks_is_not_free():
+async def test_space_reserved_for_the_write_ahead_log_does_not_count_as_free():
     """The journal may not take it: a log that finds no room is the end of all writing."""
     disk = Disk(free=ENOUGH + LOG_BYTES - 1)
     disk.log_bytes = 0

@@ -164,7 +164,7 @@ def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_f
     assert_repaired(c, 2)
 
 
-def test_what_the_journal_of_nobody_holds_is_a_halt_and_not_a_guess() -> None:
+def test_no_leader_is_elected_if_every_copy_of_a_chosen_slot_is_damaged() -> None:
     """Slot 2 was chosen by nodes 1 and 2 and is damaged at both: node 3 never saw it. Nobody leads, ever."""
     c = Cluster()
     slot_known_to_one_that_lost_it(c)
@@ -354,7 +354,7 @@ def test_a_teacher_that_cannot_read_its_own_record_repairs_itself_first(monkeypa
     assert_repaired(c, 3)
 
 
-def test_what_was_mended_but_not_yet_durable_is_damaged_again_after_a_crash(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_repair_lost_in_a_crash_is_done_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)
     c = Cluster()
     written(c)

@@ -58,7 +58,7 @@ def settle_parted(c: Cluster) -> None:
             c.hand(packet)
 
 
-def test_who_leads_today_is_not_deposed_by_the_leader_of_former_members() -> None:
+def test_the_current_leader_is_not_deposed_by_a_leader_of_former_members() -> None:
     """Not by its heartbeats, nor by what it proposes in slots that are chosen long since."""
     c = parted()
     ballot = c.replica(1).ballot
@@ -75,7 +75,7 @@ def test_who_leads_today_is_not_deposed_by_the_leader_of_former_members() -> Non
     assert {c.replica(node).leader for node in c.nodes} == {1}
 
 
-def test_what_removed_nodes_have_promised_deposes_nobody() -> None:
+def test_promises_of_removed_nodes_do_not_depose_the_leader() -> None:
     """Nodes 2 and 3 have no vote any more, and tell node 1 of a higher ballot."""
     c = parted()
     ballot = c.replica(1).ballot

@@ -74,7 +74,7 @@ def test_a_full_disk_takes_no_write_after_the_beginning_of_a_leadership() -> Non
     assert c.commit_slots()[1] == slot - 1
 
 
-def test_what_was_in_flight_when_the_disks_filled_up_is_chosen_for_the_next_leader() -> None:
+def test_a_value_in_flight_when_the_disks_fill_up_is_chosen_under_the_next_leader() -> None:
     """Else its reads would wait until there is room."""
     c = Cluster()
     c.elect(1)
@@ -117,7 +117,7 @@ def test_a_full_follower_falls_behind_and_catches_up_when_there_is_space() -> No
 
 @pytest.mark.parametrize("full", [(2, 3), (1, 2), (1, 2, 3)])
 @pytest.mark.parametrize("pause_s", [0.0, 0.15])
-def test_where_no_quorum_has_space_reads_go_on(full: tuple[int, ...], pause_s: float) -> None:
+def test_reads_continue_when_no_quorum_has_disk_space(full: tuple[int, ...], pause_s: float) -> None:
     """Whoever led instead could have nothing chosen, not even the no-op that reads wait for: so the leader stays.
 
     No ballot is used up. pause_s: between one disk that fills up and the next one.

@@ -38,7 +38,7 @@ def left_behind(c: Cluster, *voters: int) -> int:
     return slot
 
 
-def test_what_the_candidate_holds_itself_is_recovered_without_being_sent() -> None:
+def test_a_candidate_recovers_its_own_large_value_without_receiving_it() -> None:
     """P2c. Nodes 1 and 2 chose the value. Who promises need not report it; the candidate's own acceptor has to."""
     c = Cluster()
     slot = left_behind(c, 2)
@@ -60,7 +60,7 @@ def test_a_value_that_both_survivors_hold_does_not_travel_at_all() -> None:
     assert c.chosen[slot] == LARGE
 
 
-def test_what_the_candidate_lacks_is_reported() -> None:
+def test_a_promise_carries_a_large_value_that_the_candidate_lacks() -> None:
     c = Cluster()
     slot = left_behind(c, 2)
     c.campaign(3)
@@ -94,7 +94,7 @@ def test_a_vote_above_the_one_that_the_candidate_names_is_reported() -> None:
 
 
 @pytest.mark.parametrize("lost", [Lacks, Accept, Accepted, AcceptAgain])
-def test_whatever_gets_lost_a_named_value_arrives(lost: type) -> None:
+def test_a_large_value_is_chosen_despite_a_lost_message(lost: type) -> None:
     """P31: the leader names it again, and sends it again to who still lacks it."""
     c = Cluster()
     c.elect(1)

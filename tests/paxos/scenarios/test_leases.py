@@ -70,7 +70,7 @@ def test_a_lease_counts_from_when_its_round_was_sent_however_late_the_answer() -
     assert not c.has_lease(1)
 
 
-def test_who_acknowledged_a_leader_promises_nobody_else_until_the_lease_is_over() -> None:
+def test_a_follower_promises_no_other_candidate_until_the_leader_lease_ends() -> None:
     """P24. Node 3 does not hear the leader, and asks nobody for consent."""
     c = led()
     lose_touch(c, 3)
@@ -88,7 +88,7 @@ def test_who_acknowledged_a_leader_promises_nobody_else_until_the_lease_is_over(
     assert not c.has_lease(1)
 
 
-def test_who_asked_for_what_was_promised_before_is_answered_again() -> None:
+def test_a_repeated_prepare_is_answered_again_but_waits_for_the_lease_after_a_restart() -> None:
     """The first answer may be lost. After a restart that takes as long as any other promise."""
     c = Cluster(lease=TERMS)
     c.now += TERMS.length_s + 0.01
@@ -147,7 +147,7 @@ def test_a_restart_forgets_what_was_acknowledged_and_waits_as_long() -> None:
     assert len(c.on_wire(Promise, to=3)) == 1
 
 
-def test_nobody_consents_or_stands_while_a_leader_may_count_on_it() -> None:
+def test_followers_neither_consent_nor_campaign_during_the_leader_lease() -> None:
     """Consent that cannot be followed by a promise only costs the candidate its time."""
     c = led()
     c.isolate(1)
@@ -161,7 +161,7 @@ def test_nobody_consents_or_stands_while_a_leader_may_count_on_it() -> None:
     c.tick_until("the lease is over, and nobody waits for more", within_s=0.3, leader_in=[2, 3])
 
 
-def test_who_hears_a_leader_after_all_does_not_stand_with_the_consent_it_has() -> None:
+def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grants() -> None:
     """The heartbeat says that the leader is not connected: no reason to follow it, but it was acknowledged."""
     c = led()
     ballot = c.replica(1).ballot
@@ -272,7 +272,7 @@ def test_a_dead_leader_is_followed_no_later_than_without_leases(seed: int) -> No
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_whatever_happens_nobody_leads_within_a_lease_of_another(seed: int) -> None:
+def test_no_node_leads_during_the_lease_of_another_under_random_faults(seed: int) -> None:
     """Cuts, deaths and restarts at random, with clocks at their bounds, some of them with hasty news of deaths."""
     rng = Random(seed)
     nodes = rng.choice((3, 5))

@@ -33,7 +33,7 @@ def odd_one_out() -> Cluster:
     return c
 
 
-def test_who_has_another_log_than_those_who_decide_takes_no_part() -> None:
+def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
     """It would have said yes to whatever they propose in its old slots, and later have taught them other values."""
     c = odd_one_out()
     c.crash(2)
@@ -110,7 +110,7 @@ def test_a_value_that_is_not_remembered_is_compared_all_the_same() -> None:
     assert c.on_wire(Accepted, frm=3) == []
 
 
-def test_what_was_taught_before_a_promise_is_no_vote() -> None:
+def test_a_value_learned_before_a_promise_does_not_count_as_a_vote() -> None:
     """P2c, P51. Node 1 leads under the lowest of three ballots, and proposes what was chosen under the highest one.
 
     Under the one between, node 4 proposed something else. Were the lessons of nodes 2 and 5 votes, node 1 would take
@@ -148,7 +148,7 @@ def test_what_was_taught_before_a_promise_is_no_vote() -> None:
     assert c.commit_slots()[1] == c.commit_slots()[3] > slot
 
 
-def test_who_has_no_vote_gives_none_by_teaching() -> None:
+def test_a_learn_message_from_a_non_voter_does_not_count_as_a_vote() -> None:
     """P17. Node 4 listens; what it tells is in its log, and no member has said so."""
     c = Cluster(4, members=(1, 2, 3))
     c.elect(1)

@@ -255,7 +255,7 @@ def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members(
     c.tick_until("a leader", leader_in=[2, 4, 5, 6])
 
 
-def test_nobody_proposes_in_a_slot_whose_members_are_not_known() -> None:
+def test_a_leader_does_not_propose_in_a_slot_whose_members_are_unknown() -> None:
     """At most alpha slots are ahead of what is applied, however wide the window is."""
     c = Cluster(3, alpha=ALPHA)
     c.elect(1)
@@ -266,7 +266,7 @@ def test_nobody_proposes_in_a_slot_whose_members_are_not_known() -> None:
     assert c.replica(1).can_propose()
 
 
-def test_nobody_proposes_to_the_former_members_in_a_slot_of_the_new_ones() -> None:
+def test_a_leader_does_not_propose_to_the_old_members_in_a_slot_of_the_new_ones() -> None:
     c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
     c.elect(1)
     slot = c.propose(1, change((1, 2, 4)))

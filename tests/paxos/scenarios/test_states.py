@@ -30,7 +30,7 @@ def c(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     return c
 
 
-def test_who_lacks_what_is_trimmed_needs_a_state_and_goes_on_from_it(c: Cluster) -> None:
+def test_a_follower_behind_the_trimmed_log_catches_up_by_state_transfer(c: Cluster) -> None:
     c.tick(0.5)
     assert c.commit_slots() == {1: 7, 2: 7, 3: 1}
     assert c.take_over(3, 1) == 7
@@ -90,7 +90,7 @@ def test_a_crash_after_a_state_was_taken_over_leaves_no_vote_that_passes_for_cho
     assert len(set(c.commit_slots().values())) == 1
 
 
-def test_who_takes_over_a_state_promises_what_it_was_chosen_under(c: Cluster) -> None:
+def test_a_node_that_installs_a_state_promises_the_ballot_of_that_state(c: Cluster) -> None:
     """P1a: a deposed leader would get a vote in a slot of which this node knows nothing but the outcome."""
     c.tick(0.5)
     late = c.propose(1, b"late")
@@ -140,7 +140,7 @@ def test_an_answer_without_votes_is_no_reason_where_the_journal_still_reaches(c:
         assert replica.on_message(1, Learn(99, compacted, ()), c.now).behind == behind
 
 
-def test_who_promised_a_ballot_with_a_state_stands_with_a_higher_one() -> None:
+def test_a_node_campaigns_above_the_ballot_of_an_installed_state() -> None:
     """P2: also where nobody has told it of that ballot otherwise."""
     replica = Replica(Settings(1, Quorums.of([1]), Timing()), Log(), NO_BALLOT, Random(1), 0.0)
     replica.on_state(50, Ballot(9, 2), 0.0)

@@ -63,7 +63,7 @@ def test_a_successor_that_is_slow_is_not_outbid(exits: bool) -> None:
     assert c.leaders() == [2]
 
 
-def test_nobody_goes_on_believing_in_a_leader_before_the_last() -> None:
+def test_a_former_leader_knows_no_leader_until_it_hears_its_successor() -> None:
     """Node 2 was led by node 1, leads, and hands over to node 3: until that is heard, it knows of no leader."""
     c = led()
     hand_over(c, 2)
@@ -75,7 +75,7 @@ def test_nobody_goes_on_believing_in_a_leader_before_the_last() -> None:
     assert c.replica(2).leader is None
 
 
-def test_who_has_no_vote_is_no_successor() -> None:
+def test_a_non_voter_cannot_be_the_successor() -> None:
     """P17: members may have changed since it was chosen; clients do not wait for it."""
     c = led(4, members=(1, 2, 3))
     hand_over(c, 4)
@@ -90,7 +90,7 @@ def test_nothing_new_is_proposed_while_the_successor_is_awaited() -> None:
     assert c.replica(1).successor == 2
 
 
-def test_what_is_in_flight_is_chosen_first() -> None:
+def test_proposals_in_flight_are_chosen_before_the_transfer() -> None:
     """Its clients get their answers from the leader that they asked."""
     c = led()
     slot = c.propose(1, b"in flight")
@@ -104,7 +104,7 @@ def test_what_is_in_flight_is_chosen_first() -> None:
     assert c.leaders() == [2]
 
 
-def test_what_stays_in_flight_is_found_by_the_successor() -> None:
+def test_the_successor_recovers_a_proposal_that_is_still_in_flight() -> None:
     """A slow link must not keep a leadership where it is: the open slot goes through phase 1, as after a crash."""
     c = led()
     slot = c.propose(1, b"still open")
@@ -136,7 +136,7 @@ def test_if_nobody_takes_over_the_leader_goes_on_under_its_ballot() -> None:
 
 
 @pytest.mark.parametrize("trouble", ["a full disk", "no quorum", "slots behind"])
-def test_who_could_not_lead_does_not_stand(trouble: str) -> None:
+def test_a_successor_that_cannot_lead_does_not_campaign(trouble: str) -> None:
     """P37. It would depose a leader that works, and leave nobody in its place."""
     c = led()
     ballot = c.replica(1).ballot
@@ -159,7 +159,7 @@ def test_who_could_not_lead_does_not_stand(trouble: str) -> None:
     assert c.replica(1).ballot == ballot
 
 
-def test_who_lacks_a_slot_learns_it_and_is_told_again() -> None:
+def test_a_lagging_successor_catches_up_and_is_asked_again() -> None:
     c = led()
     c.propose(1, b"missed")
     c.drop(Accept, to=2)
@@ -254,7 +254,7 @@ def test_a_leader_that_goes_on_has_a_lease_again_and_no_late_word_takes_it_away(
     assert not c.on_wire(Promise)
 
 
-def test_what_an_earlier_life_owes_is_not_forgiven() -> None:
+def test_a_restarted_successor_waits_for_a_full_lease() -> None:
     """P24. Who has just started does not know whom it has acknowledged: nobody can free it but time."""
     c = led(lease=TERMS)
     c.restart(2)
@@ -268,7 +268,7 @@ def test_what_an_earlier_life_owes_is_not_forgiven() -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_whatever_is_lost_late_or_doubled_no_lease_is_overlapped_and_nothing_lost(seed: int) -> None:
+def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed: int) -> None:
     """The world looks at both after every step."""
     rng = Random(seed)
     c = led(rng.choice((3, 5)), seed=seed, lease=rng.choice((TERMS, NO_LEASES)))

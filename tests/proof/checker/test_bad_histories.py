@@ -100,7 +100,7 @@ GOOD = {
 
 
 @pytest.mark.parametrize("picture", GOOD.values(), ids=GOOD)
-def test_what_may_happen_is_accepted(picture: str) -> None:
+def test_a_linearizable_history_is_accepted(picture: str) -> None:
     operations = drawn(picture)
     assert brute_force(operations)
     verdict = judge(operations)

@@ -96,7 +96,7 @@ def test_a_long_history_with_appends_is_shrunk_as_well() -> None:
     assert (found.kind, len(found.operations)) == ("thin-air read", 1)
 
 
-def test_what_happens_beside_is_told_but_not_accused() -> None:
+def test_concurrent_operations_are_shown_as_context_only() -> None:
     found = counterexample(
         drawn(
             """

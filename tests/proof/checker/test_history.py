@@ -44,7 +44,7 @@ def test_an_operation_is_an_invocation_and_its_completion() -> None:
     ]
 
 
-def test_what_never_completes_has_an_unknown_outcome() -> None:
+def test_an_operation_that_never_completes_has_an_unknown_outcome() -> None:
     lost, told = parse_history(
         lines(put(INVOKE, 0, 10), put(INVOKE, 1, 20), put(INFO, 1, 30)._replace(error="timeout"))
     )
@@ -107,7 +107,7 @@ def test_one_process_does_one_thing_after_another_within_a_tick() -> None:
     assert judge(parse_history(lines(*events, get(INVOKE, 0, 10), get(OK, 0, 10, b"1")))).linearizable is False
 
 
-def test_what_is_recorded_is_read_back(tmp_path: Path) -> None:
+def test_a_recorded_history_is_read_back_unchanged(tmp_path: Path) -> None:
     path = tmp_path / "history.jsonl"
     for seed in range(20):
         calls = random_calls(seed, Mix(operations=40, clients=4, keys=3, functions=EVERYTHING, unknown=0.1))
@@ -141,7 +141,7 @@ def test_the_recorder_knows_what_each_process_is_doing() -> None:
 
 
 @pytest.mark.parametrize("f", [PUT, GET, CAS])
-def test_what_was_refused_says_nothing(f: str) -> None:
+def test_an_operation_that_failed_with_an_error_is_ignored(f: str) -> None:
     """A cas that failed without an error has compared; with an error it was never executed."""
     writer = HistoryWriter()
     values: dict[str, Value] = {PUT: b"1", CAS: (b"9", b"1")}

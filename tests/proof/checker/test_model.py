@@ -61,7 +61,7 @@ def test_values_that_nobody_looks_for_are_one() -> None:
     assert Model([put, read, unseen], exact=True).step(unseen, None) == b"2"
 
 
-def test_what_a_seen_value_begins_with_matters_if_there_are_appends() -> None:
+def test_prefixes_of_a_read_value_stay_visible_if_there_are_appends() -> None:
     first, second, third, read = drawn("[append a]\n[append b]\n[append c]\n[get ab]")
     model = Model([first, second, third, read])
     assert model.step(first, None) == b"a"

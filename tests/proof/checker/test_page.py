@@ -61,7 +61,7 @@ def test_labels_fit_into_their_bars() -> None:
     assert label_text(operations[0]) in bars(page(operations))
 
 
-def test_what_users_wrote_is_escaped() -> None:
+def test_keys_values_and_errors_are_escaped() -> None:
     evil = "<script>alert(1)</script>&"
     operations = [op._replace(key=evil.encode(), error=evil) for op in drawn("[put 1]  [get 2]")]
     operations = [op._replace(result=evil.encode()) if op.f == "get" else op for op in operations]

@@ -45,7 +45,7 @@ def test_replies_without_a_slot_may_stand_among_others() -> None:
 
 
 @pytest.mark.parametrize("mix", MIXES, ids=str)
-def test_what_a_right_store_answers_passes(mix: Mix) -> None:
+def test_the_revisions_of_a_correct_store_pass(mix: Mix) -> None:
     for seed in range(3):
         operations = record(random_calls(seed, mix))
         found = check_revisions(split(operations))

@@ -158,7 +158,7 @@ def test_a_cas_that_fails_may_be_excused_by_a_hidden_write() -> None:
     assert not both(drawn("[put 1]\n         [cas 1 3!"))
 
 
-def test_what_the_key_may_have_held_is_told() -> None:
+def test_the_possible_values_of_a_key_during_a_read_are_listed() -> None:
     operations = drawn(
         """
         [put 1]  [put 2]

@@ -111,7 +111,7 @@ BAD: dict[str, Sequence[Deed]] = {
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_what_is_wrong_is_rejected_and_shown(name: str) -> None:
+def test_a_bad_transaction_history_is_rejected_with_a_counterexample(name: str) -> None:
     operations = written(BAD[name])
     assert not _definition(operations)
     verdict = judge(operations)
@@ -131,7 +131,7 @@ def _definition(operations: Sequence[Operation]) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_what_a_right_store_does_passes(seed: int) -> None:
+def test_the_transactions_of_a_correct_store_pass(seed: int) -> None:
     for unknown in (0.0, 0.05):
         verdict = judge(written(right_deeds(seed, unknown=unknown)))
         assert (verdict.linearizable, verdict.acceptable) == (True, True)

@@ -29,7 +29,7 @@ def optional(picture: str) -> list[str]:
         ("[delete ?\n            [append 2]  [get 2]", ["delete"]),
     ],
 )
-def test_what_nobody_can_have_noticed_is_dropped(picture: str, left: list[str]) -> None:
+def test_an_unknown_write_that_no_read_could_observe_is_dropped(picture: str, left: list[str]) -> None:
     assert optional(picture) == left
 
 

@@ -36,7 +36,7 @@ def test_the_page_tells_every_slot_and_both_phases(life: tuple[Chronicle, Result
         assert phase in page
 
 
-def test_whatever_is_drawn_explains_itself(life: tuple[Chronicle, Result]) -> None:
+def test_every_drawn_element_has_a_title_and_takes_focus(life: tuple[Chronicle, Result]) -> None:
     groups = list(body(life_page(*life)).iter("g"))
     assert groups
     for group in groups:

@@ -56,7 +56,9 @@ def test_a_share_of_all_seeds_has_each_kind_of_changes() -> None:
         ),
     ],
 )
-def test_what_such_lives_are_made_for_happens(kind: str, marks: set[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_membership_plans_reach_their_intended_situations(
+    kind: str, marks: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(swarm, "SAFETY_S", (4.0,))
     seen: set[str] = set()
     for seed in range(1, 41):

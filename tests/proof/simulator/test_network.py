@@ -36,7 +36,7 @@ def test_a_port_without_a_process_refuses() -> None:
 
 
 @pytest.mark.parametrize("obstacle", ["cut there", "cut back", "no power"])
-def test_nobody_answers_through_a_cut_link_or_without_power(obstacle: str) -> None:
+def test_a_dial_gets_no_answer_through_a_cut_link_or_from_a_host_without_power(obstacle: str) -> None:
     place = Place()
     if obstacle == "no power":
         place.server.die(reset=False)
@@ -68,7 +68,7 @@ def test_without_power_nobody_is_told() -> None:
     assert place.lost == [("client", "TimeoutError")]
 
 
-def test_what_meets_a_held_link_travels_when_it_works_again() -> None:
+def test_data_on_a_held_link_arrives_when_the_link_is_restored() -> None:
     place = Place()
     place.dial()
     link = place.network.link(2, 1)
@@ -177,7 +177,7 @@ def test_writes_beyond_the_kernel_wait_in_the_transport() -> None:
     assert place.ears["client"].transport.get_write_buffer_size() == 0
 
 
-def test_who_does_not_read_gets_everything_later_in_order() -> None:
+def test_a_paused_reader_gets_all_data_later_in_order() -> None:
     place = Place()
     place.dial()
     place.ears["server"].transport.pause_reading()

@@ -71,7 +71,7 @@ def test_two_values_of_one_ballot_are_seen() -> None:
 
 
 @pytest.mark.parametrize("slot", [1, 2])
-def test_what_no_quorum_voted_for_is_not_chosen(slot: int) -> None:
+def test_choosing_a_value_without_a_quorum_of_votes_is_a_violation(slot: int) -> None:
     bench = Bench()
     bench.choose(B1, 1, b"x")
     bench.take_for_chosen(3, slot, b"y")

@@ -15,7 +15,7 @@ PLANS = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 
 
 @pytest.mark.parametrize("path", PLANS, ids=lambda path: path.stem)
-def test_what_once_failed_passes(path: Path) -> None:
+def test_saved_regression_plans_pass(path: Path) -> None:
     result = run_plan(read_plan(path.read_text(encoding="utf-8")))
     assert result.passed, result.violation
 

@@ -113,7 +113,7 @@ def test_writes_meet_overdue_keys_if_a_slot_removes_few():
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"format": 1}', '{"format": 99, "events": []}'])
-def test_what_is_no_plan_is_refused(text: str) -> None:
+def test_a_malformed_plan_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r".+"):
         Plan.from_json(text)
 

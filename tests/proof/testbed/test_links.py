@@ -281,7 +281,7 @@ async def test_a_cut_of_one_direction_leaves_the_other_whole(path: Path) -> None
     await eventually(lambda: path.back.counts["dropped"] == 1)
 
 
-async def test_nobody_learns_through_a_cut_that_a_connection_has_ended(path: Path) -> None:
+async def test_a_close_does_not_cross_a_cut_link_until_it_is_healed(path: Path) -> None:
     """R22: the other end believes in a connection that exists no more, until the cut is healed."""
     _, writer = await path.dial()
     writer.write(frame(b"hello"))
@@ -347,7 +347,7 @@ async def test_a_dead_target_looks_dead_and_lives_again(path: Path) -> None:
     await eventually(lambda: path.listener.payloads == [b"again"])
 
 
-async def test_what_a_dead_process_has_sent_still_arrives(path: Path) -> None:
+async def test_delayed_frames_arrive_after_the_sender_has_died(path: Path) -> None:
     """P31: late frames of a connection that is gone already."""
     await path.treat(Disturbance(delay_ms=100))
     _, writer = await path.dial()

@@ -195,14 +195,14 @@ def test_the_durable_image_holds_what_was_synced_and_nothing_else(shim: Shim, pa
     assert crashed.after(Loss.LOST, _never()) == {"kept": b"synced"}
 
 
-def test_where_no_compiler_is_the_trouble_is_told(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_missing_compiler_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(library, "COMPILERS", ("no-such-compiler",))
     made = prepare(tmp_path)
     assert "needs a C compiler" in str(made.trouble) or "needs Linux" in str(made.trouble)
     assert made.environment(tmp_path, tmp_path) == {}
 
 
-def test_where_syncs_cannot_be_intercepted_the_trouble_is_told(
+def test_syncs_that_cannot_be_intercepted_are_reported(
     shim: Shim, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """An SQLite that was linked statically would make every disk fault pass unnoticed."""

@@ -97,7 +97,7 @@ def test_every_lane_has_faults() -> None:
     assert {fault.lane for fault in ALL} == set(Lane)
 
 
-def test_what_cannot_be_injected_says_why() -> None:
+def test_an_unavailable_fault_gives_the_reason() -> None:
     assert unavailable(FAULTS["kill-worker"], 3, None) == "needs --recipes"
     assert "needs 5 nodes" in str(unavailable(FAULTS["quorum-loss"], 3, None))
     assert unavailable(FAULTS["quorum-loss"], 5, None) is None

@@ -37,7 +37,7 @@ QUEUED = entry("jobs/.queue/items/1", "a-jobs")
         (["period/1.5 7"], [entry("period/1.5", "7", version=2), entry("period/2.0", "9")], 0),
     ],
 )
-def test_what_can_be_explained_is_no_flaw(notes, entries, warnings):
+def test_legitimate_recipe_histories_have_no_flaws(notes, entries, warnings):
     assert list(flaws_of(notes, entries, warnings)) == []
 
 

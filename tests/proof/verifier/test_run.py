@@ -155,7 +155,7 @@ def test_the_list_names_every_fault(call: Call) -> None:
         (["--report", "/no/such/directory/r.html"], "cannot write /no/such/directory/r.html"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(call: Call, arguments: list[str], complaint: str) -> None:
+def test_invalid_arguments_are_refused(call: Call, arguments: list[str], complaint: str) -> None:
     code, out, err = call(*arguments)
     assert (code, out) == (2, "")
     assert complaint in err

@@ -17,7 +17,7 @@ from tests.support import eventually
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module")]
 
 
-async def test_what_is_new_waits_for_the_last_node(live: Live) -> None:
+async def test_a_new_feature_waits_until_the_last_node_is_upgraded(live: Live) -> None:
     """Then it works, also with a member away; one that goes back to the old version is told so, and harms nobody."""
     cluster = live.cluster
     async with FAULTS["upgrade"].inject(live.stage, Random(1)) as hit:

@@ -133,7 +133,7 @@ def test_a_monstrous_number_or_nesting_in_a_file_is_a_fault_of_the_file(value: s
         config.load({}, {}, path)
 
 
-def test_what_msgpack_calls_an_extension_is_no_data_of_ours() -> None:
+def test_msgpack_extension_types_are_refused() -> None:
     for extension in (msgpack.ExtType(5, b""), msgpack.ExtType(5, b"abc"), msgpack.Timestamp(1)):
         with pytest.raises(ProtocolError):
             protocol.decode(msgpack.packb([1, extension]))

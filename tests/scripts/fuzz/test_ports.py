@@ -77,7 +77,7 @@ def test_an_array_that_ends_early_is_refused(port, with_hello, arrays):
     survives(port, with_hello, *([frame(packed(array[:end]))] for array in arrays for end in range(len(array) + 1)))
 
 
-def test_what_a_request_claims_is_not_reserved() -> None:
+def test_lengths_claimed_by_a_request_allocate_no_memory() -> None:
     """H3: a stranger's 100 KB of array headers, each inside the one before, would cost 500 MB."""
     with running(1, seed=7) as nodes:
         connection = greeted(nodes, CLIENT_PORT)
