@@ -234,6 +234,9 @@ class Watcher:
     def on_state(self, node: NodeId, machine: Machine) -> None:
         """A machine has begun with the whole state at a slot."""
 
+    def on_trimmed(self, node: NodeId, machine: Machine) -> None:
+        """A machine may have dropped some history between two slots."""
+
     def on_lease_asked(self, replica: Replica, holds: bool) -> None:
         """A node has asked whether it may answer a read under a lease."""
 
@@ -285,6 +288,10 @@ class WatchedMachine(Machine):
     def loaded(self, loading: Loading) -> None:
         super().loaded(loading)
         self._watcher.on_state(self._node, self)
+
+    def free_memory(self, needed: int) -> None:
+        super().free_memory(needed)
+        self._watcher.on_trimmed(self._node, self)
 
     def adopt(self, other: Machine) -> None:
         super().adopt(other)

@@ -237,7 +237,7 @@ class Oracle(Agreement):
             self._check_expiries(slot)
             if self.model.twice:
                 self._fail("I6", f"slot {slot} executes the write of {self.model.twice} a second time")
-        self._note_history(node, machine)
+        self.note_history(node, machine)
         expected, first_digest = self._replies[slot]
         if self._is_still_wrong(node, slot, digest):
             return
@@ -248,7 +248,8 @@ class Oracle(Agreement):
         self._replies[slot] = (expected, digest)
         self._compare(node, slot, machine)
 
-    def _note_history(self, node: NodeId, machine: Machine) -> None:
+    def note_history(self, node: NodeId, machine: Machine) -> None:
+        """Record where the history of a machine begins now."""
         self.model.oldest[node] = machine.compacted_revision
         self.model.forgotten.add(machine.compacted_revision)
 
@@ -265,7 +266,7 @@ class Oracle(Agreement):
         """A machine has loaded a whole state. It must be the one that other nodes had at that slot (P16)."""
         slot, digest = machine.applied_slot, machine.digest()
         self.applied[node] = slot
-        self._note_history(node, machine)
+        self.note_history(node, machine)
         if not self._is_still_wrong(node, slot, digest) and digest != self._replies[slot][1]:
             self._fail(
                 "P16", f"node {node} begins with digest {digest} at slot {slot}, expected {self._replies[slot][1]}"

@@ -269,6 +269,9 @@ class Run(Watcher):
     def on_state(self, node: NodeId, machine: Machine) -> None:
         self._oracle.on_state(node, machine)
 
+    def on_trimmed(self, node: NodeId, machine: Machine) -> None:
+        self._oracle.note_history(node, machine)
+
     def on_lease_asked(self, replica: Replica, holds: bool) -> None:
         self._leases.on_lease_asked(replica, holds)
 

@@ -9,15 +9,15 @@ from paxoskv.kv.replies import Reply
 from paxoskv.proof.simulator.calls.desk import ANY, Call, Desk
 
 _LINE = b"l/.lock/"
-_NUMBERS = range(1 << 52, 1 << 53)
-"""The leases that recipes choose."""
+_LEASES = range(1 << 52, (1 << 52) + 6)
+"""Numbers such as recipes choose. They are few, so that a release often finds its lease."""
 _TTLS_MS = (100, 300, 1000, 1500)
 
 
 async def acquire(desk: Desk) -> None:
     """Put a key into the line, under a new lease. Sometimes the lease exists already."""
     rng = desk.rng
-    lease = _some_lease(desk) if rng.random() < 0.1 else rng.choice(_NUMBERS)
+    lease = rng.choice(_LEASES)
     put, origin = raw.put(_key_of(lease), desk.mark, lease), (b"host", 1, 0)
     deed = (commands.ACQUIRE, (), (put,), (), lease, rng.choice(_TTLS_MS), origin, rng.choice((_LINE, _LINE, b"")))
     if reply := await _write(desk, deed):
@@ -28,7 +28,7 @@ async def acquire(desk: Desk) -> None:
 
 async def release(desk: Desk) -> None:
     """Write a result and end a lease, if its key is still in the line."""
-    lease = _some_lease(desk)
+    lease = desk.rng.choice(_LEASES)
     is_held = raw.compare(raw.LEASE, raw.EQUAL, _key_of(lease), lease)
     reply = await _write(desk, (commands.RELEASE, (is_held,), (raw.put(desk.rng.choice(ANY), desk.mark),), (), lease))
     if reply and reply[3]:
@@ -52,12 +52,6 @@ async def _write(desk: Desk, deed: raw.Operation) -> Reply | None:
 
 def _key_of(lease: int) -> bytes:
     return _LINE + b"%x" % lease
-
-
-def _some_lease(desk: Desk) -> int:
-    """Return one of the latest leases of recipes, which may have ended."""
-    latest = map(int, desk.judge.leases[-4:])  # a range searches for a subclass of int item by item
-    return desk.rng.choice([lease for lease in latest if lease in _NUMBERS] or [_NUMBERS[0]])
 
 
 WRITES: dict[Call, int] = {acquire: 3, release: 2}
