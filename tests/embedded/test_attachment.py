@@ -8,6 +8,7 @@ import socket
 from contextlib import ExitStack
 from queue import SimpleQueue
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,17 +17,19 @@ from paxoskv.embedded import attachment as module
 from paxoskv.embedded.control import (
     GREETING,
     LOCK_NAME,
+    OPTIONS_VARIABLE,
     STAYS,
     YIELDS,
     Generation,
     Greeting,
     Hello,
+    Options,
     from_json,
     to_json,
     to_options,
 )
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE, NodeFailure
-from tests.embedded.conftest import PATIENCE_S
+from tests.embedded.conftest import PATIENCE_S, SECRET
 
 
 class Process:
@@ -226,3 +229,18 @@ def test_lines_reach_the_log_whole_and_at_its_level(application, caplog):
     application.next_node()
     assert caplog.messages[:2] == [long, "last words"]
     assert str(restarts(caplog)[0][1]) == "last words"
+
+
+def test_secrets_reach_the_node_through_its_environment_alone(data, monkeypatch):
+    """Every user of the machine can read a command line."""
+    monkeypatch.setattr(module.subprocess, "Popen", spawn := Mock(side_effect=KeyError))
+    monkeypatch.setenv("NOTIFY_SOCKET", "/run/systemd/notify")
+    monkeypatch.setenv("PYTHONOPTIMIZE", "1")
+    options = to_options(data, None, None, {"cluster_token": "unlisted"}, SECRET)
+    with socket.socket() as connection, pytest.raises(KeyError):
+        module._EmbeddedProcess(options, connection, connection.fileno(), connection.fileno())
+    (command,), named = spawn.call_args
+    assert not [word for word in (SECRET, "unlisted") if word in " ".join(command)]
+    assert from_json(named["env"][OPTIONS_VARIABLE], Options) == options
+    assert not any(map(named["env"].get, ("NOTIFY_SOCKET", "PYTHONOPTIMIZE")))
+    assert named["start_new_session"], "Ctrl-C must not reach the node before its workers"

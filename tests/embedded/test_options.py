@@ -77,6 +77,8 @@ def claims(monkeypatch: pytest.MonkeyPatch):
             ("0.0.0.0:7401", "0.0.0.0:7301", "app-1:7301", "127.0.0.1:7501"),
         ),
         (None, {"listen_peer": "[::]:7405"}, ("[::]:7405", "[::]:7305", "127.0.0.1:7305", "127.0.0.1:7505")),
+        ("app-1:7401", {"listen_client": "0.0.0.0:9"}, ("app-1:7401", "0.0.0.0:9", "app-1:9", "127.0.0.1:7501")),
+        (A, {"advertise_client": "public:9"}, (A, "127.0.0.1:7301", "public:9", "127.0.0.1:7501")),
         (A, {"listen_client": "localhost:9", "listen_http": "none"}, (A, "localhost:9", None, "none")),
     ],
 )
@@ -86,6 +88,37 @@ def test_ports_follow_from_the_peer_port(monkeypatch: pytest.MonkeyPatch, me, gi
     monkeypatch.setattr(addresses, "_check_reachable", lambda listen_peer, options: None)
     _, found = addresses.choose(to_options("d", me, None, {**given, "insecure": True}), former="")
     assert tuple(map(found.get, ("listen_peer", "listen_client", "advertise_client", "listen_http"))) == chosen
+
+
+@pytest.mark.parametrize(
+    ("me", "other", "given"),
+    [(A, "127.0.0.1:7301", {}), (A, B, {"listen_http": "127.0.0.1:7301"}), ("127.0.0.1:1100", B, {})],
+    ids=["of a member", "of a setting", "privileged"],
+)
+def test_a_usual_port_that_is_meant_for_something_else_is_avoided(monkeypatch, me: str, other: str, given) -> None:
+    monkeypatch.setattr(addresses, "_is_taken", lambda host, port, kind: False)
+    monkeypatch.setattr(addresses.random, "choice", lambda _: 12_345)
+    _, found = addresses.choose(to_options("d", me, [me, other], given), former="")
+    assert found["listen_client"] == found["advertise_client"] == "127.0.0.1:12345"
+
+
+def test_a_node_waits_until_its_predecessor_has_left_the_peer_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    taken = [7401] * 3
+    monkeypatch.setattr(addresses, "_is_taken", lambda host, port, kind: port in taken and taken.pop())
+    monkeypatch.setattr(addresses, "_POLL_S", 0)
+    assert (addresses.choose(to_options("d", A, None, {}), former="")[1]["listen_peer"], taken) == (A, [])
+
+
+def test_a_certificate_names_every_host_that_clients_may_dial() -> None:
+    given = {"listen_peer": "0.0.0.0:7401", "advertise_client": "public:9", "listen_http": "none", "insecure": True}
+    hosts = addresses.hosts(to_options("d", "app-1:7401", None, given))
+    assert sorted(hosts) == ["127.0.0.1", "::1", "app-1", "localhost", "public"]
+
+
+@pytest.mark.parametrize("switch", ["require_node", "finish_upgrade"])
+def test_a_switch_is_never_read_from_text(switch: str) -> None:
+    with pytest.raises(TypeError, match=f"{switch} must be True or False"):
+        paxoskv.serve("d", **{switch: "false"})
 
 
 @pytest.mark.usefixtures("claims")

@@ -1,4 +1,4 @@
-"""What a long read holds at each moment: a turn, a revision and memory (H5, P42)."""
+"""What a read waits for, and what it holds at each moment: a turn, a revision and memory (H5, P42)."""
 
 import asyncio
 from contextlib import ExitStack
@@ -38,6 +38,10 @@ class Node:
         self._seq += 1
         self._send(commands.write(1, self._seq, self._seq - 1, operation))
 
+    def ask(self, kind, *fields):
+        do(self._service.requests.parse((kind, 1, *fields), self.client))
+        self._lab.settle()
+
     def reading(self):
         return self._stack.enter_context(Reading(self.api.reader, self.client.caller, self.client))
 
@@ -45,13 +49,16 @@ class Node:
         """Return a task for some work, once that has ended or waits."""
         task = asyncio.ensure_future(work)
         self._stack.callback(task.cancel)
-        await self.ends(task)
+        await self.turns()
         return task
 
-    async def ends(self, task):
+    async def turns(self):
         for _ in range(10):
-            self._lab.end_turn()
+            self._lab.settle()
             await asyncio.sleep(0)
+
+    async def ends(self, task):
+        await self.turns()
         return task.done()
 
     async def begun(self, keys=1):
@@ -149,6 +156,35 @@ async def test_encoded_parts_stay_only_in_memory_that_nobody_needs(node):
         node.backlog.hold(BUDGET_BYTES, lambda: None)
         with node.reading() as other:
             assert [other.keep(SMALL_BYTES) for _ in range(2)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    "request_fields",
+    [
+        (protocol.GET, protocol.STALE, b"k"),
+        (protocol.GET, protocol.STALE, b"k", 1),
+        (protocol.RANGE, protocol.STALE, b"k", b"l", 0, 0),
+        (protocol.RANGE, protocol.STALE, b"k", b"l", 0, 0, 1),
+        (protocol.RANGE, protocol.STALE, b"n/", b"n0", 0, ops.KEYS_ONLY),
+        (protocol.HISTORY, protocol.STALE, b"k", 0, 9),
+        (protocol.LS, protocol.STALE, b"n/", b"", 99),
+        (protocol.LEASE, protocol.STALE, 1, b"", 99),
+        (protocol.HOLDERS, b"n/", b"", 0),
+    ],
+)
+async def test_every_large_answer_waits_for_memory_and_then_for_its_client(node, request_fields):
+    node.write(ops.put(b"k", bytes(2 * SMALL_BYTES)))
+    node.write((commands.GRANT, 60_000))
+    node.write(ops.txn([], [ops.put(b"n/%04000d/.lock/1" % number, b"", 1) for number in range(20)]))
+    with await node.backlog.reserve(BUDGET_BYTES):
+        node.ask(*request_fields)
+        assert (node.client.got, node.backlog.is_awaited) == ({}, True)
+        node.client.is_writable = False
+    await node.turns()
+    assert (node.client.got, node.backlog.is_awaited) == ({}, False)
+    node.client.make_room()
+    await node.turns()
+    assert node.client.statuses == {1: protocol.OK}
 
 
 async def test_a_node_forgets_the_counts_and_gaps_of_a_state_that_was_replaced(node):

@@ -99,7 +99,9 @@ async def test_only_who_has_logged_in_changes_keys_and_only_what_was_seen(
     told = json.loads((await visitor.get(f"/page/key?id={to_id(b'config/color')}"))[1])
     assert (told["value"], told["may_change"]) == (["blue"], False)
     restored = {"id": to_id(b"jobs/1"), "modified": 0, "restore": held.revision}
+    assert (await post("/page/key", restored | {"modified": held.revision}))[0] == 409
     assert (await post("/page/key", restored))[0] == 200
+    assert (await post("/page/key", restored))[0] == 409, "it exists again"
     assert (await root.get("jobs/1")).value == b"held"
     assert (await post("/page/key", job | {"modified": None}))[0] == 200, "whatever it holds"
 
@@ -153,6 +155,8 @@ async def test_folders_show_what_one_may_read_and_no_more(town: tuple[Visitor, p
     recent = json.loads((await visitor.get("/page/recent"))[1])
     assert {change["text"] for change in recent["changes"]} == {"jobs/1", "config/color"}
     seen = json.loads((await visitor.get("/page/keys"))[1])["mark"]
+    await users.govern(root, (rights.ALLOW, "team", b"config/", b"config0", 0))
+    assert await rows(f"/page/keys?seen={seen}") == ["jobs/"]
     await users.govern(root, (rights.TAKE, "ana", "team"))
     assert (await visitor.get(f"/page/keys?seen={seen}"))[0] == 403
 

@@ -170,13 +170,14 @@ async def test_an_outage_does_not_lift_a_limit(node, frozen) -> None:
     assert not await limiter.hit("ana")
 
 
-async def test_after_a_reset_the_next_hit_is_allowed_on_every_host(kv, other, clock) -> None:
+@pytest.mark.parametrize("ahead_s", [-HOUR_S, 0, HOUR_S])
+async def test_after_a_reset_the_next_hit_is_allowed_on_every_host(kv, other, clock, ahead_s) -> None:
     here, there = RateLimiter(kv, "name", 2, HOUR_S), RateLimiter(other, "name", 2, HOUR_S)
     for user in ("anabel", "ana"):
         assert [bool(await here.hit(user)) for _ in range(3)] == [True, True, False]
-    clock.now_s += HOUR_S  # the other host is already in the next period
+    clock.now_s += ahead_s  # the other host may be in another period
     await there.reset("ana")
-    clock.now_s -= HOUR_S
+    clock.now_s -= ahead_s
     assert [bool(await here.hit(user)) for user in ("ana", "ana", "ana", "anabel")] == [True, True, False, False]
 
 
