@@ -143,3 +143,44 @@ async def test_room_that_a_transport_frees_silently_is_found_before_the_next_che
     transport.buffered_bytes = 0
     with await asyncio.wait_for(waiting, 20):
         assert backlog.used_bytes == MIB
+
+
+async def test_a_client_that_reads_is_not_stalled_whichever_look_notices_that():
+    backlog = Backlog(10 * MIB)
+    reader = Transport(backlog, 10 * MIB)
+    backlog.hold(2 * MIB, lambda: None)
+    for _ in range(2 * STALLED_CHECKS):
+        reader.buffered_bytes -= 1
+        backlog.wake_soon()
+        await turns()
+        backlog.check()
+    assert not reader.is_aborted
+
+
+def test_only_the_regular_checks_make_a_client_stalled():
+    backlog = Backlog(10 * MIB)
+    slow = [Transport(backlog, 6 * MIB) for _ in range(3)]
+    for _ in range(STALLED_CHECKS):
+        backlog.check(is_due=False)
+    assert not any(one.is_aborted for one in slow)
+
+
+@pytest.mark.parametrize("how", ["closed", "sent"])
+async def test_all_who_wait_go_on_when_a_connection_frees_their_room(how):
+    backlog, served = Backlog(10 * MIB), []
+    transport = Transport(backlog, 0, 10 * MIB)
+    for number in range(3):
+        backlog.hold(MIB, lambda number=number: served.append(number))
+    await turns()
+    assert served == []
+    (backlog.forget if how == "closed" else backlog.count)(transport)
+    await turns()
+    assert (served, backlog.used_bytes) == ([0, 1, 2], 0)
+
+
+async def test_an_answer_larger_than_the_budget_waits_until_half_of_it_is_free():
+    backlog = Backlog(10 * MIB)
+    with await backlog.reserve(5 * MIB) as reservation:
+        assert backlog.has_room(50 * MIB)
+        reservation.take(1)
+        assert not backlog.has_room(50 * MIB)

@@ -52,3 +52,17 @@ async def test_only_a_leader_that_is_asked_finishes(monkeypatch, caplog, is_aske
     assert caplog.text.count("the upgrade is not finished") == 1
     attending.cancel()
     await asyncio.wait([attending])
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+async def test_a_node_that_lags_does_not_call_a_finished_upgrade_open(monkeypatch, caplog, has_quorum) -> None:
+    async def catch_up() -> None:
+        node.state.features = FEATURES
+        if not has_quorum:
+            raise Refusal(protocol.UNAVAILABLE, "no leader")
+
+    monkeypatch.setattr(upgrading, "CHECK_S", 0)
+    node = UpgradedNode(leader=1)
+    node.probe = catch_up
+    await upgrading.attend(node, SimpleNamespace(hellos=[Hello(finishes_upgrade=True)]))
+    assert (caplog.messages, node.attempts) == ([], 0)

@@ -63,6 +63,8 @@ async def test_wrong_requests_get_the_errors_of_etcd_and_change_nothing(etcd):
         ("duplicate key given in txn request", TXN, {"failure": [put(b"a"), put(b"a")]}),
         ("duplicate key given in txn request", TXN, {"success": [put(b"b"), delete(b"a", b"\0")]}),
         ("duplicate key given in txn request", TXN, {"success": [delete(b"a"), nested([], [], [put(b"a")])]}),
+        ("duplicate key given in txn request", TXN, {"success": [nested([], [delete(b"a", b"c")]), put(b"b")]}),
+        ("duplicate key given in txn request", TXN, {"failure": [nested([], [put(b"a")])] * 2}),
     ):
         assert await error_of(etcd(method, **request)) == f"INVALID_ARGUMENT {text}"
     assert await error_of(etcd.put(b"k", lease=9)) == "NOT_FOUND requested lease not found"

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from paxoskv.etcd import client, messages as m, methods
 from tests.etcd.conftest import error_of
 from tests.support import eventually
@@ -49,6 +51,30 @@ async def test_a_lock_goes_to_the_oldest_request_that_still_waits(etcd):
         released = await etcd(methods.UNLOCK, held.key)
         held = await task
         assert held.header.revision == released.header.revision
+
+
+@pytest.mark.parametrize("method", [methods.LOCK, methods.CAMPAIGN])
+async def test_a_waiter_whose_key_goes_with_the_holders_gets_nothing(etcd, method):
+    """P27."""
+    await etcd(method, b"job")
+    waiting = asyncio.create_task(etcd(method, b"job"))
+    await queued(etcd, 2)
+    await etcd(methods.DELETE_RANGE, b"job/", b"job0")
+    assert await error_of(waiting) == "UNKNOWN mutex: session is expired"
+
+
+async def test_a_former_leader_changes_nothing_although_its_key_exists_again(etcd):
+    lease = await etcd.grant()
+    former = (await etcd(methods.CAMPAIGN, b"e", lease, b"1")).leader
+    await etcd(methods.RESIGN, former)
+    for value in (b"2", b"3"):  # a repeated campaign keeps its place
+        present = (await etcd(methods.CAMPAIGN, b"e", lease, value)).leader
+    for stale in (former, m.LeaderKey(b"e", b"e/absent", 0, lease)):
+        assert await error_of(etcd(methods.PROCLAIM, stale, b"4")) == "UNKNOWN election: not leader"
+        await etcd(methods.RESIGN, stale)
+    await etcd(methods.PROCLAIM, present, b"5")
+    [found] = (await etcd(methods.RANGE, b"e/", b"e0")).kvs
+    assert (found.value, found.create_revision, found.version, found.lease) == (b"5", present.rev, 3, lease)
 
 
 async def test_a_cancelled_request_leaves_the_key_to_its_repetition(etcd):

@@ -214,6 +214,7 @@ async def test_json_watches_do_not_shut_out_probes_and_other_clients(config, sta
 
     refusal = await (await opened(stack, config.http_address, watch)).read()
     assert (refusal.split()[1], b"too many HTTP/1 connections" in refusal) == (b"503", True)
+    assert b"Connection: close" in refusal
     assert "connection refused" in caplog.messages
     for path in (b"/livez", b"/readyz", b"/metrics"):
         probe = await opened(stack, config.http_address, b"GET %b HTTP/1.1\r\nHost: localhost\r\n\r\n" % path)

@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -13,7 +14,7 @@ import pytest
 import paxoskv
 from paxoskv.client.admin import users
 from paxoskv.kv import operations, rights
-from paxoskv.net import passwords
+from paxoskv.net import passwords, protocol
 from paxoskv.node.answers import Refusal
 from paxoskv.scheduler import Budget, Steps
 from paxoskv.web import edits
@@ -121,8 +122,11 @@ async def logged_in(visitor: Visitor, user: str = "ana") -> dict[str, str]:
     return {"Cookie": value}
 
 
-async def test_logging_out_ends_a_login_for_all_who_have_a_copy(town: tuple[Visitor, paxoskv.Client, str]) -> None:
+@pytest.mark.parametrize("has_leader", [True, False])
+async def test_logging_out_ends_a_login_for_all_who_have_a_copy(town, monkeypatch, has_leader: bool) -> None:
     visitor, root, address = town
+    if not has_leader:
+        monkeypatch.setattr(edits, "write", AsyncMock(side_effect=Refusal(protocol.UNAVAILABLE, "no leader")))
     copy = await logged_in(visitor)
     async with aiohttp.ClientSession(address, headers=copy) as other:
 
@@ -131,13 +135,26 @@ async def test_logging_out_ends_a_login_for_all_who_have_a_copy(town: tuple[Visi
                 return (await response.json())["user"]
 
         assert await who() == "ana"
-        assert [lease async for lease in root.leases()], "it stands for the login in the store: all nodes see it end"
+        assert len([lease async for lease in root.leases()]) == has_leader, "through it, all nodes see the login end"
         async with visitor.session.post("/page/logout", json={}) as response:
             assert (await response.json())["user"] is None
         assert await who() is None
         async with other.get("page/keys", headers=copy) as response:
             assert response.status == 401
     assert (await visitor.get("/page/keys"))[0] == 403
+
+
+async def test_a_cookie_is_secure_over_tls_and_a_logout_that_fails_says_so(town, monkeypatch) -> None:
+    visitor, _, address = town
+    login = {"user": "ana", "password": "password"}
+    for scheme in ("https", "http"):  # a proxy may end TLS before the node
+        origin = {"Origin": address.replace("http", scheme).rstrip("/")}
+        async with visitor.session.post("/page/login", json=login, headers=origin) as response:
+            assert ("Secure" in response.headers["Set-Cookie"].split("; ")) == (scheme == "https")
+    monkeypatch.setattr(edits, "write", AsyncMock(side_effect=Refusal(protocol.UNAVAILABLE, "no leader")))
+    async with visitor.session.post("/page/logout", json={}) as response:
+        assert (response.status, "its cookie is still valid" in await response.text()) == (503, True)
+    assert not visitor.session.cookie_jar
 
 
 async def test_folders_show_what_one_may_read_and_no_more(town: tuple[Visitor, paxoskv.Client, str]) -> None:

@@ -240,6 +240,12 @@ def test_writes_in_flight_count_and_only_make_later_ones_wait(leader):
     assert leader.machine.keys == 15
 
 
+def test_the_writes_of_one_batch_count_against_each_other_but_a_retry_counts_once(leader):
+    puts = [admit_own(leader.next(ops.put(b"%d" % at, bytes(60_000))))[1] for at in range(17)]
+    refusals = leader.proposals.quota.refusals([puts[0], *puts, puts[1]], (), is_behind=False)
+    assert [one and one.status for one in refusals] == [None] * 16 + [protocol.OVERLOADED] * 2 + [None]
+
+
 def test_a_retry_of_the_write_that_filled_the_store_gets_its_reply(leader):
     last = leader.fill()
     revision = leader.machine.revision
