@@ -45,7 +45,7 @@ def started_unsafely(path: Path) -> list[str]:
     return sorted(found)
 
 
-def test_all_processes_of_ours_are_started_like_this() -> None:
+def test_every_python_subprocess_is_started_safely() -> None:
     """With `module_command`, which is the one to decide it, or with a flag."""
     paths = [path for path in sorted(SOURCES.rglob("*.py")) if path.name != "interpreter.py"]
     paths = [path for path in paths if b"executable" in path.read_bytes()]

@@ -40,7 +40,7 @@ def test_the_bytes_are_those_of_earlier_versions(value: object) -> None:
 @pytest.mark.parametrize(
     "value", [Color.RED, Name("name"), Count(70_000), Blob(b"blob"), bytearray(b"x"), memoryview(b"x")]
 )
-def test_a_value_of_a_kind_of_its_own_is_what_it_stands_for(value: object) -> None:
+def test_special_value_types_are_packed_as_msgpack_packs_them(value: object) -> None:
     assert pack([value]) == msgpack.packb([value])
 
 

@@ -19,7 +19,7 @@ UNMARKED = ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"]
 
 
 @pytest.mark.parametrize("encoding", MARKED + UNMARKED)
-def test_a_file_is_read_as_it_tells(encoding: str) -> None:
+def test_the_encoding_of_a_file_is_detected(encoding: str) -> None:
     data = TEXT.encode(encoding)
     assert to_utf8(data) == TEXT.encode()
     assert list(utf8_lines(io.BytesIO(data))) == TEXT.encode().splitlines(keepends=True)

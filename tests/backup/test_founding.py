@@ -152,7 +152,7 @@ async def test_users_come_along_but_no_token_does(tmp_path: Path) -> None:
     assert not (await founded(backup, founder(tmp_path / "2", 2))).rights.users, "only where a token was drawn"
 
 
-def test_users_that_are_none_are_damage() -> None:
+def test_malformed_users_and_roles_are_refused() -> None:
     held = Rights()
     held.change(None, (rights.SET_USER, "root", b"verifier", b"s"))
     good = packed(held)

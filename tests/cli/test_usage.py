@@ -179,7 +179,7 @@ def test_every_command_has_help_that_says_all_in_full(call: Call) -> None:
         ("lease renew 7", "paxoskv lease keep-alive"),
     ],
 )
-def test_a_command_that_there_is_not_gets_a_suggestion(call: Call, typed: str, meant: str) -> None:
+def test_an_unknown_command_gets_a_suggestion(call: Call, typed: str, meant: str) -> None:
     outcome = call(*typed.split())
     assert outcome.code == 2
     assert f"Did you mean {meant}? See" in outcome.err
@@ -204,7 +204,7 @@ def test_an_option_that_other_stores_have_gets_the_name_that_it_has_here(call: C
     assert "put -- before" not in outcome.err
 
 
-def test_a_hint_names_no_option_that_there_is() -> None:
+def test_hints_exist_only_for_unknown_options() -> None:
     """It would never be shown."""
     found = dict(leaves(root, "paxoskv"))
     for verb, known in hints.OPTIONS.items():
@@ -385,7 +385,7 @@ def test_a_closed_standard_input_is_a_usage_error(
         ([], False),
     ],
 )
-def test_the_wish_for_json_is_read_from_any_command_line(arguments: list[str], answer: bool) -> None:
+def test_the_json_option_is_detected_in_any_command_line(arguments: list[str], answer: bool) -> None:
     assert asks_for_json(arguments) is answer
 
 

@@ -47,7 +47,7 @@ async def test_deadline_holds_when_the_node_stays_silent_everywhere(node: FakeNo
 
 
 @pytest.mark.asyncio_client
-async def test_slot_of_an_overdue_request_is_free_again(node: FakeNode) -> None:
+async def test_a_timed_out_request_frees_its_place_in_flight(node: FakeNode) -> None:
     """It is overdue long before its node counts as silent."""
     async with client.connect(node.endpoint, max_in_flight=1) as kv:
         node.plan["get"].append(hold)
@@ -89,7 +89,7 @@ async def test_node_that_does_not_read_is_not_sent_more_than_fits(node: FakeNode
 
 
 @pytest.mark.asyncio_client
-async def test_closing_ends_open_calls_with_the_truth(node: FakeNode) -> None:
+async def test_closing_fails_sent_writes_as_unknown_and_other_calls_as_unavailable(node: FakeNode) -> None:
     async with client.connect(node.endpoint, max_in_flight=2) as kv:
         await kv.put("k", "v")
         node.always["put"] = node.always["get"] = hold
@@ -122,7 +122,7 @@ async def test_error_inside_the_block_passes_through(node: FakeNode) -> None:
 
 
 @pytest.mark.asyncio_client
-async def test_dead_navigator_fails_calls_instead_of_hanging_them(
+async def test_a_crashed_connection_task_fails_calls_instead_of_hanging_them(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P38: a task that dies is noticed."""

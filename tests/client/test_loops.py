@@ -81,7 +81,7 @@ async def test_a_call_from_another_loop_is_refused_and_nothing_is_sent(
         await kv.put("k", "v")
 
 
-def test_every_call_of_a_client_is_among_them() -> None:
+def test_the_table_of_calls_covers_every_client_method() -> None:
     calls = inspect.getmembers(
         client.Client, lambda one: inspect.iscoroutinefunction(one) or inspect.isasyncgenfunction(one)
     )

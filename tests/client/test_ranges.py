@@ -57,7 +57,7 @@ async def test_pages_run_backwards_as_well(node: FakeNode) -> None:
     assert scanned == [b"a/3", b"a/2"]
 
 
-async def test_after_a_key_means_beyond_it(node: FakeNode) -> None:
+async def test_the_after_option_excludes_its_key_and_respects_the_bounds(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv:
         for key in ("a", "b", "c"):
             await kv.put(key, "v")
@@ -254,7 +254,7 @@ async def test_a_store_error_raises_its_own_exception_and_is_not_retried(
         (protocol.COMPACTED, "gone", 0),
     ],
 )
-async def test_malformed_pages_are_no_pages(node: FakeNode, answer: tuple[Any, ...]) -> None:
+async def test_a_malformed_page_makes_the_range_unavailable(node: FakeNode, answer: tuple[Any, ...]) -> None:
     """H1: such a node is left."""
     node.always["range"] = raw(*answer)
     async with client.connect(node.endpoint, timeout_s=0.3) as kv:

@@ -87,7 +87,9 @@ async def test_a_result_of_the_other_branch_does_not_exist(node: FakeNode) -> No
         (ops.present(ops.keys("k")), True),
     ],
 )
-async def test_compares(node: FakeNode, compare: ops.Compare, holds: bool) -> None:
+async def test_each_kind_of_compare_holds_or_fails_as_expected(
+    node: FakeNode, compare: ops.Compare, holds: bool
+) -> None:
     async with client.connect(node.endpoint) as kv:
         await kv.put("k", "u")
         await kv.put("k", "v")

@@ -98,7 +98,7 @@ async def test_a_constructor_names_the_expected_type_of_a_wrong_argument(
 
 
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
-async def test_waiting_for_a_time_that_is_none_is_refused_before_anything_is_sent(
+async def test_a_timeout_of_the_wrong_type_is_refused_before_anything_is_sent(
     node: FakeNode, wait: Callable[[client.Client], Awaitable[Any]]
 ) -> None:
     async with client.connect(node.endpoint) as kv:
@@ -107,7 +107,7 @@ async def test_waiting_for_a_time_that_is_none_is_refused_before_anything_is_sen
     assert node.payloads == []
 
 
-async def test_a_lease_stays_when_the_time_for_its_end_is_none(node: FakeNode) -> None:
+async def test_ending_a_lease_with_a_timeout_of_the_wrong_type_keeps_the_lease(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv, kv.lease(600) as lease:
         with pytest.raises(TypeError, match="the timeout must be a number of seconds, not str"):
             await lease.end(WRONG)

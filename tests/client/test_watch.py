@@ -56,7 +56,7 @@ async def test_a_watch_tells_what_comes_after_its_beginning_and_nothing_before(n
                 await events.next(0.01)
 
 
-async def test_patience_begins_with_the_watch(node: FakeNode) -> None:
+async def test_the_timeout_of_next_starts_only_when_the_watch_has_started(node: FakeNode) -> None:
     """Else a change between a first wait in vain and a second one would be told to nobody."""
     node.plan["sync"].append(hold)
     async with client.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
@@ -172,7 +172,7 @@ async def test_a_node_that_is_behind_tells_nothing_twice(trio: list[FakeNode]) -
         assert (await watch.next(PATIENCE_S)).value == b"4"
 
 
-async def test_a_node_that_tells_the_past_is_left(trio: list[FakeNode]) -> None:
+async def test_a_repeated_old_revision_causes_a_reconnect_and_is_not_delivered(trio: list[FakeNode]) -> None:
     """H1, P29: whatever a node does, a reader never sees a revision twice."""
     async with client.connect(endpoints(trio[:2])) as kv, kv.watch("") as watch:
         await kv.put("k", "1")
@@ -232,7 +232,7 @@ async def test_a_part_that_is_followed_by_an_older_revision_costs_the_connection
         assert node.accepted == 2
 
 
-async def test_one_frame_tells_many_watches_each_in_its_own_words(node: FakeNode) -> None:
+async def test_one_frame_serves_several_watches_with_keys_relative_to_their_scopes(node: FakeNode) -> None:
     """Views name keys by what follows their prefix; who has ended is passed over, who is not named is not told."""
     async with client.connect(node.endpoint) as kv, kv.watch("a/") as plain, kv.scoped("a/").watch("") as scoped:
         async with kv.watch("a/"):
@@ -312,7 +312,7 @@ async def test_progress_moves_the_place_where_a_watch_goes_on(node: FakeNode) ->
     assert protocol.decode(node.received("watch")[1])[4] == 6
 
 
-async def test_progress_says_nothing_about_a_watch_that_does_not_stand_yet(node: FakeNode) -> None:
+async def test_progress_does_not_advance_an_unconfirmed_watch(node: FakeNode) -> None:
     node.plan["watch"].append(hold)
     async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
         await kv.put("k", "v")
@@ -467,7 +467,7 @@ async def test_a_node_that_is_cut_off_from_the_others_is_left(trio: list[FakeNod
         assert (await watch.next(PATIENCE_S)).value == b"v"
 
 
-async def test_a_quiet_watch_is_content_with_fresh_marks(node: FakeNode) -> None:
+async def test_a_quiet_watch_sends_no_sync_while_progress_marks_arrive(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: len(node.received("sync")) >= 3, PATIENCE_S)
         asked = len(node.received("sync"))

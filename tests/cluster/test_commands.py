@@ -93,7 +93,7 @@ async def shell(tmp_path: Path, ports: PortLease, call: Call) -> AsyncIterator[S
         await shell.cluster("down")
 
 
-async def test_a_cluster_from_its_birth_to_its_end(shell: Shell) -> None:
+async def test_a_local_cluster_is_created_used_and_stopped(shell: Shell) -> None:
     born = await shell.up()
     assert born.code == 0, born
     assert born.document["leader"] in (1, 2, 3)
@@ -186,7 +186,7 @@ async def test_five_nodes(shell: Shell) -> None:
     assert not shell.directory.exists()
 
 
-async def test_a_port_in_use_stops_the_birth_before_anything_is_made(shell: Shell) -> None:
+async def test_cluster_up_starts_no_node_if_a_port_is_in_use(shell: Shell) -> None:
     with socket.create_server((LOOPBACK, shell.base_port + 102)):
         outcome = await shell.up()
     assert (outcome.code, outcome.document["code"]) == (2, "usage")

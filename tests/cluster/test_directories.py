@@ -117,7 +117,7 @@ async def test_the_directory_of_another_cluster_is_refused(node: Node) -> None:
     assert "its original cluster list" in node.said()
 
 
-async def test_a_node_of_another_cluster_finds_no_friends(cluster: Cluster) -> None:
+async def test_a_node_with_another_cluster_token_is_refused_by_its_peers(cluster: Cluster) -> None:
     """Same addresses, other token: refused by name on both sides, and nobody is harmed (H10)."""
     stranger = cluster[3]
     stranger.kill()

@@ -39,7 +39,7 @@ HELLO = frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
 pytestmark = pytest.mark.usefixtures("unharmed")
 
 
-async def test_a_damaged_hello_welcomes_nobody(prey: Prey) -> None:
+async def test_a_damaged_hello_gets_no_welcome(prey: Prey) -> None:
     await assert_no_welcome_for_damaged(HELLO, prey.victim.client_port, protocol.MAGIC)
 
 

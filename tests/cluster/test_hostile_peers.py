@@ -54,7 +54,7 @@ pytestmark = pytest.mark.usefixtures("unharmed")
 # Before the welcome
 
 
-async def test_a_damaged_hello_welcomes_nobody(prey: Prey) -> None:
+async def test_a_damaged_hello_gets_no_welcome(prey: Prey) -> None:
     await assert_no_welcome_for_damaged(frame(prey.hello().encode()), prey.victim.peer_port, PEER_MAGIC)
 
 
@@ -253,7 +253,7 @@ async def test_an_accept_from_the_far_future_is_not_kept(prey: Prey) -> None:
     assert (await leader.status())["commit_slot"] < 1 << 20
 
 
-async def test_words_about_slots_that_nobody_has_are_ignored(prey: Prey) -> None:
+async def test_messages_about_far_future_slots_are_ignored(prey: Prey) -> None:
     async with prey.member() as member:
         for message in (
             Learn(FAR_SLOT, 0, ((FAR_SLOT, Vote(Ballot(1, MEMBER), VALUE)),)),

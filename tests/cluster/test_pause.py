@@ -29,7 +29,7 @@ async def test_the_leader_is_paused_and_the_others_go_on(cluster: Cluster) -> No
 
 
 @pytest.mark.long
-async def test_short_pauses_of_whoever_leads(cluster: Cluster) -> None:
+async def test_writes_survive_leader_pauses_near_the_election_timeout(cluster: Cluster) -> None:
     """About as long as the election timeout: some leaders are deposed in their sleep, some wake up just in time."""
     async with Workload(cluster) as load:
         for pause_s in (0.1, 1.3, 1.5, 1.7):

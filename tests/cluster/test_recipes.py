@@ -103,7 +103,7 @@ async def test_a_holder_that_is_paused_for_too_long_is_refused(cluster: testing.
             assert (await kv.get(KEY)).value == kind.encode()
 
 
-async def test_the_dead_hold_nothing(cluster: testing.AsyncCluster) -> None:
+async def test_recipes_of_killed_holders_can_be_acquired(cluster: testing.AsyncCluster) -> None:
     async with cluster.client(timeout_s=PATIENCE_S) as kv, holders(cluster, SHORT_S) as started:
         for holder in started.values():
             holder.kill()
@@ -208,7 +208,7 @@ async def test_a_barrier_does_not_wait_for_the_dead(
 
 
 @pytest.mark.parametrize("disturb", [Holder.kill, Holder.pause])
-async def test_a_claim_of_the_dead_is_given_back(
+async def test_the_claim_of_a_killed_or_paused_consumer_is_released(
     cluster: testing.AsyncCluster, disturb: Callable[[Holder], None]
 ) -> None:
     async with cluster.client(timeout_s=PATIENCE_S) as kv:

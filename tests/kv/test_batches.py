@@ -16,12 +16,12 @@ from paxoskv.kv.commands import BATCH_FORMAT, NEWER_FORMAT, NUMBER_MAX, BadBatch
 @example(0, [])
 @example(5, [])
 @example(1, [b"c"] * 4096)
-def test_a_batch_comes_back(elapsed_ms: int, encoded: list[bytes]) -> None:
+def test_a_batch_survives_encoding_and_decoding(elapsed_ms: int, encoded: list[bytes]) -> None:
     """Its commands are opaque: any bytes, none included."""
     assert decode_batch(encode_batch(elapsed_ms, encoded)) == Batch(elapsed_ms, tuple(encoded))
 
 
-def test_a_batch_that_not_every_version_knows_says_what_it_takes() -> None:
+def test_a_batch_with_features_names_them_in_a_new_format() -> None:
     """P35: d7ebf96 knows the other format alone, and stops at this one."""
     value = encode_batch(5, [b"c"], ("one", "two"))
     assert decode_batch(value) == Batch(5, (b"c",), ("one", "two"))

@@ -131,7 +131,7 @@ def test_different_logs_have_different_digests() -> None:
     assert all(len(text) == 16 and int(text, 16) >= 0 for text in digests)
 
 
-def test_replies_that_differ_differ() -> None:
+def test_different_replies_give_different_digests() -> None:
     """I6: a replica that has lost its memory of a session answers otherwise, and is found out."""
     write = commands.put(1, 1, 0, b"k", b"v")
     good, forgetful = Driver(), Driver()

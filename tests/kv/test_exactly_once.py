@@ -82,7 +82,7 @@ def test_the_first_reply_counts_even_if_the_copy_is_another_command() -> None:
     assert d.machine.get(b"k") == (b"a", 1, 1, 1, 0)
 
 
-def test_sessions_are_apart() -> None:
+def test_sessions_have_independent_sequence_numbers() -> None:
     """The same number in two sessions is two writes."""
     d = Driver(sessions=2)
     assert d.one(put(1, b"a", session=1)) == (APPLIED, 1, 3)
@@ -161,7 +161,7 @@ def test_a_session_keeps_a_bounded_number_of_replies() -> None:
     assert d.one(put(3, b"c", acked=2)) == (APPLIED, 4, 7)
 
 
-def test_the_write_that_all_others_wait_for_has_room() -> None:
+def test_a_full_session_still_accepts_its_oldest_missing_write() -> None:
     """Without it nothing could ever be acknowledged, and a session that was filled out of order would stay full."""
     d = Driver(KvLimits(session_replies_max=2))
     assert [reply[0] for reply in d.slot(put(2, b"b"), put(3, b"c"), put(4, b"d"))] == [0, 0, TOO_MANY_REPLIES]

@@ -81,7 +81,7 @@ def test_a_refused_transaction_leaves_the_time_as_it_was() -> None:
     assert keys(driver) == []
 
 
-def test_only_who_expired_is_said_to_have_expired() -> None:
+def test_only_expired_keys_are_marked_as_expired_in_events() -> None:
     driver = Driver()
     for key in (b"deleted", b"expired"):
         expiring(driver, key, 500)

@@ -92,14 +92,16 @@ LOOK = ops.compare(ops.LEASE, ops.EQUAL, b"k", 2**63)
         (ops.txn([], [], [ops.txn([LOOK], [])]), {ops.ETCD}),
     ],
 )
-def test_an_operation_takes_all_that_is_nested_in_it(operation: ops.Operation, features: set[str]) -> None:
+def test_an_operation_needs_the_features_of_all_its_nested_operations(
+    operation: ops.Operation, features: set[str]
+) -> None:
     command = commands.write(1, 1, 0, operation)
     for user in (None, "ana"):
         assert features_needed(admit(command, KvLimits(), user)[1]) == features
 
 
 @pytest.mark.usefixtures("newer")
-def test_a_command_that_is_no_operation_takes_what_its_form_names() -> None:
+def test_other_commands_need_the_feature_that_their_schema_names() -> None:
     assert features_needed(decode_command(commands.compact(1, 1, 0, 0))) == {"forgetting"}
     assert features_needed(decode_command(commands.revoke(1, 1, 0, 1))) == frozenset()
     assert not any(schema.KINDS[op].feature for op in (1, 2, 3, 4, CLOSE_SESSION)), "they are never looked at"
@@ -110,7 +112,7 @@ def pieces_of(filled: Machine) -> list[Any]:
 
 
 @pytest.mark.usefixtures("newer")
-def test_a_state_remembers_what_its_log_has_taken_and_older_versions_refuse_both(
+def test_used_features_survive_a_snapshot_and_older_versions_refuse_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """They stop before anything is changed, and say what to do."""

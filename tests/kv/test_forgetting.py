@@ -50,7 +50,7 @@ def trim(kv, needed=NO_WATCH):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_gap_reaches_from_change_to_change(seed, monkeypatch):
+def test_the_gaps_between_changes_agree_with_the_model(seed, monkeypatch):
     """Through deletes, expiry, large revisions, compactions and restarts. The reads of the past agree as well."""
     monkeypatch.setattr(gaps, "STEP_KEYS_MAX", 2)
     monkeypatch.setattr(snapshot, "EVENTS_MAX", 5)

@@ -183,7 +183,7 @@ def test_every_admitted_command_is_applied_and_survives_a_restart() -> None:
 
 
 @pytest.mark.parametrize("name", ["", "x" * (NAME_CHARS_MAX + 1)])
-def test_no_command_enters_the_log_in_a_name_that_nobody_can_have(name: str) -> None:
+def test_a_command_with_an_invalid_user_name_is_not_admitted(name: str) -> None:
     """A certificate may hold any name; members used to end when they applied a command in one of 65 characters."""
     command = commands.open_session()
     with pytest.raises(BadCommand, match="1 to 64 characters"):

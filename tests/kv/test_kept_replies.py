@@ -59,7 +59,7 @@ def test_a_thousand_replies_that_tell_one_value_hold_it_once_after_a_restart_too
     assert sum(isinstance(item, bytes) and len(item) == 10_000 for piece in again for item in piece) == 1
 
 
-def test_a_key_that_is_the_record_of_another_one_is_no_value() -> None:
+def test_a_key_equal_to_another_packed_record_survives_in_a_kept_reply() -> None:
     """A client can make such a key. Both were taken for one, and a retry after a restart was told the wrong one."""
     d = Driver(KvLimits())
     d.put(b"a", bytes(2_000))

@@ -211,7 +211,7 @@ def test_a_new_leader_extends_every_lease() -> None:
     assert alive(d, short), "the time of the very batch does not count either"
 
 
-def test_a_new_leader_goes_on_with_what_is_left_of_every_lease() -> None:
+def test_resume_keeps_the_remaining_time_of_each_lease_with_a_minimum() -> None:
     """P18, P26: two seconds at least, or the whole time, for holders to find it; what had expired stays so."""
     d = Driver()
     gone, short, nearly, long = d.grant(500), d.grant(1500), d.grant(3000), d.grant(9000)
@@ -230,7 +230,7 @@ def test_a_new_leader_goes_on_with_what_is_left_of_every_lease() -> None:
     assert alive(d, short), "the time of the very batch does not count either"
 
 
-def test_time_passes_once_however_many_say_so() -> None:
+def test_a_repeated_resume_adds_its_time_once() -> None:
     """P26: a leader that resumes where another one had gone on adds nothing, and a no-op is nothing to go on from."""
     d = Driver()
     d.grant(60_000)

@@ -207,7 +207,7 @@ def test_a_batch_of_a_newer_version_stops_the_machine_as_it_was() -> None:
     assert (d.machine.digest(), d.machine.applied_slot) == (before, 1)
 
 
-def test_limits_at_the_door_do_not_rule_the_log() -> None:
+def test_admission_limits_do_not_apply_to_logged_commands() -> None:
     """A log written under larger limits is applied under smaller ones: replicas must not differ by configuration."""
     d = Driver(KvLimits(key_bytes_max=1, value_bytes_max=1, batch_commands_max=1, batch_bytes_max=1))
     assert d.put(b"key", b"value") == (APPLIED, 1, 2)

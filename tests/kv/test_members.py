@@ -38,7 +38,7 @@ class Log:
             self.machine.apply(self.machine.applied_slot + 1, b"")
 
 
-def test_a_change_names_everybody_and_rules_from_a_fixed_distance_on() -> None:
+def test_a_change_lists_all_members_and_takes_effect_alpha_slots_later() -> None:
     log = Log()
     assert log.machine.members == ()
     assert log.change(0, 1, 2, 4, learner=3) == APPLIED
@@ -85,7 +85,7 @@ def test_a_snapshot_has_the_members_and_without_a_change_no_trace_of_them() -> N
         assert len(pieces) == 2 + count, "an older version reads it as long as nothing has changed"
 
 
-def test_no_client_sends_it() -> None:
+def test_a_client_cannot_send_a_membership_command() -> None:
     command = change_members(0, 0, members(1, 2, 3))
     assert decode_command(command)
     with pytest.raises(BadCommand, match="only a leader may change members"):
@@ -102,7 +102,7 @@ def test_no_client_sends_it() -> None:
         (2, [[1, VOTER, "a:1", ""], [2, LEARNER, "b:1", ""]], "quorum of 2 does not exist among 1 voters"),
     ],
 )
-def test_nonsense_is_refused_by_name(phase2: int, named: Any, complaint: str) -> None:
+def test_a_malformed_membership_command_is_refused_with_the_reason(phase2: int, named: Any, complaint: str) -> None:
     import msgpack
 
     with pytest.raises(BadCommand, match=complaint):

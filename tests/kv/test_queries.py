@@ -57,7 +57,7 @@ def d() -> Driver:
     return d
 
 
-def test_both_orders(d: Driver) -> None:
+def test_pages_continue_in_ascending_and_descending_order(d: Driver) -> None:
     """A page goes on where it ended, in its own direction."""
     assert names(page(d)) == ([b"a", b"c", b"d", b"e"], None)
     assert names(page(d, descending=True)) == ([b"e", b"d", b"c", b"a"], None)
@@ -134,7 +134,7 @@ def test_a_page_ends_before_it_exceeds_its_bytes(d: Driver) -> None:
     assert names(page(d, bytes_max=4, shape=Shape.KEYS)) == ([b"a", b"c", b"d", b"e"], None)
 
 
-def test_revisions_that_are_not_there(d: Driver) -> None:
+def test_a_query_of_a_compacted_or_future_revision_fails(d: Driver) -> None:
     """P29: each with its error."""
     d.compact(4)
     with pytest.raises(Compacted):
@@ -146,7 +146,7 @@ def test_revisions_that_are_not_there(d: Driver) -> None:
         page(d, revision=9)
 
 
-def test_a_page_has_room_for_something(d: Driver) -> None:
+def test_a_page_must_be_allowed_to_scan_at_least_one_key(d: Driver) -> None:
     """An invariant of the caller; it would ask for ever."""
     with pytest.raises(AssertionError, match="at least one"):
         page(d, scan_max=0)

@@ -123,7 +123,7 @@ MOVE = ops.txn((), [ops.delete(b"a"), ops.put(b"c", bytes(100))])
         MOVE,
     ],
 )
-def test_these_writes_add_nothing(operation):
+def test_writes_that_cannot_grow_the_store_are_estimated_at_zero(operation):
     assert growths(operation) == [0]
 
 

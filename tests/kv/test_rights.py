@@ -175,7 +175,7 @@ def test_a_new_password_beside_the_old_one_ends_nothing() -> None:
     assert state.change(None, (SET_PASSWORD, "bob", b"new", 0)) == NO_SUCH_USER
 
 
-def test_everybody_changes_the_password_he_has_and_no_other_one() -> None:
+def test_an_ordinary_user_can_change_only_its_own_existing_password() -> None:
     state = Rights()
     for user, verifier in (("root", b"r"), ("ana", b"a"), ("machine", b"")):
         state.change(None, (SET_USER, user, verifier, b"s"))

@@ -52,7 +52,7 @@ def test_a_machine_knows_how_large_its_records_are(seed: int) -> None:
         assert one.snapshot_bytes >= one._store.size_bytes
 
 
-def test_the_newest_changes_are_there_for_those_who_have_not_heard_of_them() -> None:
+def test_a_snapshot_keeps_the_newest_events() -> None:
     """P29: a watch that is told of revision 3 when its node ends finds the rest at any other one."""
     d = Driver()
     for number in range(6):

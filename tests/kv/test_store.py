@@ -204,7 +204,7 @@ def test_many_small_records_have_different_digests() -> None:
 
 @settings(deadline=None)
 @given(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1))
-def test_a_step_of_a_chain_tells_every_two_numbers_apart(state: int, one: int, other: int) -> None:
+def test_mixing_different_numbers_gives_different_digests(state: int, one: int, other: int) -> None:
     """And stays within 64 bits."""
     assert 0 <= digest.mix(state, one) < 2**64
     assert (digest.mix(state, one) == digest.mix(state, other)) == (one == other)

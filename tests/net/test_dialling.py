@@ -126,7 +126,7 @@ async def test_a_host_is_found_again_while_the_name_server_is_away(names: NameSe
 
 
 @pytest.mark.linux
-async def test_a_host_is_gone_only_if_its_name_still_leads_there(names: NameServer, port: int) -> None:
+async def test_a_refusal_at_a_cached_address_does_not_mark_the_host_as_dead(names: NameServer, port: int) -> None:
     """A refusal marks the node as dead, but its former address may belong to another host by now."""
     names.addresses["n1.test"] = ["127.0.0.3"]
     dialler = Dialler("n1.test", port)

@@ -107,7 +107,7 @@ def test_a_window_is_bounded_however_fast_the_link() -> None:
     assert window.size == WINDOW_BYTES_MAX
 
 
-def test_a_small_flow_says_nothing_of_what_the_link_carries() -> None:
+def test_light_traffic_does_not_change_the_window() -> None:
     window = Window()
     for _ in range(100):
         window.on_answer(500, 0.0002)

@@ -34,7 +34,7 @@ def test_a_read_may_end_anywhere_after_a_whole_frame() -> None:
         assert reader.feed(stream[:cut]) + reader.feed(stream[cut:]) == [b"first", b"second"]
 
 
-def test_byte_by_byte() -> None:
+def test_frames_fed_byte_by_byte_are_read_whole() -> None:
     """A slow-loris costs patience, not data (H5)."""
     reader, got = FrameReader(), []
     for byte in frame(b"one") + frame(b"two"):

@@ -157,7 +157,7 @@ async def test_without_file_descriptors_strangers_are_turned_away(
     await writer.wait_closed()
 
 
-async def test_without_file_descriptors_who_says_nothing_makes_room(
+async def test_the_oldest_silent_connection_is_closed_when_descriptors_run_out(
     port: Port, connect: Callable[[], socket.socket]
 ) -> None:
     silent = [connect() for _ in range(3)]
@@ -185,7 +185,7 @@ async def test_a_closed_connection_gets_no_handshake(
     assert len(answered) == 1
 
 
-async def test_few_have_an_answer_and_have_not_finished(
+async def test_the_number_of_unfinished_handshakes_is_limited(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client's last message costs as much as the first answer, and all clients may send it within one turn."""

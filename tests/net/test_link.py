@@ -186,7 +186,7 @@ async def test_a_host_that_no_resolver_takes_is_a_peer_out_of_reach(
     await cancel(running)
 
 
-async def test_a_refusal_of_an_earlier_hello_is_none(link: PeerLink, owner: Owner, peer: Peer) -> None:
+async def test_a_refusal_of_an_earlier_hello_is_ignored(link: PeerLink, owner: Owner, peer: Peer) -> None:
     """P31: a late copy of the earlier hello arrived first. Accepting its refusal would end this node for good."""
     peer.greeting = frame(encode_refusal("lost its memory", Life(HELLO.incarnation, HELLO.seq - 1)))
     await eventually(lambda: len(peer.hellos) >= 2)
@@ -250,7 +250,7 @@ async def test_a_peer_says_nothing_on_a_connection_that_is_not_its_own(
     await eventually(lambda: owner.events.count(ADMITTED) == 2 and link.is_up)
 
 
-async def test_a_connection_leaves_its_port_to_who_wants_to_listen_there(link: PeerLink) -> None:
+async def test_the_local_port_of_a_link_can_still_be_bound_by_a_listener(link: PeerLink) -> None:
     """The system has picked the port, and it may belong to a local node that is restarting.
 
     The system gives one port to many connections. One of another program blocks the port, so the link then dials again.

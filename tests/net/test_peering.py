@@ -49,7 +49,7 @@ NUMBERS = st.integers(0, NUMBER_MAX)
         st.frozensets(st.text(max_size=40), max_size=8),
     )
 )
-def test_a_hello_survives_the_way(hello: Hello) -> None:
+def test_a_hello_survives_encoding_and_decoding(hello: Hello) -> None:
     assert decode_hello(hello.encode()) == hello
 
 
@@ -59,7 +59,7 @@ def test_announcements_are_passed_on_unless_they_do_not_fit() -> None:
     assert decode_hello(many.encode()) == replace(HELLO, announcements={})
 
 
-def test_the_order_in_which_lives_were_met_means_nothing() -> None:
+def test_the_encoding_of_a_hello_does_not_depend_on_the_order_of_known_peers() -> None:
     assert replace(HELLO, known=dict(reversed([*HELLO.known.items()]))).encode() == HELLO.encode()
 
 
@@ -88,7 +88,7 @@ def test_names_are_bounded(hello: Hello) -> None:
 
 
 @pytest.mark.parametrize("forgotten", [None, Life("a life", 7)])
-def test_a_refusal_says_why_and_which_life_has_lost_its_memory(forgotten: Life | None) -> None:
+def test_a_refusal_carries_its_reason_and_the_forgotten_incarnation(forgotten: Life | None) -> None:
     with pytest.raises(Refused, match=r"^the wrong cluster$") as caught:
         decode_hello(encode_refusal("the wrong cluster", forgotten))
     assert caught.value.forgotten == forgotten
@@ -150,7 +150,7 @@ def test_a_changed_byte_is_an_error_or_another_card_but_never_a_crash(position: 
         decode_hello(bytes(damaged))
 
 
-def test_lives_beyond_any_cluster_are_refused_before_they_take_memory() -> None:
+def test_a_hello_with_too_many_known_peers_is_refused() -> None:
     known = [[node, "life", 1] for node in range(300)]
     with pytest.raises(ProtocolError, match="at most 256 items"):
         decode_hello(protocol.encode(*FIELDS[:7], known, *FIELDS[8:]))

@@ -147,7 +147,7 @@ async def test_an_unforeseen_error_while_bytes_are_read_ends_their_connection_an
 
 
 @pytest.mark.parametrize("payload", ["entered", "entered a disk"])
-async def test_an_error_once_the_node_was_entered_is_not_survived(house: House, payload: str) -> None:
+async def test_an_error_while_the_node_changes_state_reaches_the_event_loop(house: House, payload: str) -> None:
     """P38: memory may have changed without its record. The error must reach the event loop and the supervisor.
 
     That includes an OSError, which loops would treat as a connection error.

@@ -85,7 +85,7 @@ def test_a_connection_ends_with_its_certificate_or_with_the_authority(
     run(story())
 
 
-def test_a_crowd_goes_little_by_little() -> None:
+def test_connections_with_expired_certificates_are_closed_in_batches() -> None:
     """All of them come back at once, and each handshake costs milliseconds."""
 
     class Standing(asyncio.Transport):

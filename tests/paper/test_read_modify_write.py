@@ -145,7 +145,7 @@ def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
     assert c.oracle.chosen_in[1] == won
 
 
-def test_the_write_before_the_other_read_is_found_by_it() -> None:
+def test_a_write_before_the_phase_1_of_another_proposer_is_adopted() -> None:
     """The other order of the race: p0's write came first, so p1 reads it and proposes nothing else."""
     c = Cluster()
     c.elect(1)

@@ -93,7 +93,7 @@ def test_a_large_promise_travels_in_parts_of_one_answer(monkeypatch: pytest.Monk
     assert [(part.part, part.parts, part.answer) for part in parts] == [(number, 5, 1) for number in range(5)]
 
 
-def test_a_vote_is_durable_before_it_is_spoken_of() -> None:
+def test_a_vote_is_persisted_before_accepted_is_sent() -> None:
     """P1: Accepted only in `send_synced`, behind the vote."""
     acceptor = Acceptor(1, Log(), MID, 0)
     held, out = accept(acceptor, MID, 1)
@@ -167,7 +167,7 @@ def test_another_value_above_a_chosen_one_is_proof_of_another_log() -> None:
     assert log.votes == {1: Vote(MID, b"a")}
 
 
-def test_a_chosen_value_that_is_proposed_again_gets_its_yes_and_takes_no_promise() -> None:
+def test_a_chosen_value_proposed_again_is_accepted_without_a_new_promise() -> None:
     """A leader that knows less than we do would not get past the slot; its ballot need not be for us (P17)."""
     log = Log()
     acceptor = Acceptor(1, log, MID, 0)
@@ -244,7 +244,7 @@ def test_few_proposals_wait_for_the_journal() -> None:
 
 
 @pytest.mark.parametrize("is_named", [False, True])
-def test_a_slot_that_has_left_the_journal_gets_its_yes(is_named: bool) -> None:
+def test_an_accept_for_a_trimmed_slot_is_acknowledged(is_named: bool) -> None:
     """P2b, P50: others have confirmed the state that holds it, and who began with another one is no peer."""
     log = Log(commit_slot=4, compacted_slot=2)
     out = again(log, 2) if is_named else accept(Acceptor(1, log, MID, 0), MID, 2)[1]
@@ -322,7 +322,7 @@ def test_a_slot_that_is_known_to_be_chosen_and_cannot_be_read_is_voted_in() -> N
     assert log.faulty == []
 
 
-def test_a_vote_is_recalled_where_its_slot_is_not_known_to_be_chosen_and_its_record_sound() -> None:
+def test_recall_answers_only_for_open_and_undamaged_slots() -> None:
     """P5: who knows is a teacher, or repairs its journal; who lost the record may have voted for the choice."""
     log = Log(1, {5: Vote(LOW, b"e")}, [2, 6], 0, known_slot=4)
     out = Effects()

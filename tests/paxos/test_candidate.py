@@ -99,7 +99,7 @@ def test_parts_of_two_answers_are_never_put_together() -> None:
     assert values(one.recovered(0)) == [b"a", b"b", b"c", b"d"]
 
 
-def test_an_answer_that_lacks_its_first_part_keeps_the_next_one_out_no_longer() -> None:
+def test_an_incomplete_promise_does_not_block_the_next_one() -> None:
     """P12: the part may have come before there was a candidate for these members (P17)."""
     one = candidate()
     one.on_promise(1, promise())
@@ -170,7 +170,7 @@ def test_all_reports_count_not_only_the_first_quorum() -> None:
     assert values(one.recovered(0)) == [b"high"]
 
 
-def test_an_acceptor_says_nothing_about_chosen_slots_it_cannot_read() -> None:
+def test_a_promise_does_not_count_for_chosen_slots_that_the_acceptor_cannot_read() -> None:
     """P5, P13: node 2 lost slot 2 and knows 2 to 4 to be chosen; "no vote" there means nothing, above it does."""
     one = candidate()
     one.on_promise(1, promise({5: Vote(B2, b"e")}))
@@ -183,7 +183,7 @@ def test_an_acceptor_says_nothing_about_chosen_slots_it_cannot_read() -> None:
     assert values(one.recovered(1)) == [b"2", b"3", b"4", b"e"]
 
 
-def test_a_vote_beside_a_chosen_value_that_cannot_be_read_is_not_taken_for_it() -> None:
+def test_a_local_vote_is_not_taken_for_an_unreadable_chosen_value() -> None:
     """P5, P2c: node 2 knows slots 1 and 2 to be chosen and cannot read them; our own votes there may be stale."""
     one = candidate()
     one.on_promise(1, promise({1: Vote(B2, b"stale"), 2: Vote(B2, b"stale")}))
@@ -202,7 +202,7 @@ def test_a_known_choice_is_never_filled_with_a_noop() -> None:
     assert one.recovered(0) is None
 
 
-def test_a_slot_known_to_be_chosen_that_nobody_has_a_vote_in_is_no_gap() -> None:
+def test_a_chosen_slot_without_any_vote_is_not_filled_as_a_gap() -> None:
     """Two sound reports without a vote cannot be, if slot 2 was chosen: more is lost than was reported."""
     one = candidate()
     one.on_promise(1, promise())

@@ -109,7 +109,7 @@ def test_rounds_are_forgotten_after_an_election_timeout() -> None:
     assert one.began_s(later) is not None
 
 
-def test_a_quorum_was_reached_when_the_last_of_it_was() -> None:
+def test_the_quorum_time_is_that_of_the_oldest_ack_needed() -> None:
     one = Connectivity((2, 3, 4, 5), TIMING, FIRST)
     assert one.reached_s(2, T0) is None
     for peer, later_s in ((2, 0.0), (3, 0.1), (4, 0.2)):
@@ -118,7 +118,7 @@ def test_a_quorum_was_reached_when_the_last_of_it_was() -> None:
     assert one.reached_s(0, T0 + 9) == T0 + 9, "a quorum of one is always there"
 
 
-def test_when_a_quorum_was_reached_is_not_known_once_too_many_are_gone() -> None:
+def test_the_quorum_time_is_unknown_once_too_many_peers_are_down() -> None:
     one = connectivity()
     one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())))
     assert one.reached_s(1, T0) == T0
@@ -141,7 +141,7 @@ def asked(one: Connectivity, peers: int = 1) -> list[int]:
     return [envelope.to for envelope in out.send_now]
 
 
-def test_a_round_for_reads_asks_as_many_as_it_takes_those_who_answer_first() -> None:
+def test_a_read_round_asks_only_the_fastest_peers_that_make_a_quorum() -> None:
     one = Connectivity((2, 3, 4, 5), TIMING, FIRST)
     assert asked(one, 2) == [2, 3, 4, 5], "nobody has answered yet"
     number = one.begin_round(MINE, 0, 2, T0 + 1, Effects())
@@ -168,7 +168,7 @@ def test_the_fastest_peer_is_forgotten_for_reads_when_the_members_change() -> No
     assert asked(one) == [2, 3, 4]
 
 
-def test_one_of_two_that_it_takes_makes_no_quorum() -> None:
+def test_one_of_two_required_acks_is_not_a_quorum() -> None:
     """P20."""
     one = Connectivity((2, 3, 4, 5), TIMING, FIRST)
     number = one.begin_round(MINE, 0, 2, T0, Effects())

@@ -28,7 +28,7 @@ def test_a_new_node_waits_before_it_asks_for_consent() -> None:
     assert one.may_ask(T0 + 2 * TIMING.heartbeat_s)
 
 
-def test_a_leader_is_news_once() -> None:
+def test_a_new_leader_is_reported_once() -> None:
     one = election()
     assert one.hear_leader(2, B1, T0)
     assert not one.hear_leader(2, B1, T0)
@@ -36,7 +36,7 @@ def test_a_leader_is_news_once() -> None:
     assert (one.leader, one.leader_ballot) == (3, B2)
 
 
-def test_a_leader_that_was_given_up_is_news_when_it_speaks_again() -> None:
+def test_a_lost_leader_is_reported_again_when_it_is_heard_again() -> None:
     """It still leads, under the ballot of before: nobody has been elected meanwhile."""
     one = election()
     one.hear_leader(2, B1, T0)
@@ -195,7 +195,7 @@ def test_a_candidate_that_makes_progress_is_awaited_until_it_is_silent_or_gone()
     assert not one.awaits_other(3, T0)
 
 
-def test_deferring_to_a_better_informed_peer_is_a_courtesy_shown_once() -> None:
+def test_a_node_defers_to_a_better_informed_peer_only_once() -> None:
     """P20 (b): a rule would leave the cluster without a leader when only the laggard reaches a quorum."""
     one = election()
     now = T0 + LONG_S

@@ -52,7 +52,7 @@ def test_a_phase_1_quorum_elects(phase1: int, phase2: int) -> None:
 
 
 @each_size
-def test_as_many_have_to_tell_of_every_slot(phase1: int, phase2: int) -> None:
+def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, phase2: int) -> None:
     """P5, P13: the vote that was chosen may be the one that is damaged."""
     one = Candidate(MINE, quorums(phase2))
     one.on_promise(1, promise())

@@ -31,7 +31,7 @@ def chosen(count: int) -> tuple[Learner, Log]:
     return learner, log
 
 
-def test_the_leaders_word_covers_votes_of_its_very_ballot() -> None:
+def test_a_commit_notice_chooses_votes_of_its_own_ballot() -> None:
     learner, _ = learner_with({1: Vote(NOW, b"a"), 2: Vote(NOW, b"b"), 3: Vote(NOW, b"c")})
     out = Effects()
     learner.on_commit(LEADER, NOW, 2, 10.0, out)
@@ -55,7 +55,7 @@ def test_a_missing_vote_stops_the_prefix() -> None:
     assert out == Effects(chosen=[(1, b"a")], send_now=[Envelope(LEADER, CatchUp(2, 3))])
 
 
-def test_the_word_of_a_leader_speaks_of_votes_of_its_ballot_whoever_spoke_meanwhile() -> None:
+def test_a_commit_notice_of_a_lower_ballot_still_chooses_its_own_votes() -> None:
     """P14, P17: that of a higher ballot says nothing of them, and takes nothing away."""
     learner, log = learner_with({1: Vote(OLD, b"a"), 2: Vote(OLD, b"b"), 3: Vote(OLD, b"c")})
     learner.on_commit(LEADER, NOW, 3, 10.0, Effects())
@@ -64,7 +64,7 @@ def test_the_word_of_a_leader_speaks_of_votes_of_its_ballot_whoever_spoke_meanwh
     assert log.commit_slot == 2
 
 
-def test_the_words_of_few_ballots_are_remembered() -> None:
+def test_commit_notices_are_kept_for_only_a_few_ballots() -> None:
     """P33: the latest ones."""
     learner, log = learner_with({2: Vote(OLD, b"b")})
     for round_ in range(100):
@@ -280,7 +280,7 @@ def test_a_peer_is_asked_at_once_for_what_our_own_journal_cannot_read() -> None:
     assert out == Effects(send_now=[Envelope(PEER, CatchUp(3, 3))])
 
 
-def test_the_best_informed_teach_first() -> None:
+def test_peers_with_the_highest_commit_slot_are_asked_first() -> None:
     learner, _ = chosen(1)
     for node, commit_slot in ((PEER, 5), (LEADER, 9), (4, 9), (5, 3), (NODE, 9)):
         learner.note(node, commit_slot)

@@ -61,7 +61,7 @@ def test_a_late_acknowledgement_of_an_earlier_round_takes_nothing_away() -> None
     ],
     ids=["earlier ballot", "later ballot", "promised another", "unknown round"],
 )
-def test_an_acknowledgement_that_holds_nothing_for_us_is_not_counted(message: HeartbeatAck, began_s: float) -> None:
+def test_an_ack_that_grants_no_hold_does_not_count_for_the_lease(message: HeartbeatAck, began_s: float) -> None:
     one = lease()
     one.on_ack(2, message, began_s)
     assert not one.holds(BARRIER, 10.0)
@@ -111,7 +111,7 @@ def test_an_acceptor_holds_back_after_it_began_and_after_every_acknowledgement()
     assert not hold.is_on(11.41)
 
 
-def test_a_hold_ends_with_the_word_of_the_leader_that_it_was_for() -> None:
+def test_a_hold_ends_when_its_leader_gives_up_the_latest_round() -> None:
     """P24, P31. A word that comes late speaks of earlier rounds, or of an earlier leadership, and frees nobody."""
     hold = Hold(TERMS, 10.0)
     hold.on_acknowledged(MINE, 7, 11.0)
@@ -123,7 +123,7 @@ def test_a_hold_ends_with_the_word_of_the_leader_that_it_was_for() -> None:
     assert not hold.is_on(11.0)
 
 
-def test_a_leader_that_stands_anew_counts_on_nothing() -> None:
+def test_a_hold_does_not_block_a_new_ballot_of_its_own_leader() -> None:
     """P24. So new members need not wait; others do, and whatever else we may owe we still do."""
     hold = Hold(TERMS, 10.0)
     hold.on_acknowledged(MINE, 7, 11.0)
@@ -132,7 +132,7 @@ def test_a_leader_that_stands_anew_counts_on_nothing() -> None:
     assert Hold(TERMS, 10.0).is_on(10.1, MINE.node)
 
 
-def test_no_word_ends_what_an_earlier_life_may_owe() -> None:
+def test_the_hold_after_a_restart_cannot_be_ended_early() -> None:
     """P24. Nobody knows to whom."""
     hold = Hold(TERMS, 10.0)
     hold.on_acknowledged(MINE, 7, 10.1)
@@ -141,7 +141,7 @@ def test_no_word_ends_what_an_earlier_life_may_owe() -> None:
     assert not hold.is_on(10.41)
 
 
-def test_a_leader_speaks_for_itself_alone() -> None:
+def test_a_leader_cannot_end_the_hold_for_an_earlier_leader() -> None:
     """P24. What is owed to the leader before it is owed for as long as it was."""
     hold = Hold(TERMS, 10.0)
     hold.on_acknowledged(Ballot(2, 2), 1, 11.0)

@@ -151,7 +151,7 @@ def test_a_replaced_vote_does_not_count_twice(monkeypatch: pytest.MonkeyPatch) -
     assert log.has_room(3)
 
 
-def test_a_log_with_damage_in_its_chosen_part_knows_what_its_journal_still_tells() -> None:
+def test_a_log_with_damaged_chosen_slots_knows_which_are_still_readable() -> None:
     """P5: slots up to 9 are chosen; 4, 5 and 8 are damaged, and 11 is a damaged open one."""
     log = Log(3, {10: vote("j"), 12: vote("l")}, [4, 5, 8, 11], 0, known_slot=9)
     assert [slot for slot in range(1, 13) if slot > log.commit_slot and log.is_in_journal(slot)] == [6, 7, 9]
@@ -201,7 +201,7 @@ def test_choosing_moves_the_known_slot_when_it_is_passed() -> None:
     assert log.mended == 1
 
 
-def test_only_what_the_journal_should_hold_can_be_lost() -> None:
+def test_only_chosen_slots_still_to_be_read_from_the_journal_can_be_lost() -> None:
     log = Log(3, {6: vote("f")}, [4], 0, known_slot=5)
     for slot in (3, 4, 5, 6, 7):
         log.lose(slot)

@@ -105,7 +105,7 @@ def test_the_highest_vote_of_enough_peers_has_the_chosen_value(mender: Mender, o
     assert len(untaught(mender, 5).send_now) == 2, "a record that rots again is asked for again"
 
 
-def test_votes_in_one_slot_say_nothing_of_the_next(mender: Mender) -> None:
+def test_recalled_votes_of_one_slot_do_not_count_for_the_next(mender: Mender) -> None:
     untaught(mender, 5, 6)
     out = Effects()
     for peer in (2, 3):
@@ -148,7 +148,7 @@ def test_current_members_are_not_asked_for_votes_in_slots_of_earlier_members(men
     assert out.send_now == [Envelope(peer, Recall(6)) for peer in (4, 5)]
 
 
-def test_votes_that_were_told_before_others_decide_count_no_more() -> None:
+def test_votes_recalled_before_a_membership_change_are_discarded() -> None:
     """P17: node 2 did not vote for the choice, and node 4, which decides now, never could."""
     log = Log(commit_slot=8)
     learner = Learner(1, log, Timing())
@@ -161,7 +161,7 @@ def test_votes_that_were_told_before_others_decide_count_no_more() -> None:
     assert mender.wanted == [5]
 
 
-def test_enough_peers_without_a_vote_tell_nothing() -> None:
+def test_a_repair_waits_while_no_peer_has_reported_a_vote() -> None:
     """P5: whoever voted for the choice has not answered yet."""
     log = Log(commit_slot=8)
     mender, out = Mender(1, log, Learner(1, log, Timing()), Timing(), Quorums.of([1, 2, 3, 4])), Effects()

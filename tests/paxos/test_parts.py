@@ -29,7 +29,7 @@ def parts(monkeypatch: pytest.MonkeyPatch) -> list[Promise]:
     return [envelope.message for envelope in out.send_synced if isinstance(envelope.message, Promise)]
 
 
-def test_every_part_tells_all_but_the_votes_of_the_others(parts: list[Promise]) -> None:
+def test_each_part_of_a_promise_has_the_common_fields_and_its_own_votes(parts: list[Promise]) -> None:
     votes = [((slot, Vote(OLD, b"%d" % slot)),) for slot in (7, 9, 11)]
     assert parts == [Promise(MINE, number, 3, COMMIT, 1, votes[number], (8,), 7, KNOWN) for number in range(3)]
 

@@ -24,7 +24,7 @@ def test_every_phase_1_quorum_meets_every_phase_2_quorum(count: int) -> None:
             assert all(set(first) & set(second) for second in combinations(members, quorums.phase2))
 
 
-def test_of_takes_the_smallest_phase_1_quorum_that_intersects() -> None:
+def test_the_default_phase_1_quorum_is_the_smallest_that_intersects() -> None:
     assert Quorums.of([5, 3, 1, 2, 4], phase2=2) == Quorums((1, 2, 3, 4, 5), 4, 2)
 
 
@@ -56,7 +56,7 @@ def test_one_node_less_is_no_quorum() -> None:
 
 
 @pytest.mark.parametrize("count", range(1, 7))
-def test_reports_are_enough_when_no_choice_can_escape_them(count: int) -> None:
+def test_reports_are_enough_if_they_intersect_every_phase_2_quorum(count: int) -> None:
     """P5: tried out for every set of acceptors and every size of a phase-2 quorum, the majority by default too."""
     members = range(1, count + 1)
     for phase2 in (None, *members):

@@ -470,7 +470,7 @@ def test_a_peer_whose_process_is_gone_is_not_heard() -> None:
     assert (one.hears(2, NOW), one.hears(3, NOW)) == (True, False)
 
 
-def test_a_heartbeat_tells_what_its_sender_can_teach() -> None:
+def test_a_heartbeat_announces_only_readable_chosen_slots() -> None:
     """P5: nobody should ask it for chosen values that it cannot read."""
     beats = sent(replica(Log(3, {}, [4], 0, known_slot=9)).on_timer(NOW), Heartbeat)
     assert {e.message.commit_slot for e in beats if isinstance(e.message, Heartbeat)} == {3}

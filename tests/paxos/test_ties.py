@@ -85,7 +85,7 @@ def test_a_vote_replaces_one_of_a_lower_ballot_of_its_round() -> None:
     assert out.persist == [SaveVote(1, Vote(MID, b"new"), 0)]
 
 
-def test_a_late_accept_may_be_of_a_lower_ballot_of_the_round_of_the_choice() -> None:
+def test_a_late_accept_of_a_lower_ballot_in_the_chosen_round_is_rejected() -> None:
     """P31: no two values of one ballot, nor one above the choice, though both are of one round."""
     log = Log()
     log.record(1, Vote(HIGH, b"chosen"))
@@ -99,7 +99,7 @@ def test_a_late_accept_may_be_of_a_lower_ballot_of_the_round_of_the_choice() -> 
 
 
 @pytest.mark.parametrize("of", OTHERS)
-def test_a_named_value_is_that_of_the_very_ballot(of: Ballot) -> None:
+def test_a_value_sent_by_reference_must_match_the_exact_ballot(of: Ballot) -> None:
     """P46: another ballot of that round may have had another value in the slot."""
     one, out = acceptor(MID, {1: Vote(MID, b"x")}), Effects()
     one.on_accept_again(9, AcceptAgain(Ballot(8, 9), 1, of, 0), out)
@@ -137,7 +137,7 @@ def test_a_vote_above_the_candidates_own_is_reported_though_it_is_of_the_same_ro
 
 
 @pytest.mark.parametrize("other", OTHERS)
-def test_a_leader_counts_and_serves_its_very_ballot(other: Ballot) -> None:
+def test_a_leader_ignores_replies_to_another_ballot_of_its_round(other: Ballot) -> None:
     one, out = Leader(MID, (1, 3), THREE, 4, Log(), []), Effects()
     one.propose(b"x", 10.0, Effects())
     one.on_accepted(2, Accepted(MID, 1))
@@ -147,14 +147,14 @@ def test_a_leader_counts_and_serves_its_very_ballot(other: Ballot) -> None:
 
 
 @pytest.mark.parametrize("other", OTHERS)
-def test_chosen_up_to_covers_no_vote_of_another_ballot_of_the_round(other: Ballot) -> None:
+def test_a_commit_notice_covers_no_vote_of_another_ballot_of_the_round(other: Ballot) -> None:
     """P14: a follower would apply the value of the candidate that lost."""
     log, out = Log(0, {1: Vote(other, b"stale")}), Effects()
     Learner(1, log, Timing()).on_commit(2, MID, 1, 10.0, out)
     assert out == Effects(send_now=[Envelope(2, CatchUp(1, 1))])
 
 
-def test_the_word_of_a_lower_leader_of_the_round_does_not_replace_that_of_the_higher() -> None:
+def test_a_late_commit_from_a_lower_ballot_is_ignored() -> None:
     """P14: slot 2 is known to be chosen as soon as slot 1 is learned, whatever came late in between."""
     one, out = Learner(1, Log(0, {2: Vote(HIGH, b"b")}), Timing()), Effects()
     one.on_commit(3, HIGH, 2, 10.0, Effects())
@@ -196,7 +196,7 @@ def test_an_ack_for_another_ballot_of_the_round_confirms_no_read_and_grants_no_l
     assert not lease.holds(1, 10.0)
 
 
-def test_within_a_hold_the_higher_candidate_of_the_promised_round_is_not_promised() -> None:
+def test_a_hold_blocks_a_higher_candidate_of_the_promised_round() -> None:
     """P24: the leader of the lower ballot may count on us."""
     one = replica(promised=MID, lease=LeaseTerms(0.4, 0.0))
     assert one.on_message(3, Prepare(HIGH, 1), 100.1) == Effects()

@@ -21,7 +21,7 @@ HERE = Path(__file__).parent
 
 
 @pytest.mark.parametrize("name", ["backup-1", "d7ebf96/backup", "d556886b/backup", "95817bd3/backup"])
-async def test_a_cluster_is_made_of_it(name: str, tmp_path: Path) -> None:
+async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name: str, tmp_path: Path) -> None:
     held = json.loads((HERE / f"{name}.json").read_text())
     backup = open_backup(HERE / name)
     config = NodeConfig(node=1, directory=tmp_path, cluster={1: "127.0.0.1:7399"}, cluster_token="new")

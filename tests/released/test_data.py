@@ -66,7 +66,7 @@ async def test_the_state_is_the_same(config: NodeConfig, released: dict[str, Any
     assert {name: found[name] for name in released} == released
 
 
-async def test_it_lives_on_with_checkpoints_and_still_knows_its_replies(
+async def test_released_data_keeps_its_replies_through_checkpoints_and_trimming(
     config: NodeConfig, released: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P25: a client of that time repeats its writes, before the first checkpoint and after the journal is trimmed."""

@@ -272,7 +272,7 @@ def test_a_mutant_that_does_not_run_is_invalid_not_dead(repository: Path, tmp_pa
     assert verdict.message
 
 
-def test_a_test_that_hangs_has_seen_something_tests_that_are_slow_have_not(
+def test_a_hanging_test_kills_a_mutant_but_a_timed_out_run_is_invalid(
     repository: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hangs = replace(mutant("hangs", ""), edits=(Edit("adder.py", ("return a + b",), ("while True: pass",)),))
@@ -285,7 +285,7 @@ def test_a_test_that_hangs_has_seen_something_tests_that_are_slow_have_not(
     assert (hung.status, hung.test, hung.message) == (KILLED, "tests/test_add.py::test_add", "hung for 1 s")
 
 
-def test_a_workplace_is_as_it_was_when_its_mutant_has_left(repository: Path, tmp_path: Path) -> None:
+def test_a_workplace_is_restored_after_each_mutant(repository: Path, tmp_path: Path) -> None:
     """Also if it was mutated twice within the resolution of a file's time, with texts of one length."""
     place = Workplace(repository, tmp_path / "place")
     for new, seen in (("a - b", True), ("b + a", False)):

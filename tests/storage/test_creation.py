@@ -80,7 +80,7 @@ async def test_creating_again_only_opens(tmp_path: Path) -> None:
         assert journal.recovered.promised == B1
 
 
-async def test_two_births_are_two_incarnations(tmp_path: Path) -> None:
+async def test_each_new_journal_has_its_own_incarnation(tmp_path: Path) -> None:
     async with opened(tmp_path / "a") as one, opened(tmp_path / "b") as two:
         assert one.identity.incarnation != two.identity.incarnation
 
@@ -116,7 +116,7 @@ async def test_an_unknown_format_says_who_wrote_it(tmp_path: Path, monkeypatch: 
         await Journal.open(tmp_path, CLUSTER, NODE)
 
 
-async def test_a_half_born_directory_was_never_born(tmp_path: Path) -> None:
+async def test_a_half_created_journal_counts_as_not_bootstrapped(tmp_path: Path) -> None:
     """P7: a crash before the rename leaves no node; the next bootstrap begins anew."""
     (tmp_path / "journal.new").write_bytes(b"half a journal")
     (tmp_path / "journal.new-wal").write_bytes(b"and its log")
@@ -126,7 +126,7 @@ async def test_a_half_born_directory_was_never_born(tmp_path: Path) -> None:
         assert not [name for name in os.listdir(tmp_path) if name.startswith("journal.new")]
 
 
-async def test_a_birth_that_fails_leaves_nothing_of_that_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failed_creation_leaves_no_journal_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(path: Path) -> None:
         raise OSError(5, "Input/output error", str(path))
 
@@ -320,7 +320,7 @@ async def test_a_disk_that_does_not_take_the_mark_changes_nothing(
             await journal.write([vote(1)])
 
 
-async def test_the_next_start_uses_a_new_file_with_the_same_in_it(failed: Path, tmp_path: Path) -> None:
+async def test_the_start_after_a_failure_rebuilds_the_journal_in_a_new_file(failed: Path, tmp_path: Path) -> None:
     before = (failed / "journal.db").stat().st_ino
     expected = await contents(tmp_path / "live")
     async with opened(failed) as journal:
@@ -396,7 +396,7 @@ async def test_a_crash_at_every_step_of_the_copying_loses_nothing(
     assert os.listdir(failed) == ["journal.db"]
 
 
-async def test_the_steps_are_all_of_them(failed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_crash_test_covers_every_step_of_a_rebuild(failed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So that the test above tries every one."""
     unmark_open(failed)
     taken: list[None] = []
@@ -418,7 +418,7 @@ def stepping(original: Callable[..., Any], step: Callable[[], None]) -> Callable
     return call
 
 
-async def test_a_copy_under_way_is_worth_nothing(failed: Path, tmp_path: Path) -> None:
+async def test_an_unfinished_rebuild_is_discarded(failed: Path, tmp_path: Path) -> None:
     (failed / "journal.rebuild").write_bytes(b"half a copy")
     (failed / "journal.rebuild-journal").write_bytes(b"and its journal")
     assert await contents(failed) == await contents(tmp_path / "live")

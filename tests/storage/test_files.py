@@ -69,7 +69,7 @@ async def test_a_reserve_takes_its_space_once_and_gives_it_up(tmp_path: Path) ->
     assert not file.exists()
 
 
-async def test_no_reserve_is_no_reserve(tmp_path: Path) -> None:
+async def test_a_reserve_of_size_zero_creates_no_file(tmp_path: Path) -> None:
     ballast = Ballast(tmp_path, 0)
     await ballast.acquire()
     assert not ballast.is_missing
@@ -169,7 +169,7 @@ async def test_nothing_is_written_before_the_journal_is_marked_as_in_use(
 
 
 @pytest.mark.usefixtures("quick")
-async def test_without_a_reserve_the_first_write_that_succeeds_ends_it(
+async def test_without_a_reserve_the_first_successful_write_clears_disk_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with writing(tmp_path) as (writer, reports):

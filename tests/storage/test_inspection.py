@@ -68,7 +68,7 @@ async def test_rows_that_vanished_at_the_end_are_found(tmp_path: Path) -> None:
         assert await sweep(journal) == (0, list(range(1, 10)))
 
 
-async def test_a_look_tells_of_so_many_losses_and_no_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_sweep_reports_a_limited_number_of_lost_slots(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inspection, "LOST_MAX", 4)
     async with opened(tmp_path) as journal:
         await journal.write([vote(slot) for slot in range(1, 11)])

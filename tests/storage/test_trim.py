@@ -81,7 +81,7 @@ async def test_a_trim_takes_small_steps_unless_writes_would_outrun_it(
         assert not await journal._reader.sizes(1, 20, 100)
 
 
-async def test_rows_that_a_crash_left_behind_mean_nothing_but_their_number(tmp_path: Path) -> None:
+async def test_rows_left_below_a_trim_still_count_for_the_sequence_number_and_promise(tmp_path: Path) -> None:
     """The trim was durable, its deletions were not; the last transaction of all stood in one of the rows (P4)."""
     await written(tmp_path, *votes(*range(1, 4)))
     async with opened(tmp_path) as journal:
@@ -131,7 +131,7 @@ async def test_a_damaged_row_below_the_trim_harms_nobody(tmp_path: Path) -> None
         assert journal.recovered.faulty == ()
 
 
-async def test_a_damaged_vote_that_the_state_has_holds_nothing_up(tmp_path: Path) -> None:
+async def test_a_damaged_vote_covered_by_a_checkpoint_does_not_block_the_replay(tmp_path: Path) -> None:
     """P5: slots 1 to 4 are chosen; the one after the checkpoint is read from the journal as if nothing had happened."""
     await written(tmp_path, *votes(*range(1, 6)))
     tamper(tmp_path, "UPDATE votes SET value = x'00' WHERE slot = 2")
@@ -198,7 +198,7 @@ async def test_open_votes_above_the_state_stay(tmp_path: Path) -> None:
         assert journal.recovered.open_votes == {9: Vote(B1, b"open")}
 
 
-async def test_the_promise_of_a_state_that_was_taken_over_outlives_it(tmp_path: Path) -> None:
+async def test_the_promise_of_an_installed_state_survives_a_restart(tmp_path: Path) -> None:
     """P1a: the node acts on the promise from startup on, and the next start may use another checkpoint."""
     await written(tmp_path, *votes(*range(1, 6)))
     async with opened(tmp_path) as journal:
@@ -208,7 +208,7 @@ async def test_the_promise_of_a_state_that_was_taken_over_outlives_it(tmp_path: 
         assert journal.recovered.promised == B3
 
 
-async def test_that_votes_are_gone_on_purpose_is_durable_before_the_first_goes(
+async def test_a_trim_is_durable_before_the_first_vote_is_deleted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P15: the disk fails at each statement of a trim in turn; what is left is always a whole journal."""

@@ -222,7 +222,7 @@ async def test_tickets_ascend(tmp_path: Path) -> None:
 # IdleTimer fires when it is idle, and not while it is busy
 
 
-async def test_a_lull_is_told_once() -> None:
+async def test_the_idle_timer_fires_once_per_idle_period() -> None:
     told: list[bool] = []
     lull = IdleTimer(LULL_S, lambda: told.append(True))
     lull.expect()
@@ -246,7 +246,7 @@ async def test_activity_postpones_the_idle_timer() -> None:
     await eventually(lambda: told)
 
 
-async def test_a_cancelled_one_is_never_told() -> None:
+async def test_a_cancelled_idle_timer_never_fires() -> None:
     told: list[bool] = []
     lull = IdleTimer(LULL_S, lambda: told.append(True))
     lull.expect()

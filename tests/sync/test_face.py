@@ -46,7 +46,7 @@ def parameters(call: Any) -> list[tuple[str, object, object, object]]:
     return [(each.name, each.kind, each.default, each.annotation) for each in found]
 
 
-def test_it_has_every_name_of_the_asyncio_client_and_no_other() -> None:
+def test_the_blocking_client_has_exactly_the_names_of_the_asyncio_client() -> None:
     """A call that the asyncio client learns needs its line in the blocking one."""
     assert public(sync.Client).keys() == public(aio.Client).keys()
 

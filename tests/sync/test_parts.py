@@ -183,7 +183,7 @@ def test_one_lock_at_a_time(kv: sync.Client, aside: Callable[[Callable[[], int]]
     assert sync.Lock(kv, "name").holder() is None
 
 
-def test_other_holdings(kv: sync.Client) -> None:
+def test_blocking_semaphores_and_read_write_locks_exclude_waiters(kv: sync.Client) -> None:
     with sync.Semaphore(kv, "s", 2), sync.Semaphore(kv, "s", 2), pytest.raises(TimeoutError):
         sync.Semaphore(kv, "s", 2).acquire(timeout_s=0.05)
     lock = sync.RWLock(kv, "rw")

@@ -48,7 +48,7 @@ def test_writes_of_many_threads_are_all_applied_once(node: FakeNode) -> None:
     assert len(node.store.applied) == 200
 
 
-def test_closing_ends_waiting_calls_with_the_truth(node: FakeNode) -> None:
+def test_closing_fails_a_waiting_write_as_unknown_and_a_read_as_unavailable(node: FakeNode) -> None:
     with ThreadPoolExecutor(2) as threads:
         with sync.connect(node.endpoint) as kv:
             kv.put("k", "v")

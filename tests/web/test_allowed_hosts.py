@@ -40,7 +40,7 @@ def test_a_host_header_that_names_this_node_is_accepted(host: str) -> None:
         "[",
     ],
 )
-def test_a_name_that_was_bent_to_this_machine_is_refused(host: str) -> None:
+def test_a_rebound_host_name_is_refused(host: str) -> None:
     assert "http_hosts" in (LOCAL.refusal({"Host": host}) or "")
 
 

@@ -68,7 +68,7 @@ def test_names_that_differ_look_different() -> None:
     assert len({tuple(name(key)) for key in keys}) == len(keys)
 
 
-def test_only_what_is_text_has_an_exact_one() -> None:
+def test_only_valid_utf8_has_an_exact_text() -> None:
     assert (exact("é\n ".encode()), exact(b""), exact(b"\xff")) == ("é\n ", "", None)
 
 

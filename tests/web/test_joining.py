@@ -15,7 +15,7 @@ from tests.support import LOOPBACK, PortLease
 
 
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "TLS"])
-async def test_it_lives_and_is_not_ready(tmp_path: Path, ports: PortLease, has_tls: bool) -> None:
+async def test_a_joining_node_is_live_but_not_ready(tmp_path: Path, ports: PortLease, has_tls: bool) -> None:
     address = f"{LOOPBACK}:{ports.take(1)[0]}"
     certificates = Certificates(tmp_path).settings(2) if has_tls else {}
     async with (

@@ -93,7 +93,7 @@ async def test_rows_do_not_stay_below_a_prefix_that_they_do_not_have(stage: Stag
         assert await tab.run(NAMES) == []
 
 
-async def test_a_node_that_stands_still_is_not_well(stage: Stage) -> None:
+async def test_the_page_shows_that_a_paused_node_does_not_answer(stage: Stage) -> None:
     await stage.kv.put("still/key", "value")
     async with stage.tab() as tab:
         await tab.sees("leads", "#members")

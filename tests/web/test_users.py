@@ -50,7 +50,7 @@ async def town(
             yield visitor, root, f"http://{config.http_address}/"
 
 
-async def test_only_who_has_logged_in_changes_keys_and_only_what_was_seen(
+async def test_editing_a_key_needs_a_login_and_the_revision_that_was_shown(
     town: tuple[Visitor, paxoskv.Client, str],
 ) -> None:
     visitor, root, _ = town
@@ -178,7 +178,7 @@ async def test_folders_show_what_one_may_read_and_no_more(town: tuple[Visitor, p
     assert (await visitor.get(f"/page/keys?seen={seen}"))[0] == 403
 
 
-async def test_what_is_being_read_is_not_told_once_the_right_is_taken(
+async def test_a_read_in_progress_is_refused_once_its_permission_is_revoked(
     town: tuple[Visitor, paxoskv.Client, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     visitor, root, _ = town
@@ -201,7 +201,7 @@ async def test_what_is_being_read_is_not_told_once_the_right_is_taken(
     assert (status, "jobs/1" in text or "open" in text) == (403, False)
 
 
-async def test_keys_are_hidden_as_soon_as_users_count(
+async def test_keys_are_hidden_as_soon_as_permissions_are_enforced(
     tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(passwords._COST, "n", 2)
@@ -234,7 +234,9 @@ async def test_a_new_password_logs_out_the_caller_of_a_request(town, monkeypatch
         await write(*senders[0], operations.put(b"jobs/1", b"once more"))
 
 
-async def test_a_folder_is_deleted_only_by_who_may_write_all_of_it(town: tuple[Visitor, paxoskv.Client, str]) -> None:
+async def test_deleting_a_folder_needs_write_permission_for_all_of_it(
+    town: tuple[Visitor, paxoskv.Client, str],
+) -> None:
     visitor, root, _ = town
 
     async def post(path: str, **what: object) -> int:

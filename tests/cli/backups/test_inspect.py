@@ -77,7 +77,7 @@ def test_recover_makes_a_backup_from_a_single_surviving_node(call: Call, crashed
     assert "chosen: slots up to" in call("recover", str(crashed), str(path), "--overwrite").out.decode()
 
 
-def test_a_released_directory_is_told_to_people(call: Call) -> None:
+def test_inspect_describes_the_data_directory_of_an_earlier_release(call: Call) -> None:
     found = call("inspect", str(RELEASED / "9b4d3c3" / "data"))
     assert found.code == 0, found
     assert "revision 99 at slot 113: 56 keys, 1 lease, 1 session" in found.out.decode()
@@ -122,7 +122,9 @@ def change(statement: str) -> Callable[[Path], None]:
         (lambda directory: (directory / "quarantine").write_text("it was rolled back"), "it was rolled back"),
     ],
 )
-def test_damage_is_told_with_what_it_needs(call: Call, crashed: Path, tmp_path: Path, spoil, problem: str) -> None:
+def test_inspect_reports_damage_and_changes_nothing(
+    call: Call, crashed: Path, tmp_path: Path, spoil, problem: str
+) -> None:
     directory = tmp_path / "node1"
     shutil.copytree(crashed, directory)
     spoil(directory)
@@ -148,7 +150,7 @@ def test_damage_is_told_with_what_it_needs(call: Call, crashed: Path, tmp_path: 
         (lambda directory: (directory / "quarantine").write_text("it was rolled back"), 20, "it was rolled back"),
     ],
 )
-def test_the_best_of_what_is_left_is_recovered(
+def test_recover_saves_the_readable_data_and_reports_the_missing_part(
     call: Call, crashed: Path, tmp_path: Path, spoil, keys: int | None, told: str
 ) -> None:
     """What is damaged and not needed costs nothing; what is missing is named, and all before it is there."""
@@ -210,7 +212,7 @@ def test_a_node_that_runs_is_left_alone(call: Call) -> None:
     assert "its node is running as process" in found.document["unread"]
 
 
-def test_a_backup_is_told_like_a_directory(call: Call, tmp_path: Path) -> None:
+def test_inspect_describes_a_backup_and_detects_its_damage(call: Call, tmp_path: Path) -> None:
     told = call("inspect", str(RELEASED / "backup-1"), "-o", "json").document
     assert (told["kind"], told["revision"], told["keys"], told["sound"]) == ("backup", 98, 57, True)
     assert "revision         98" in call("inspect", str(RELEASED / "backup-1")).out.decode()

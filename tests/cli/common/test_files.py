@@ -40,7 +40,7 @@ async def test_a_backup_goes_into_a_pipe(shell: Shell, spawn: Spawn, folder: Pat
     assert os.listdir(folder) == []
 
 
-async def test_an_export_and_a_sysdump_do_so_too(shell: Shell, folder: Path) -> None:
+async def test_export_and_sysdump_can_write_to_standard_output(shell: Shell, folder: Path) -> None:
     shell.seed({b"a": b"1"})
     assert (await shell("export", "--file", "-")).out == (await shell("export")).out != b""
     with tarfile.open(fileobj=io.BytesIO((await shell("sysdump", "-")).out)) as archive:
@@ -115,7 +115,7 @@ async def test_a_signal_leaves_no_draft(shell: Shell, spawn: Spawn, folder: Path
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-async def test_a_benchmark_takes_its_load_along(
+async def test_a_signal_to_bench_also_ends_its_workers(
     shell: Shell, spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     """It went on writing for as long as --seconds said."""

@@ -76,7 +76,7 @@ async def test_an_error_keeps_its_exit_code_when_it_cannot_be_told(shell: Shell,
     assert code == failures.USAGE
 
 
-def test_messages_do_not_wait_for_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_output_is_flushed_after_each_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nor where Python runs unbuffered, and its own streams have no lines to wait for."""
     told = tmp_path / "told"
     with told.open("w") as out, told.open("a") as err:

@@ -145,7 +145,7 @@ def test_under_nohup_a_closed_terminal_ends_nothing() -> None:
         signal.signal(signal.SIGHUP, before)
 
 
-async def test_a_command_ends_when_its_keeper_stands_still(spawn: Spawn) -> None:
+async def test_a_command_ends_when_the_lock_process_is_paused_past_its_lease(spawn: Spawn) -> None:
     """The lease runs out, and the keeper cannot even notice."""
     locked, pids = await holding_briefly(spawn, "lock", "--ttl", "1.5", "jobs", *IN_THE_BACKGROUND)
     worker = int(pids.split()[0])
@@ -264,7 +264,7 @@ async def test_a_waiter_leaves_the_line_on_a_signal(shell: Shell, spawn: Spawn) 
     assert len(shell.keys(b"jobs")) == 1
 
 
-async def test_a_lock_goes_to_who_waits(shell: Shell, spawn: Spawn) -> None:
+async def test_a_released_lock_goes_to_the_waiter(shell: Shell, spawn: Spawn) -> None:
     holder = await spawn("lock", "jobs", *python(WAITING))
     await started(holder)
     waiting = await spawn("lock", "jobs", *python("print('mine')"))
@@ -301,7 +301,7 @@ async def test_holders_and_waiters_are_shown(shell: Shell, spawn: Spawn) -> None
         assert (await shell(*wrong)).code == failures.USAGE
 
 
-async def test_waiting_has_an_end(spawn: Spawn) -> None:
+async def test_waiting_for_a_lock_times_out_with_exit_code_1(spawn: Spawn) -> None:
     holder = await spawn("lock", "jobs", *python(WAITING))
     await started(holder)
     code, out, err = await ending(await spawn("-o", "json", "lock", "--wait", "0.2", "jobs", "true"))

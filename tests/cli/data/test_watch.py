@@ -83,7 +83,7 @@ async def test_a_command_finds_value_and_key(shell: Shell, tmp_path: Path) -> No
     assert (tmp_path / "values").read_bytes() == b"\x00v\n"
 
 
-async def test_a_key_that_no_variable_can_hold_is_not_told(shell: Shell) -> None:
+async def test_a_key_with_a_zero_byte_is_not_put_into_the_environment(shell: Shell) -> None:
     shell.seed({b"k\0": b"v"})
     command = 'echo "key: ${PAXOSKV_WATCH_KEY-none}"'
     told = await shell("watch", "k", "--prefix", "--revision", "1", "--limit", "1", "--exec", command)

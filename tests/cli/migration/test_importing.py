@@ -101,7 +101,7 @@ async def test_a_line_that_the_store_refuses_is_named_and_the_lines_before_are_t
     assert all(shell.value(b"k%d" % number) == b"v" for number in range(1, where))
 
 
-async def test_a_line_that_is_none_stops_there_and_says_how_to_go_on(shell: Shell, tmp_path: Path) -> None:
+async def test_import_stops_at_a_malformed_line_and_can_resume_from_it(shell: Shell, tmp_path: Path) -> None:
     path = tmp_path / "f"
     written(path, {"a": "1", "b": "2"})
     with path.open("a") as file:

@@ -135,7 +135,7 @@ def test_a_failing_seed_has_exit_code_1_and_is_named(capsys: pytest.CaptureFixtu
 
 
 @pytest.mark.long
-def test_a_failure_is_shrunk_saved_and_run_again_until_it_is_mended(
+def test_a_failure_is_shrunk_and_saved_and_its_replay_passes_after_the_fix(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "plan.json"
@@ -234,7 +234,7 @@ def test_a_file_of_which_no_run_can_be_made_is_refused(
     assert told in error
 
 
-def test_a_small_life_is_drawn(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_html_option_draws_a_short_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     page = tmp_path / "life.html"
     page.write_text("an older one")
     assert run("--seed", "3", "--html", str(page), "--operations", "1", "--faults", "none", "-o", "json") == 0

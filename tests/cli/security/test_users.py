@@ -56,9 +56,7 @@ def test_forbid_tells_whether_anything_was_taken_back(call: Call, endpoints: str
     assert (code, "warning: team had no permission" in text, "nothing has changed" in text) == (0, True, True)
 
 
-def test_a_user_who_is_new_by_mistake_is_told_apart_from_another_password(
-    call: Call, endpoints: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_user_add_says_whether_the_user_is_new(call: Call, endpoints: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "correct-horse")
     told = [call("user", "add", name, "--endpoints", endpoints).out.decode() for name in ("ana", "ana", "anna")]
     assert ["new, with no roles" in text for text in told] == [True, False, True]
@@ -96,7 +94,7 @@ def test_logins_at_the_same_time_are_all_kept() -> None:
     assert all(remembered(Access(), f"{number}:1").token for number in range(40))
 
 
-def test_a_command_of_ours_gets_in_as_the_same_user(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_subcommand_inherits_the_login(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever the environment says: a lock's command, and the prompt."""
     access = Access(user="ana", token="token")
     assert access.variables() == {"PAXOSKV_USER": "ana", "PAXOSKV_PASSWORD": "token"}
@@ -120,7 +118,7 @@ def test_without_a_password_every_command_asks_for_a_login(call: Call, endpoints
 
 
 @pytest.mark.parametrize("password", ["short", "x" * 1025, "pxt1.correct-horse", "correct-\udcff"])
-def test_a_password_that_no_node_would_take_is_none(
+def test_an_invalid_password_is_refused_and_not_shown(
     call: Call, endpoints: str, monkeypatch: pytest.MonkeyPatch, password: str
 ) -> None:
     """Otherwise the only administrator could set such a password, and lose the ability to manage users."""
@@ -164,7 +162,7 @@ def test_a_refused_administrator_gets_the_reason(call: Call, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("line", ["add", "remove 1", "replace 1"])
-def test_members_of_a_local_cluster_are_changed_by_who_gives_the_command(
+def test_cluster_membership_commands_use_the_login_of_the_caller(
     call: Call, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
 ) -> None:
     """This must work while permissions are enforced."""

@@ -16,7 +16,7 @@ def found(*rows: dict[str, Any]) -> list[Problem]:
     return problems(Survey(rows))
 
 
-def test_nothing_is_wrong() -> None:
+def test_a_healthy_cluster_has_no_problems() -> None:
     picture = Survey((answering(1), answering(2), answering(3)))
     assert problems(picture) == []
     assert verdict(picture, []) == "All is well"
@@ -82,7 +82,7 @@ def test_the_node_that_was_left_out_of_an_upgrade_is_named() -> None:
     assert problem.nodes == (3,)
 
 
-def test_of_two_clocks_nobody_knows_which_is_wrong() -> None:
+def test_clock_skew_between_two_nodes_names_both() -> None:
     [problem] = found(answering(1, clock_ahead_s=-1.0), answering(2, clock_ahead_s=4.0), gone(3))[1:]
     assert (problem.what, problem.nodes) == ("The clocks of nodes 1 and 2 are 5 s apart", (1, 2))
 
@@ -130,13 +130,13 @@ def test_full_disks_keep_a_leader_from_choosing() -> None:
     ]
 
 
-def test_states_differ() -> None:
+def test_different_digests_are_an_error() -> None:
     [problem] = found(answering(1), answering(2), answering(3, digest="other"))
     assert (problem.severity, problem.what, problem.nodes) == (ERROR, "Nodes 1 and 3 hold different states", (1, 3))
 
 
 @pytest.mark.parametrize("who_knows", [1, 3])
-def test_founders_that_began_with_different_states_are_told_that_alone(who_knows: int) -> None:
+def test_different_founding_states_are_not_also_reported_as_different_digests(who_knows: int) -> None:
     """Each of the two may be the only one that has heard of it."""
     apart = {1: (3,), 3: (1,)}
     rows = [

@@ -102,7 +102,7 @@ def test_every_combination_of_voters_learners_and_lists(
         ),
     ],
 )
-def test_cases(
+def test_each_situation_gets_its_problems_and_remedies(
     world: World, endpoints: list[str], says: list[tuple[str, str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     picture, found = ask(world, endpoints, monkeypatch)

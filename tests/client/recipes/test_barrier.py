@@ -25,7 +25,7 @@ def everybody(parties: set[int]) -> bool:
     return len(parties) == 4
 
 
-async def test_all_are_in_before_anybody_goes_on_and_all_are_out_after_it(
+async def test_all_parties_enter_before_any_proceeds_and_leave_before_the_next_round(
     kv: client.Client, other: client.Client
 ) -> None:
     inside: list[set[int]] = [set(), set(), set()]
@@ -93,7 +93,7 @@ async def test_a_dead_party_counts_as_having_left(
         await dead.leave(timeout_s=PATIENCE_S)
 
 
-async def test_a_round_of_the_dead_does_not_stop_the_next_one(
+async def test_a_round_of_dead_parties_does_not_block_the_next_round(
     node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     stopped, _ = frozen

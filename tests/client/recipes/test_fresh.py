@@ -59,7 +59,7 @@ async def test_a_cache_may_begin_empty_during_an_outage(node: FakeNode, other: c
             await changes.aclose()
 
 
-async def test_changes_since_a_cache_was_empty_are_told_to_who_listens_later(
+async def test_the_changes_of_a_cache_that_began_empty_omit_the_initial_load(
     node: FakeNode, other: client.Client
 ) -> None:
     await other.put("a/0", "there before")
@@ -114,9 +114,7 @@ async def test_changes_come_when_they_are_shown(kv: client.Client, other: client
         assert cache[event.key].value == event.value == b"x"
 
 
-async def test_changes_are_told_from_the_call_on_with_what_was_there_before(
-    kv: client.Client, other: client.Client
-) -> None:
+async def test_changes_start_at_the_call_and_include_previous_values(kv: client.Client, other: client.Client) -> None:
     """Not from the first step on: whatever happens between the two was in neither the cache nor the changes."""
     await other.put("web/1", "10.0.0.7:80")
     async with Cache(kv, "web/") as cache:

@@ -77,7 +77,7 @@ async def test_one_at_a_time_and_tokens_grow(
     assert tokens == sorted(set(tokens)), "P27"
 
 
-async def test_it_is_given_in_the_order_of_arrival(node: FakeNode, kv: client.Client) -> None:
+async def test_a_lock_is_granted_in_order_of_arrival(node: FakeNode, kv: client.Client) -> None:
     room = Room()
     first = Lock(kv, "name")
     await first.acquire()
@@ -210,7 +210,7 @@ async def test_a_waiter_rejoins_after_an_outage_longer_than_its_lease(
     assert await asyncio.wait_for(waiting, PATIENCE_S)
 
 
-async def test_a_turn_that_comes_after_the_own_lease_has_ended_is_no_turn(
+async def test_a_waiter_whose_lease_has_expired_does_not_get_the_lock(
     node: FakeNode, frozen: Frozen, other: client.Client
 ) -> None:
     """The one before leaves, but our place is gone as well: we must not believe that nobody is before us."""
@@ -306,7 +306,7 @@ async def test_misuse_is_told(kv: client.Client) -> None:
         Semaphore(kv, "name", 0)
 
 
-async def test_locks_of_names_within_one_another_are_strangers(kv: client.Client) -> None:
+async def test_locks_with_nested_names_are_independent(kv: client.Client) -> None:
     async with Lock(kv, "a"), Lock(kv, "a/b"), Semaphore(kv, "a", 1), Lock(kv.scoped("a/"), "c"):
         assert await Lock(kv, "a/c").holder() is not None
 

@@ -94,7 +94,7 @@ async def test_a_daily_job_with_a_zone_runs_on_the_day_when_summer_time_begins(k
         assert [await job.run(nothing), await job.run(nothing)] == [True, False]
 
 
-async def test_clients_of_earlier_releases_share_the_number_of_the_period(kv, clock):
+async def test_a_job_shares_its_period_record_with_earlier_releases(kv, clock):
     job = PeriodicJob(kv, "name", HOUR_S)
     await kv.put("name/.job.done/3600.0", str(job.period))
     assert not await job.run(nothing)

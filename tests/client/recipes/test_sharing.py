@@ -209,7 +209,7 @@ async def test_a_block_that_a_helper_enters_is_waited_for(kv: client.Client) -> 
     assert order[::2] == order[1::2]
 
 
-async def test_tasks_that_begin_one_another_keep_no_trace_of_the_former_ones(kv: client.Client) -> None:
+async def test_a_chain_of_tasks_does_not_accumulate_inherited_holders(kv: client.Client) -> None:
     """Each inherits what is known of the one before: for ever, if nobody forgets anything."""
     lock, lengths = Lock(kv, "name"), list[int]()
 

@@ -79,7 +79,9 @@ async def test_a_waiter_is_not_taken_for_the_holder(
 
 
 @every_kind
-async def test_a_free_one_is_got_however_short_the_limit(kv: client.Client, make: Callable[..., Holding]) -> None:
+async def test_a_free_lock_is_acquired_however_short_the_timeout(
+    kv: client.Client, make: Callable[..., Holding]
+) -> None:
     for timeout_s in [POLL_S, 0] * 10:
         holding = make(kv)
         assert await holding.acquire(timeout_s) is True
@@ -88,7 +90,7 @@ async def test_a_free_one_is_got_however_short_the_limit(kv: client.Client, make
 
 
 @every_kind
-async def test_one_that_is_taken_is_not_waited_for_if_nobody_wants_to(
+async def test_a_non_blocking_acquire_of_a_held_lock_fails_at_once(
     node: FakeNode, kv: client.Client, other: client.Client, make: Callable[..., Holding]
 ) -> None:
     holder, late = await holder_of(make, kv), make(other)
@@ -159,7 +161,7 @@ async def test_an_acquired_lock_can_be_entered_and_is_released_once(kv: client.C
 
 
 @pytest.mark.parametrize(("limit", "more"), [(-1, {}), (float("nan"), {}), (1, {"blocking": False})])
-async def test_limits_that_mean_nothing(kv: client.Client, limit: float, more: dict[str, bool]) -> None:
+async def test_an_invalid_timeout_is_refused(kv: client.Client, limit: float, more: dict[str, bool]) -> None:
     with pytest.raises(BadRequest, match="timeout_s is"):
         await Lock(kv, "name").acquire(limit, **more)
 
@@ -247,7 +249,7 @@ async def test_a_waiter_keeps_its_place_if_no_time_has_passed_for_the_store(
     assert first.is_held
 
 
-async def test_a_party_that_was_cut_off_before_the_round_is_in_it_all_the_same(
+async def test_a_party_that_lost_its_lease_before_the_round_enters_it_again(
     node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     stopped, clock = frozen
@@ -261,7 +263,7 @@ async def test_a_party_that_was_cut_off_before_the_round_is_in_it_all_the_same(
     await asyncio.wait_for(entering, PATIENCE_S)
 
 
-async def test_a_party_without_which_the_others_went_on_is_told(
+async def test_a_party_that_lost_its_lease_during_the_round_gets_lease_lost(
     node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     """It was counted, and fell out before it knew: the next round may never come."""

@@ -78,7 +78,7 @@ async def test_a_lease_tells_why_it_was_lost() -> None:
             lease.check()
 
 
-async def test_one_host_that_stays_away_keeps_nobody_waiting() -> None:
+async def test_one_unreachable_host_does_not_hide_a_cluster_mismatch() -> None:
     """It could still be of our cluster, but not for ever."""
     async with (
         fake_cluster(2) as nodes,
@@ -94,7 +94,7 @@ async def test_one_host_that_stays_away_keeps_nobody_waiting() -> None:
                 await events.next()
 
 
-async def test_an_endpoint_of_others_ends_nothing_while_ours_is_away() -> None:
+async def test_an_endpoint_of_another_cluster_does_not_end_a_watch_during_an_outage() -> None:
     """Somebody has named a node of a test system as well: our own may be away for as long as it likes."""
     async with fake_cluster() as [node], fake_cluster() as [other]:
         other.cluster = "c2"

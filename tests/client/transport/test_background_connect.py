@@ -11,7 +11,7 @@ from tests.support import eventually
 pytestmark = pytest.mark.usefixtures("each_client")
 
 
-async def test_it_opens_without_a_node_and_connects_without_a_call(node):
+async def test_a_client_opens_without_a_node_and_connects_in_the_background(node):
     await node.stop()
     async with client.connect(node.endpoint, timeout_s=30, wait=False) as kv:
         await node.start()

@@ -195,7 +195,7 @@ async def test_status_of_a_node_that_cannot_answer_is_unavailable(node: FakeNode
 @pytest.mark.parametrize(
     "fields", [b"bytes", {"x": b"bytes"}, {b"node": 1}, {"node": "one"}, {"ballot": 5}, {"a": [{"b": [b""]}]}]
 )
-async def test_a_status_that_nobody_could_print_is_none(node: FakeNode, fields: object) -> None:
+async def test_a_malformed_status_raises_unavailable(node: FakeNode, fields: object) -> None:
     """H1: `paxoskv status` relies on it, whatever answers at the endpoint."""
     node.plan["status"].append(raw(protocol.OK, fields))
     with pytest.raises(Unavailable, match=r"a status is a map|invalid answer"):

@@ -79,7 +79,7 @@ def test_the_leader_audits_a_write_that_a_follower_has_let_pass(caplog):
 
 
 @pytest.mark.parametrize("revocation", ["in the same batch", "in flight", "overtakes"])
-def test_a_write_that_meets_a_revocation_keeps_the_way_back(caplog, revocation):
+def test_a_write_that_races_a_revocation_uses_no_new_feature(caplog, revocation):
     race = Race()
     large = [ops.put(b"jobs/large", bytes(1 << 17))] * (revocation == "overtakes")
     command, before = (

@@ -115,7 +115,7 @@ def test_one_lost_lease_among_others_ends_alone() -> None:
     assert harness.renewed("ana", more, lock, empty) == [True, False, True]
 
 
-def test_without_users_only_what_begins_something_has_a_name() -> None:
+def test_without_users_a_grant_records_its_user_and_a_put_does_not() -> None:
     """A put stays as its client has sent it: it costs nothing more."""
     limits, put, grant = KvLimits(), commands.put(1, 1, 0, b"k", b"v"), commands.grant(1, 1, 0, TTL_MS)
     assert admit(put, limits, "ana", has_users=False)[0] is put

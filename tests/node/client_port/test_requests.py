@@ -171,7 +171,7 @@ def test_a_page_has_a_bounded_size_whatever_is_asked_for() -> None:
     ],
     ids=lambda value: f"{value!r:.40}",
 )
-def test_a_wrong_request_is_answered_once_and_for_all(request_fields: tuple[Any, ...], status: int) -> None:
+def test_an_invalid_request_gets_a_final_error(request_fields: tuple[Any, ...], status: int) -> None:
     told, message, retry_after_ms = RequestsHarness().ask(*request_fields)
     assert (told, retry_after_ms) == (status, 0)
     assert message

@@ -154,7 +154,7 @@ def test_a_full_store_answers_a_conditional_write_that_is_sure_to_fail(leader):
 
 
 @pytest.mark.parametrize("earlier", [ops.delete(b"a"), ops.delete_range(b"a", b"b"), None])
-def test_a_condition_is_not_decided_ahead_if_its_key_may_go_first(leader, earlier):
+def test_a_condition_is_not_decided_early_if_its_key_may_be_deleted_first(leader, earlier):
     options = {"lease": 60_000, "options": ops.EXPIRES} if earlier is None else {}
     assert is_applied(leader.run(leader.next(ops.put_with(b"a", b"", **options))))
     leader.fill()

@@ -136,7 +136,7 @@ def test_a_read_that_follows_a_write_of_the_same_client_sees_it() -> None:
     assert harness.answers.got == {1: (protocol.OK, before + 1)}
 
 
-def test_reads_asked_for_while_reads_are_served_get_their_turn() -> None:
+def test_reads_submitted_while_reads_are_served_are_answered_too() -> None:
     """Serving may bring new reads of the same client at once."""
     harness = ReadGateHarness(1)
 

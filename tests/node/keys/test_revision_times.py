@@ -55,7 +55,7 @@ def test_a_year_of_changes_takes_little_room_and_stays_as_precise_as_promised() 
     assert len(times.dump()) < 100 * (THIN_EVERY + 3_000)
 
 
-def test_they_survive_a_restart_and_a_damaged_file_is_refused() -> None:
+def test_revision_times_survive_a_restart_and_a_damaged_file_is_refused() -> None:
     times = Times()
     times.record(0, NEW_S, 1000.0)
     times.record(5, 1.0, 1001.0)

@@ -74,7 +74,7 @@ def test_a_member_that_is_gone_and_that_nobody_lists_is_removed_once_the_others_
         pytest.param((*3 * [lists(1, 2, 9)], GONE), id="the addresses are spelled differently"),
     ],
 )
-def test_a_member_stays(seen) -> None:
+def test_no_removal_is_due_for_a_member_that_is_still_needed(seen) -> None:
     assert due(cluster(*seen)) is None
 
 
@@ -97,7 +97,7 @@ def test_three_replicas_can_shrink_to_one() -> None:
     assert resizing.why_not_stop(cluster(lists(1), leaving, node=2)) is not None
 
 
-def test_a_voter_whose_place_another_address_has_taken_is_removed_only_to_save_the_quorum() -> None:
+def test_a_replaced_voter_is_removed_only_to_save_the_quorum() -> None:
     assert due(cluster(lists(*THREE), lists(*THREE), GONE, lists(1, 2, 4))) is None
     leaving = lists(*THREE, intent=WANTS_TO_STOP)
     assert due(cluster(lists(*THREE), leaving, GONE, lists(1, 2, 4))) == ChangeRequest(REMOVE, 3)
@@ -112,7 +112,7 @@ presences = st.sampled_from([GONE, AWAY, OLDER]) | st.builds(
 
 
 @given(st.lists(presences, min_size=1, max_size=5))
-def test_no_removal_takes_a_member_that_stays_or_that_all_list(others) -> None:
+def test_a_removal_never_picks_a_staying_member_or_one_listed_by_all(others) -> None:
     picture = cluster(lists(*THREE), *others)
     if (request := due(picture)) is not None:
         removed = picture.seen[request.node]
@@ -169,14 +169,14 @@ def test_only_a_cluster_of_one_takes_a_new_address_by_itself() -> None:
 # Records
 
 
-def test_a_removal_is_a_bar_unless_it_was_announced_or_the_address_keeps_a_member() -> None:
+def test_a_removal_bars_the_address_unless_it_was_announced_or_the_address_is_in_use() -> None:
     bars = resizing.bars([Member(1, FORMER, "a:1", ""), Member(2, FORMER, "a:2", ""), Member(3, VOTER, "a:1", "")])
     assert bars == {"a:2": Record(2, BARRED)}
     assert resizing.merged({"a:2": Record(2, INVITED)}, bars) == bars
     assert resizing.merged({"a:2": Record(2, UNLISTED)}, bars) == {"a:2": Record(2, UNLISTED)}
 
 
-def test_deploys_to_new_addresses_never_push_out_a_bar() -> None:
+def test_records_of_new_addresses_never_evict_a_barred_address() -> None:
     records = {"a:1": Record(1, BARRED)}
     for node in range(2, 300):
         records = resizing.merged(records, {f"a:{node}": Record(node, UNLISTED)})
@@ -212,7 +212,7 @@ def test_a_stop_waits_only_if_that_can_save_the_quorum(others, wait_s) -> None:
     assert (wait and wait.at_most_s) == wait_s
 
 
-def test_of_two_that_want_to_stop_only_the_lower_goes() -> None:
+def test_only_the_lower_of_two_stopping_nodes_may_stop() -> None:
     seen = (lists(*THREE), *2 * [lists(*THREE, intent=WANTS_TO_STOP)])
     assert [resizing.why_not_stop(cluster(*seen, node=node)) is None for node in (2, 3)] == [True, False]
 

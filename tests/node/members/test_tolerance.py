@@ -60,7 +60,7 @@ def test_failure_tolerance_is_computed_from_the_quorums_and_the_live_members(
     assert failure_tolerance(quorums, seen) == tolerated
 
 
-def test_it_never_promises_more_than_holds() -> None:
+def test_the_reported_tolerance_never_exceeds_the_true_one() -> None:
     random, differ = Random(7), 0
     for _ in range(1500):
         nodes = range(1, random.randint(1, 6) + 1)

@@ -55,7 +55,7 @@ def test_founding_states_are_the_same_or_contradict_each_other(one: Founding, ot
     assert one.contradicts(other) == other.contradicts(one) == differ
 
 
-def test_two_that_agree_go_on_and_the_odd_one_says_what_to_do() -> None:
+def test_the_majority_continues_and_the_differing_founder_names_the_remedy() -> None:
     right, odd = founders(MONDAY, node2=MONDAY, node3=LATER), founders(LATER, node2=MONDAY, node3=MONDAY)
     assert right.others == [3]
     assert right.error() is None
@@ -65,7 +65,7 @@ def test_two_that_agree_go_on_and_the_odd_one_says_what_to_do() -> None:
 
 
 @pytest.mark.parametrize("told", [{"node2": EMPTY}, {"node2": EMPTY, "node3": LATER}, {"node2": EMPTY, "node3": None}])
-def test_without_a_majority_everybody_says_so_and_nobody_is_odd(told: dict[str, Founding | None]) -> None:
+def test_a_missing_majority_is_reported_without_blaming_a_founder(told: dict[str, Founding | None]) -> None:
     """All three differ, one was not met yet, or one runs an older version."""
     one = founders(MONDAY, **told)
     assert not one.is_alone
@@ -89,7 +89,7 @@ def test_a_founder_that_was_made_anew_is_taken() -> None:
         (MONDAY, 0, OLD_LOG),
     ],
 )
-def test_members_of_an_old_cluster_come_to_name_the_same_state(
+def test_members_with_equal_logs_adopt_the_oldest_founding_state(
     told: Founding, agreed_slot: int, best: Founding
 ) -> None:
     """The oldest that any of them knows, once the states themselves have shown that the log is the same."""
@@ -103,7 +103,7 @@ def test_a_node_without_a_founding_state_is_admitted_only_by_the_majority() -> N
         founders(LATER, node2=MONDAY, node3=MONDAY).check(4, None)
 
 
-async def test_an_odd_founder_ends_nobody_and_changes_nothing() -> None:
+async def test_a_founder_with_another_state_is_refused_without_side_effects() -> None:
     """It remembers an earlier directory of this node, other members, and lives of them that nobody else has met."""
     harness = HandshakeHarness()
     harness.handshake.founders.own = lambda: MONDAY

@@ -101,7 +101,7 @@ async def test_a_founder_that_lost_its_directory_asks_for_a_new_number(
 
 
 @pytest.mark.parametrize("known_at", ["10.0.0.9:7401", "host2:7401"])
-async def test_a_founder_is_known_where_it_listens_or_as_in_the_list(
+async def test_a_rejoining_founder_tries_its_listen_address_and_then_its_listed_address(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, known_at: str
 ) -> None:
     """It has moved since, and another member may have its old address; or the list has names, and it has a number."""
@@ -119,7 +119,9 @@ async def test_a_founder_is_known_where_it_listens_or_as_in_the_list(
     assert asked == ["10.0.0.9:7401", "host2:7401"][: asked.index(known_at) + 1]
 
 
-async def test_a_disk_that_is_mounted_late_is_no_lost_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_disk_mounted_during_a_rejoin_keeps_its_node_number(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Nothing is written into a directory that has appeared meanwhile: it is started as it is."""
     directory = tmp_path / "data"
 

@@ -42,7 +42,7 @@ def test_a_new_node_is_a_learner_and_has_a_number_that_nobody_ever_had() -> None
     assert plan(THREE, ChangeRequest(ADD, 9, "host9:7400")).node == 9
 
 
-def test_to_ask_twice_is_to_ask_once() -> None:
+def test_a_change_that_is_already_in_effect_changes_nothing() -> None:
     assert plan(WITH_LEARNER, ChangeRequest(ADD, address="host5:7400")) == PlannedChange(0, WITH_LEARNER.members, 5)
     assert plan(THREE, ChangeRequest(PROMOTE, 1)).members == THREE.members
     assert plan(THREE, ChangeRequest(REMOVE, 4)).members == THREE.members
@@ -97,7 +97,7 @@ def test_an_invalid_membership_change_is_refused_with_the_reason(change: ChangeR
     assert why in str(refused.value)
 
 
-def test_the_last_one_that_decides_stays() -> None:
+def test_the_last_voter_cannot_be_removed() -> None:
     with pytest.raises(Refused, match="no voter would be left"):
         plan(Membership(0, 2, (member(1), member(2, LEARNER))), ChangeRequest(REMOVE, 1))
 

@@ -124,9 +124,7 @@ async def test_an_authority_is_exchanged_while_everything_runs(place: Path, tmp_
 
 
 @pytest.mark.parametrize("believed", ["ca.pem", "client-ana.pem"])
-async def test_a_certificate_that_clients_are_believed_for_no_more_ends_connections(
-    place: Path, tmp_path: Path, believed: str
-) -> None:
+async def test_removing_a_client_authority_closes_its_connections(place: Path, tmp_path: Path, believed: str) -> None:
     """Also if the authority is that of the nodes still, or if a single client was listed."""
     clients_ca, others = tmp_path / "clients.pem", (tmp_path / "foreign" / "ca.pem").read_bytes()
     clients_ca.write_bytes((place / believed).read_bytes() + others)

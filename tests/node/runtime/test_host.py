@@ -30,7 +30,7 @@ def test_a_limit_that_does_not_is_raised_as_far_as_needed(limits: list[int]) -> 
     assert limits == [2000 + RESERVED, 4096]
 
 
-def test_beyond_what_is_permitted_fewer_clients_fit(limits: list[int], caplog: pytest.LogCaptureFixture) -> None:
+def test_the_hard_file_limit_reduces_the_number_of_clients(limits: list[int], caplog: pytest.LogCaptureFixture) -> None:
     assert room_for(10_000) == 4096 - RESERVED
     assert limits == [4096, 4096]
     assert [vars(record)["fitting"] for record in caplog.records] == [4096 - RESERVED]

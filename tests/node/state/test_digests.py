@@ -51,18 +51,18 @@ SAME, OTHER, THIRD = {8: "a", 16: "b"}, {8: "a", 16: "x"}, {8: "a", 16: "y"}
         (1, {}, None, None),
     ],
 )
-def test_only_more_than_half_of_all_members_are_right(members, told, groups, majority):
+def test_a_digest_is_right_only_if_a_majority_of_members_has_it(members, told, groups, majority):
     verdict = DigestsHarness(members, dict(SAME)).judge(**told)
     assert verdict == (None if groups is None else Verdict(16, groups, majority))
 
 
-def test_an_older_slot_decides_where_not_everybody_has_spoken_of_the_newest():
+def test_an_older_slot_decides_if_some_members_have_not_reported_the_newest():
     """A wrong node that is ahead of one of the others is wrong all the same."""
     harness = DigestsHarness(3, {8: "a", 16: "b"})
     assert harness.judge(node2={8: "x", 16: "y"}, node3={8: "x"}) == Verdict(8, ((2, 3), (1,)), (2, 3))
 
 
-def test_that_all_were_equal_once_does_not_settle_what_differs_now():
+def test_an_old_matching_digest_does_not_settle_a_newer_difference():
     assert DigestsHarness(3, dict(SAME)).judge(node2=OTHER, node3={8: "a"}) == Verdict(16, ((1,), (2,)), ())
 
 
@@ -110,7 +110,7 @@ def test_a_peer_cannot_fill_our_memory():
     assert list(harness.digests._received[2]) == list(range(9 * MARKS_MAX - 1, 10 * MARKS_MAX))
 
 
-def test_one_that_is_far_behind_is_compared_at_a_slot_of_long_ago():
+def test_a_node_far_behind_is_compared_at_an_old_milestone():
     """It would answer reads until it has caught up."""
     harness = DigestsHarness(3, {900: "k", 901: "l"})
     harness.machine.milestones = {256: "a", 512: "x"}
@@ -120,7 +120,7 @@ def test_one_that_is_far_behind_is_compared_at_a_slot_of_long_ago():
 
 
 @pytest.mark.parametrize("apart", [1, 3, 40, 700])
-def test_any_two_that_came_so_far_have_a_milestone_in_common(apart):
+def test_two_nodes_share_a_milestone_however_far_apart_they_are(apart):
     """However far they are apart, and not much longer ago than that."""
     slower, faster = {}, {}
     for number in range(1, 3000):
@@ -163,7 +163,7 @@ def test_milestones_come_with_a_state():
         (3, {"node4": SAME}, []),
     ],
 )
-def test_a_state_is_undisputed_if_a_majority_had_it_or_all_who_differ_later(members, told, undisputed):
+def test_a_state_is_undisputed_if_a_majority_or_all_later_dissenters_had_it(members, told, undisputed):
     harness = DigestsHarness(members, SAME)
     harness.judge(**told)
     assert [slot for slot in SAME if harness.digests.is_undisputed(slot)] == undisputed

@@ -81,7 +81,7 @@ async def harness(tmp_path, monkeypatch, request):
             await running
 
 
-async def test_a_node_against_a_majority_answers_and_leads_no_more_and_asks_them_for_their_state(harness, tmp_path):
+async def test_a_diverged_node_stops_serving_and_leading_and_requests_a_state(harness, tmp_path):
     assert set(harness.answers().values()) == {protocol.OK}
     wrong_slot = harness.engine.machine.applied_slot
     harness.hear(node2="x" * 16, node3="x" * 16)
@@ -102,7 +102,7 @@ async def test_a_node_against_a_majority_answers_and_leads_no_more_and_asks_them
     assert harness.engine.replica.promised.node == 2, "it votes as ever"
 
 
-async def test_a_consent_that_comes_late_makes_no_leader_of_it(harness):
+async def test_a_late_grant_does_not_make_a_diverged_node_a_candidate(harness):
     """It had asked for it before it knew."""
     harness.engine.step_down()
     harness.lab.cut = {2, 3}
@@ -118,7 +118,7 @@ async def test_a_consent_that_comes_late_makes_no_leader_of_it(harness):
     assert harness.engine.replica.role.value == "follower"
 
 
-async def test_a_node_that_began_otherwise_than_most_serves_nobody_and_loads_nothing(harness, tmp_path):
+async def test_a_node_with_a_minority_founding_state_serves_nothing_and_copies_no_state(harness, tmp_path):
     """P50: its state may be the only copy of a backup; a person decides."""
     for peer in (2, 3):
         with pytest.raises(Refused):
@@ -134,7 +134,7 @@ async def test_a_node_that_began_otherwise_than_most_serves_nobody_and_loads_not
     assert set(harness.answers().values()) == {protocol.OK}
 
 
-async def test_a_node_with_another_log_than_those_who_decide_serves_nobody_and_loads_nothing(harness, tmp_path):
+async def test_a_node_with_a_conflicting_log_serves_nothing_and_copies_no_state(harness, tmp_path):
     """P51: its directory may hold the only copy of some writes. So the node does not start from it again either."""
     replica = harness.engine.replica
     harness.engine.on_message(2, Accept(Ballot(replica.ballot.round + 1, 2), 2, b"other", 1))
@@ -301,7 +301,7 @@ async def test_heavy_writes_to_a_large_state_shorten_the_pauses_for_a_while(tmp_
     assert await first_pauses() == [0.5, 1.0]
 
 
-async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_speaks_for_long():
+async def test_the_journal_is_trimmed_to_the_confirmed_slot_or_fully_after_a_long_silence():
     trimmed = []
 
     async def save(head, pieces, check):

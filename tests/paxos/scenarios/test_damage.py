@@ -257,7 +257,7 @@ def test_a_new_leader_in_the_middle_of_a_repair() -> None:
     assert c.nodes[3].journal.votes[4].value == b"v2"
 
 
-def test_a_late_accept_does_not_pass_for_the_lost_value() -> None:
+def test_a_late_accept_does_not_replace_a_damaged_chosen_value() -> None:
     """P1a: node 2 voted for "late" nowhere, but a deposed leader still offers it in the slot that was lost."""
     c = Cluster()
     c.elect(1)
@@ -369,7 +369,7 @@ def test_a_repair_lost_in_a_crash_is_done_again(monkeypatch: pytest.MonkeyPatch)
     assert_repaired(c, 3)
 
 
-def test_our_own_journal_damaged_further_on_while_it_teaches_us() -> None:
+def test_a_repair_handles_further_damage_found_while_reading_the_journal() -> None:
     """Slot 4 is fetched; then 6, which passed at the start, cannot be read any more."""
     c = Cluster()
     written(c)
@@ -463,7 +463,7 @@ def test_a_slot_known_to_be_chosen_and_lost_does_not_stop_a_cluster_of_two() -> 
 
 
 @pytest.mark.parametrize(("phase2", "needed"), [(2, 4), (3, 3)])
-def test_of_five_no_fewer_sound_reports_than_before(phase2: int, needed: int) -> None:
+def test_five_nodes_need_a_full_phase_1_quorum_of_undamaged_reports(phase2: int, needed: int) -> None:
     """Where the sizes add up to one more than the members, a phase-1 quorum has nobody to spare."""
     c = Cluster(nodes=5, phase2=phase2)
     slot = last_vote(c, damaged=5)

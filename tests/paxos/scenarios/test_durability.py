@@ -132,7 +132,7 @@ def test_a_ballot_whose_prepare_left_is_never_used_again() -> None:
     assert c.replica(3).role is Role.CANDIDATE
 
 
-def test_a_ballot_of_which_nobody_told_us_is_not_used_again_either() -> None:
+def test_a_ballot_known_only_to_the_own_journal_is_not_reused() -> None:
     """P2. The Prepares of the former life are still under way: nobody but our own journal knows that they left."""
     c = Cluster()
     c.campaign(3)

@@ -64,7 +64,7 @@ def test_without_a_quorum_nobody_raises_a_ballot() -> None:
     assert c.oracle.ballots_used == ballots
 
 
-def test_quorum_loss() -> None:
+def test_the_only_node_that_reaches_a_quorum_replaces_a_cut_off_leader() -> None:
     """P20 (a). Leader 3 is cut from all but node 1, which is the only one that still reaches a quorum.
 
     Node 1 hears the leader, so it must not wait for it: a leader that says it reaches no quorum is none.
@@ -79,7 +79,7 @@ def test_quorum_loss() -> None:
     assert list(c.chosen.values())[-1] == b"after"
 
 
-def test_constrained_election() -> None:
+def test_a_lagging_node_is_elected_if_it_alone_reaches_a_quorum() -> None:
     """P20 (b). Only node 1 reaches a quorum, and it has missed everything: it must be able to lead all the same."""
     c = Cluster(nodes=5)
     c.elect(3)
@@ -90,7 +90,7 @@ def test_constrained_election() -> None:
     assert c.commit_slots()[1] >= 21
 
 
-def test_chained() -> None:
+def test_the_leader_stays_when_one_link_of_three_nodes_is_cut() -> None:
     """P20 (c). Nodes 2 and 3 are cut, both see node 1: no endless exchange of ballots, and the leader stays."""
     c = Cluster()
     c.elect(2)
@@ -150,7 +150,7 @@ def test_a_leader_that_only_sends_or_only_hears_is_replaced(deaf: bool) -> None:
     assert 1 not in c.leaders()
 
 
-def test_with_a_large_phase_2_quorum_a_node_on_the_edge_wins_nothing_it_could_not_keep() -> None:
+def test_a_node_without_a_phase_2_quorum_does_not_campaign() -> None:
     """Five nodes, two to elect, four to choose. Node 5 reaches node 4 alone: it must not outbid the rest."""
     c = Cluster(nodes=5, phase2=4)
     for other in (1, 2, 3):
@@ -254,7 +254,7 @@ def test_a_lost_phase_1_is_begun_again(kind: type[Prepare] | type[Promise]) -> N
     c.tick_until("a leader", leader_in=[1, 2, 3])
 
 
-def test_a_failed_candidate_with_a_high_promise_is_taken_along() -> None:
+def test_a_failed_candidate_with_a_high_promise_follows_the_leader_again() -> None:
     """Node 3 promised itself a ballot nobody else heard of; the leader must learn of it, or 3 could not follow."""
     c = Cluster()
     c.elect(1)
@@ -290,7 +290,7 @@ def test_flexible_quorums_go_on_with_two_and_elect_with_four() -> None:
 @pytest.mark.parametrize(
     "message", [Prepare(Ballot(1 << 63, 2), 1), Accept(Ballot(1 << 63, 2), 1, b"x", 0), Prepare(Ballot(9, 3), 1)]
 )
-def test_an_absurd_ballot_bricks_nothing(message: Prepare | Accept) -> None:
+def test_an_implausibly_high_ballot_is_refused_and_elections_still_work(message: Prepare | Accept) -> None:
     """H14: a promise of the highest number of all could never be outbid."""
     c = Cluster()
     c.elect(1)

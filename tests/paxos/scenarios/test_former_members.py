@@ -159,7 +159,7 @@ def test_a_follower_owes_each_of_two_leaders_its_own_hold() -> None:
     assert len(c.on_wire(Promise, to=2)) == 1
 
 
-def test_the_leader_of_former_members_names_no_successor_among_those_of_today() -> None:
+def test_a_take_over_from_a_leader_of_former_members_is_ignored() -> None:
     """P37. Node 4 was told late; it follows node 1, which needs no successor."""
     c = parted((1, 3, 4))
     heard = elect_former(c)

@@ -39,7 +39,7 @@ def test_a_candidate_whose_disk_fills_up_gives_up() -> None:
     assert c.replica(2).role is Role.FOLLOWER
 
 
-def test_a_full_node_promises_and_votes_only_for_what_reads_wait_for() -> None:
+def test_a_node_with_a_full_disk_promises_and_votes_only_for_the_opening_noop() -> None:
     """Its promise elects, and its reserve takes the no-op of the new leadership: default reads go on (P9, P23)."""
     c = Cluster()
     c.elect(1)
@@ -158,7 +158,7 @@ def test_a_disk_that_is_full_beside_a_dead_node_leaves_no_quorum() -> None:
     assert c.leaders() in ([2], [3]), "two of three have space, and none of them is the former leader"
 
 
-def test_a_full_disk_is_told_to_the_leader_of_today_by_members_only() -> None:
+def test_only_full_disk_reports_of_members_for_the_current_ballot_count() -> None:
     """P31: what was said to another leadership, or long ago, or by somebody without a vote, starves nobody."""
     c = Cluster(4, members=(1, 2, 3))
     c.elect(1)

@@ -23,7 +23,7 @@ def stale_vote(c: Cluster) -> int:
     return slot
 
 
-def test_chosen_up_to_says_nothing_about_a_stale_vote() -> None:
+def test_a_commit_notice_does_not_commit_a_stale_vote() -> None:
     """P14. The leader's "chosen up to N" reaches node 2, whose vote in a slot below N is of another ballot."""
     c = Cluster(nodes=5)
     slot = stale_vote(c)

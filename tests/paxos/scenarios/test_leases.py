@@ -107,7 +107,7 @@ def test_a_repeated_prepare_is_answered_again_but_waits_for_the_lease_after_a_re
     assert len(c.take(Promise, to=3)) == 1
 
 
-def test_a_promise_that_came_with_a_state_frees_nobody_from_a_hold(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_promise_from_a_state_transfer_does_not_end_a_lease_hold(monkeypatch: pytest.MonkeyPatch) -> None:
     """P24. Node 3 acknowledges leader 1, takes over the state of node 2, and with it what that promised itself."""
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)
     c = led()
@@ -180,7 +180,7 @@ def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grant
 
 
 @pytest.mark.parametrize("how", ["steps down", "promised another", "hears its successor"])
-def test_a_leadership_takes_its_lease_along(how: str) -> None:
+def test_the_lease_ends_with_the_leadership(how: str) -> None:
     c = led()
     if how == "steps down":
         c.carry_out(c.nodes[1], c.replica(1).step_down(c.local_s(1)))

@@ -58,7 +58,7 @@ def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
     assert b"more" in c.chosen.values()
 
 
-def test_a_teacher_with_another_log_is_not_believed() -> None:
+def test_a_learn_message_from_a_conflicting_log_is_refused() -> None:
     """Its word ends the connection, not the node that hears it."""
     c = Cluster()
     c.elect(1)

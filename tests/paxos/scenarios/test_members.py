@@ -164,7 +164,7 @@ def test_an_answer_that_still_arrives_in_parts_does_not_end_the_leadership(monke
     assert c.replica(1).ballot == ballot
 
 
-def test_the_second_question_finds_what_the_new_members_chose_as_well() -> None:
+def test_a_repeated_prepare_finds_the_values_that_the_new_members_chose() -> None:
     """P2c. What node 2 asked the new members early is lost; it asks again once they decide, for all of their slots."""
     c = Cluster(6, members=(1, 2, 3), alpha=ALPHA)
     slot = run_ahead(c)
@@ -299,7 +299,7 @@ def settle_unconfirmed(c: Cluster) -> None:
             c.hand(packet)
 
 
-def test_reads_wait_while_the_new_members_promise_their_leader_its_ballot() -> None:
+def test_reads_wait_while_new_members_promise_the_ballot_of_the_leader() -> None:
     """They are confirmed under the new one (P23)."""
     c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
     tokens = [renewing(c), c.read(1)]
@@ -326,7 +326,7 @@ def test_a_follower_need_not_ask_again_because_members_have_changed() -> None:
     assert c.reads_done[token] == "ready"
 
 
-def test_a_follower_may_ask_while_the_new_members_promise_its_leader_its_ballot() -> None:
+def test_a_follower_read_succeeds_while_new_members_promise_the_ballot_of_the_leader() -> None:
     """It follows the same leader all the time, so nothing would tell it to ask again."""
     c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
     renewing(c)

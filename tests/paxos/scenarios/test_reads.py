@@ -219,7 +219,7 @@ def test_two_are_enough_to_confirm_a_read_if_two_are_enough_to_choose() -> None:
     assert c.reads_done[read] == "ready"
 
 
-def test_everything_twice_changes_nothing() -> None:
+def test_duplicating_every_message_changes_nothing() -> None:
     """P31: every message is delivered twice, the second time after all others."""
     c = Cluster()
     reads = []
@@ -245,7 +245,7 @@ def test_everything_twice_changes_nothing() -> None:
     assert all(c.reads_done[read] == "ready" for read in reads)
 
 
-def test_messages_to_a_former_life_mean_nothing_to_the_next() -> None:
+def test_a_read_answer_from_before_a_restart_is_ignored() -> None:
     """P31: Grant, HeartbeatAck and ReadAnswer of before the restart, delivered at the moment they would fit best."""
     c = Cluster()
     c.elect(1)
@@ -265,7 +265,7 @@ def test_messages_to_a_former_life_mean_nothing_to_the_next() -> None:
     assert late not in c.reads_done
 
 
-def test_consent_given_to_a_former_life_elects_nobody() -> None:
+def test_grants_from_before_a_restart_make_no_candidate() -> None:
     """P31, P21."""
     c = Cluster()
     grants: list[Packet] = []
@@ -285,7 +285,7 @@ def test_consent_given_to_a_former_life_elects_nobody() -> None:
     assert c.replica(node).role is Role.FOLLOWER
 
 
-def test_an_ack_to_a_former_life_proves_no_link() -> None:
+def test_a_heartbeat_ack_from_before_a_restart_proves_no_link() -> None:
     """P31, P21: the new life has begun as many rounds as the old one; it hears nobody, so it must not ask."""
     c = Cluster()
     c.run_timers()

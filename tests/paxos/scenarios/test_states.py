@@ -133,7 +133,7 @@ def test_a_leader_needs_nobody_elses_state(c: Cluster) -> None:
         c.replica(1).on_state(50, Ballot(9, 2), c.now)
 
 
-def test_an_answer_without_votes_is_no_reason_where_the_journal_still_reaches(c: Cluster) -> None:
+def test_an_empty_learn_message_triggers_a_state_transfer_only_beyond_the_own_log(c: Cluster) -> None:
     """P31: a late one, of before this node has caught up."""
     replica = c.replica(2)
     for compacted, behind in ((7, None), (8, 1)):

@@ -191,7 +191,7 @@ def wait_in_vain(c: Cluster, seconds: float = TIMING.repeat_s + 0.1) -> None:
         c.settle()
 
 
-def test_a_word_that_comes_late_moves_nothing() -> None:
+def test_a_late_take_over_message_is_ignored() -> None:
     """P31. The leader has gone on meanwhile, and was heard."""
     c = led()
     ballot = c.replica(1).ballot
@@ -206,7 +206,7 @@ def test_a_word_that_comes_late_moves_nothing() -> None:
 # Leases
 
 
-def test_the_leader_gives_up_its_lease_with_its_word() -> None:
+def test_the_leader_gives_up_its_lease_when_it_sends_take_over() -> None:
     """P24. The successor may lead at any time from now on."""
     c = led(lease=TERMS)
     assert c.has_lease(1)
@@ -215,7 +215,7 @@ def test_the_leader_gives_up_its_lease_with_its_word() -> None:
     assert not c.has_lease(1)
 
 
-def test_a_round_from_before_brings_no_lease_back() -> None:
+def test_acks_from_before_a_transfer_do_not_restore_the_lease() -> None:
     """P24. The acknowledgement was given before the word was heard; whoever gave it is free since."""
     c = led(lease=TERMS)
     c.now += TIMING.heartbeat_s + 0.001
@@ -239,7 +239,7 @@ def test_no_round_begins_while_the_successor_is_awaited() -> None:
     assert not c.on_wire(Heartbeat, frm=1)
 
 
-def test_a_leader_that_goes_on_has_a_lease_again_and_no_late_word_takes_it_away() -> None:
+def test_a_leader_regains_its_lease_after_a_failed_transfer_despite_a_late_take_over() -> None:
     """P24, P31. Node 3 has acknowledged a later round: it promises nobody anything."""
     c = led(lease=TERMS)
     hand_over(c, 2)

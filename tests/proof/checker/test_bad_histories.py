@@ -27,7 +27,7 @@ def test_a_bad_history_is_rejected_for_the_right_reason(bad: Bad) -> None:
 
 
 @pytest.mark.parametrize("bad", BAD.values(), ids=BAD)
-def test_it_is_found_among_other_keys_and_later_operations(bad: Bad) -> None:
+def test_a_contradiction_is_found_among_other_keys_and_later_operations(bad: Bad) -> None:
     """The contradiction stays the same when the history goes on and other keys do fine."""
     rows = bad.picture.splitlines()
     later = " " * (max(map(len, rows)) + 2)

@@ -72,7 +72,7 @@ def test_a_linearizable_history_is_exit_code_0(check: Check, history: Write) -> 
     assert "revisions: absent" in outcome.out
 
 
-def test_one_that_is_not_is_exit_code_1_and_explained(check: Check, history: Write) -> None:
+def test_a_non_linearizable_history_is_exit_code_1_and_explained(check: Check, history: Write) -> None:
     outcome = check(history(BAD))
     assert (outcome.code, outcome.err) == (1, "")
     lines = outcome.out.splitlines()
@@ -87,7 +87,7 @@ def test_one_that_is_not_is_exit_code_1_and_explained(check: Check, history: Wri
     assert lines[8] == "A correct answer would have been '2'."
 
 
-def test_the_document(check: Check, history: Write) -> None:
+def test_the_json_output_has_the_verdict_and_the_counterexample(check: Check, history: Write) -> None:
     good = check(history(GOOD), "-o", "json")
     assert good.code == 0
     assert good.document["linearizable"] is True
@@ -143,7 +143,7 @@ def test_an_empty_history_is_no_success_in_silence(check: Check, history: Write)
     assert "The history is empty: nothing was checked." in outcome.out
 
 
-def test_a_file_that_is_none(check: Check, tmp_path: Path) -> None:
+def test_an_unreadable_path_is_exit_code_2(check: Check, tmp_path: Path) -> None:
     for path in (tmp_path / "missing", tmp_path):
         outcome = check(path)
         assert (outcome.code, outcome.out) == (2, "")
@@ -162,7 +162,7 @@ def test_a_file_that_is_no_history_names_the_line(check: Check, history: Write) 
     assert "line 6" in document["error"]
 
 
-def test_a_history_that_cannot_be_names_the_line(check: Check, history: Write) -> None:
+def test_an_inconsistent_history_names_the_line(check: Check, history: Write) -> None:
     path = history(GOOD)
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join([lines[0], *lines]))

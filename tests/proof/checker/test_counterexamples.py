@@ -32,7 +32,7 @@ WRONG = [seed for seed in range(400) if not brute_force(small_history(seed))]
 
 
 @pytest.mark.parametrize("first", range(4))
-def test_a_contradiction_is_one_and_has_no_operation_too_many(first: int) -> None:
+def test_a_counterexample_is_non_linearizable_and_minimal(first: int) -> None:
     """Checked by the definition: what is shown is wrong by itself, and without any one of it no more."""
     for seed in WRONG[first::4]:
         operations = small_history(seed)
@@ -46,7 +46,7 @@ def test_a_contradiction_is_one_and_has_no_operation_too_many(first: int) -> Non
             assert not still_wrong(operations, core - {began}, end), f"seed {seed}: {began} can be spared"
 
 
-def test_a_right_answer_would_have_been_right() -> None:
+def test_each_suggested_answer_makes_the_history_linearizable() -> None:
     tried = 0
     for seed in WRONG:
         operations = small_history(seed)
@@ -115,7 +115,7 @@ def test_the_key_that_went_wrong_first_is_shown() -> None:
     assert found.accused.key == b"b"
 
 
-def test_a_weak_operation_allows_all_that_a_strong_one_does() -> None:
+def test_weakening_an_operation_keeps_a_history_linearizable() -> None:
     """Whatever linearizes a history linearizes it with operations weakened, too."""
     for seed in range(300):
         operations = small_history(seed)
@@ -149,14 +149,14 @@ def test_pieces_agree_with_trying_everything() -> None:
             assert Pieces(value, makers).possible is (value in made), value
 
 
-def test_the_duplicate_is_not_a_text_that_looks_like_one() -> None:
+def test_a_substring_is_not_mistaken_for_a_duplicated_append() -> None:
     """`1,` occurs in `31,` and `1,`: it was appended once all the same, the duplicate is `2,`."""
     found = counterexample(drawn("[append 1,]  [append 31,]  [append 2,]\n" + " " * 45 + "[get 1,31,2,2,]"))
     assert found.kind == "duplicated append"
     assert "holds '2,' 2 times" in found.why
 
 
-def test_the_lost_append_is_not_one_that_seems_to_be_there() -> None:
+def test_a_substring_does_not_hide_a_lost_append() -> None:
     found = counterexample(drawn("[append 31,]  [append 1,]\n" + " " * 32 + "[get 31,]"))
     assert found.kind == "lost append"
     assert "append '1,'" in found.why

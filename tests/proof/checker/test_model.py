@@ -45,11 +45,13 @@ def test_a_key_starts_absent() -> None:
         ('[append ""]', None, b""),
     ],
 )
-def test_a_step(picture: str, before: bytes | None, after: bytes | Mark | None) -> None:
+def test_each_operation_steps_the_model_as_expected(
+    picture: str, before: bytes | None, after: bytes | Mark | None
+) -> None:
     assert step(drawn(picture)[0], before) == after
 
 
-def test_values_that_nobody_looks_for_are_one() -> None:
+def test_unobserved_values_collapse_into_one_hidden_value() -> None:
     put, read, unseen, append, cas = drawn("[put 1]\n[get 1]\n[put 2]\n[append 3]\n[cas 4 5!")
     model = Model([put, read, unseen, cas])
     assert model.step(put, None) == b"1"

@@ -251,7 +251,7 @@ def test_an_invocation_that_says_nothing_sensible_is_refused(fields: dict[str, o
 @pytest.mark.parametrize(
     "value", [None, "1", {"succeeded": True}, {"succeeded": 1, "results": []}, {"succeeded": True, "results": [1]}]
 )
-def test_an_answer_that_is_none_is_refused(value: object) -> None:
+def test_a_malformed_transaction_result_is_refused(value: object) -> None:
     begun = {"process": 1, "type": "invoke", "f": "txn", "key": None, "value": {"then": [["get", "a"]]}, "time": 1}
     done = {**begun, "type": OK, "value": value, "time": 2}
     with pytest.raises(BadEvent, match="line 2"):

@@ -39,7 +39,7 @@ def test_a_chain_of_unknown_cas_is_kept_only_if_its_end_was_seen() -> None:
     assert len(optional(f"{chain}                 [get 3]")) == 6
 
 
-def test_a_cas_that_failed_needs_no_more_excuses_than_one() -> None:
+def test_a_failed_cas_keeps_only_the_unknown_writes_needed_to_explain_it() -> None:
     puts = "".join(f"[put {number} ?\n" for number in range(1, 9))
     assert optional(f"{puts}            [cas 0 9!") == ["put 1"]
     assert optional(f"{puts}            [cas 3 9!") == ["put 1", "put 3"]
@@ -57,18 +57,18 @@ def test_an_operation_expires_with_the_last_look_at_what_it_wrote() -> None:
     assert history.expires == (ends[1], ends[2])
 
 
-def test_an_excuse_expires_with_the_last_cas_that_failed() -> None:
+def test_an_unknown_write_expires_with_the_last_failed_cas_that_it_could_explain() -> None:
     history = settle(drawn("[put 1 ?\n            [cas 5 6!  [get -]  [cas 5 6!  [get -]"))
     assert history.expires == (history.required[2].ended,)
 
 
-def test_twins_are_used_in_the_order_of_their_invocations() -> None:
+def test_identical_unknown_operations_are_used_in_invocation_order() -> None:
     history = settle(drawn("[put 1 ?\n [put 1 ?\n  [delete ?\n   [put 1 ?\n            [get 1]  [get -]"))
     assert [words_of(op) for op in history.optional] == ["put 1", "put 1", "delete", "put 1"]
     assert history.twins == (0, 1, 0, 2)
 
 
-def test_a_frontier_keeps_what_spent_the_least() -> None:
+def test_a_frontier_keeps_only_minimal_sets_of_used_operations() -> None:
     frontier: Frontier[str] = Frontier()
     assert frontier.add("here", 0b011)
     assert frontier.add("here", 0b101)

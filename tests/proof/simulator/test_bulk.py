@@ -42,7 +42,7 @@ def test_sizes_are_scaled_with_all_that_counts_bytes() -> None:
     assert plan.knobs["paxoskv.net.flow.PIECE_BYTES"] == flow.PIECE_BYTES // scale
 
 
-def test_beside_other_faults_they_stay_what_they_are() -> None:
+def test_bulk_mode_keeps_the_other_faults_and_the_tick_of_a_mixed_plan() -> None:
     plan = draw(5, kinds=[kind for kind in ALL if kind != BANDWIDTH])
     mixed = with_bulk(plan, Random(1), is_alone=False)
     assert tuple(event for event in mixed.events if event.kind != BANDWIDTH) == plan.events

@@ -187,7 +187,7 @@ def test_an_image_brings_back_what_was_there(new_bench: NewBench) -> None:
     assert bench.rows() == [1]
 
 
-def test_somebody_may_be_killed_in_the_middle_of_a_write(new_bench: NewBench) -> None:
+def test_a_process_can_be_killed_in_the_middle_of_a_write(new_bench: NewBench) -> None:
     bench = new_bench()
     process = bench.write(1, 2, 3)
     count = 0

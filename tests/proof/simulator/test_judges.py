@@ -103,7 +103,7 @@ def test_a_stale_read_is_seen() -> None:
     assert court.verdict.startswith("I4")
 
 
-def test_a_read_that_may_be_stale_is_none_of_the_order() -> None:
+def test_a_stale_mode_read_is_exempt_from_the_real_time_order() -> None:
     court = Court()
     judge = court.judge
     judge.wrote(judge.invoke(judge.new_process(), "put", b"k", b"2"), (replies.APPLIED, 2, 2))
@@ -306,7 +306,7 @@ def test_a_complete_revision_is_not_in_the_future() -> None:
     assert court.verdict.startswith("P29")
 
 
-def test_an_owner_that_is_sure_of_its_lease_is_right() -> None:
+def test_a_lease_that_ends_while_its_owner_relies_on_it_is_a_violation() -> None:
     """P24, P26."""
     court = Court()
     court.model.apply(3, commands.encode_batch(0, [commands.grant(1, 3, 2, 500)]))

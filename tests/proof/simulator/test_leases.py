@@ -56,7 +56,7 @@ def test_a_share_of_the_seeds_has_leases_and_no_clock_beyond_its_bound() -> None
     assert len({plan.settings["clock_drift_max"] for plan in leased}) == 3
 
 
-def test_lives_of_another_process_have_leases_too() -> None:
+def test_a_copy_of_the_fault_catalogue_draws_the_same_plans() -> None:
     """It was handed a copy of the names of all faults."""
     assert all(draw(seed, kinds=list(CATALOGUE)) == draw(seed) for seed in range(1, 21))
 
@@ -76,12 +76,12 @@ def test_leases_are_used_and_run_out_and_hold_others_back() -> None:
     assert marks["consent held back for a lease"]
 
 
-def test_beyond_the_bound_somebody_leads_within_a_lease() -> None:
+def test_a_clock_beyond_its_bound_lets_a_node_lead_within_another_lease() -> None:
     assert first_failure(("zombie clock",)).rule == "P24"
 
 
 @pytest.mark.long
-def test_beyond_the_bound_a_client_reads_what_is_old(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_clock_beyond_its_bound_causes_a_stale_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """With nobody looking into the cores, the clients find out."""
     monkeypatch.setattr(LeaseWatch, "on_step", lambda self, replica: None)
     assert first_failure(("zombie clock",)).rule == "I4"

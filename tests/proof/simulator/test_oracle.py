@@ -78,7 +78,7 @@ def test_choosing_a_value_without_a_quorum_of_votes_is_a_violation(slot: int) ->
     assert bench.verdict == "I3"
 
 
-def test_a_lesson_of_something_else_is_seen() -> None:
+def test_a_learn_message_with_an_unchosen_value_is_seen() -> None:
     bench = Bench()
     bench.choose(B1, 1, b"x")
     bench.hear(2, Learn(1, 0, ((1, Vote(B1, NOOP)),)))
@@ -109,7 +109,7 @@ def test_a_vote_below_a_promise_is_seen() -> None:
     assert bench.verdict == "P1a"
 
 
-def test_a_vote_said_before_a_promise_and_heard_after_it_is_none_below_it() -> None:
+def test_a_vote_delivered_after_a_later_promise_is_not_a_violation() -> None:
     """P31: late messages are no lies."""
     bench = Bench()
     bench.propose(B1, 1, b"x")
@@ -158,7 +158,7 @@ def test_a_restart_that_takes_a_vote_for_chosen_that_was_not_is_seen() -> None:
     assert bench.verdict == "I3"
 
 
-def test_a_disk_that_was_ruined_is_no_witness_against_its_node() -> None:
+def test_a_node_with_a_damaged_disk_is_not_blamed_for_lost_votes() -> None:
     bench = Bench()
     bench.propose(B1, 1, b"x")
     bench.vote(2, B1, 1, b"x")
@@ -281,7 +281,7 @@ def test_a_lease_may_end_early_only_by_the_gain_of_its_leaders_clock(node, chang
 @pytest.mark.parametrize(
     ("batch", "verdict"), [((), "P18"), ((commands.extend(),), ""), ((commands.resume(1, 0),), "")]
 )
-def test_a_new_leader_ends_only_what_it_has_given_time(batch: tuple[bytes, ...], verdict: str) -> None:
+def test_a_new_leader_may_expire_only_leases_that_it_has_extended(batch: tuple[bytes, ...], verdict: str) -> None:
     """P18, P26."""
     bench = LeaseOwner()
     bench.go_on(B1, 0, *GRANT)
@@ -290,7 +290,7 @@ def test_a_new_leader_ends_only_what_it_has_given_time(batch: tuple[bytes, ...],
     assert bench.verdict == verdict
 
 
-def test_a_lease_that_waits_for_room_to_end_was_ended_by_who_counted_its_time() -> None:
+def test_a_deferred_expiry_is_attributed_to_the_leader_that_counted_the_time() -> None:
     """Seed 178: two leases are due in a slot that ends one of them; a new leader's first no-op ends the other."""
     bench = LeaseOwner(expiry_keys_max=1)
     bench.go_on(B1, 0, *GRANT, commands.grant(1, 2, 0, 500))

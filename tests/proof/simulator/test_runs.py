@@ -33,7 +33,7 @@ def test_without_faults_nothing_is_lost_or_unknown(seed: int) -> None:
 
 
 @pytest.mark.usefixtures("short_lives")
-def test_a_seed_always_lives_the_same_life_also_from_a_file() -> None:
+def test_a_seed_gives_the_same_run_also_from_a_saved_plan() -> None:
     first, second = run_seed(11), run_plan(Plan.from_json(draw(11).to_json()))
     assert first.trace_hash == second.trace_hash
     assert (first.events, first.messages, first.marks) == (second.events, second.messages, second.marks)

@@ -74,7 +74,7 @@ def test_a_watch_of_one_key_is_told_of_nothing_else_and_of_what_it_was() -> None
     assert harness.marks.hits["watch goes on at another node"] == 1
 
 
-def test_only_what_was_wished_for_has_to_come() -> None:
+def test_a_filtered_watch_needs_only_the_events_that_it_asked_for() -> None:
     harness = WatchCheckHarness()
     puts = harness.sight(Wish(EVERYTHING, deletes=False), told=3)
     assert puts.is_complete

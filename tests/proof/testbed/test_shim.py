@@ -211,7 +211,9 @@ def test_syncs_that_cannot_be_intercepted_are_reported(
 
 
 @pytest.mark.parametrize(("name", "trouble"), [("with a space", None), ("12:30", "set TMPDIR to another directory")])
-def test_any_directory_will_do_or_is_named(shim: Shim, tmp_path: Path, name: str, trouble: str | None) -> None:
+def test_the_shim_works_in_a_directory_or_names_the_unusable_character(
+    shim: Shim, tmp_path: Path, name: str, trouble: str | None
+) -> None:
     (tmp_path / name).mkdir()
     found = prepare(tmp_path / name).trouble
     assert found is None if trouble is None else f"{tmp_path / name} has a character" in str(found) and trouble in found

@@ -40,7 +40,7 @@ async def test_every_fault_of_links_is_tested_here() -> None:
 
 
 @pytest.mark.parametrize("name", EFFECTS)
-async def test_frames_are_treated_while_it_stands_and_not_afterwards(live: Live, name: str) -> None:
+async def test_a_link_fault_affects_frames_only_while_it_is_active(live: Live, name: str) -> None:
     before = await counted(live, EFFECTS[name])
 
     async def happens() -> bool:

@@ -42,11 +42,11 @@ BEFORE = Memory(Identity("c", 1, "life"), Ballot(1, 1), VOTES, frozenset(), seq=
         (replace(BEFORE, lives={2: "a"}), Outcome.SILENT),
     ],
 )
-def test_only_what_nobody_would_notice_is_silent(after: Memory | Exception, outcome: Outcome) -> None:
+def test_only_undetected_differences_are_classified_as_silent(after: Memory | Exception, outcome: Outcome) -> None:
     assert compare(BEFORE, after) is outcome
 
 
-def test_two_outcomes_are_wrong() -> None:
+def test_only_crashed_and_silent_outcomes_are_failures() -> None:
     assert [outcome for outcome in Outcome if not outcome.is_right] == [Outcome.CRASHED, Outcome.SILENT]
 
 

@@ -134,7 +134,7 @@ def test_counters_stand_where_the_additions_allow(
         ({"injections": []}, "no fault was injected"),
     ],
 )
-def test_whatever_else_is_wrong_condemns_the_run(changes: dict[str, Any], complaint: str) -> None:
+def test_every_other_kind_of_complaint_fails_the_run(changes: dict[str, Any], complaint: str) -> None:
     verdict = judge_run(evidence(**changes))
     assert not verdict.passed
     assert any(line.startswith(complaint) for line in verdict.complaints())
@@ -173,7 +173,7 @@ def test_a_watch_may_tell_what_nobody_is_sure_of() -> None:
     assert verdict_on(history, finals={KEY: Final(b"0.1", 1)}, news={KEY: [WatchEvent(1, b"0.1")]}).passed
 
 
-def test_what_was_torn_condemns_the_run() -> None:
+def test_a_torn_transaction_fails_the_run() -> None:
     verdict = judge_run(evidence(unbalanced=["the accounts of bank-0001 held 5 together"]))
     assert verdict.complaints() == ["torn: the accounts of bank-0001 held 5 together"]
     assert not verdict.passed
@@ -189,7 +189,7 @@ def test_an_undecided_history_does_not_pass(monkeypatch: pytest.MonkeyPatch) -> 
     assert verdict.complaints() == ["the history is undecided"]
 
 
-def test_the_sound_history_is_one_that_could_be_wrong() -> None:
+def test_the_sample_history_has_acknowledged_puts_gets_and_cas() -> None:
     """The history at hand has acknowledged writes of every sort that the judge looks at."""
     outcomes = {(operation.f, operation.outcome) for operation in sound_history().operations}
     assert outcomes == {("put", "ok"), ("get", "ok"), ("cas", "ok")}
