@@ -49,7 +49,7 @@ class TestByHand:
 
     pytestmark = pytest.mark.usefixtures("each_client")
 
-    async def test_a_life(self, node: FakeNode) -> None:
+    async def test_a_lease_is_granted_inspected_and_revoked(self, node: FakeNode) -> None:
         async with client.connect(node.endpoint) as kv:
             granted = await kv.grant(7.5)
             await kv.put("a", "v", lease=granted.lease)
@@ -64,7 +64,7 @@ class TestByHand:
             assert (await kv.get("a")).entry is None
             assert (await kv.get("c")).value == b"w", "it was attached to no lease any more"
 
-    async def test_what_grant_returns_is_taken_for_a_lease_everywhere(self, node: FakeNode) -> None:
+    async def test_the_result_of_grant_is_accepted_wherever_a_lease_is(self, node: FakeNode) -> None:
         async with client.connect(node.endpoint) as kv:
             granted = await kv.grant(60)
             await kv.put("a", "v", lease=granted)
@@ -79,7 +79,7 @@ class TestByHand:
             with pytest.raises(LeaseNotFound):
                 await kv.revoke(granted)
 
-    async def test_a_lease_that_is_not_there(self, node: FakeNode) -> None:
+    async def test_a_missing_lease_raises_lease_not_found(self, node: FakeNode) -> None:
         async with client.connect(node.endpoint) as kv:
             for call in (kv.keep_alive, kv.revoke, kv.time_to_live):
                 with pytest.raises(LeaseNotFound, match="does not exist"):

@@ -85,7 +85,7 @@ def told(manager: socket.socket, word: str) -> list[str]:
     return heard
 
 
-def test_it_serves_with_tls_before_it_counts_as_started(place: Path, ports: PortLease) -> None:
+def test_the_unit_serves_with_tls_before_it_reports_ready(place: Path, ports: PortLease) -> None:
     unit = dict(line.partition("=")[::2] for line in read("deploy/paxoskv@.service").splitlines() if "=" in line)
     here = {
         "/opt/paxoskv/bin": str(Path(sys.executable).parent),

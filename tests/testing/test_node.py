@@ -51,7 +51,7 @@ def test_blocking_node_serves_and_leaves_nothing_behind(temporary: Path) -> None
     asyncio.run(only_threads(threads))
 
 
-def test_it_writes_its_journal_as_in_production(temporary: Path) -> None:
+def test_a_test_node_writes_its_journal_as_in_production(temporary: Path) -> None:
     """What a test sees is what a server does: nothing is kept in memory alone."""
     with testing.node() as node:
         with node.client(timeout_s=PATIENCE_S) as kv:
@@ -70,7 +70,7 @@ def test_nodes_side_by_side_are_strangers() -> None:
         assert list(threads.map(story, range(8))) == [1] * 8
 
 
-def test_it_leaves_the_memory_of_the_test_alone() -> None:
+def test_a_test_node_does_not_freeze_the_objects_of_the_test() -> None:
     """The node freezes no object and thaws none. The count of frozen objects may fall, because they can be freed."""
     ours: list[object] = []
     before = gc.get_freeze_count()

@@ -14,7 +14,7 @@ from tests.support import PortLease
 from tests.web.nodes import config_in, running
 
 
-async def test_it_holds_what_support_needs_and_no_key(tmp_path: Path, ports: PortLease, call: Call) -> None:
+async def test_a_sysdump_has_the_diagnostics_and_no_stored_key(tmp_path: Path, ports: PortLease, call: Call) -> None:
     config, file = config_in(tmp_path, ports), tmp_path / "dump.tar.gz"
     async with running(config), paxoskv.connect(config.listen_client, timeout_s=20) as kv:
         await kv.put("hush", "hush")

@@ -185,7 +185,7 @@ class TestWithoutAQuorum:
             node.always.clear()  # or closing would wait for what is to be given back
 
     @pytest.mark.usefixtures("old_node")
-    async def test_nothing_is_in_doubt_for_who_did_not_get_it(self, node: FakeNode) -> None:
+    async def test_a_lost_grant_fails_the_acquire_as_unavailable(self, node: FakeNode) -> None:
         node.always["grant"] = drop
         async with client.connect(node.endpoint, timeout_s=0.5) as kv:
             with pytest.raises(Unavailable, match="the lock 'name' was not acquired"):
@@ -403,7 +403,7 @@ class TestSemaphoresOfDifferentLimits:
                 await asyncio.sleep(0)
             inside.remove(limit)
 
-    async def test_a_place_of_an_earlier_version_says_nothing_of_a_limit(self, kv: client.Client) -> None:
+    async def test_a_holder_of_an_earlier_version_counts_but_sets_no_limit(self, kv: client.Client) -> None:
         lease = (await kv.grant(600)).lease
         await kv.put(f"name/.semaphore/{lease:016x}", b"", lease=lease)
         assert await Semaphore(kv, "name", 2).acquire(blocking=False)

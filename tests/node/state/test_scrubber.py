@@ -60,7 +60,7 @@ async def test_facts_are_mended_and_counted(tmp_path: Path) -> None:
         assert journal.recovered.promised == B1
 
 
-async def test_it_sweeps_again_and_again(tmp_path: Path) -> None:
+async def test_the_scrubber_sweeps_repeatedly(tmp_path: Path) -> None:
     async with opened(tmp_path) as journal:
         await journal.write([vote(1)])
         harness = ScrubberHarness(journal)
