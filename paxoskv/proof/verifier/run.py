@@ -18,6 +18,7 @@ from paxoskv.proof.testbed.shim.library import prepare
 from paxoskv.proof.verifier.etcd_workload import EtcdWatch, EtcdWorkload
 from paxoskv.proof.verifier.expiry_workload import ExpiryWorkload
 from paxoskv.proof.verifier.faults import Fault
+from paxoskv.proof.verifier.faults.base import in_background
 from paxoskv.proof.verifier.nemesis import Nemesis, mend, unavailable
 from paxoskv.proof.verifier.recipes import RecipeWorkers
 from paxoskv.proof.verifier.stage import Observer, Stage
@@ -128,14 +129,11 @@ class Run:
         stage = Stage(cluster, observer, workers)
         self._nemesis = nemesis = Nemesis(stage, faults, self._options.seed)
         expiring = ExpiryWorkload(lambda: cluster.endpoints)
-        watching = [
-            asyncio.create_task(observer.run(), name="observer"),
-            asyncio.create_task(
-                self._watch_recorder.run(cluster.endpoints, lambda: self._workload.every_key), name="watch_recorder"
-            ),
-            *(asyncio.create_task(watch.run(lambda: cluster.http_ports)) for watch in self._etcd_watches),
-        ]
-        try:
+        async with in_background(
+            observer.run(),
+            self._watch_recorder.run(cluster.endpoints, lambda: self._workload.every_key),
+            *(watch.run(lambda: cluster.http_ports) for watch in self._etcd_watches),
+        ):
             began_ns, ended_ns = await self._load(stage, nemesis, expiring)
             if workers is not None:
                 await workers.finish()
@@ -144,13 +142,6 @@ class Run:
             await self._watch_recorder.settled(last_changes(self._history.operations(), modified))
             etcd_unseen = await self._etcd_unseen(cluster)
             states = await agree(cluster)
-        finally:
-            for task in watching:
-                task.cancel()
-            await asyncio.wait(watching)
-        for task in watching:
-            if not task.cancelled():
-                task.result()
         operations = self._history.operations()
         if not operations:
             raise CannotRun("no client could begin a single operation")
