@@ -35,11 +35,16 @@ systemctl() {
     local unit=${!#}
     local node=${unit#paxoskv@} state=$ROOT/var/lib command
     case $* in
-        stop*) stop_node; return ;;
+        stop*) [ ! -f "$ROOT/run/pid" ] || stop_node; return ;;
         "enable --now"*) ;;
         *) return 1 ;;
     esac
-    mkdir -p "$state/private/paxoskv/node$node" "$state/paxoskv"
+    mkdir -p -m 755 "$state/private/paxoskv" "$state/paxoskv"
+    # systemd leaves the mode of an existing parent alone, and the unit's user does not own it.
+    [[ $(stat -c %A "$state/paxoskv") == *x ]] || { echo "only root can enter $state/paxoskv" >&2; return 1; }
+    [ -L "$state/paxoskv/node$node" ] || [ ! -d "$state/paxoskv/node$node" ] ||
+        mv "$state/paxoskv/node$node" "$state/private/paxoskv/"
+    mkdir -p "$state/private/paxoskv/node$node"
     ln -sfT "../private/paxoskv/node$node" "$state/paxoskv/node$node"
     command=$(sed -n "/^ExecStart=/{s///; s#/opt/\|/etc/#$ROOT&#g; s#%S#$state#; s#%i#$node#g; p}" \
         "$ROOT/etc/systemd/system/paxoskv@.service")
