@@ -18,6 +18,7 @@ _IN_WHEEL = _PACKAGE / "manual"
 """The wheel's copy of the README and of the files that it links to; see pyproject.toml."""
 
 _OTHERS_MAX = 5
+_ABBREVIATION_MIN = 3
 
 
 class Page(NamedTuple):
@@ -78,8 +79,7 @@ def _find(manual: dict[str, Page], word: str) -> list[str]:
     """Return the topic of that name, or else the topics of the pages that have the word, the best first."""
     if word in manual:
         return [word]
-    pattern = re.compile(rf"(?<!\w){re.escape(word)}s?(?!\w)", re.IGNORECASE)
-    matches = {topic: _match(page, pattern) for topic, page in manual.items() if word.strip()}
+    matches = {topic: _match(page, word) for topic, page in manual.items() if word.strip()}
     return sorted((topic for topic in matches if any(matches[topic])), key=matches.__getitem__, reverse=True)
 
 
@@ -88,16 +88,20 @@ class Match(NamedTuple):
 
     begins_summary: bool
     is_in_summary: bool
+    is_abbreviated: bool  # a word of the summary begins with it, as "authentication" does with "auth"
     is_in_heading: bool
     mentions: int
 
 
-def _match(page: Page, word: re.Pattern[str]) -> Match:
+def _match(page: Page, typed: str) -> Match:
+    word = re.compile(rf"(?<!\w){re.escape(typed)}(?:e?s)?(?!\w)", re.IGNORECASE)
+    is_abbreviated = any(one.startswith(typed) for one in page.summary.lower().split())
     text = page.path.read_text(encoding="utf-8")
     headings = re.findall(r"^#+ .+$", text, re.MULTILINE) if page.path.suffix == ".md" else []
     return Match(
         begins_summary=word.match(page.summary) is not None,
         is_in_summary=word.search(page.summary) is not None,
+        is_abbreviated=is_abbreviated and len(typed) >= _ABBREVIATION_MIN,
         is_in_heading=any(map(word.search, headings)),
         mentions=len(word.findall(text)),
     )

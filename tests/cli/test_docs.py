@@ -39,7 +39,11 @@ def test_every_file_for_deployments_is_printed(call: Call) -> None:
 
 @pytest.mark.parametrize(
     ("word", "topic"),
-    [("cron", "jobs"), ("Django", "frameworks"), ("pytest", "testing"), ("restore", "backup"), ("p29", "rules")],
+    [
+        *[("cron", "jobs"), ("Django", "frameworks"), ("pytest", "testing"), ("restore", "backup"), ("p29", "rules")],
+        *[("lease", "transactions"), ("watch", "transactions"), ("election", "recipes"), ("rate limit", "recipes")],
+        *[("auth", "security"), ("config", "settings"), ("env", "commands"), ("test", "testing")],
+    ],
 )
 def test_a_word_finds_the_page_about_it(call: Call, word: str, topic: str) -> None:
     assert call("docs", word, "-o", "json").document["topic"] == topic

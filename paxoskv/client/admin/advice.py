@@ -93,7 +93,8 @@ def problems(survey: Survey) -> list[Problem]:
 def heading(survey: Survey, found: list[Problem]) -> str:
     """Return the verdict with the facts that matter, in a line."""
     leads = "no leader is known" if survey.leader is None else f"node {survey.leader} leads"
-    return ", ".join(filter(None, (f"{verdict(survey, found)}: {leads}", headcount(survey), tolerated(survey))))
+    margin = tolerated(survey) if survey.serves else None
+    return ", ".join(filter(None, (f"{verdict(survey, found)}: {leads}", headcount(survey), margin)))
 
 
 def verdict(survey: Survey, found: list[Problem]) -> str:

@@ -31,6 +31,7 @@ def test_every_combination_of_voters_learners_and_lists(
         unwell = {node for node, state in states.items() if state != WELL}
         serves = 3 - len(unwell) >= 2
         assert picture.serves == serves, heading(picture, found)
+        assert ("may fail" in heading(picture, found)) == serves
         assert picture.leader == (world.leader or None)
         assert picture.failure_tolerance == (1 if not unwell else 0)
         assert [one.severity == ERROR for one in found if not one.nodes] == [True] * (not serves) + [False] * (
