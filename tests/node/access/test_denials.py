@@ -9,7 +9,7 @@ from paxoskv.net import protocol
 from paxoskv.node.access import audit
 from paxoskv.node.answers import Caller, Refusal, ShortCall
 from paxoskv.node.reader import Reading
-from tests.node.access.test_lost_rights import RightsHarness, Somebody
+from tests.node.access.harness import RightsHarness, Somebody
 from tests.node.lab import do
 
 REVOCATION = rights.TAKE, "ana", "team"
