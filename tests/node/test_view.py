@@ -8,7 +8,7 @@ from paxoskv.node.answers import Caller, Refusal
 from paxoskv.node.browsing import Listing
 from paxoskv.node.holders import Holders
 from paxoskv.node.view import View
-from tests.node.access.test_lost_rights import RightsHarness
+from tests.node.access.harness import RightsHarness
 
 KEY = b"jobs/name/.lock/1"
 
