@@ -26,7 +26,8 @@ class Edit:
         Raises: DoesNotApply, unless it stands in exactly one place.
         """
         wanted, stripped = [line.strip() for line in self.old], [line.strip() for line in lines]
-        places = [first for first in range(len(lines)) if stripped[first : first + len(wanted)] == wanted]
+        starts = (first for first, line in enumerate(stripped) if line == wanted[0])
+        places = [first for first in starts if stripped[first : first + len(wanted)] == wanted]
         if len(places) != 1:
             raise DoesNotApply(f"{self.file} has this in {len(places)} places, not in one: {' / '.join(wanted)}")
         return places[0]

@@ -26,44 +26,26 @@ from scripts.mutants.runner import (
 from scripts.mutants.workplace import Seeds, Workplace
 
 ROOT = Path(__file__).parents[2]
-PITFALLS = {
-    *(
-        "P1",
-        "P2",
-        "P3",
-        "P4",
-        "P5",
-        "P6",
-        "P7",
-        "P9",
-        "P10",
-        "P11",
-        "P12",
-        "P13",
-        "P14",
-        "P15",
-        "P17",
-        "P18",
-        "P19",
-        "P20",
-    ),
-    *("P21", "P23", "P24", "P25", "P26", "P28", "P29", "P31", "P32", "P33", "P34", "P35", "P37", "P38", "P39", "P42"),
-    *("P43", "P45"),
-}
+PARTS = 4
+"""The catalogue is checked in parts, so that no test takes long."""
+PITFALLS = {f"P{number}" for number in range(1, 46)} - {f"P{number}" for number in (8, 16, 22, 27, 30, 36, 40, 41, 44)}
 """Those for which at least one mutant has to stand; what the rest speak of is not built, or not a rule of the code."""
 
 
-@pytest.mark.parametrize("mutant", catalogue(), ids=lambda mutant: mutant.name)
-def test_a_mutant_fits_the_code_and_compiles(mutant: Mutant) -> None:
-    """When its lines have changed, look for what they have become, and change the mutant with them."""
-    assert mutant.applied_to(ROOT)
+@pytest.mark.parametrize("part", range(PARTS))
+def test_mutants_fit_the_code_and_use_no_undefined_name(part: int, tmp_path: Path) -> None:
+    """When the lines of a mutant have changed, change the mutant with them.
 
-
-def test_no_mutant_uses_an_undefined_name(tmp_path: Path) -> None:
-    """A NameError kills such a mutant, whether or not a test guards its rule."""
-    for mutant in catalogue():
-        for path, text in mutant.applied_to(ROOT).items():
-            (tmp_path / f"{mutant.name}__{path.name}").write_text(text)
+    A NameError kills a mutant whether or not a test guards its rule.
+    """
+    unfit = []
+    for mutant in catalogue()[part::PARTS]:
+        try:
+            for path, text in mutant.applied_to(ROOT).items():
+                (tmp_path / f"{mutant.name}__{path.name}").write_text(text)
+        except (DoesNotApply, SyntaxError) as error:
+            unfit.append(f"{mutant.name}: {error}")
+    assert unfit == []
     options = ["--isolated", "--no-cache", "--target-version=py311", "--select=F821", "--output-format=concise"]
     found = subprocess.run([sys.executable, "-m", "ruff", "check", *options, tmp_path], capture_output=True, text=True)
     assert found.returncode == 0, found.stdout + found.stderr
