@@ -52,10 +52,17 @@ class Budget:
 
     turn_s: the time in each turn. rest: the pause after a step, as a multiple of its time.
     whole: the budget of which this one is a share. What is spent here is spent there too.
+    is_urgent: the share never waits behind other work. Use it only through `reserve`, which leaves the turn to others.
     """
 
     def __init__(
-        self, loop: Loop, clock: Callable[[], float], turn_s: float, rest: float = 0, whole: Budget | None = None
+        self,
+        loop: Loop,
+        clock: Callable[[], float],
+        turn_s: float,
+        rest: float = 0,
+        whole: Budget | None = None,
+        is_urgent: bool = False,
     ) -> None:
         self.loop = loop
         self.clock = clock  # monotonic seconds
@@ -64,6 +71,7 @@ class Budget:
         self._carried_s = turn_s * _CARRIED_SHARE
         self._rest = rest
         self._whole = whole
+        self._is_always_first = is_urgent or rest > 0
         self._spent_s = self._rests_until_s = 0.0
         self._waiting: deque[Callable[[], None]] = deque()
         self._is_scheduled = False
@@ -129,7 +137,7 @@ class Budget:
         if self._whole is not None and not self._whole.has_time:
             # A share limits itself, so it goes first: behind many busy connections, watches would fall ever further
             # behind. Only one that has filled a whole turn, and takes no rest, could starve the others.
-            self._whole.defer(self._next_turn, is_first=self._rest > 0 or self._spent_s < TURN_S)
+            self._whole.defer(self._next_turn, is_first=self._is_always_first or self._spent_s < TURN_S)
             return
         self.has_time, self._spent_s = True, 0.0
         for _ in range(len(self._waiting)):  # what a step defers belongs to the next turn
@@ -150,4 +158,4 @@ class Scheduler(Budget):
         self.watches = Budget(loop, clock, TURN_S, rest=1, whole=self)  # half of the time is left for writes
         self.page = Budget(loop, clock, PAGE_SLICE_S, rest=9, whole=self)  # a tenth, however many visitors it has
         self.checkpoints = Budget(loop, clock, CHECKPOINT_SLICE_S, rest=4, whole=self)  # a fifth
-        self.urgent_checkpoints = Budget(loop, clock, TURN_S, whole=self)  # no rest, or the journal would fill the disk
+        self.urgent_checkpoints = Budget(loop, clock, TURN_S, whole=self, is_urgent=True)  # or the disk would fill up

@@ -68,6 +68,22 @@ def test_a_share_does_not_wait_behind_all_other_work(lab, share):
     assert shared.done == 1
 
 
+async def test_an_urgent_checkpoint_takes_turns_with_all_busy_connections_together(lab):
+    requests, share = Work(lab, lab.scheduler, TURN_S), lab.scheduler.urgent_checkpoints
+    requests.defer(100)
+
+    async def checkpoint():
+        for _ in range(5):
+            share.spend(TURN_S)
+            await share.reserve(0)
+
+    saving = asyncio.create_task(checkpoint())
+    while not saving.done():
+        lab.end_turn()
+        await asyncio.sleep(0)
+    assert 5 <= requests.done <= 20
+
+
 def test_scans_that_use_up_whole_turns_take_turns_with_other_work(lab):
     scans, requests = Work(lab, lab.scheduler.scans, TURN_S), Work(lab, lab.scheduler, TURN_S)
     scans.defer(100)
