@@ -17,7 +17,7 @@ ROUNDING_S = 0.002
 
 LATE_S = 2.0
 LATE_SHARE = 0.1
-"""Stalls of a leader delay an expiry by at most LATE_S, this share of the TTL, and the longest stall."""
+"""Stalls of a leader delay an expiry by at most LATE_S, this share of the TTL, and twice the longest stall."""
 
 UNHEARD_S = 2.0
 """A leader on a busy machine may hear no heartbeats for this long before it steps down. A client cannot see that."""
