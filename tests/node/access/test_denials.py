@@ -160,6 +160,30 @@ def test_a_flood_of_denials_is_counted_and_hides_no_other_client(caplog, key):
     assert len(denials(caplog)) == logged + 2
 
 
+@pytest.mark.parametrize("audit_writes", [False, True])
+def test_one_huge_denied_write_hides_no_other_client(caplog, audit_writes):
+    log, waiter = audit.Audit(float), Somebody(None).waiter(1)
+    puts = [ops.put(b"%03d" % number + b"\xff" * 4000, b"") for number in range(128)]
+    command = commands.write(1, 1, 0, ops.txn([], puts))
+    if audit_writes:
+        log.writing(None, "10.0.0.7:1", waiter, command).refuse(Refusal.denied(None))
+    else:
+        log.denying("10.0.0.7:1", waiter, gate.decode_command(command)).refuse(Refusal.denied(None))
+    log.denial("ana", "10.0.0.8:1", "read", [b"secret"])
+    *huge, other = denials(caplog)
+    assert other == ("ana", "10.0.0.8:1", "read", ["secret"])
+    keys = [key for *_, on in huge for key in on]
+    assert (keys[0][:3], keys[-1][-3:]) == ("000", "...")
+    assert sum(map(len, keys)) == audit.CLIENT_CHARS_MAX + len("...")
+
+
+def test_one_denied_range_with_huge_bounds_hides_no_other_client(caplog):
+    log, bound = audit.Audit(float), b"\xff" * rights.BOUND_BYTES_MAX
+    log.denied_watch(None, "10.0.0.7:1", (bound, bound))
+    log.denied_watch("ana", "10.0.0.8:1", (b"a", b"b"))
+    assert [user for user, *_ in denials(caplog)] == [None, "ana"]
+
+
 async def test_denials_of_many_hosts_take_few_lines_and_are_counted_when_the_node_stops(caplog):
     race = Race()
     for host in range(300):
