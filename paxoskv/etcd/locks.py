@@ -25,6 +25,7 @@ from paxoskv.kv.history import Event
 from paxoskv.kv.queries import Query
 from paxoskv.kv.records import CREATED, MODIFIED, VALUE
 from paxoskv.kv.replies import APPLIED
+from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Refusal
 from paxoskv.node.api import Events, WriteResult
@@ -132,7 +133,7 @@ async def _find(context: Context, name: bytes, before: int = 0) -> tuple[int, Fo
 
 async def _acquire(context: Context, name: bytes, lease: int, value: bytes) -> m.LeaderKey:
     """Queue for a name, and return when no older key is left. A call that fails leaves the queue."""
-    lease = lease or (await leases.grant(context, m.LeaseGrantRequest(DEFAULT_TTL_S))).ID
+    lease = lease or await _new_lease(context, name)
     put = m.PutRequest(b"%b/%x" % (name, lease), value, lease, prev_kv=True)
     queued: asyncio.Future[WriteResult | Refusal] = asyncio.get_running_loop().create_future()
     context.node.write(context.caller, put_command(put), context.call, queued.set_result)
@@ -149,6 +150,17 @@ async def _acquire(context: Context, name: bytes, lease: int, value: bytes) -> m
         queued.add_done_callback(partial(_leave, context, put.key))
         raise
     return own
+
+
+async def _new_lease(context: Context, name: bytes) -> int:
+    """Grant the lease for a request that names none. The permission comes first, or a denial would leave the lease."""
+    start, end = _candidates(name)
+    needs = (READ, start, end), (WRITE, start, end)
+    if not context.machine.rights.allows_all(context.user, needs):
+        await context.fresh()  # this node may not have heard of a new permission yet
+        if not context.machine.rights.allows_all(context.user, needs):
+            raise context.node.denial(context.caller, (WRITE, start, end), "lock")
+    return (await leases.grant(context, m.LeaseGrantRequest(DEFAULT_TTL_S))).ID
 
 
 async def _wait_for_turn(context: Context, own: m.LeaderKey) -> None:

@@ -87,6 +87,7 @@ async def watch(context: Context, _: object) -> None:
             request = decode(WatchRequest, raw, _REQUEST_FIELDS_MAX)
             await context.fresh(is_serializable=True)
             if was_admitted and context.lacks_login:  # the token of a stream never changes, so it needs a new one
+                context.node.denial(context.caller, action="watch")
                 raise errors.rights_changed()
             if request.create_request:
                 stream.create(request.create_request)

@@ -146,6 +146,28 @@ async def test_a_watch_ends_with_its_login_or_its_permission(etcd, ana, change, 
         assert (await stream.receive()).cancel_reason == f"rpc error: code = {reason}"
 
 
+async def test_a_watch_request_on_a_stream_whose_login_has_ended_is_audited(etcd, ana, caplog):
+    with ana.watch(b"a/k", b"a/k") as stream:  # the range is empty, so the stream has no watch that could end
+        await stream.receive()
+        await etcd(methods.USER_PASSWORD, "ana", "another")
+        caplog.clear()
+        stream.send(m.WatchRequest(m.WatchCreateRequest(b"a/k")))
+        assert await error_of(stream.receive()) == RESUME
+    assert [(one.action, one.outcome) for one in caplog.records if one.message == "audit"] == [("watch", "denied")]
+
+
+async def test_a_denied_request_for_a_lock_leaves_no_lease(etcd, ana, caplog):
+    await etcd(methods.ROLE_GRANT, "admin", m.Permission(m.PermissionType.READ, b"r/", b"r0"))
+    await etcd(methods.ROLE_GRANT, "admin", m.Permission(m.PermissionType.WRITE, b"w/", b"w0"))
+    for method in methods.LOCK, methods.CAMPAIGN:
+        for name in b"b/n", b"r/n", b"w/n":
+            caplog.clear()
+            assert await error_of(ana(method, name)) == DENIED
+            assert [(one.user, one.outcome) for one in caplog.records if one.message == "audit"] == [("ana", "denied")]
+    assert not (await etcd(methods.LEASES)).leases
+    assert (await ana(methods.LOCK, b"a/n")).key
+
+
 async def test_open_streams_are_told_to_resume_when_authentication_is_enabled(etcd):
     lease = await etcd.grant()
     await etcd(methods.CAMPAIGN, b"a/e", lease)
