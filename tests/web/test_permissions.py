@@ -5,6 +5,7 @@ import json
 from base64 import b64encode
 from contextlib import AsyncExitStack
 from itertools import count
+from unittest.mock import Mock
 
 import aiohttp
 import pytest
@@ -20,6 +21,7 @@ from paxoskv.kv import commands, rights, schema
 from paxoskv.kv.replies import DENIED
 from paxoskv.net import passwords, protocol
 from paxoskv.net.frames import FrameReader, frame
+from paxoskv.node.client_port.requests import Requests
 from paxoskv.web import grpc_over_http1
 from paxoskv.web.site import Site
 from scripts.fuzz.grpc import framed
@@ -156,12 +158,14 @@ class HttpPort:
 
 
 def test_every_call_has_a_row():
-    assert OWN.keys() == protocol.KINDS.keys()
+    assert OWN.keys() == protocol.KINDS.keys() == Requests(Mock())._handlers.keys()
     of_nodes = {commands.ON_BEHALF, *(op for op, kind in schema.KINDS.items() if kind.is_for_leaders)}
     assert COMMANDS.keys() == schema.KINDS.keys() - of_nodes
     assert {*ETCD, *methods.NOT_OFFERED} == {route.method for route in ROUTES.values()}
     of_etcd = grpc_over_http1.ROUTE, "/{version:v3|v3beta}/{method:.*}"
     assert HTTP.keys() == {f"{one.method} {one.path}" for one in Site(None).routes() if one.path not in of_etcd}
+    untested = [call for table in (OWN, COMMANDS, ETCD, HTTP) for call, rows in table.items() if not rows]
+    assert untested == ["POST /page/logout", "GET /page/{file}"]
 
 
 async def create_users(kv):
