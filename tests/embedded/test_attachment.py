@@ -25,6 +25,7 @@ from paxoskv.embedded.control import (
     Hello,
     Options,
     from_json,
+    socket_path,
     to_json,
     to_options,
 )
@@ -244,3 +245,133 @@ def test_secrets_reach_the_node_through_its_environment_alone(data, monkeypatch)
     assert from_json(named["env"][OPTIONS_VARIABLE], Options) == options
     assert not any(map(named["env"].get, ("NOTIFY_SOCKET", "PYTHONOPTIMIZE")))
     assert named["start_new_session"], "Ctrl-C must not reach the node before its workers"
+
+
+def test_a_node_inherits_its_descriptors_and_the_path_and_is_reaped(data, monkeypatch):
+    monkeypatch.setattr(module.subprocess, "Popen", spawn := Mock())
+    monkeypatch.setattr(module._EmbeddedProcess, "join", join := Mock())
+    monkeypatch.setattr(module, "search_path", lambda: "application.pyz")
+    with socket.socket() as connection, socket.socket() as listener, socket.socket() as lock:
+        passed = []
+        spawn.side_effect = lambda _, pass_fds, **__: passed.extend(os.fstat(fd).st_ino for fd in pass_fds) or Mock()
+        options = to_options(data, None, None, {})
+        process = module._EmbeddedProcess(options, connection, listener.fileno(), lock.fileno())
+        process.reaper.join()
+        (command,), named = spawn.call_args
+        assert passed == [os.fstat(one.fileno()).st_ino for one in (listener, lock)]
+        assert (named["stderr"], command[-1]) == (connection.fileno(), str(named["pass_fds"][0]))
+    assert (named["env"]["PYTHONPATH"], join.call_count, process.reaper.daemon) == ("application.pyz", 1, True)
+    for fd in named["pass_fds"]:  # a copy of the lock would keep the next node from starting
+        with pytest.raises(OSError, match="Bad file"):
+            os.fstat(fd)
+
+
+def test_a_forked_child_closes_its_copy_of_the_connection_and_waits_for_nothing(data, monkeypatch):
+    monkeypatch.setattr(module.Attachment, "_keep", lambda self: None)
+    monkeypatch.setattr(module, "_attached", set())
+    worker = module.Attachment(to_options(data, None, None, {}), True, False)
+    ours, node = socket.socketpair()
+    with ours, node, ours.dup() as of_the_parent:
+        worker._run = module._Run(ours)
+        module._descriptors.acquire()
+        module._on_forked()
+        worker.release()
+        assert (ours.fileno(), worker.ended.done(), module._attached) == (-1, True, set())
+        of_the_parent.sendall(b"still here")
+        assert node.recv(99) == b"still here"
+
+
+def test_a_worker_names_its_master_and_is_forgotten_after_its_end(application, monkeypatch):
+    monkeypatch.setattr(module, "master_pid", lambda: 4711)
+    worker, node = application.running()
+    assert (node.hello.master, worker.ended.cancel(), worker.is_released) == (4711, False, False)
+    worker.release()
+    node.end()
+    worker.ended.result(PATIENCE_S)
+    assert (worker.is_released, worker in module._attached) == (True, False)
+
+
+def test_a_release_waits_until_the_process_of_a_stopping_node_has_ended(application):
+    worker, node = application.running()
+    was_ended = []
+    node.reaper.join = lambda: was_ended.append(worker.ended.done())
+    worker.release()
+    node.end()
+    worker.ended.result(PATIENCE_S)
+    assert was_ended == [False]
+
+
+def test_a_release_during_the_wait_for_the_lock_starts_no_node(application, data, monkeypatch):
+    def release(directory):
+        with module._descriptors:
+            for worker in list(module._attached):
+                if worker._options is application.options:
+                    worker.release()
+
+    data.mkdir()
+    monkeypatch.setattr(module, "make_directory", release)
+    application.attach().ended.result(PATIENCE_S)
+    assert application.processes == []
+
+
+def test_a_worker_starts_its_own_node_if_that_of_another_fails_to_start(application):
+    first, node = application.attach(), application.next_node()
+    second = application.attach()
+    node.accept()
+    node.end(BUG)
+    assert str(first.started.exception(PATIENCE_S)) == f"the node's process ended with code {BUG}"
+    application.next_node().greet()
+    second.started.result(PATIENCE_S)
+
+
+def test_the_socket_of_a_dead_node_is_replaced_and_a_default_timeout_ends_no_connection(application, data):
+    data.mkdir()
+    with socket_path(data) as path, socket.socket(socket.AF_UNIX) as dead:
+        dead.bind(path)
+    socket.setdefaulttimeout(PATIENCE_S)
+    try:
+        first, node = application.running()
+        second = application.attach()
+        node.accept()
+        node.greet()
+        second.started.result(PATIENCE_S)
+    finally:
+        socket.setdefaulttimeout(None)
+    assert [worker._run.connection.gettimeout() for worker in (first, second)] == [None, None]
+
+
+def test_a_program_that_can_start_no_node_is_told_even_if_it_needs_none(application, monkeypatch):
+    monkeypatch.setattr(module, "why_no_python", lambda: "it is frozen")
+    assert "it is frozen" in str(application.attach(is_required=False).started.exception(PATIENCE_S))
+    monkeypatch.setattr(module, "refuse_uwsgi_master", Mock(side_effect=ConfigError("in the master")))
+    with pytest.raises(ConfigError, match="in the master"):
+        application.attach()
+
+
+def test_last_words_after_the_start_are_logged_and_no_refusal(application, caplog):
+    worker, node = application.running()
+    node.log("critical", "the disk has failed")
+    node.log("warning", "stopping")
+    node.end(JOURNAL_FAILED)
+    application.next_node()
+    [(_, failure)] = restarts(caplog)
+    assert (caplog.messages[0], worker.refusal) == ("the disk has failed", None)
+    assert (failure.code, str(failure)) == (JOURNAL_FAILED, "the disk has failed")
+
+
+def test_a_program_that_logs_json_gets_the_lines_as_they_are(application, data, caplog):
+    application.options = to_options(data, None, None, {"log_format": "json"})
+    worker, node = application.attach(), application.next_node()
+    node.log("warning", "slow")
+    node.greet()
+    worker.started.result(PATIENCE_S)
+    [record] = caplog.records
+    assert json.loads(record.getMessage()) == record.fields
+
+
+def test_an_error_of_the_thread_after_the_start_is_logged(application, caplog):
+    """P38."""
+    worker, node = application.running()
+    node.say(GREETING + b"{")
+    worker.ended.result(PATIENCE_S)
+    assert [(record.levelname, bool(record.exc_info)) for record in caplog.records] == [("CRITICAL", True)]

@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import dataclass
 from functools import partial
 from random import Random
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from hypothesis import given, strategies as st
@@ -310,3 +311,43 @@ def test_any_payload_is_decoded_or_refused(payload: bytes) -> None:
         except (ProtocolError, Refused):
             continue
         assert message is None or decode(message.encode()) == message
+
+
+def founding(node: int, pledge: str = "", ask=None) -> Founding:
+    return Founding(node, [other for other in (1, 2, 3) if other != node], "id-{}".format, pledge, Mock(), ask)
+
+
+@pytest.mark.parametrize(
+    ("node", "pledge", "outcome"), [(2, "", Outcome.JOIN), (2, "0a", None), (FOUNDER, "0a", Outcome.JOIN)]
+)
+def test_a_cluster_that_dials_may_be_that_of_a_pledge_but_never_of_an_empty_founder(node, pledge, outcome) -> None:
+    replica = founding(node, pledge)
+    replica.on_dialled()
+    assert replica.outcome is outcome
+
+
+def test_a_ticket_is_good_for_one_pledge_and_only_the_founder_gets_or_voids_one() -> None:
+    replica = founding(2)
+    void, ticket = (replica.answer(Question("id-", FOUNDER, 2)).ticket for _ in range(2))
+    assert replica.answer(Question("id-", 3, 2, ticket, "0c")) == Answer()
+    answers = [replica.answer(Question("id-", FOUNDER, 2, one, "0a")) for one in (void, ticket, ticket)]
+    assert [bool(answer.ticket) for answer in answers] == [False, True, False]
+    replica._save.assert_called_once_with("0a")
+
+
+async def test_a_silent_member_does_not_delay_the_outcome() -> None:
+    async def ask(question: Question) -> Answer:
+        return Answer(cluster="id-0a") if question.to_node == 3 else await asyncio.Future()
+
+    attempt = asyncio.create_task((replica := founding(2, "0a", ask)).attempt())
+    await settle()
+    assert (attempt.cancel(), replica.outcome) == (False, Outcome.FOUND)
+    replica.on_dialled()
+    assert replica.outcome is Outcome.FOUND
+
+
+async def test_an_answer_without_a_ticket_founds_nothing_and_ends_an_earlier_problem() -> None:
+    replica = founding(FOUNDER, ask=AsyncMock(side_effect=[LOST, LOST, Answer(), Answer(ticket="0a")]))
+    for _ in range(2):
+        await replica.attempt()
+    assert (replica.outcome, replica.problems) == (None, {})

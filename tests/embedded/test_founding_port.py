@@ -1,7 +1,7 @@
 """The peer port of an empty replica, on real sockets (P59)."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 from unittest.mock import Mock
 
 import pytest
@@ -12,6 +12,7 @@ from paxoskv.embedded.founding import Outcome
 from paxoskv.kv.members import VOTER
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.founding import Question
+from paxoskv.net.frames import frame
 from paxoskv.net.peering import Hello, RosterSnapshot
 from paxoskv.node.settings import parse_address
 from paxoskv.storage.errors import DiskFull
@@ -85,3 +86,33 @@ async def test_only_the_certificate_of_a_node_gets_an_answer(port_of, members, t
     answer = await asker._ask(Question("0", 1, 2))
     is_listening.clear()
     assert (bool(answer.problem), not answer.ticket, await waiting) == (is_refused, is_refused, None)
+
+
+async def test_a_member_that_starts_a_moment_later_gets_no_warning(port_of, monkeypatch, caplog):
+    monkeypatch.setattr(founding_port, "QUIET_S", PATIENCE_S)
+    looks = iter([True] * 2)
+    assert (await deciding(port_of(1), lambda: next(looks, False)), caplog.messages) == (None, [])
+
+
+async def test_a_member_is_asked_by_its_route_and_a_closed_connection_is_a_problem(port_of, members):
+    async def hang_up(reader, writer):
+        asked.append(await reader.read(1))
+        writer.close()
+
+    asked = []
+    async with await asyncio.start_server(hang_up, *parse_address(members[2])):
+        answer = await port_of(1, routes={2: members[2]})._ask(Question("0", 1, 2))
+    assert (len(asked), bool(answer.problem), "does not answer" in answer.problem) == (1, True, False)
+
+
+async def test_nonsense_ends_its_connection_and_the_decision_ends_the_others(port_of, members, caplog):
+    is_listening = asyncio.Event()
+    waiting = asyncio.create_task(port_of(2).decide(is_listening.set, is_listening.is_set))
+    await is_listening.wait()
+    (idle, first), (wrong, second) = [await asyncio.open_connection(*parse_address(members[1])) for _ in range(2)]
+    with closing(first), closing(second):
+        second.write(frame(b"\x01"))
+        assert (await asyncio.wait_for(wrong.read(), PATIENCE_S), waiting.done()) == (b"", False)
+        is_listening.clear()
+        assert (await waiting, await asyncio.wait_for(idle.read(), PATIENCE_S)) == (None, b"")
+    assert {record.levelname for record in caplog.records} <= {"WARNING"}

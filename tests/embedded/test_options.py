@@ -6,13 +6,16 @@ import json
 import logging
 import socket
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import paxoskv
 from paxoskv.embedded import addresses
 from paxoskv.embedded.attachment import _to_record
-from paxoskv.embedded.control import to_options
+from paxoskv.embedded.control import SOCKET_NAME, Options, from_json, socket_path, to_json, to_options
+from paxoskv.node.runtime.exits import NOT_YET
+from tests.embedded.conftest import SECRET
 
 A, B = "127.0.0.1:7401", "127.0.0.1:7402"
 TLS = {"tls_ca": "ca.pem", "tls_cert": "node.pem", "tls_key": "node.key"}
@@ -151,3 +154,81 @@ def test_a_line_of_the_node_becomes_a_record(line, name: str, level: str, text: 
     content = {"time": "now", "level": "warning", **line} if isinstance(line, dict) else line
     record = _to_record(json.dumps(content), as_json=False)
     assert (record.name, logging.getLevelName(record.levelno), record.getMessage()) == (name, level, text)
+
+
+@pytest.mark.parametrize("setting", ["dir", "node", "cluster", "join", "rejoin"])
+def test_the_settings_of_identity_belong_to_serve(setting: str) -> None:
+    with pytest.raises(paxoskv.ConfigError, match=f"serve does not take the setting {setting}:"):
+        paxoskv.serve("d", **{setting: 1})
+
+
+def test_members_are_numbered_by_host_and_port_and_are_bounded() -> None:
+    many = [f"127.0.0.1:{port}" for port in range(9900, 10_156)]
+    assert to_options("d", many[0], [many[-1], many[0]], {}).members == (many[0], many[-1])
+    with pytest.raises(paxoskv.ConfigError, match="256 addresses: at most 255"):
+        to_options("d", many[0], many, {})
+    with pytest.raises(TypeError, match="members must hold text"):
+        to_options("d", A, [A, ("127.0.0.1", 7402)], {})
+
+
+def test_a_secret_is_not_shown_and_replaces_the_authority_of_clients_too() -> None:
+    assert repr(to_options("/d", None, None, {"cluster_token": "unlisted"}, SECRET)) == "<Options of /d>"
+    with pytest.raises(paxoskv.ConfigError, match="secret and tls_client_ca are both set"):
+        to_options("d", None, None, {"tls_client_ca": "clients.pem"}, SECRET)
+
+
+def test_options_reach_the_node_with_a_path_that_is_no_text() -> None:
+    options = to_options("d\udc80\n", A, [A, B], {"window": 3}, SECRET)
+    assert from_json(to_json(options).encode("ascii"), Options) == options
+
+
+@pytest.mark.parametrize("name", ["d", "d" * 120, "é" * 60])
+def test_the_socket_of_a_directory_can_be_bound_however_long_its_path(tmp_path: Path, name: str) -> None:
+    (directory := tmp_path / name).mkdir()
+    with socket_path(directory) as path, socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(path)
+    assert (directory / SOCKET_NAME).is_socket()
+    assert path == str(directory / SOCKET_NAME) or not Path(path).parent.exists()
+
+
+@pytest.fixture
+def machine(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """A machine whose clock only a sleep advances. Every name is a loopback address, unless it is `foreign`."""
+
+    def sleep(seconds: float) -> None:
+        machine.now_s += seconds
+
+    machine = SimpleNamespace(now_s=0.0, taken=set())
+    monkeypatch.setattr(addresses, "time", SimpleNamespace(monotonic=lambda: machine.now_s, sleep=sleep))
+    monkeypatch.setattr(addresses, "_is_taken", lambda host, port, kind: port in machine.taken)
+    monkeypatch.setattr(addresses, "_why_not_local", {"foreign": "it is elsewhere"}.get)
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: [(0, 0, 0, "", ("127.0.1.1", 0))])
+    return machine
+
+
+@pytest.mark.parametrize("setting", ["listen_peer", "listen_client"])
+def test_the_wait_for_a_host_is_bounded_and_names_its_setting(machine, caplog, setting: str) -> None:
+    with pytest.raises(paxoskv.NodeFailure, match=f"it is elsewhere. Correct {setting}$") as failure:
+        addresses.choose(to_options("d", A, None, {setting: "foreign:9", "insecure": True}), former="")
+    assert (failure.value.code, len(caplog.messages)) == (NOT_YET, 1)
+    assert machine.now_s == pytest.approx(addresses.HOST_S, abs=1)
+
+
+def test_the_wait_for_a_predecessor_is_bounded_and_a_replaced_port_is_logged(machine, caplog) -> None:
+    machine.taken = {7401, 7501}
+    _, chosen = addresses.choose(to_options("d", A, None, {}), former="")
+    assert (chosen["listen_peer"], machine.now_s) == (A, pytest.approx(5, abs=0.1))
+    assert [(record.usual, record.address) for record in caplog.records] == [(7501, chosen["listen_http"])]
+
+
+@pytest.mark.parametrize(
+    ("members", "given", "warnings"),
+    [(["a:7401", "b:7401"], {}, 1), (["a:7401"], {}, 0), ([A, B], {}, 0), (["a:1", "b:1"], {"listen_peer": "a:1"}, 0)],
+)
+def test_a_name_of_loopback_gets_a_warning_only_if_others_need_it(machine, caplog, members, given, warnings) -> None:
+    addresses.choose(to_options("d", members[0], members, {"insecure": True, **given}), former="")
+    assert caplog.text.count("cannot reach this node") == warnings
+
+
+def test_a_node_at_a_wildcard_without_a_name_is_a_member_at_loopback(machine) -> None:
+    assert addresses.choose(to_options("d", None, None, {"listen_peer": "0.0.0.0:7401", "insecure": True}), "")[0] == A

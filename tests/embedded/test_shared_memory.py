@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from hypothesis import given, strategies as st
 
+from paxoskv.embedded import shared_memory
 from paxoskv.embedded.shared_memory import private_bytes, warning
 from paxoskv.node.runtime import memory
 from tests.embedded.conftest import PATIENCE_S, serve
@@ -57,3 +61,18 @@ def test_shared_pages_count_once_and_a_process_that_has_ended_not_at_all(tmp_pat
 async def test_the_warning_reaches_the_log_of_the_application(data, members, caplog) -> None:
     async with serve(data, members, quota_bytes=1 << 44):
         await eventually(lambda: "would not both fit into memory" in caplog.text, PATIENCE_S)
+
+
+@pytest.mark.parametrize("is_set", [True, False])
+async def test_the_warning_is_repeated_only_when_the_application_has_grown(monkeypatch, caplog, is_set) -> None:
+    sizes_mb = [100, 900, 900, 1100, 1200, 1200, 1200, 1200]
+    sleep, to_thread = AsyncMock(side_effect=[None] * len(sizes_mb)), AsyncMock(side_effect=lambda call, *a: call(*a))
+    monkeypatch.setattr(shared_memory, "asyncio", SimpleNamespace(sleep=sleep, to_thread=to_thread))
+    monkeypatch.setattr(shared_memory, "private_bytes", measure := Mock(side_effect=[mb * 10**6 for mb in sizes_mb]))
+    monkeypatch.setattr(memory, "limits", lambda: container(2048 * MB))
+    report = {"quota_bytes": memory.safe_quota(2048 * MB), "quota_is_set": is_set}
+    with suppress(StopAsyncIteration):
+        await shared_memory.watch(SimpleNamespace(report=lambda: report), SimpleNamespace(pids={7}))
+    assert re.findall(r"the application uses ([\d,.]+)", caplog.text) == ["900.0", "1,200.0"]
+    assert ("limit set" in caplog.text, measure.call_args.args) == (is_set, ({7},))
+    assert [call.args[0] for call in sleep.call_args_list] == [1, 2, 4, 8, 16, 32, 60, 60, 60]

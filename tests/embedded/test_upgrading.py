@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,6 +14,7 @@ from paxoskv.embedded.control import Hello
 from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
+from tests.support import Clock
 
 TURNS = 100
 """Of the event loop. They are enough for many checks."""
@@ -66,3 +69,33 @@ async def test_a_node_that_lags_does_not_call_a_finished_upgrade_open(monkeypatc
     node.probe = catch_up
     await upgrading.attend(node, SimpleNamespace(hellos=[Hello(finishes_upgrade=True)]))
     assert (caplog.messages, node.attempts) == ([], 0)
+
+
+async def attend_at(monkeypatch, node, times_s, is_asked=False) -> None:
+    """Let the node check once at each of these times."""
+
+    async def sleep(_) -> None:
+        clock.now_s = times_s.pop(0)
+
+    clock, hellos = Clock(), [Hello(finishes_upgrade=is_asked)]
+    monkeypatch.setattr(upgrading, "time", SimpleNamespace(monotonic=clock))
+    monkeypatch.setattr(upgrading, "asyncio", SimpleNamespace(sleep=sleep))
+    with suppress(IndexError):
+        await upgrading.attend(node, SimpleNamespace(hellos=hellos))
+
+
+@pytest.mark.parametrize(("is_asked", "probes", "words"), [(False, 2, "pass finish_upgrade"), (True, 4, "as soon as")])
+async def test_an_open_upgrade_is_mentioned_once_a_day(monkeypatch, caplog, is_asked, probes, words) -> None:
+    node = UpgradedNode(leader=2)
+    node.probe = AsyncMock()
+    await attend_at(monkeypatch, node, [1, 86_000, 86_500, 86_501], is_asked)
+    assert ([words in message for message in caplog.messages], node.probe.call_count) == ([True, True], probes)
+
+
+@pytest.mark.parametrize(("missing", "probes"), [(["new"], 2), ([], 0)], ids=["no quorum", "nothing is missing"])
+async def test_an_upgrade_that_is_not_known_to_be_open_is_left_alone(monkeypatch, caplog, missing, probes) -> None:
+    node = UpgradedNode(leader=1)
+    node.probe = AsyncMock(side_effect=Refusal(protocol.UNAVAILABLE, "no leader"))
+    node.report = lambda: {"missing_features": missing}
+    await attend_at(monkeypatch, node, [1, 2], is_asked=True)
+    assert (caplog.messages, node.attempts, node.probe.call_count) == ([], 0, probes)

@@ -1,9 +1,11 @@
 """The node's side of its connections to workers. The tests play the workers, and take the steps of its thread."""
 
 import os
+import signal
 import socket
 from contextlib import ExitStack
 from types import SimpleNamespace
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -11,6 +13,7 @@ from paxoskv.embedded import workers as module
 from paxoskv.embedded.control import (
     SOCKET_NAME,
     STAYS,
+    STOP_S,
     YIELDS,
     Generation,
     Greeting,
@@ -19,10 +22,12 @@ from paxoskv.embedded.control import (
     to_json,
     to_options,
 )
+from paxoskv.node.runtime.exits import BUG
 from tests.support import Clock
 
 OLDER, OWN, NEWER = Generation("0.3.9", "d"), Generation("0.4.0", "d"), Generation("0.5.0", "d")
 MASTER = 4711
+RUN = module.Workers._run
 
 
 class Node:
@@ -184,3 +189,84 @@ def test_the_node_removes_only_its_own_socket(node, tmp_path, is_replaced):
         file.touch()
     node.workers.remove_socket()
     assert file.exists() == is_replaced
+
+
+@pytest.mark.parametrize("error", [None, KeyError])
+def test_the_thread_stops_the_node_and_ends_one_that_hangs(node, tmp_path, monkeypatch, caplog, error):
+    node.first.shutdown(socket.SHUT_WR)
+    steps = Mock(getpid=os.getpid)
+    for name in ("os", "time"):
+        monkeypatch.setattr(module, name, steps)
+    node.workers.may_stop = steps.may_stop
+    if error:
+        node.workers._serve_once = Mock(side_effect=error)
+    RUN(node.workers)
+    stopping = [call.may_stop(False), call.kill(os.getpid(), signal.SIGTERM), call.sleep(STOP_S), call._exit(BUG)]
+    assert steps.mock_calls[-4:] == stopping
+    assert ((tmp_path / SOCKET_NAME).exists(), node.workers._listener.fileno()) == (False, -1)
+    assert ("cannot serve" in caplog.text) == bool(error)
+
+
+def test_the_thread_wakes_without_an_event_only_if_it_has_no_worker_or_waits_to_yield(node, monkeypatch):
+    def waits_for_ever():
+        with monkeypatch.context() as patch:
+            patch.setattr(node.workers._selector, "select", select := Mock(return_value=[]))
+            node.step()
+        return select.call_args.args == (None,)
+
+    first, newer = node.come(node.first, master=MASTER), node.come(generation=NEWER)
+    assert waits_for_ever()
+    node.workers.may_stop = lambda can_wait: False
+    assert (node.leave(first), waits_for_ever()) == (True, False)
+    node.workers.may_stop = lambda can_wait: True
+    assert (node.leave(newer), waits_for_ever()) == (True, False)
+    node.come()
+    assert waits_for_ever()
+
+
+def test_a_worker_that_has_not_introduced_itself_keeps_the_node_from_yielding(node):
+    first, newer, silent = node.come(node.first), node.come(generation=NEWER), node.dial()
+    assert (node.step(), node.leave(first), heard(newer)) == (True, True, [])
+    assert (node.leave(silent), heard(newer)) == (False, [YIELDS])
+
+
+def test_a_closed_way_back_is_logged_once_and_a_newer_release_still_takes_over(node, caplog):
+    node.workers.can_downgrade = lambda: False
+    first, older = node.come(node.first), node.come(generation=OLDER)
+    assert node.leave(first)
+    node.come(generation=NEWER)
+    assert caplog.text.count("stays newer") == 1
+    assert not node.leave(older)
+
+
+@pytest.mark.parametrize("pid", [0, -1, 1 << 31])
+def test_a_number_that_no_process_can_have_is_no_master(node, pid):
+    """To `kill`, 0 and -1 mean many processes."""
+    node.alive.add(pid)
+    worker = node.come(node.first, pid=pid, master=pid)
+    assert (node.workers.pids, node.leave(worker)) == (set(), False)
+
+
+def test_only_the_first_line_of_a_worker_counts_and_only_a_short_one(node):
+    node.come(node.first, pid=7)
+    node.come(node.first, pid=8)
+    endless = node.dial()
+    assert node.step()
+    for piece in (b" " * 4096, b"12\n"):
+        endless.sendall(piece)
+        assert node.step()
+    assert [hello.pid for hello in node.workers.hellos] == [7]
+
+
+def test_a_worker_that_cannot_be_accepted_does_not_stop_the_node(node, monkeypatch, caplog):
+    monkeypatch.setattr(socket.socket, "accept", Mock(side_effect=OSError("too many open files")))
+    module.time.sleep = sleep = Mock()
+    node.dial()
+    assert (node.step(), caplog.messages, sleep.call_count, node.told) == (True, ["cannot accept a worker"], 1, [])
+
+
+def test_a_worker_that_dies_with_unread_lines_has_left(node):
+    first, second = node.come(node.first), node.come()
+    os.write(node.stderr, b"unread\n")
+    first.close()
+    assert (node.step(), node.leave(second)) == (True, False)
