@@ -51,6 +51,7 @@ def test_containers_and_mixed_classes_survive_a_round_trip():
     mixed = dataclasses.make_dataclass("Mixed", [("model", Model), ("path", Path)])
     for kind, value in (list[Model], [Model(age=1)]), (dict[str, int], {"a": 1}), (mixed, mixed(Model(), Path("a"))):
         assert to_codec(kind).decode(to_codec(kind).encode(value)) == value
+    assert to_codec(dict[str, object]).encode({"a": [1]}) == b'{"a":[1]}'
     with pytest.raises(TypeError, match="got Lock"):
         to_codec(Lock)
 
@@ -130,3 +131,13 @@ def test_a_blocking_typed_watch(node):
             assert next(events)[:2] == (b"ann", Model(age=1))
         assert list(events) == []
         assert next(users.observe("ann")) == Model(age=1)
+
+
+async def test_a_view_of_a_cache_has_relative_keys_and_leaves_the_cache_as_it_is(kv):
+    await kv.put_many({"a/x": "{}", "b/y": "{}"})
+    async with Cache(kv) as cache, Lock(kv, "a/x"):
+        view, typed = (await cache.refreshed()).scoped("a/"), cache.typed(Plain)
+        assert (view["x"].key, "y" in view, "b/y" in view, len(view)) == (b"x", False, False, 2)
+        assert [key for key, entry in view.items() if entry.key != key] == []
+        assert ([entry.value for entry in typed.values()], len(typed)) == ([Plain()] * 2, 2)
+        assert (cache["a/x"].value, len(cache)) == (b"{}", 3)

@@ -125,7 +125,7 @@ class Builder:
             for name, field in fields.items():
                 if name not in value and (default := self.default(field, path)) is not MISSING:
                     values[field.attribute] = default
-                elif name not in value and name in getattr(kind, "__required_keys__", fields):
+                elif name not in value and not field.may_be_absent:
                     raise Rejected(Problem(path, f"Object missing required field `{name}`"))
             return _instance(kind, values)
         except Rejected:

@@ -52,13 +52,17 @@ class Folder(dict[Any, Any]):
 
 
 class Field(NamedTuple):
-    """A field of a class. paths: the names under which it is read, the preferred one first."""
+    """A field of a class. paths: the names under which it is read, the preferred one first.
+
+    may_be_absent: a `TypedDict` can do without it.
+    """
 
     attribute: str
     paths: tuple[Path, ...]
     annotation: Any
     default: Any = MISSING
     factory: Callable[[], Any] | None = None
+    may_be_absent: bool = False
 
 
 class Shape:
@@ -106,7 +110,7 @@ class Shape:
         if dataclasses.is_dataclass(kind):
             return list(_dataclass_fields(kind))
         if issubclass(kind, dict) and hasattr(kind, "__required_keys__"):
-            return [Field(name, ((name,),), hint) for name, hint in get_type_hints(kind, include_extras=True).items()]
+            return list(_typed_dict_fields(kind))
         return None
 
     @cached_property
@@ -172,7 +176,7 @@ def _unwrapped(annotation: Any) -> tuple[Any, tuple[Any, ...]]:
     constraints: tuple[Any, ...] = ()
     while True:
         origin = get_origin(annotation)
-        if origin in (Annotated, typing.Final, typing.Required, typing.NotRequired):
+        if origin in (Annotated, typing.Final):
             annotation, *more = get_args(annotation)
             constraints += tuple(more)
         elif isinstance(annotation, typing.NewType):
@@ -189,6 +193,17 @@ def _dataclass_fields(kind: Any) -> Iterator[Field]:
         default = MISSING if one.default is dataclasses.MISSING else one.default
         factory = None if one.default_factory is dataclasses.MISSING else one.default_factory
         yield Field(one.name, ((one.name,),), hints[one.name], default, factory)
+
+
+def _typed_dict_fields(kind: Any) -> Iterator[Field]:
+    """`__required_keys__` overlooks a mark in a quoted annotation, and no validator takes a type with a mark."""
+    for name, hint in get_type_hints(kind, include_extras=True).items():
+        annotation, *constraints = get_args(hint) if get_origin(hint) is Annotated else (hint,)
+        may_be_absent = name not in kind.__required_keys__
+        if (mark := get_origin(annotation)) in (typing.Required, typing.NotRequired):
+            annotation, may_be_absent = get_args(annotation)[0], mark is typing.NotRequired
+        constrained: Any = Annotated[annotation, *constraints] if constraints else annotation
+        yield Field(name, ((name,),), constrained, may_be_absent=may_be_absent)
 
 
 def _struct_fields(kind: Any) -> Iterator[Field]:
