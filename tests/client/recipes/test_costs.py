@@ -67,3 +67,14 @@ async def test_a_cost_counts_once_and_beside_the_hits_of_released_clients(node, 
 async def test_a_wrong_cost_is_refused(kv, cost, error):
     with pytest.raises(error, match="cost"):
         await RateLimiter(kv, "name", 1, HOUR_S).hit(cost=cost)
+
+
+@pytest.mark.parametrize("first", [1, 2])
+@pytest.mark.parametrize("costs", [(1, 1, 1, 1), (2, 2, 2), (3, 1, 1), (1, 1, 3), (2, 1, 2, 1), (1, 2, 2)], ids=str)
+async def test_hits_that_have_all_read_the_same_usage_stop_exactly_at_the_limit(kv, first, costs):
+    for limit in range(first + 1, first + sum(costs) + 1):
+        limiter = RateLimiter(kv, str(limit), limit, HOUR_S)
+        await limiter.hit(cost=first)
+        hits = await asyncio.gather(*(limiter.hit(cost=cost) for cost in costs))
+        left = limit - first - sum(cost for cost, hit in zip(costs, hits, strict=True) if hit)
+        assert 0 <= left < min((cost for cost, hit in zip(costs, hits, strict=True) if not hit), default=1)

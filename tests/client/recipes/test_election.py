@@ -10,9 +10,9 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Election
-from paxoskv.errors import LeaseLost
+from paxoskv.errors import LeaseLost, Unavailable
 from paxoskv.net import protocol
-from tests.client.fake import FakeNode
+from tests.client.fake import FakeNode, refuse
 from tests.support import Clock, eventually
 
 pytestmark = pytest.mark.usefixtures("unwatched")
@@ -82,3 +82,41 @@ async def test_observing_goes_on_through_a_compaction(node: FakeNode, kv: client
         connection.send(number, protocol.COMPACTED, "too slow", 0, 5)
         async with Election(other, "name", value="one"):
             assert await following == b"one"
+
+
+async def test_a_proclaimed_value_lasts_into_the_next_term(kv: client.Client) -> None:
+    election = Election(kv, "name", value="old")
+    async with election:
+        await election.proclaim("new")
+    async with election:
+        assert (await election.leader()).value == b"new"
+
+
+async def test_an_observer_follows_a_candidate_of_etcd_and_ignores_data(node: FakeNode, kv: client.Client) -> None:
+    lease, small = await kv.grant(600, id=0x2ABC << 48, shared=True), await kv.grant(600)
+    async with aclosing(Election(kv, "name").observe()) as leaders:
+        assert await value_of(leaders) is None
+        await kv.put("name/data", "data")
+        await kv.put(f"name/{small.id:x}", "data that matches its lease", lease=small)
+        await kv.put(key := f"name/{lease.id:x}", "first", lease=lease)
+        assert await value_of(leaders) == b"first"
+        reads = len(node.received("range"))
+        await kv.put(key, "second", lease=lease)
+        assert await value_of(leaders) == b"second"
+        await kv.put(key, "without its lease")
+        assert (await value_of(leaders), len(node.received("range"))) == (None, reads)
+
+
+async def test_an_observer_raises_in_an_outage_only_at_its_start(node: FakeNode, kv: client.Client) -> None:
+    election = Election(kv.with_timeout(0.5), "name")
+    async with aclosing(election.observe()) as leaders:
+        assert await value_of(leaders) is None
+        await Election(kv, "name", value="one").campaign()
+        await kv.compact((await kv.put("other", "")).revision)
+        node.always["range"] = refuse(protocol.UNAVAILABLE)
+        following = asyncio.ensure_future(value_of(leaders))
+        for _ in range(2):
+            with pytest.raises(Unavailable):
+                await value_of(election.observe())
+        node.always.clear()
+        assert await following == b"one"

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import aclosing
 
 import pytest
 
 from paxoskv import client
 from paxoskv.client import Cache, Counter, Registration
-from paxoskv.errors import Compacted, NotANumber, Unavailable
+from paxoskv.errors import Compacted, NotANumber, PermissionDenied, Unavailable
 from paxoskv.kv import replies
 from paxoskv.net import protocol
-from tests.client.fake import Action, FakeNode, refuse, reply
+from tests.client.fake import Action, FakeNode, hold, refuse, reply
 from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
@@ -251,3 +252,94 @@ async def test_counters_count(kv: client.Client, other: client.Client) -> None:
     await kv.put("hits", "many")
     with pytest.raises(NotANumber):
         await counter.value()
+
+
+async def test_a_cache_lists_its_entries_in_order_of_creation_and_begins_anew_when_entered_again(kv):
+    cache = Cache(kv, "a/")
+    with pytest.raises(RuntimeError, match="not entered"):
+        cache.changes()
+    for key in ("a/2", "a/1"):
+        await kv.put(key, key)
+    async with cache:
+        assert ([entry.value for entry in cache.values()], cache.get("a/3", 7)) == ([b"a/2", b"a/1"], 7)
+        with pytest.raises(RuntimeError, match="once at a time"):
+            await cache.__aenter__()
+    await kv.delete("a/2")
+    async with cache:
+        assert (list(cache), cache._mirror.first_revision) == ([b"a/1"], 3)
+
+
+async def test_a_cache_begins_empty_only_in_an_outage_and_is_not_fresh_until_it_has_loaded(node, kv):
+    cache = Cache(kv.with_timeout(0.5), begin_empty=True)
+    node.always["range"] = refuse(protocol.DENIED)
+    with pytest.raises(PermissionDenied):
+        await cache.__aenter__()
+    node.always["range"] = refuse(protocol.UNAVAILABLE)
+    async with cache:
+        refreshing = asyncio.create_task(cache.refreshed())
+        assert not (await asyncio.wait([refreshing], timeout=1))[0], "although the cluster is at revision 0 too"
+        node.always.clear()
+        assert not await asyncio.wait_for(refreshing, PATIENCE_S)
+
+
+async def test_another_thread_never_reads_half_a_revision(kv):
+    class Interrupted(dict):
+        def __setitem__(self, key, entry):
+            super().__setitem__(key, entry)
+            seen.append([cache.get(name) and cache[name].value for name in "abc"])
+
+    await kv.put_many(dict.fromkeys("abc", "old"))
+    async with Cache(kv) as cache:
+        seen, cache._mirror._entries = [], Interrupted(cache._mirror._entries)
+        await kv.txn(then=[client.ops.put("a", "new"), client.ops.put("b", "new"), client.ops.delete("c")])
+        await cache.refreshed()
+    assert seen == [[b"new", b"new", None]] * 2
+
+
+async def test_a_change_is_yielded_only_when_the_cache_shows_it(node, kv):
+    node.plan["watch"].append(hold)
+    async with Cache(kv) as cache, aclosing(cache.changes()) as changes:
+        await eventually(lambda: node.held, PATIENCE_S)
+        await kv.put("a", "x")
+        change = asyncio.ensure_future(anext(changes))
+        assert not (await asyncio.wait([change], timeout=0.1))[0]
+        node.release()
+        assert (await change).key in cache
+
+
+@pytest.mark.parametrize("has_yielded", [False, True])
+async def test_changes_that_the_cache_itself_has_missed_are_not_skipped(node, kv, has_yielded):
+    async with Cache(kv, "a/") as cache, aclosing(cache.changes()) as changes:
+        if has_yielded:
+            await kv.put("a/0", "x")
+            await anext(changes)
+        node.told_revision = (await cache.refreshed()).revision
+        await kv.put("a/1", "x")
+        await kv.compact((await kv.put("b", "x")).revision)
+        node.told_revision = None
+        node.feed()
+        with pytest.raises(Compacted):
+            await asyncio.wait_for(anext(changes), PATIENCE_S)
+        assert "a/1" in cache
+
+
+async def test_closing_a_cache_wakes_its_waiters_and_ends_its_watch(node, kv):
+    async with Cache(kv) as cache:
+        waiting = asyncio.create_task(cache._mirror.reach(99))
+        await asyncio.sleep(0.1)
+    with pytest.raises(RuntimeError, match="closed"):
+        await asyncio.wait_for(waiting, PATIENCE_S)
+    await eventually(lambda: not any(one.watches for one in node.connections), PATIENCE_S)
+
+
+async def test_a_registration_is_entered_once_and_raises_a_bug_at_its_end(kv, monkeypatch):
+    registration = await Registration(kv, "web", "me").__aenter__()
+    await kv.put("website", "of another name")
+    assert len(await Registration.members(kv, "web")) == 1
+    with pytest.raises(RuntimeError, match="only be entered once"):
+        await registration.__aenter__()
+    monkeypatch.setattr("paxoskv.client.recipes.registration.put_leased", lambda *_: 1 / 0)
+    await kv.delete(registration.key)
+    await asyncio.sleep(1)
+    with pytest.raises(ZeroDivisionError):
+        await registration.__aexit__(None, None, None)

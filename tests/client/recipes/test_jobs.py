@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import socket
 import threading
-from contextlib import closing
+import time
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
-from paxoskv import GuardFailed, InvalidValue, LeaseLost, PeriodicJob, client, sync
+from paxoskv import GuardFailed, InvalidValue, LeaseLost, NotHeld, PeriodicJob, client, sync
 from paxoskv.client.recipes import periods, rounds
+from tests.client.fake import hold, serve
 from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
@@ -366,3 +369,115 @@ async def test_a_schedule_outlasts_an_outage_of_the_cluster(node, clock, caplog)
     await replicas.stop()
     assert replicas.runs == [2]
     assert caplog.text.count("cannot run until the store can be read") == 2
+
+
+async def test_a_job_that_is_done_takes_no_lock_and_one_that_is_held_times_out(node, kv, other, clock):
+    assert await PeriodicJob(kv, "name", HOUR_S).run(nothing)
+    job = PeriodicJob(kv, "name", HOUR_S, timeout_s=1)
+    async with PeriodicJob(other, "name", DAY_S, value="host7"):
+        assert (await job.run(nothing), len(node.received("acquire"))) == (False, 2)
+        assert [one.value for one in await job.contenders()] == [b"host7"]
+        clock.now_s += HOUR_S
+        with pytest.raises(TimeoutError, match="held by somebody else"):
+            await job.run(nothing)
+
+
+async def test_a_lock_that_is_lost_after_the_record_does_not_fail_the_run(node, kv):
+    def revoke_first(connection, request):
+        node.store.pass_time(11)
+        serve(connection, request)
+
+    node.plan["revoke"].append(revoke_first)
+    assert await PeriodicJob(kv, "name", 1e7).run(nothing)
+
+
+async def test_a_cancelled_coroutine_is_neither_done_nor_failed(kv):
+    async def work():
+        running.cancel()
+        await asyncio.sleep(1)
+
+    running = asyncio.create_task((job := PeriodicJob(kv, "name", 1e7)).run(work))
+    await asyncio.wait([running])
+    assert (running.cancelled(), await job.last_run(), await job.run(nothing)) == (True, None, True)
+
+
+@pytest.mark.parametrize("is_cancelled", [True, False])
+async def test_a_cancelled_or_failed_run_does_not_wait_for_its_record(node, kv, is_cancelled):
+    def work():
+        node.always["txn"] = hold
+        return running.cancel() if is_cancelled else 1 / 0
+
+    running = asyncio.create_task(PeriodicJob(kv, "name", 1e7).run(work))
+    assert (await asyncio.wait([running], timeout=3))[0]
+    assert running.cancelled() if is_cancelled else isinstance(running.exception(), ZeroDivisionError)
+
+
+async def test_the_record_of_a_run_has_its_start_duration_and_host_and_a_short_error(kv, clock, monkeypatch):
+    async def fail():
+        clock.now_s += DAY_S
+        steady.now_s += 2.5
+        raise ValueError("x" * 10**4)
+
+    job, steady = PeriodicJob(kv, "name", cron="@daily", timezone="Asia/Tokyo"), Clock()
+    steady.now_s, started_s, due = time.monotonic(), clock.now_s, job.due
+    monkeypatch.setattr("paxoskv.client.recipes.periodic_job.time", SimpleNamespace(monotonic=steady))
+    with pytest.raises(ValueError, match="x"):
+        await job.run(fail)
+    run = await job.last_run()
+    assert (run.started_s, run.due_s, due.isoformat()) == (started_s, due.timestamp(), "2024-10-04T00:00:00+09:00")
+    assert (run.host, run.schedule, len(run.error)) == (socket.gethostname(), "0 0 * * * Asia/Tokyo", 200)
+    assert 2.5 - PATIENCE_S < run.duration_s <= 2.5
+
+
+@pytest.mark.parametrize("end", ["is_done", "finish", "release", "raise"])
+async def test_a_block_that_asks_finishes_or_fails_gets_no_warning(kv, caplog, end):
+    with suppress(KeyError, NotHeld):
+        async with PeriodicJob(kv, "name", 1e7) as job:
+            if end == "raise":
+                raise KeyError
+            await (job.release() if end == "release" else getattr(job, end)(job.period))
+    assert caplog.messages == []
+
+
+async def test_finishing_in_a_block_keeps_the_starts_of_earlier_runs(kv, clock):
+    job = PeriodicJob(kv, "name", cron="@hourly")
+    first = job.period
+    assert await job.run(nothing)
+    clock.now_s += 9 * HOUR_S
+    async with job:
+        await job.finish(job.period)
+    clock.now_s -= 9 * HOUR_S
+    assert await job.is_done(first)
+
+
+async def test_a_schedule_refuses_unusable_work_and_a_client_that_is_not_open(node, kv):
+    with pytest.raises(TypeError, match="must be a function"):
+        await asyncio.wait_for(PeriodicJob(kv, "name", 1e7).run_forever(None), 1)
+    with pytest.raises(RuntimeError, match="not entered"):
+        await asyncio.wait_for(PeriodicJob(client.connect(node.endpoint), "name", 1e7).run_forever(nothing), 1)
+
+
+async def test_a_schedule_outlasts_a_cancelled_task_and_a_request_ends_its_pause(kv, monkeypatch):
+    async def work():
+        calls.append(task := asyncio.Future())
+        task.cancel()
+        await task
+
+    monkeypatch.setattr(rounds, "FIRST_S", HOUR_S)
+    job, calls = PeriodicJob(kv, "name", 1e7), []
+    running = asyncio.create_task(job.run_forever(work))
+    for requests in (1, 2):
+        await job.reset()
+        await asyncio.sleep(2 * rounds.LOOK_S + 1)
+        assert len(calls) == requests
+    assert running.cancel()
+    await asyncio.wait([running])
+
+
+async def test_a_period_is_owed_from_the_first_replica_on_even_if_that_could_not_say_so(node, kv, clock):
+    early, late = (PeriodicJob(kv, "name", HOUR_S) for _ in range(2))
+    began_s = clock.now_s
+    clock.now_s += HOUR_S
+    assert await asyncio.gather(late._find_due(clock.now_s), early._find_due(began_s)) == [None, (late.period, 0)]
+    assert await early._find_due(began_s) == (late.period, 0)
+    assert (await kv.get("name/.job.done/since 3600.0")).entry.version == 1

@@ -222,3 +222,37 @@ async def test_each_start_that_succeeds_is_followed_by_a_stop(
     await asyncio.wait_for(leading, PATIENCE_S)
     assert calls == ["start", "start", "stop", "start", "stop"]
     assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [KeyError, IndexError, IndexError]
+
+
+@pytest.mark.parametrize("functions", [(list, "stop"), (lambda: (step for step in ()),)], ids=["stop", "generator"])
+async def test_unusable_work_ends_the_campaign(node: FakeNode, kv: client.Client, functions) -> None:
+    with pytest.raises(TypeError, match="the work"):
+        await asyncio.wait_for(Election(kv, "name").lead(*functions), PATIENCE_S)
+    assert node.store.machine.keys == 0
+
+
+async def test_work_that_returns_after_the_loss_of_the_lead_is_called_again(kv: client.Client, caplog) -> None:
+    election, tokens = Election(kv, "name"), []
+
+    def work() -> None:
+        tokens.append(election.token)
+        if len(tokens) == 1:
+            election.lost.set()
+
+    await asyncio.wait_for(election.lead(work), PATIENCE_S)
+    assert (len(set(tokens)), caplog.text.count("returned at once")) == (2, 1)
+
+
+async def test_a_candidate_pauses_after_a_failure_and_stops_its_work_when_cancelled(kv: client.Client) -> None:
+    def start() -> None:
+        times_s.append(asyncio.get_running_loop().time())
+        if len(times_s) < 3:
+            raise KeyError
+
+    times_s, stops = [], []
+    leading = asyncio.create_task(Election(kv, "name").lead(start, lambda: stops.append(None)))
+    await asyncio.sleep(5)
+    assert ([round(time_s - times_s[0], 1) for time_s in times_s], stops) == ([0, 1, 3], [])
+    leading.cancel()
+    await asyncio.wait([leading])
+    assert (leading.cancelled(), stops) == (True, [None])

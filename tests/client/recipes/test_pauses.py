@@ -88,3 +88,26 @@ def test_the_pause_of_a_leader_grows_only_while_its_work_fails_soon(clock, monke
     with candidate.term():
         raise TimeoutError  # of the campaign
     assert (pauses_s, candidate.pause_s) == ([1, 2, 3, 3, terms.RETRY_S, 1, 2], terms.RETRY_S)
+
+
+@pytest.mark.parametrize("logs_tracebacks", [True, False])
+def test_a_failed_run_is_logged_with_its_traceback_unless_that_is_turned_off(clock, caplog, logs_tracebacks):
+    job = Rounds("job", Fixed(DAY_S), lambda: False, clock)
+    job.logs_tracebacks = logs_tracebacks
+    tries(job, Due(1, 0), KeyError)
+    assert [bool(record.exc_info) for record in caplog.records] == [logs_tracebacks]
+
+
+def test_a_long_pause_after_a_failure_does_not_stop_the_looks(clock, monkeypatch):
+    monkeypatch.setattr(rounds, "FIRST_S", 12.0)
+    job = Rounds("job", Fixed(DAY_S), lambda: False, clock)
+    looks = [(tries(job, Due(1, 0), KeyError), pause_s(job, clock)) for _ in range(4)]
+    assert looks == [(True, 5), (False, 5), (False, 2), (True, 5)]
+
+
+def test_an_error_without_a_message_is_logged_once_too(clock, caplog):
+    job = Rounds("job", Fixed(DAY_S), lambda: False, clock)
+    for _ in range(2):
+        with job.round():
+            raise TimeoutError
+    assert len(caplog.records) == 1

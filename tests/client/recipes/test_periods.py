@@ -11,8 +11,9 @@ from paxoskv import client
 from paxoskv.client import PeriodicJob, RateLimiter, ops
 from paxoskv.client.recipes import periods, rate_limiter
 from paxoskv.errors import BadRequest, LeaseLost
+from paxoskv.kv import replies
 from paxoskv.net import protocol
-from tests.client.fake import FakeConnection, FakeNode, Request, apply_and_drop, raw, refuse, serve
+from tests.client.fake import FakeConnection, FakeNode, Request, apply_and_drop, raw, refuse, reply, serve
 from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
@@ -219,3 +220,73 @@ async def test_limits_and_periods_that_cannot_be_are_refused(kv: client.Client) 
     for make in (lambda: RateLimiter(kv, "name", 1, 0), lambda: PeriodicJob(kv, "name", float("nan"))):
         with pytest.raises(BadRequest, match="period"):
             make()
+
+
+NO_TTL = raw(protocol.BAD_REQUEST, "node 2 does not understand expiring keys", 0)
+
+
+@pytest.mark.parametrize("wrong", [serve, NO_TTL], ids=["TTL", "lease"])
+@pytest.mark.parametrize(("period_s", "lasts_s"), [(HOUR_S, 2 * HOUR_S - 601), (1.0, 9)])
+async def test_a_counter_outlives_the_next_period_and_a_short_pause(node, kv, clock, wrong, period_s, lasts_s) -> None:
+    node.plan["txn"].append(wrong)
+    await RateLimiter(kv, "name", 1, period_s).hit()
+    for passed_s, keys in (lasts_s, 1), (602, 0):
+        node.store.pass_time(passed_s)
+        assert node.store.machine.keys == keys
+
+
+async def test_limiters_share_the_lease_of_a_period_and_try_a_ttl_again_later(node, frozen, clock) -> None:
+    async def leases_after_hits() -> int:
+        assert all(await asyncio.gather(*(RateLimiter(kv, name, 99, HOUR_S).hit() for name in "abc")))
+        return len(node.received("grant"))
+
+    kv, steady = frozen
+    node.plan["txn"] += [NO_TTL] * 3
+    assert [await leases_after_hits(), await leases_after_hits()] == [1, 1]
+    node.plan["txn"] += [reply(replies.TOO_MANY_LEASE_KEYS)] * 3
+    assert await leases_after_hits() == 2
+    clock.now_s += HOUR_S
+    steady.now_s += 599
+    assert await leases_after_hits() == 3
+    clock.now_s += HOUR_S
+    steady.now_s += 2
+    assert await leases_after_hits() == 3
+
+
+async def test_another_refusal_is_not_taken_for_a_lack_of_ttls(node, kv) -> None:
+    node.plan["txn"].append(refuse(protocol.BAD_REQUEST))
+    with pytest.raises(BadRequest, match="scripted"):
+        await RateLimiter(kv, "name", 1, HOUR_S).hit()
+
+
+async def test_a_refusal_is_remembered_only_for_its_view_limit_and_period(node, frozen, clock) -> None:
+    kv, _ = frozen
+    full = RateLimiter(kv, "name", 1, HOUR_S)
+    assert [bool(await full.hit()) for _ in range(2)] == [True, False]
+    sent = len(node.payloads)
+    assert (bool(await RateLimiter(kv, "name", 1, HOUR_S).hit()), len(node.payloads)) == (False, sent)
+    assert await RateLimiter(kv.scoped("view/"), "name", 1, HOUR_S).hit()
+    assert await RateLimiter(kv, "name", 2, HOUR_S).hit()
+    assert await RateLimiter(kv, "name", 1, 60).hit()
+    assert len(full._window.full) == 1
+    clock.now_s += HOUR_S
+    assert (bool(await full.hit()), full._window.full) == (True, {})
+
+
+async def test_a_lowered_limit_leaves_nothing_and_a_full_key_is_refused_soon_in_an_outage(node, frozen, clock) -> None:
+    kv, steady = frozen
+    await RateLimiter(kv, "name", 9, HOUR_S).hit(cost=5)
+    limiter = RateLimiter(kv.with_timeout(600), "name", 2, HOUR_S)
+    assert (await limiter.hit())[:2] == (False, 0)
+    steady.now_s += 1
+    node.always["get"] = refuse(protocol.UNAVAILABLE)
+    assert not await asyncio.wait_for(limiter.hit(), 5)
+
+
+@pytest.mark.parametrize(("cost", "waits"), [(2, False), (3, True)])
+async def test_a_reset_waits_only_if_a_host_may_remember_a_refusal(kv, clock, cost, waits) -> None:
+    limiter, now_s = RateLimiter(kv, "name", 3, HOUR_S), asyncio.get_running_loop().time
+    await limiter.hit(cost=cost)
+    began_s = now_s()
+    await limiter.reset()
+    assert (now_s() - began_s > rate_limiter.REMEMBERED_S) == waits

@@ -8,10 +8,11 @@ import pytest
 from paxoskv import client
 from paxoskv.client import Queue, ops
 from paxoskv.client.recipes import queue as queues
-from paxoskv.errors import BadRequest, GuardFailed, TooLarge
+from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, TooLarge
 from paxoskv.kv import growth, schema
+from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
-from tests.client.fake import refuse
+from tests.client.fake import FakeNode, FakeStore, hold, refuse
 
 pytestmark = pytest.mark.usefixtures("unwatched")
 
@@ -169,3 +170,63 @@ async def test_new_keys_are_outside_the_watch_of_released_consumers_and_fit_a_fu
 async def test_wrong_options_are_refused_at_once(kv, options):
     with pytest.raises(BadRequest):
         Queue(kv, "name", **options)
+
+
+@pytest.mark.parametrize("value", ["small", "large" * 50])
+@pytest.mark.parametrize("is_next_claimed", [False, True])
+async def test_a_get_removes_the_counter_of_its_item(value, is_next_claimed):
+    await (node := FakeNode(store=FakeStore(KvLimits(reply_bytes_max=200)))).start()
+    async with client.connect(node.endpoint) as kv:
+        queue = await filled(kv, value, "next")
+        first, second = queue.claim(), queue.claim()
+        for claim in (first, second)[: 1 + is_next_claimed]:
+            await claim.__aenter__()
+        await first.__aexit__(ValueError, ValueError(), None)
+        assert await queue.get(0) == value.encode()
+        assert not await kv.get(queue._keys.attempts(1))
+    await node.stop()
+
+
+async def test_a_parked_item_keeps_its_number_and_attempts_apart_from_its_neighbours(kv, caplog):
+    await kv.put("name/.queue/last", "25")
+    queue = await filled(kv, "a", "b", "c")
+    await kv.put(queue._keys.attempts(26), "10")
+    for _ in range(2):
+        await fail(Queue(kv, "name", max_attempts=1, retry_delay_s=600))
+    assert [(item.number, item.attempts) async for item in queue.parked()] == [(26, 10), (27, 1), (28, 1)]
+    assert (await queue.discard(27), await queue.requeue(27), await queue.requeue(28)) == (True, False, True)
+    assert ([item.number async for item in queue.parked()], await queue.get(0)) == ([26], b"c")
+    assert caplog.messages[0] == "the queue 'name': item 26 is parked after 10 attempts"
+
+
+@pytest.mark.parametrize(("error", "waits"), [(ValueError(), True), (asyncio.CancelledError(), False)])
+async def test_only_a_block_that_was_not_cancelled_waits_for_the_record_of_its_failure(node, kv, error, waits):
+    claim = (await filled(kv, "bad", retry_delay_s=600)).claim()
+    await claim.__aenter__()
+    node.always["txn"] = hold
+    leaving = asyncio.create_task(claim.__aexit__(type(error), error, None))
+    assert bool((await asyncio.wait([leaving], timeout=3))[1]) == waits
+    node.always.clear()
+    node.release()
+    await leaving
+
+
+async def test_an_item_that_is_gone_right_after_its_claim_is_not_handed_out(node, kv, other):
+    queue = await filled(kv, "1")
+    node.plan["get"].append(hold)
+    claiming = asyncio.create_task(queue.claim().__aenter__())
+    await asyncio.sleep(0.1)
+    await other.delete(queue._keys.item(1))
+    node.release()
+    with pytest.raises(LeaseLost, match="lost immediately"):
+        await claiming
+    assert node.store.machine.leases == 0
+
+
+async def test_a_sweep_spares_the_counters_of_recent_items(kv, monkeypatch):
+    monkeypatch.setattr(queues, "_SWEEP_ITEMS", 4)
+    queue = await filled(kv, *"1234", retry_delay_s=600)
+    await queue.get()
+    for _ in range(3):
+        await fail(queue)
+    assert (await kv.count(queue._keys.counters)).key_count == 3

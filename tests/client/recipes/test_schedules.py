@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from itertools import pairwise
+from types import SimpleNamespace
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -64,6 +65,8 @@ def test_all_hosts_agree_on_the_periods_whenever_they_look(zone, when):
         ((None, "@reboot", None), BadRequest, "wrong number of fields"),
         ((None, "0 0 30 2 *", None), BadRequest, "bad day-of-month"),
         ((None, "0 0 */31 2 1#5", None), BadRequest, "no day matches"),
+        ((None, "0," * 200 + "0 * * * *", None), BadRequest, "more than 400 characters"),
+        ((181 * 86400, None, None), BadRequest, "180 days"),
         ((None, "@daily", "Berlin"), BadRequest, "no time zone 'Berlin'"),
         ((None, "@daily", "Europe"), BadRequest, "no time zone"),
         ((None, "@daily", ""), BadRequest, "no time zone"),
@@ -95,3 +98,51 @@ def test_a_damaged_record_of_a_run_is_a_run_or_none(damage, at, cut):
     assert parse_run(record).pid == 7
     run = parse_run(record[:at] + damage + record[at + cut :])
     assert run is None or datetime.fromtimestamp(run.started_s, UTC)
+
+
+@pytest.mark.parametrize(
+    ("cron", "first", "second"),
+    [
+        (" @Daily ", "2027-06-16", "2027-06-17"),
+        ("@midnight", "2027-06-16", "2027-06-17"),
+        ("@weekly", "2027-06-13", "2027-06-20"),
+        ("@monthly", "2027-06-01", "2027-07-01"),
+        ("@yearly", "2027-01-01", "2028-01-01"),
+        ("@annually", "2027-01-01", "2028-01-01"),
+    ],
+)
+def test_a_nickname_stands_for_its_times_in_utc(cron, first, second):
+    schedule = to_schedule(None, cron, None)
+    period = schedule.at(midnight_s("2027-06-16"))
+    assert period == (midnight_s(first), midnight_s(first), midnight_s(second))
+    assert (schedule.at(period.start_s - 1).end_s, schedule.at(period.end_s).start_s) == period[1:]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "name"),
+    [
+        ((60, None, None), "60.0"),
+        ((86400, None, "UTC"), "86400.0 UTC"),
+        ((86400, None, SimpleNamespace(zone="Asia/Tokyo")), "86400.0 Asia/Tokyo"),
+        ((None, "0  3 * * *\n", UTC), "0 3 * * * UTC"),
+        ((None, "@hourly", "Asia/Tokyo"), "0 * * * * Asia/Tokyo"),
+    ],
+)
+def test_all_spellings_of_a_schedule_have_one_name_in_the_store(arguments, name):
+    assert to_schedule(*arguments).name == name
+
+
+def test_a_length_that_is_rounded_skips_and_repeats_no_period():
+    schedule = to_schedule(0.1, None, None)
+    assert [schedule.after(schedule.numbered(number)).number for number in range(99)] == list(range(1, 100))
+
+
+def test_several_days_are_counted_from_1970_and_begin_at_the_midnight_of_their_zone():
+    period = to_schedule(7 * 86400, None, "Asia/Tokyo").at(midnight_s("1970-01-20"))
+    assert period == (2, midnight_s("1970-01-15") - 9 * 3600, midnight_s("1970-01-22") - 9 * 3600)
+
+
+def test_a_clock_that_is_set_back_over_midnight_does_not_return_to_the_day_before():
+    """At 00:01 on that day, it was 23:01 again."""
+    period = to_schedule(86400, None, "America/St_Johns").at(time_s := midnight_s("2006-10-29") + 3 * 3600)
+    assert period.start_s <= time_s < period.end_s

@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import subprocess
 import sys
+from contextlib import aclosing
 from typing import Any
 
 import msgspec
@@ -13,7 +14,7 @@ import pytest
 from paxoskv import InvalidValue, PermissionDenied, Unavailable, client, sync
 from paxoskv.client import Lock, Settings
 from paxoskv.net import protocol
-from tests.client.fake import refuse
+from tests.client.fake import hold, refuse, serve
 from tests.support import eventually
 from tests.virtual_time import in_thread
 
@@ -302,3 +303,113 @@ def test_pydantic_is_not_needed():
         "paxoskv.sync.Settings(kv, 'config/', kind); kv.typed(kind)"
     )
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+@pytest.mark.parametrize(("prefix", "key"), [("app", "app/low"), ("app.", "app.low"), ("", "low"), ("é", "é/low")])
+async def test_only_a_prefix_that_ends_in_a_word_gets_a_slash(kv, prefix, key):
+    await Settings(kv, prefix, Plain).update(low=2)
+    assert [entry.key.decode() async for entry in kv.scan("")] == [key]
+
+
+async def test_a_new_replica_replays_the_history_only_up_to_its_own_revision(kv, node):
+    """`high` is mended during the replay. Until the replica sees that, it has to blame the key."""
+    await kv.put("config/low", "8")
+    await kv.put("config/high", "5")
+    await kv.put("config/low", "7")
+    node.plan["watch"] += [hold, hold]
+    opening = asyncio.create_task(Settings(kv, "config/", Plain).open())
+    await eventually(lambda: node.held, PATIENCE_S)
+    await kv.put("config/high", "9")
+    node.release()
+    settings = await opening
+    assert (settings.current, settings.error.key) == (Plain(low=7), b"config/high")
+    await settings.close()
+
+
+async def test_a_history_that_does_not_arrive_delays_the_start_for_one_timeout(kv, node):
+    await kv.put("config/name", "kept")
+    await kv.put("config/low", "many")
+    node.always["watch"] = hold
+    async with asyncio.timeout(kv._timeout_s + 1), Settings(kv, "config/", Plain) as settings:
+        assert settings.current == Plain(name="kept")
+
+
+async def test_settings_that_began_with_defaults_keep_them_if_the_keys_contradict_each_other(kv, node):
+    await kv.compact((await kv.put_many({"config/low": "8", "config/high": "5"})).revision)
+    node.always["range"] = refuse(protocol.UNAVAILABLE)
+    async with Settings(kv.with_timeout(0.2), "config/", Plain, begin_with_defaults=True) as settings:
+        before = settings.current
+        node.always.clear()
+        assert await settings.refreshed() is before
+        assert "low is above high" in str(settings.error)
+
+
+@pytest.mark.parametrize("value", [None, "many"], ids=["an empty node", "an invalid value"])
+async def test_an_empty_node_is_no_copy_and_a_fault_in_a_copy_is_named(kv, node, value):
+    def only_stale(connection, request):
+        (serve if request[2] == protocol.STALE else refuse(protocol.UNAVAILABLE))(connection, request)
+
+    node.always["range"] = only_stale
+    settings = Settings(kv.with_timeout(0.2), "config/", Plain)
+    if value is None:
+        with pytest.raises(Unavailable):
+            await settings.open()
+        return
+    await kv.put("config/low", value)
+    async with settings:
+        assert (settings.revision, "rejects the value of 'config/low'" in str(settings.error)) == (1, True)
+
+
+async def test_faults_and_ignored_keys_are_logged_once_and_only_the_first_are_named(kv, caplog):
+    kind = msgspec.defstruct("Many", [("sizes", dict[str, int], {}), ("part", Plain, Plain())])
+    async with Settings(kv, "config/", kind) as settings:
+        await kv.put_many({f"config/sizes/{name}": "many" for name in "abcdefghijkl"})
+        for key, value in (b"\xff", "1"), (b"\xff", "2"), (b"part", "{}"), (b"part", '{"lwo": 1}'):
+            await kv.put(b"config/" + key, value)
+        await settings.refreshed()
+    fault, unknown, inner = caplog.messages
+    assert (fault.count("sizes/j"), "sizes/k" in fault, "and 2 more." in fault) == (2, False, True)
+    assert ("is ignored" in unknown, "has the name 'lwo'" in inner) == (True, True)
+
+
+async def test_an_update_returns_although_its_change_does_not_arrive(kv, node):
+    node.always["watch"] = hold
+    async with Settings(kv, "config/", Plain) as settings:
+        assert await asyncio.wait_for(settings.update(low=2), PATIENCE_S) == Plain(low=2)
+        assert settings.current == Plain()
+
+
+async def test_an_update_uses_the_values_in_use_only_while_the_settings_are_open(kv):
+    await kv.put_many({"config/low": "20", "config/high": "30"})
+    async with Settings(kv, "config/", Plain) as settings:
+        await kv.put("config/high", "many")
+        assert await settings.update(low=25) == Plain(low=25, high=30)
+    with pytest.raises(InvalidValue, match="Nothing was written"):
+        await settings.update(low=26)
+
+
+async def test_a_refusal_is_asked_about_once_a_second_and_wakes_a_wait_for_fresh_settings(kv, node, caplog):
+    node.always["watch"] = hold
+    async with Settings(kv, "config/", Plain) as settings:
+        await kv.put("config/low", "2")
+        refreshing = asyncio.create_task(settings.refreshed())
+        await asyncio.sleep(0.1)
+        node.always |= dict.fromkeys(["watch", "range"], refuse(protocol.DENIED))
+        node.cut()
+        with pytest.raises(PermissionDenied):
+            await asyncio.wait_for(refreshing, PATIENCE_S)
+        node.payloads.clear()
+        await asyncio.sleep(3.5)
+        assert len(node.received("range")) == 3
+    assert caplog.text.count("the last good settings stay in use") == 1
+
+
+async def test_a_slow_reader_gets_the_newest_settings_once_and_a_timeout_is_no_earlier_value(kv):
+    async with Settings(kv, "config/", Plain) as settings, aclosing(settings.changes()) as changes:
+        for low in (2, 3):
+            await settings.update(low=low)
+        assert await anext(changes) == Plain(low=3)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(anext(changes), 0.1)
+        with pytest.raises(TypeError, match="since must be"):
+            await settings.changed(5)

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from paxoskv import Election, Lock, Registration
+from paxoskv.client.recipes.waiters import waiters_now
 from paxoskv.net import protocol
-from tests.client.fake import refuse, serve
+from tests.client import serving
+from tests.client.fake import raw, refuse, serve
 
 pytestmark = pytest.mark.usefixtures("old_node")
 
@@ -59,3 +61,21 @@ async def test_a_user_who_may_read_only_the_directory_gets_the_lock_and_a_warnin
     async with Lock(kv, "name", timeout_s=0):
         assert not await Lock(kv, "name").acquire(blocking=False)
     assert caplog.messages == ["locks do not wait for etcd's clients unless the user may read all keys under 'name/'"]
+
+
+async def test_the_pages_of_a_line_are_of_one_revision_and_begin_again_after_a_compaction(node, kv, monkeypatch):
+    monkeypatch.setattr(serving, "PAGE_KEYS_MAX", 2)
+    for name in "dcba":
+        revision = (await kv.put(f"name/.lock/{name}", "")).revision
+    node.plan["range"] += [serve, raw(protocol.COMPACTED, "too slow", 0, 1)]
+    line = await waiters_now(kv, b"name/.lock/")
+    assert ([entry.key[-1:] for entry in line.entries], line.revision) == ([b"d", b"c", b"b", b"a"], revision)
+    revisions = [protocol.decode(payload)[7] for payload in node.received("range")]
+    assert revisions[:4] == [0, revision, 0, revision]
+
+
+async def test_a_released_node_shows_no_waiter_of_another_kind_or_of_a_longer_name(node, kv):
+    node.always["range"] = as_released
+    await kv.put(f"name/1/{LEASE:x}", "", lease=await kv.grant(600, id=LEASE, shared=True))
+    async with Election(kv, "name"):
+        assert await Lock(kv, "name").holder() is None

@@ -14,6 +14,7 @@ from paxoskv.client import Barrier, Election, Lock, RWLock, Semaphore, ops
 from paxoskv.client.recipes import line
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.errors import BadRequest, LeaseLost, NoAnswer, NotHeld, Unavailable
+from paxoskv.kv.lines import AHEAD_MAX
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold, refuse
 from tests.support import Clock, eventually
@@ -409,3 +410,41 @@ class TestSemaphoresOfDifferentLimits:
         assert await Semaphore(kv, "name", 2).acquire(blocking=False)
         assert not await Semaphore(kv, "name", 2).acquire(blocking=False)
         assert (await kv.txn(compare=[ops.present(f"name/.semaphore/{lease:016x}")], then=[])).succeeded
+
+
+@pytest.mark.parametrize("near_max", [0, line.NEAR_MAX], ids=["far back", "near"])
+async def test_a_waiter_gets_the_room_of_any_holder_and_of_no_other_waiter(node, kv, monkeypatch, near_max) -> None:
+    monkeypatch.setattr(line, "NEAR_MAX", near_max)
+    holders = [Semaphore(kv, "name", 2) for _ in range(2)]
+    for holder in holders:
+        await holder.acquire()
+    first, second, last = [await waiter_of(node, Semaphore(kv, "name", 2)) for _ in range(3)]
+    last.cancel()
+    for holder, done in zip(reversed(holders), ([True, False], [True, True]), strict=True):
+        await holder.release()
+        await asyncio.sleep(1)
+        assert [first.done(), second.done()] == done
+
+
+async def test_a_waiter_behind_more_than_a_reply_lists_reads_the_line(kv) -> None:
+    await kv.put_all({f"name/.lock/{number}": "" for number in range(AHEAD_MAX + 1)})
+    assert not await Lock(kv, "name").acquire(blocking=False)
+
+
+async def test_a_waiter_behind_a_client_of_etcd_gets_its_turn(node, kv) -> None:
+    lease = await kv.grant(600, id=0x2ABC << 48, shared=True)
+    await kv.put(f"name/{lease.id:x}", "", lease=lease)
+    waiting = await waiter_of(node, Lock(kv, "name"))
+    await kv.revoke(lease)
+    assert await asyncio.wait_for(waiting, 1)
+
+
+@pytest.mark.usefixtures("old_node")
+async def test_a_release_between_the_read_and_the_watch_of_a_waiter_is_seen(node, kv, other) -> None:
+    await (holder := Lock(other, "name")).acquire()
+    node.plan["watch"].append(hold)
+    waiting = asyncio.create_task(Lock(kv, "name").acquire())
+    await eventually(lambda: node.held, PATIENCE_S)
+    await holder.release()
+    node.release()
+    assert await asyncio.wait_for(waiting, 1)
