@@ -184,3 +184,41 @@ async def test_an_answer_larger_than_the_budget_waits_until_half_of_it_is_free()
         assert backlog.has_room(50 * MIB)
         reservation.take(1)
         assert not backlog.has_room(50 * MIB)
+
+
+async def test_work_that_waits_runs_one_in_a_turn_and_later_work_keeps_its_place_after_a_failure():
+    """P42."""
+
+    def fail():
+        backlog.hold(MIB, lambda: served.append("added"))
+        raise ZeroDivisionError
+
+    backlog, served, errors = Backlog(10 * MIB), [], []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context["exception"]))
+    for work in (lambda: served.append(1), lambda: served.append(2), fail, lambda: served.append(3)):
+        backlog.hold(MIB, work)
+    await asyncio.sleep(0)
+    assert served == [1]
+    await turns()
+    assert (served, len(errors)) == ([1, 2, 3, "added"], 1)
+
+
+def test_a_connection_is_ended_in_its_own_way_and_counts_no_longer():
+    backlog, ended = Backlog(10 * MIB), []
+    transport = Transport(backlog)
+    backlog.add(transport, lambda: ended.append(True))
+    backlog.count(transport, 20 * MIB)
+    backlog.check()
+    assert ended == [], "twice the budget may wait"
+    backlog.count(transport, 20 * MIB + 1)
+    backlog.check()
+    assert (ended, transport.is_aborted, backlog.size_bytes) == ([True], False, 0)
+
+
+async def test_a_stalled_client_stays_while_half_of_the_budget_is_free():
+    backlog = Backlog(10 * MIB)
+    larger, smaller = Transport(backlog, 6 * MIB), Transport(backlog, 5 * MIB)
+    backlog.hold(5 * MIB, lambda: None)
+    for checks in range(STALLED_CHECKS + 2):
+        assert (larger.is_aborted, smaller.is_aborted) == (checks >= STALLED_CHECKS, False)
+        backlog.check()

@@ -1,14 +1,23 @@
-"""A read that takes several steps checks the permissions again before it shows anything (P56)."""
+"""What a caller may read, and how much one read takes (P56, P42)."""
 
 import pytest
 
-from paxoskv.kv import rights
-from paxoskv.kv.queries import Query
-from paxoskv.node.answers import Caller, Refusal
-from paxoskv.node.browsing import Listing
+from paxoskv.backlog import SMALL_BYTES
+from paxoskv.kv import operations as ops, rights
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.queries import PAGE_KEYS_MAX, Query
+from paxoskv.net import protocol
+from paxoskv.node import browsing, view as views
+from paxoskv.node.answers import Caller, Refusal, Waiter
+from paxoskv.node.browsing import Listing, Readable
+from paxoskv.node.client_port.bundles import Bundles
+from paxoskv.node.client_port.reads import ReadRequests
 from paxoskv.node.holders import Holders
 from paxoskv.node.view import View
 from tests.node.access.harness import RightsHarness
+from tests.node.lab import Answers
+from tests.node.live import BUDGET_BYTES, LiveNode, idle
+from tests.virtual_time import on_virtual_time
 
 KEY = b"jobs/name/.lock/1"
 
@@ -45,3 +54,178 @@ def test_a_permission_that_is_taken_while_the_history_is_indexed_ends_the_read(r
     node.govern(*((rights.TAKE, "ana", role) for role in ("team", "readers")))
     with pytest.raises(Refusal, match="no role of the user ana"):
         list(steps)
+
+
+@on_virtual_time
+async def test_each_method_of_a_view_checks_the_permission_by_itself():
+    node = LiveNode()
+    await node.put(b"a/k", b"b/k", lease=(lease := await node.grant()))
+    await node.enforce()
+    view = node.view("ana")
+    for read in (
+        lambda: view.page(Query(b"a/", b"b0")),
+        lambda: next(view.select(Query(b"a/", b"b0"))),
+        lambda: next(view.prepare(b"a/", b"b0", 1)),
+        lambda: next(view.all_hold([ops.compare(ops.VERSION, ops.EQUAL, key, 1) for key in (b"a/", b"b")])),
+        lambda: view.own_lease(lease, b"", 0, 0),
+        lambda: view.leases(0, 1),
+        lambda: view.origin(lease),
+        lambda: view.some_leased(lease, 1),
+        lambda: list(view.leased(lease)),
+        lambda: list(view.lease_ids(0)),
+        lambda: Listing(view, b"", b"").record(b"b/k"),
+        lambda: list(Listing(view, b"", b"").changes(b"b/k", 0, 1)),
+    ):
+        with pytest.raises(Refusal, match="no role of the user ana"):
+            read()
+    assert not node.machine.store.history.holds
+
+
+@on_virtual_time
+async def test_the_keys_of_a_lease_are_shown_only_while_its_owner_may_still_write_them(monkeypatch):
+    monkeypatch.setattr(views, "PAGE_KEYS_MAX", 2)
+    node = LiveNode()
+    await node.enforce()
+    await node.put(b"a/1", b"a/2", b"a/3", lease=(lease := await node.grant(user="ana")))
+    assert node.view("ana").own_lease(lease, b"a/1", 1, 99)[1:] == ([b"a/2"], True)
+    steps = node.view("ana").leased(lease)
+    next(steps)
+    await node.govern((rights.TAKE, "ana", "team"))
+    for read in (lambda: list(steps), lambda: node.view("ana").own_lease(lease, b"", 9, 99)):
+        with pytest.raises(Refusal):
+            read()
+
+
+def test_an_interval_is_covered_only_by_one_readable_interval_that_has_all_of_it():
+    readable = Readable([(b"b", b"d"), (b"f", b"")])
+    for start, end, parts in (
+        (b"a", b"b", []),
+        (b"d", b"f", []),
+        (b"b", b"d", [(b"b", b"d")]),
+        (b"c", b"g", [(b"c", b"d"), (b"f", b"g")]),
+        (b"a", b"c", [(b"b", b"c")]),
+        (b"g", b"", [(b"g", b"")]),
+        (b"", b"", [(b"b", b"d"), (b"f", b"")]),
+    ):
+        assert (list(readable.within(start, end)), readable.covers(start, end)) == (parts, parts == [(start, end)])
+
+
+@on_virtual_time
+async def test_a_view_counts_the_work_of_each_read():
+    async def cost(read):
+        view = node.view()
+        if hasattr(steps := read(view), "send"):
+            list(steps)
+        view.release()
+        return view.looked_at
+
+    node = LiveNode()
+    await node.put(*(b"k%d" % number for number in range(10)), lease=(lease := await node.grant()))
+    await node.put(b"large", value=bytes(100 * views.KEY_BYTES))
+    ten, filtered = Query(b"k", b"l"), Query(b"k", b"l", limit=1, modified=(10, 0))
+    assert [node.view().keys_of(one) for one in (ten, Query(b"k", b"l", limit=3), filtered)] == [10, 3, 10]
+    for least, read in (
+        (10, lambda view: view.page(ten)),
+        (100, lambda view: view.page(Query(b"large", b""))),
+        (PAGE_KEYS_MAX, lambda view: view.page(filtered)),
+        (10, lambda view: view.select(ten)),
+        (10, lambda view: view.select(filtered)),
+        (10, lambda view: view.all_hold([(ops.VERSION, ops.EQUAL, b"k", b"l", 1)])),
+        (views.PAST_KEYS, lambda view: view.record_at(b"k1", 11)),
+        (10, lambda view: view.own_lease(lease, b"", 99, 999)),
+        (PAGE_KEYS_MAX, lambda view: view.leases(0, 1)),
+        (10 * browsing.SEEK_KEYS, lambda view: Listing(view, b"k", b"l").folder(b"k", b"", 0)),
+        (10, lambda view: Listing(view, b"k", b"l").sized_folder(b"k", b"", 0)),
+        (PAGE_KEYS_MAX, lambda view: Listing(view, b"k", b"l").versions(b"k1", 0, 1)),
+    ):
+        assert await cost(read) >= least
+
+
+@pytest.mark.parametrize("kind", [protocol.LS, protocol.SIZES])
+@pytest.mark.parametrize(("limit", "bytes_max", "lengths"), [(2, 99, [2, 2, 1]), (0, 7, [3, 2]), (0, 1, [1] * 5)])
+@on_virtual_time
+async def test_the_pages_of_a_folder_are_bounded_and_have_each_child_once(monkeypatch, kind, limit, bytes_max, lengths):
+    """H4."""
+    for bound in ("PAGE_BYTES_MAX", "SMALL_BYTES"):
+        monkeypatch.setattr(browsing, bound, bytes_max)
+    node, pages, start = LiveNode(), [], b""
+    await node.put(b"a/1", b"a/2", b"bb", b"c/1", b"dd", b"ee")
+    while start is not None:
+        *_, found, start = await node.ask(kind, protocol.STALE, b"", start, limit)
+        pages.append([child.name for child in found])
+    assert (list(map(len, pages)), b" ".join(map(b" ".join, pages))) == (lengths, b"a/ bb c/ dd ee")
+
+
+@pytest.mark.parametrize(("bound", "size", "count"), [("PAGE_KEYS_MAX", 16, 2), ("PAGE_BYTES_MAX", 35, 3)])
+@on_virtual_time
+async def test_a_page_of_versions_is_bounded_whatever_is_asked_for(monkeypatch, bound, size, count):
+    monkeypatch.setattr(browsing, bound, size)
+    node = LiveNode()
+    await node.put(*[b"k"] * 5, value=bytes(10))
+    *_, rows, more, _ = await node.ask(protocol.HISTORY, protocol.STALE, b"k", 0, 99)
+    assert ([row[0] for row in rows], more) == ([5, 4, 3][:count], True)
+
+
+@on_virtual_time
+async def test_a_page_at_a_forgotten_revision_names_that_revision_for_the_next_one():
+    node = LiveNode(KvLimits(history_events_max=4))
+    revision = await node.put(b"a/1", b"a/2")
+    await node.put(*[b"other"] * 20)
+    assert node.machine.compacted_revision > revision
+    assert (await node.ask(protocol.RANGE, protocol.STALE, b"a/", b"a0", 1, 0, revision))[:3:2] == (protocol.OK, 2)
+
+
+@on_virtual_time
+async def test_names_and_bounds_that_no_key_can_have_are_refused_in_every_read():
+    """H4."""
+    node = LiveNode(KvLimits(key_bytes_max=8))
+    for extra, status in ((b"", protocol.OK), (b"x", protocol.TOO_LARGE)):
+        key, bound = bytes(8) + extra, bytes(9) + extra
+        for kind, *fields in (
+            (protocol.GET, protocol.STALE, key),
+            (protocol.RANGE, protocol.STALE, bound, b"", 0, 0),
+            (protocol.RANGE, protocol.STALE, b"", bound, 0, 0),
+            *((kind, protocol.STALE, key, b"", 0) for kind in (protocol.LS, protocol.SIZES)),
+            *((kind, protocol.STALE, b"", bound, 0) for kind in (protocol.LS, protocol.SIZES)),
+            (protocol.HISTORY, protocol.STALE, key, 0, 0),
+            (protocol.HOLDERS, key, b"", 0),
+            (protocol.HOLDERS, b"", key, 0),
+        ):
+            assert (await node.ask(kind, *fields))[0] == status, (kind, fields)
+
+
+@on_virtual_time
+async def test_every_read_of_the_client_port_waits_for_a_quorum_unless_it_is_stale():
+    """P23."""
+    node = LiveNode()
+    await node.put(b"k")
+    node.lose_quorum()
+    for kind, *fields in (
+        (protocol.GET, b"k", 1),
+        (protocol.RANGE, b"", b"", 0, 0),
+        (protocol.RANGE, b"", b"", 0, 0, 1),
+        (protocol.LS, b"", b"", 0),
+        (protocol.SIZES, b"", b"", 0),
+        (protocol.HISTORY, b"k", 0, 0),
+        (protocol.LEASE, 1),
+        (protocol.LEASES, 0, 0),
+    ):
+        answers = [await node.ask(kind, mode, *fields) for mode in (protocol.LINEARIZABLE, protocol.STALE)]
+        assert (answers[0], answers[1][0]) == (None, protocol.OK), kind
+    assert await node.ask(protocol.HOLDERS, b"", b"", 0) is await node.ask(protocol.FOLLOW, bytes(8)) is None
+
+
+@on_virtual_time
+async def test_large_values_in_a_bundle_of_gets_wait_for_memory_one_by_one():
+    """H5."""
+    node, client = LiveNode(), Answers()
+    await node.put(b"large", value=bytes(2 * SMALL_BYTES))
+    client.waiter = lambda kind, number: Waiter(client, number)
+    client.answer_all = lambda kind, answers: [client.answer(*one) for one in answers]
+    gets = [(protocol.GET, number, protocol.LINEARIZABLE, key) for number, key in ((1, b"large"), (2, b"small"))]
+    with await node.backlog.reserve(BUDGET_BYTES):
+        Bundles(node.api, ReadRequests(node.api)).parse_gets(gets, client)()
+        await idle()
+        assert client.statuses == {2: protocol.OK}
+    await idle()
+    assert client.statuses == {1: protocol.OK, 2: protocol.OK}

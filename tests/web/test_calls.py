@@ -20,7 +20,7 @@ def backlog():
 
 @pytest.fixture
 def call(backlog):
-    request = SimpleNamespace(transport=Transport(backlog), headers={}, remote="")
+    request = SimpleNamespace(transport=Transport(backlog), headers={}, get_extra_info=lambda name: None)
     return HttpCall(request, "/path", SimpleNamespace(backlog=backlog, budget=AsyncMock()), is_json=True)
 
 

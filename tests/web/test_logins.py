@@ -121,6 +121,14 @@ def test_without_a_leader_a_login_counts_on_one_node(harness: LoginsHarness) -> 
     assert here.check(cookie) is None
 
 
+def test_the_oldest_logins_without_a_lease_give_way_to_new_ones(harness: LoginsHarness, monkeypatch) -> None:
+    """P33."""
+    monkeypatch.setattr("paxoskv.web.logins.OWN_MAX", 2)
+    here = harness.logins(harness.first.machine)
+    cookies = [here.begin("ana", harness.epoch, 0, 0) for _ in range(4)]
+    assert [here.check(cookie) is not None for cookie in cookies] == [False, False, True, True]
+
+
 def test_a_cookie_is_worth_nothing_elsewhere_and_cannot_be_made(harness: LoginsHarness) -> None:
     here = harness.logins(harness.first.machine)
     cookie = here.begin("ana", harness.epoch, 0, 0)

@@ -4,6 +4,7 @@ import pytest
 
 from paxoskv.node.keys.headroom import GIVE_BACK_S, HEARD_S, REPORT_S, SLEEP_S_MAX, Headroom
 from paxoskv.node.peers.messages import ShortOfMemory
+from paxoskv.node.runtime.memory import GROWTH_BYTES_PER_S
 from tests.node.lab import Lab
 
 PLENTY = 1 << 50
@@ -59,3 +60,10 @@ def test_free_pages_are_given_back_before_writes_stop_but_not_at_every_check(nod
     node.room_bytes = 0
     assert (node.short_after(REPORT_S), node.attempts) == ([1], 1)
     assert (node.short_after(GIVE_BACK_S), node.attempts) == ([1], 2)
+
+
+def test_memory_is_measured_again_before_the_fastest_growth_could_use_it_up(node):
+    node.room_bytes = GROWTH_BYTES_PER_S / 4
+    assert node.short_after(0) == []
+    node.room_bytes = 0
+    assert [node.short_after(0.125) for _ in range(2)] == [[], [1]]

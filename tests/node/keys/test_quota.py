@@ -8,12 +8,15 @@ import pytest
 from paxoskv.kv import commands, operations as ops, replies, rights as actions
 from paxoskv.kv.gate import admit_own
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.kv.rights import Rights
 from paxoskv.net import protocol
 from paxoskv.net.peering import Announcement
 from paxoskv.node.answers import Waiter
 from paxoskv.node.keys.proposals import Proposals
+from paxoskv.node.keys.quota import LOG_S
 from paxoskv.node.peers.mesh import PeerSink
+from paxoskv.node.peers.roster import Roster, RosterSnapshot
 from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.untrusted import unpack
 from tests.kv.snapshots import reloaded
@@ -289,6 +292,38 @@ def test_the_smallest_announced_quota_applies_at_once_and_a_released_member_has_
     assert "0.1 MB that node 3 sets" in refused[1]
 
 
+def test_the_quota_of_a_learner_does_not_apply_and_the_status_names_the_one_that_does(leader):
+    members = tuple((node, LEARNER if node == 3 else VOTER, "", "") for node in (1, 2, 3))
+    leader.lab.mesh.handshake.roster = Roster({1: ""}, RosterSnapshot(9, 3, members))
+    leader.announced |= {node: Announcement(1, frozenset(), "", "", 900_000 // node) for node in (2, 3)}
+    quota = leader.proposals.quota
+    for is_full in (False, True):
+        if is_full:
+            leader.fill()
+        quota.check()
+        status = {name: read() for name, read in quota.gauges().items()}
+        assert (status["quota_bytes"], status["quota_node"], status["quota_is_set"]) == (450_000, 2, False)
+        assert (status["quota_exceeded"], status["quota_used_bytes"] >= 450_000) == (is_full, is_full)
+
+
+def test_the_log_tells_each_level_of_the_quota_once_and_not_too_often(leader, caplog):
+    def logged_after(seconds, size_bytes):
+        leader.run(leader.next(ops.put(b"k", bytes(size_bytes))))
+        caplog.clear()
+        leader.lab.now_s += seconds
+        leader.proposals.quota.check()
+        return [(record.levelname, record.message.partition(":")[0]) for record in caplog.records]
+
+    caplog.set_level("INFO")
+    assert logged_after(0, 650_000) == []
+    assert logged_after(0, 750_000) == [("WARNING", "the store is nearly full")]
+    assert logged_after(LOG_S / 2, 900_000) == []
+    assert logged_after(LOG_S / 2, 900_000) == [("ERROR", "the store is full")]
+    assert logged_after(LOG_S, 900_000) == []
+    leader.run(leader.next(ops.put(b"k", b"")))  # the history keeps its latest change, whatever its size
+    assert logged_after(0, 0) == [("INFO", "the store has room again")]
+
+
 @pytest.mark.parametrize(("quota_bytes", "status"), [(0, protocol.DISK_FULL), (QUOTA_BYTES, protocol.NOT_CHANGED)])
 def test_a_released_follower_is_told_of_a_full_disk(leader, quota_bytes, status):
     leader.fill()
@@ -331,3 +366,12 @@ def test_the_sessions_of_a_deleted_user_are_left_to_expire(leader):
     leader.proposals.on_timer()
     leader.lab.end_turn()
     assert leader.lab.engine.replica.next_slot == slot
+
+
+def test_sessions_are_closed_only_beyond_their_room_and_a_bounded_number_at_a_time(leader, monkeypatch):
+    """P42."""
+    monkeypatch.setattr("paxoskv.node.keys.quota.CLOSED_SESSIONS_MAX", 3)
+    while (usage := leader.machine.usage()).sessions_bytes <= usage.sessions_room_bytes:
+        assert leader.proposals.quota.evictions() == []
+        leader.machine.session_table.open(leader.machine.now_ms)
+    assert len(leader.proposals.quota.evictions()) == 3

@@ -1,5 +1,7 @@
 """The limits on a node's memory, its default quota, and its exit when it reaches one."""
 
+import asyncio
+import math
 import resource
 
 import pytest
@@ -7,6 +9,7 @@ from hypothesis import given, settings, strategies as st
 
 from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY
+from tests.virtual_time import on_virtual_time
 
 MIB = 1 << 20
 
@@ -114,3 +117,37 @@ async def test_a_limit_that_is_nearly_reached_is_named():
     assert failure.code == OUT_OF_MEMORY
     assert "out of memory" in str(failure)
     assert "the limit is 12.6 MB" in str(failure)
+
+
+def test_a_gauge_keeps_a_tenth_and_a_margin_of_each_limit_that_ends_the_process(monkeypatch):
+    monkeypatch.setattr(memory, "sizes", lambda file: {"RssAnon": 100 * MIB, "VmData": 1500 * MIB})
+    soft = memory.Limit(400 * MIB, "soft", None)
+    resident, data = memory.Limit(1000 * MIB, "resident", "RssAnon"), memory.Limit(2000 * MIB, "data", "VmData")
+    gauges = [memory.Gauge(limits) for limits in ([soft], [soft, resident], [resident, data])]
+    assert [gauge.spare_bytes() + memory.MARGIN_BYTES for gauge in gauges] == [math.inf, 800 * MIB, 300 * MIB]
+    assert [gauge.safe_quota_bytes for gauge in gauges] == [75 * MIB, 75 * MIB, 300 * MIB]
+    assert [limit.is_shared for limit in (soft, resident, data)] == [True, True, False]
+
+
+@pytest.mark.parametrize("idle_s", [0, 7.7])
+@on_virtual_time
+async def test_a_process_that_grows_at_the_highest_rate_is_stopped_before_its_limit(monkeypatch, idle_s):
+    def used_bytes():
+        return max(0, clock() - began_s) * memory.GROWTH_BYTES_PER_S * 0.99
+
+    clock = asyncio.get_running_loop().time
+    began_s = clock() + idle_s
+    monkeypatch.setattr(memory, "sizes", lambda file: {"VmData": used_bytes()})
+    await memory.exhaustion([memory.Limit(5000 * MIB, "near", "VmData"), memory.Limit(1 << 40, "far", "VmData")])
+    assert 0 < 5000 * MIB - used_bytes() < memory.MARGIN_BYTES
+
+
+def test_with_swap_only_a_limit_that_includes_it_ends_the_process(tmp_path):
+    files = {
+        "proc/self/cgroup": "4:memory:/\n0::/\n",
+        "proc/meminfo": "SwapTotal: 100 kB\n",
+        "sys/fs/cgroup/memory.max": "100\n",
+        "sys/fs/cgroup/memory/memory.stat": "hierarchical_memory_limit 200\nhierarchical_memsw_limit 300\n",
+    }
+    assert cgroup_limits(tmp_path, files) == [(100, None), (200, None), (300, "RssAnon")]
+    assert memory.limits(tmp_path)[0].field is None
