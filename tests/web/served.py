@@ -32,7 +32,7 @@ class _Pairs(aiohttp.BaseConnector):
         super().__init__()
         self._connect = connect
 
-    async def _create_connection(self, request, traces, timeout):
+    async def _create_connection(self, *request, **options):
         _, protocol = await asyncio.get_running_loop().create_connection(self._factory, sock=await self._connect())
         return protocol
 

@@ -1,6 +1,7 @@
 """The page's API when the node is slow, busy or distrusted, and the fields that its scripts rely on."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -34,14 +35,14 @@ async def as_user(served, user, *permissions):
 async def test_a_change_that_fails_says_whether_it_may_have_been_applied():
     """P25."""
 
-    def write(caller, command, call, done):
+    def write(outcome, caller, command, call, done):
         calls.append(call)
         if outcome is not None:
             done(outcome)
 
     async with port() as served:
         await as_user(served, "ana")
-        served.node.api.write, calls, unknown = write, [], "the change may have been applied"
+        calls, unknown = [], "the change may have been applied"
         for outcome, counted, status, text in (
             (None, protocol.OUTCOME_UNKNOWN, 503, f"{unknown}: no node answered in time"),
             (Refusal(protocol.OUTCOME_UNKNOWN, "why"), protocol.OUTCOME_UNKNOWN, 503, f"{unknown}: why"),
@@ -52,6 +53,7 @@ async def test_a_change_that_fails_says_whether_it_may_have_been_applied():
             (WriteResult(replies.TOO_MANY_KEYS, 1, 1, ()), protocol.OK, 400, "too many keys for one change"),
             (WriteResult(replies.VALUE_TOO_LARGE, 1, 1, ()), protocol.OK, 400, "the store refused the change"),
         ):
+            served.node.api.write = partial(write, outcome)
             began_s, answer = NOW.now_s, await served.post("/page/folder", id=b"a/", modified=None)
             assert (answer.status, answer.text[: len(text)], NOW.now_s - began_s < 8) == (status, text, True)
             assert served.node.counted() == {(protocol.WRITE, counted): 1}
