@@ -1,5 +1,6 @@
 """Every field of a range, a delete, a compare and a compaction, on each of the ways that serve it."""
 
+import asyncio
 from itertools import product
 from operator import eq, gt, lt, ne
 from unittest.mock import Mock
@@ -7,7 +8,9 @@ from unittest.mock import Mock
 import pytest
 
 from paxoskv.etcd import keys, messages as m, ranges
+from paxoskv.etcd.context import Context
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE, GRANT, PUT, RANGE, TXN
+from paxoskv.grpc.protobuf import decode
 from paxoskv.kv import rights
 from paxoskv.kv.history import Compacted
 from paxoskv.net import protocol
@@ -171,6 +174,35 @@ async def test_a_delete_whose_records_are_lost_says_that_it_was_applied(monkeypa
     monkeypatch.setattr(view, "select", Mock(side_effect=Compacted(3, 4)))
     assert (await node(DELETE_RANGE, b"a", b"z", True)).startswith("UNKNOWN paxoskv: the keys were deleted, but")
     assert (node.machine.keys, node.backlog.used_bytes) == (0, 0)
+
+
+@pytest.mark.parametrize("is_txn", [False, True])
+@on_virtual_time
+async def test_a_large_delete_waits_for_memory_before_it_deletes_and_returns_its_own_records(is_txn):
+    node, value = await ready(), bytes(900_000)
+    await node.put(b"a", b"b", b"c", b"d", value=value)
+    in_txn = TXN, [m.Compare(key=b"a")], [delete(b"d", prev_kv=True)], [delete(b"x"), delete(b"a", b"d", True)]
+    with await node.backlog.reserve(BUDGET_BYTES):
+        call = await node.begin(*in_txn if is_txn else (DELETE_RANGE, b"a", b"d", True))
+        assert node.machine.keys == 4
+    [response] = await call.news()
+    deleted = response.responses[1].response_delete_range if is_txn else response
+    assert [(one.key, one.value == value) for one in deleted.prev_kvs] == [(b"a", True), (b"b", True), (b"c", True)]
+    assert (deleted.deleted, deleted.header.revision, node.machine.keys) == (3, 6, 1)
+
+
+@on_virtual_time
+async def test_a_follower_catches_up_with_a_delete_before_it_reads_the_records():
+    node = await filled()
+    regain, context = node.lose_quorum(), Context(node.etcd._backend, await node.watch(b"k"), 0)
+    with ranges.Scan(context) as scan:
+        reading = asyncio.create_task(keys.read_deleted(scan, 7, [m.DeleteRangeRequest(b"b", prev_kv=True)]))
+        await idle()
+        await node(PUT, b"b", b"newest")
+        await node(DELETE_RANGE, b"b")
+        regain()
+        [parts] = await reading
+    assert [one.value for one in decode(m.DeleteRangeResponse, b"".join(parts)).prev_kvs] == [b"newest"]
 
 
 def test_a_delete_returns_exactly_the_keys_that_earlier_ones_have_left():

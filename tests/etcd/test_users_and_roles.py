@@ -50,7 +50,8 @@ async def test_authentication_is_switched_once_and_only_with_an_administrator_ca
 @on_virtual_time
 async def test_wrong_requests_get_the_errors_of_etcd_and_change_nothing():
     node = await secured()
-    await node(methods.USER_GRANT, "ana", "root")  # so that the store itself would let root go
+    await node(methods.USER_GRANT, "ana", "root")
+    node.log_in("ana")  # the store itself lets another administrator remove root
     changes, bad_password = node.machine.rights.changes, "INVALID_ARGUMENT paxoskv: a password has at most"
     for error, *call in (
         (INVALID, methods.USER_DELETE, "root"),
@@ -80,7 +81,7 @@ async def test_wrong_requests_get_the_errors_of_etcd_and_change_nothing():
 
 
 @on_virtual_time
-async def test_the_last_administrator_cannot_be_removed():
+async def test_an_administrator_cannot_remove_herself():
     node = await secured()
     await node.govern((rights.GIVE, "ana", rights.ADMIN))
     await node.write((commands.GOVERN, (rights.TAKE, "root", rights.ADMIN)), "ana")

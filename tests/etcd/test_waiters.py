@@ -5,7 +5,7 @@ import pytest
 from paxoskv.etcd import locks, messages as m, methods
 from paxoskv.kv import commands, operations as ops, rights
 from tests.etcd.direct import ready
-from tests.node.live import BUDGET_BYTES, idle
+from tests.node.live import BOTH, BUDGET_BYTES, idle
 from tests.virtual_time import on_virtual_time
 
 EXPIRED = "UNKNOWN mutex: session is expired"
@@ -61,6 +61,19 @@ async def test_a_lock_without_a_lease_gets_one_for_a_minute():
     node = await ready()
     [held] = (await node(methods.RANGE, (await node(methods.LOCK, b"job")).key)).kvs
     assert node.machine.lease(held.lease).ttl_ms == 60_000
+
+
+@on_virtual_time
+async def test_a_node_catches_up_before_it_denies_a_lock_without_a_lease():
+    node = await ready()
+    await node.enforce()
+    node.log_in("ana")
+    regain = node.lose_quorum()
+    allowed, denied = [await node.begin(methods.LOCK, name) for name in (b"b", b"c")]
+    await node.govern((rights.ALLOW, "team", b"b/", b"b0", BOTH), (rights.ALLOW, "team", b"c/", b"c0", rights.WRITE))
+    regain()
+    await idle()
+    assert (allowed.outcome, denied.outcome, node.machine.leases) == ("OK", "PERMISSION_DENIED permission denied", 1)
 
 
 @on_virtual_time

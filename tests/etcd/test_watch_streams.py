@@ -181,6 +181,30 @@ async def test_watches_of_one_large_revision_share_it_only_with_the_same_options
     assert (node.backlog.used_bytes, node.etcd._backend.encodings._revisions) == (0, {})
 
 
+@on_virtual_time
+async def test_large_responses_take_turns_and_count_at_their_real_size_until_their_last_fragment(monkeypatch):
+    async def send_parts(call, parts):
+        call.send(b"".join(parts))
+        call.is_writable = False
+
+    monkeypatch.setattr(Call, "send_parts", send_parts)
+    monkeypatch.setattr(outbox, "FRAGMENT_BYTES_MAX", 2 * len(LARGE) + 999)
+    monkeypatch.setattr("paxoskv.node.keys.watch_groups.MEASURED_EVENTS_MAX", 0)  # half of the budget is reserved
+    node = await ready()
+    await node.put(b"a", b"b", b"c", b"d", b"e", value=LARGE)
+    node.etcd._backend.encodings.turns = asyncio.Semaphore(1)
+    calls = [await node.watch(b"a", b"z", prev_kv=True, fragment=True) for _ in range(2)]
+    await node.write(ops.delete_range(b"a", b"z"))
+    for count in range(1, 7):
+        await idle()
+        assert sum(len(call.responses) for call in calls) == count
+        assert 5 * len(LARGE) < node.backlog.used_bytes < 5.1 * len(LARGE)
+        next(call for call in calls if not call.is_writable).make_room()
+    for call in calls:
+        assert [(len(one.events), one.fragment) for one in await call.news()] == [(2, True), (2, True), (1, False)]
+    assert node.backlog.used_bytes == 0
+
+
 @pytest.mark.parametrize(
     ("is_reading", "wanted", "outcome"),
     [(False, "", None), (False, "memory", "left"), (False, "turn", "left"), (True, "memory", "OK")],

@@ -1,11 +1,14 @@
 """What a caller may read, and how much one read takes (P56, P42)."""
 
+import asyncio
+
 import pytest
 
 from paxoskv.backlog import SMALL_BYTES
 from paxoskv.kv import operations as ops, rights
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.queries import PAGE_KEYS_MAX, Query
+from paxoskv.kv.queries import PAGE_KEYS_MAX, Query, Shape
+from paxoskv.kv.records import DEADLINE
 from paxoskv.net import protocol
 from paxoskv.node import browsing, view as views
 from paxoskv.node.answers import Caller, Refusal, Waiter
@@ -13,6 +16,7 @@ from paxoskv.node.browsing import Listing, Readable
 from paxoskv.node.client_port.bundles import Bundles
 from paxoskv.node.client_port.reads import ReadRequests
 from paxoskv.node.holders import Holders
+from paxoskv.node.reader import Reading
 from paxoskv.node.view import View
 from tests.node.access.harness import RightsHarness
 from tests.node.lab import Answers
@@ -130,6 +134,7 @@ async def test_a_view_counts_the_work_of_each_read():
         (PAGE_KEYS_MAX, lambda view: view.page(filtered)),
         (10, lambda view: view.select(ten)),
         (10, lambda view: view.select(filtered)),
+        (2 * PAGE_KEYS_MAX, lambda view: view.select(Query(b"k", b"l", modified=(10, 0), scan_max=3))),
         (10, lambda view: view.all_hold([(ops.VERSION, ops.EQUAL, b"k", b"l", 1)])),
         (views.PAST_KEYS, lambda view: view.record_at(b"k1", 11)),
         (10, lambda view: view.own_lease(lease, b"", 99, 999)),
@@ -173,6 +178,48 @@ async def test_a_page_at_a_forgotten_revision_names_that_revision_for_the_next_o
     await node.put(*[b"other"] * 20)
     assert node.machine.compacted_revision > revision
     assert (await node.ask(protocol.RANGE, protocol.STALE, b"a/", b"a0", 1, 0, revision))[:3:2] == (protocol.OK, 2)
+
+
+@on_virtual_time
+async def test_a_forgotten_revision_is_not_replaced_by_one_at_which_keys_were_overdue():
+    """They have expired without an event, so they would be missing (P29)."""
+    node = LiveNode(KvLimits(history_events_max=4))
+    revision = await node.put(b"a/1")
+    await node.put(*[b"other"] * 20)
+    node.machine.store.take_cutoffs([(node.machine.revision, DEADLINE + 1)])
+    assert (await node.ask(protocol.GET, protocol.STALE, b"a/1", revision))[0] == protocol.COMPACTED
+
+
+@on_virtual_time
+async def test_a_long_list_takes_its_memory_before_it_collects_keys_unless_it_is_denied():
+    """H5."""
+
+    async def select(user, query):
+        with Reading(node.api.reader, Caller("", user), Answers()) as reading:
+            return await reading.select(query, 1_000_000)
+
+    node = LiveNode()
+    await node.enforce()
+    with await node.backlog.reserve(BUDGET_BYTES):
+        queries = Query(b"", b""), Query(b"", b"", limit=9_000), Query(b"", b"", shape=Shape.COUNT)
+        reads = [asyncio.create_task(select("root", query)) for query in queries]
+        await idle()
+        assert [read.done() for read in reads] == [False, False, True]
+        assert list(node.backlog._waiting.values()) == [32 * 1_000_000, 32 * 20_000]
+        with pytest.raises(Refusal, match="no role of the user ana"):
+            await select("ana", queries[0])
+    await asyncio.gather(*reads)
+
+
+@on_virtual_time
+async def test_a_read_in_several_steps_does_not_rely_on_a_read_lease(monkeypatch):
+    """P24."""
+    node, modes = LiveNode(), []
+    monkeypatch.setattr(type(node.lab.engine.replica), "grants_leases", True)
+    node.api.reader.scan = lambda caller, mode, *rest: modes.append(mode)
+    for kind, *fields in ((protocol.LS, b"", b"", 0), (protocol.SIZES, b"", b"", 0), (protocol.HISTORY, b"k", 0, 0)):
+        await node.ask(kind, protocol.LEASE_READ, *fields)
+    assert modes == [protocol.LINEARIZABLE] * 3
 
 
 @on_virtual_time

@@ -13,8 +13,8 @@ from prometheus_client.parser import text_string_to_metric_families
 import paxoskv
 from paxoskv.histogram import Histogram
 from paxoskv.net import protocol
-from paxoskv.node.metrics import METRICS
-from paxoskv.web.metrics import PREFIX
+from paxoskv.node.metrics import HISTOGRAM, METRICS, Metric
+from paxoskv.web.metrics import PREFIX, expose
 from tests.cluster.wire import plain_client
 from tests.manual import read
 from tests.support import PortLease
@@ -117,3 +117,14 @@ def test_a_histogram_tells_what_came_since() -> None:
     assert (before.count, recent.count) == (7, 1)
     assert recent.percentile_ms(50) == pytest.approx(9, rel=0.01)
     assert times.since(times.counts).percentile_ms(50) == 0
+
+
+def test_a_histogram_is_exposed_in_seconds_with_cumulative_buckets() -> None:
+    times = Histogram()
+    for seconds in (0.0001, 0.003, 100):
+        times.record_s(seconds)
+    text, _ = expose({Metric("wait_seconds", HISTOGRAM, "Waits.", print, ("peer",)): {(2,): times}}, "")
+    [family] = (one for one in text_string_to_metric_families(text.decode()) if one.name == f"{PREFIX}wait_seconds")
+    values = {one.labels.get("le", one.name.rpartition("_")[2]): one.value for one in family.samples}
+    assert [values[name] for name in ("0.00025", "0.002", "0.004", "8.192", "+Inf", "count")] == [1, 1, 2, 2, 3, 3]
+    assert (values["sum"], family.samples[0].labels["peer"]) == (pytest.approx(100, rel=0.05), "2")

@@ -2,16 +2,19 @@
 
 import asyncio
 from functools import partial
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from paxoskv.kv import commands, operations as ops, replies, rights
+from paxoskv.client.admin.survey import Survey
+from paxoskv.kv import commands, job_runs, operations as ops, replies, rights
 from paxoskv.net import passwords, protocol
 from paxoskv.node.answers import Refusal
 from paxoskv.node.api import SECRET_CHARS_MAX, WriteResult
 from paxoskv.web import edits, history, holders, page, read_requests
 from paxoskv.web.entries import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SHOWN, to_id
 from paxoskv.web.logins import LEASE_MS
+from tests.client.admin.rows import answering
 from tests.node.live import BOTH, BUDGET_BYTES, idle
 from tests.virtual_time import NOW, on_virtual_time
 from tests.web.served import port
@@ -144,6 +147,34 @@ async def test_a_login_is_checked_again_after_its_lease_and_ends_only_with_a_req
         refused = await served.post("/page/login", user="ana", password="secret")
         assert (refused.status, "Set-Cookie" in refused.headers) == (403, False)
         assert "Max-Age=0" in (await served.get("/page/who")).headers["Set-Cookie"]
+
+
+@on_virtual_time
+async def test_a_cookie_names_the_slot_of_its_lease_so_that_a_node_that_lags_accepts_it():
+    async with port() as served:
+        await served.node.govern((rights.SET_USER, "ana", passwords.make_verifier("secret"), b"s"))
+        answer = await served.post("/page/login", user="ana", password="secret")
+        [cookie], machine = served.http.cookie_jar, served.node.machine
+        login = served.site.view.logins.check(cookie.value)
+        assert (login.slot, machine.lease(login.lease).ttl_ms) == (machine.applied_slot, LEASE_MS)
+        assert answer.json["ends_s"] == login.end_s
+
+
+@on_virtual_time
+async def test_the_page_learns_whether_there_are_users_and_whether_permissions_count():
+    async with port() as served:
+        served.site.view.members.survey = AsyncMock(
+            return_value=Survey((answering(1, keys=0, revision=1, leader_for_s=1),))
+        )
+        served.node.api.metrics = Mock(recent=Mock(charts=list))
+        for change, expected in (
+            (served.node.govern, (False, False)),
+            (partial(served.node.govern, (rights.SET_USER, "root", b"", b"s")), (True, False)),
+            (served.node.enforce, (True, True)),
+        ):
+            await change()
+            for told in [(await served.get(f"/page/{name}")).json for name in ("overview", "who")]:
+                assert (told["has_users"], told["is_enforced"]) == expected
 
 
 @on_virtual_time
@@ -300,3 +331,20 @@ async def test_a_line_shows_a_bounded_number_of_holders_and_none_of_its_waiters(
         first, second = (await served.get("/page/locks")).json["locks"]
         assert [(one["text"], one["modified"]) for one in first["holders"]] == [("a/.lock/1", 4)]
         assert (len(second["holders"]), second["holding"]) == (2, 3)
+
+
+@on_virtual_time
+async def test_each_time_on_the_page_is_that_of_its_own_event(monkeypatch):
+    monkeypatch.setattr("paxoskv.node.view.View.time_s", lambda view, revision, now_s: 10 * revision)
+    run = b'{"started_s":7,"duration_s":8,"host":"h","pid":9,"error":"","schedule":"","due_s":6}'
+    async with port() as served:
+        await served.node.put(b"k", b"n/.lock/1", b"n/.lock/2", b"k")
+        await served.node.write(ops.delete(b"n/.lock/1"))
+        await served.node.put(b"job" + job_runs.LAST, value=run)
+        key, past = [(await served.get("/page/key", id=b"k", revision=at)).json for at in (0, 4)]
+        assert (key["created_s"], key["modified_s"], past["modified_s"]) == (20, 50, 20)
+        assert [one["time_s"] for one in (await served.get("/page/history", id=b"k")).json["changes"]] == [50, 20]
+        locks, later = [(await served.get("/page/locks", after=after)).json for after in (b"", b"a")]
+        [holder], [job] = locks["locks"][0]["holders"], locks["jobs"]
+        assert (holder["came_s"], holder["since_s"], job["started_s"], job["duration_s"]) == (40, 60, 7, 8)
+        assert later["jobs"] == [], "only the first page has them"

@@ -66,6 +66,26 @@ async def test_a_connection_reads_nothing_more_until_its_server_is_ready(sent, w
     assert [transport.resume_reading.called, bool(connection.chosen)] == [end == "ready"] * 2
 
 
+@on_virtual_time
+async def test_a_connection_that_no_server_takes_is_closed():
+    connection = Connection()
+    connection.protocol = None
+    connection.switch.data_received(PREFACE)
+    assert (connection.transport.abort.called, connection.transport.set_protocol.called) == (True, False)
+
+
+@on_virtual_time
+async def test_a_port_takes_no_connection_without_spare_files_and_closes_its_silent_ones_at_the_end(monkeypatch):
+    credentials, transports = Mock(), {True: Mock(), False: Mock()}
+    async with server.serving(None, None, credentials):
+        *_, accept, _ = credentials.serve.call_args.args
+        for has_files, transport in transports.items():
+            monkeypatch.setattr(server, "has_files_left", lambda has_files=has_files: has_files)
+            accept().connection_made(transport)
+            assert transport.abort.called != has_files
+    assert (transports[True].abort.called, credentials.serve().close.called) == (True, True)
+
+
 @pytest.fixture
 def config(tmp_path):
     cluster = {1: "peer.example:1"}

@@ -1,6 +1,7 @@
 """Bundles on the client port: they are used only after both sides announced them, and every limit holds in them."""
 
 import asyncio
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -10,6 +11,7 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.net.stream import BUNDLED_BYTES
 from paxoskv.node.answers import Caller
+from paxoskv.node.client_port.bundles import Puts
 from paxoskv.node.client_port.clients import ClientStream
 from tests.cluster.wire import plain_client, wire
 from tests.node.client_port.ports import REQUESTS_MAX, fill, port as port
@@ -176,3 +178,14 @@ async def test_puts_with_a_ttl_in_a_bundle_wait_until_all_members_know_them(port
     answers = await answers_to(client, plain, (protocol.WRITE, 2, commands.put_expiring(1, 2, 0, b"brief", b"", 9_000)))
     assert [answer[1] for answer in answers] == [protocol.OK, protocol.OK if is_understood else protocol.BAD_REQUEST]
     assert port.lab.engine.machine.features == ({operations.EXPIRING} if is_understood else set())
+
+
+def test_no_reply_to_a_put_of_a_bundle_waits_for_a_later_slot():
+    puts = Puts(connection := Mock(), 3, [])
+    puts.answer(1, protocol.OK)
+    for _ in range(2):
+        puts.flush()
+    puts.answer(2, protocol.OVERLOADED)
+    puts.answer(3, protocol.OK)
+    first, last = (call.answer_all(protocol.WRITE, [(number, protocol.OK)]) for number in (1, 3))
+    assert connection.mock_calls == [first, call.flush(), call.flush(), call.answer(2, protocol.OVERLOADED), last]
