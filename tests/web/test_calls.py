@@ -10,7 +10,6 @@ from paxoskv.backlog import Backlog
 from paxoskv.grpc.protobuf import Parts
 from paxoskv.web import calls, websocket
 from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
-from tests.test_backlog import Transport
 
 
 @pytest.fixture
@@ -20,7 +19,8 @@ def backlog():
 
 @pytest.fixture
 def call(backlog):
-    request = SimpleNamespace(transport=Transport(backlog), headers={}, get_extra_info=lambda name: None)
+    backlog.add(transport := Mock(is_closing=lambda: False, get_write_buffer_size=lambda: 0))
+    request = SimpleNamespace(transport=transport, headers={}, get_extra_info=lambda name: None)
     return HttpCall(request, "/path", SimpleNamespace(backlog=backlog, budget=AsyncMock()), is_json=True)
 
 

@@ -88,7 +88,7 @@ async def test_a_change_needs_all_its_fields_and_touches_only_its_own_keys():
 
 
 @on_virtual_time
-async def test_nobody_changes_anything_without_a_login_even_while_permissions_are_off():
+async def test_a_change_needs_a_login_even_while_permissions_are_off():
     async with port() as served:
         for path, sent in (("key", {"value": "v"}), ("folder", {})):
             assert (await served.post(f"/page/{path}", id=b"k", modified=None, **sent)).status == 401

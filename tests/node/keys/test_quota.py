@@ -309,6 +309,8 @@ def test_the_quota_of_a_learner_does_not_apply_and_the_status_names_the_one_that
 def test_the_log_tells_each_level_of_the_quota_once_and_not_too_often(leader, caplog):
     def logged_after(seconds, size_bytes):
         leader.run(leader.next(ops.put(b"k", bytes(size_bytes))))
+        leader.run(leader.next((commands.COMPACT, leader.machine.revision)))
+        leader.machine.free_memory(leader.machine.revision + 1)
         caplog.clear()
         leader.lab.now_s += seconds
         leader.proposals.quota.check()
@@ -320,7 +322,6 @@ def test_the_log_tells_each_level_of_the_quota_once_and_not_too_often(leader, ca
     assert logged_after(LOG_S / 2, 900_000) == []
     assert logged_after(LOG_S / 2, 900_000) == [("ERROR", "the store is full")]
     assert logged_after(LOG_S, 900_000) == []
-    leader.run(leader.next(ops.put(b"k", b"")))  # the history keeps its latest change, whatever its size
     assert logged_after(0, 0) == [("INFO", "the store has room again")]
 
 
