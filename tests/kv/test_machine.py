@@ -169,7 +169,7 @@ def test_log_time_is_the_sum_of_what_the_batches_carry() -> None:
 
 @pytest.mark.parametrize("slot", [0, 1, 3, 7])
 def test_slots_are_applied_in_order(slot: int) -> None:
-    """An invariant of the runtime: a slot skipped or repeated stops the node."""
+    """A slot that is skipped or repeated stops the node (P10)."""
     d = Driver()
     with pytest.raises(AssertionError, match=f"slot {slot} after 1"):
         d.machine.apply(slot, b"")
