@@ -43,7 +43,7 @@ def test_a_leader_that_sleeps_past_the_deadline_of_a_key_is_seen(monkeypatch):
 
 def test_a_leader_that_sleeps_past_the_deadline_of_a_lease_is_seen(monkeypatch):
     monkeypatch.setattr(Leases, "next_expiry_ms", None)
-    monkeypatch.setattr(client, "draw", lambda desk, reads: grant)
+    monkeypatch.setattr(client, "draw", lambda *_: grant)
     violation = run_plan(QUIET).violation
     assert violation.startswith("I13: lease ")
     assert "idle leader" in violation

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
 from collections.abc import AsyncIterator
@@ -11,6 +12,7 @@ import pytest
 
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.net.frames import frame
+from paxoskv.proof.testbed.links import process
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, Disturbance
 from paxoskv.proof.testbed.links.network import Addresses, Network
 from tests.support import can_bind, eventually, stop_listening
@@ -90,7 +92,7 @@ async def test_a_cancelled_order_does_not_shift_the_answers(network: Network) ->
     assert set(await network.counts()) == {"1>2", "2>1", "c>1", "1>c", "c>2", "2>c"}
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs handles of processes (Linux)")
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs /proc (Linux)")
 async def test_guarded_processes_die_with_the_owner(network: Network) -> None:
     """If the owner is killed nobody else would end its nodes."""
     orphan = await asyncio.create_subprocess_exec(sys.executable, "-c", "import time; time.sleep(600)")
@@ -112,3 +114,15 @@ async def test_held_ports_are_nobody_elses_and_come_back() -> None:
         await server.wait_closed()
     ports.release()
     assert can_bind(port)
+
+
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs /proc (Linux)")
+async def test_a_later_process_with_the_pid_of_a_guarded_one_is_spared(monkeypatch) -> None:
+    proxies, killed = process.Proxies(seed=1), []
+    await proxies.obey({"guard": os.getpid()})
+    monkeypatch.setattr(os, "kill", lambda pid, _: killed.append(pid))
+    proxies.clean_up()
+    assert killed == [os.getpid()]
+    monkeypatch.setattr(process, "_start_of", lambda _: "later")
+    proxies.clean_up()
+    assert killed == [os.getpid()]

@@ -14,11 +14,11 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import select
 import shutil
 import signal
 import sys
 from contextlib import suppress
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -26,6 +26,8 @@ from paxoskv.proof.testbed.links.disturbance import CLIENTS, HEALTHY, Direction,
 from paxoskv.proof.testbed.links.link import Link
 
 LINE_BYTES_MAX = 1 << 20
+_START_FIELD = 19
+"""The place of `starttime` in /proc/PID/stat, among the fields after the name."""
 
 
 class Proxies:
@@ -33,7 +35,7 @@ class Proxies:
 
     def __init__(self, seed: int) -> None:
         self._directions: dict[str, Direction] = {}
-        self._guarded: list[int] = []
+        self._guarded: dict[int, str] = {}  # the start of each process, by pid
         self._swept: list[str] = []
         self._seed = seed
         self._links: list[Link] = []
@@ -46,17 +48,17 @@ class Proxies:
         if order.get("heal"):
             await self._set(dict.fromkeys(self._directions, HEALTHY))
         await self._set({name: Disturbance(**wish) for name, wish in order.get("set", {}).items()})
-        if "guard" in order:
-            self._guard(order["guard"])
+        if "guard" in order and (start := _start_of(order["guard"])):
+            self._guarded[order["guard"]] = start
         self._swept += order.get("sweep", [])
         return {"counts": {name: direction.counts for name, direction in self._directions.items()}}
 
     def clean_up(self) -> None:
-        """Kill and remove what the owner has left behind. A pidfd names a process even after its number is reused."""
-        if sys.platform == "linux":
-            for handle in self._guarded:
+        """Kill and remove what the owner has left behind."""
+        for pid, start in self._guarded.items():
+            if _start_of(pid) == start:
                 with suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(handle, signal.SIGKILL)
+                    os.kill(pid, signal.SIGKILL)
         for directory in self._swept:
             shutil.rmtree(directory, ignore_errors=True)  # the owner may be at it as well
 
@@ -67,17 +69,6 @@ class Proxies:
             if link.forward.name in wishes or link.backward.name in wishes:
                 await link.apply()
 
-    def _guard(self, pid: int) -> None:
-        """Open a pidfd for a process, and close those of processes that have exited."""
-        if not hasattr(os, "pidfd_open"):  # only Linux has it
-            return
-        ended = {handle for handle in self._guarded if select.select([handle], [], [], 0)[0]}
-        for handle in ended:
-            os.close(handle)
-        self._guarded = [handle for handle in self._guarded if handle not in ended]
-        with suppress(ProcessLookupError):
-            self._guarded.append(os.pidfd_open(pid))
-
     def _link(self, dialler: str, target: str, port: int, target_port: int, is_raw: bool) -> Link:
         return Link(port, target_port, self._direction(dialler, target), self._direction(target, dialler), is_raw)
 
@@ -86,6 +77,17 @@ class Proxies:
         if name not in self._directions:
             self._directions[name] = Direction(name, Random(f"{self._seed} {name}"), CLIENTS in (whence, whither))
         return self._directions[name]
+
+
+def _start_of(pid: int) -> str | None:
+    """Return when a process began, which tells it from a later one with its pid. None if it is gone, or not on Linux.
+
+    A pidfd would serve too, but the Python of conda-forge has none.
+    """
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[_START_FIELD]
+    except (FileNotFoundError, ProcessLookupError):
+        return None
 
 
 async def _main() -> None:
