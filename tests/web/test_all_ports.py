@@ -333,10 +333,11 @@ async def test_watchers_that_do_not_read_share_one_budget(small_budget, config, 
     """H5. All but the one with the largest backlog are disconnected."""
     writer = ClientPort()
     await writer.connect(stack, config.listen_client)
-    for _ in range(6):  # more than the kernel takes
-        await writer.put(b"k", bytes(1_400_000))
+    keys = {b"k%d" % number: kind for number, kind in enumerate(kinds)}  # watchers of one key would share their events
+    for key in [*keys] * 5:  # more than the kernel takes
+        await writer.put(key, bytes(1_400_000))
     monkeypatch.setattr(backlog, "STALLED_CHECKS", 2)
-    watchers = [await opened(stack, getattr(config, kind.setting), kind.watch_request(b"k")) for kind in kinds]
+    watchers = [await opened(stack, getattr(config, one.setting), one.watch_request(key)) for key, one in keys.items()]
     await eventually(
         lambda: caplog.messages.count("client disconnected: too many answers wait to be read") >= len(watchers) - 1, 30
     )
