@@ -24,10 +24,16 @@ WORKERS ?=
 JOBS := $(or $(WORKERS),2)
 # Work stealing keeps a file's tests together, so that they share their cluster, and leaves no process idle at the end.
 PYTEST := $(BIN)/python -m pytest -n $(or $(WORKERS),4) --dist worksteal
-# `make test` runs these folders and files, except for the files that try thousands of random or damaged inputs.
-CORE := tests/paper tests/paxos $(wildcard tests/kv/test_*.py tests/storage/test_*.py) tests/client tests/sync \
-	tests/proof/simulator/test_short_run.py tests/cluster/test_kills.py
-CORE := $(filter-out %/test_against_model.py %/test_determinism.py %/test_snapshot.py %/test_flips.py,$(CORE))
+# `make test` runs these folders and files, except for those that try thousands of inputs or start many processes.
+CORE := tests/paper tests/paxos tests/client tests/sync tests/proof/simulator/test_short_run.py tests/cluster/test_kills.py \
+	$(wildcard tests/kv/test_*.py tests/storage/test_*.py tests/node/test_*.py tests/etcd/test_*.py tests/cli/data/test_*.py) \
+	$(addprefix tests/node/,access client_port keys members peers replication) \
+	$(addprefix tests/web/,test_permissions.py test_read_requests.py test_server.py test_users.py) \
+	$(addprefix tests/cli/,admin diagnose security test_usage.py) \
+	$(addprefix tests/embedded/,test_founding.py test_options.py test_serve.py)
+SLOW := kv/test_against_model kv/test_determinism kv/test_snapshot storage/test_damage storage/test_flips \
+	etcd/test_cluster etcd/test_large_reads cli/data/test_jobs cli/data/test_locks
+CORE := $(filter-out $(SLOW:%=tests/%.py),$(CORE))
 # Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
@@ -44,7 +50,7 @@ setup: $(INSTALLED)  ## create .venv with paxoskv and the tools for development
 run: $(RUNNABLE)  ## install what a node needs, and run 3 nodes in the foreground, data in ./.paxoskv; Ctrl-C stops them
 	@exec $(BIN)/paxoskv cluster up --dir .paxoskv $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
-test: $(INSTALLED)  ## the core tests: Paxos, state machine, storage, clients, a simulation, killed nodes; 2 minutes
+test: $(INSTALLED)  ## the core tests: Paxos, storage, the node and its ports, clients, commands, killed nodes; 2 to 3 minutes
 	@exec $(PYTEST) $(CORE)
 
 test-rest: $(INSTALLED)  ## the tests that `make test` leaves out
@@ -84,7 +90,7 @@ network: $(INSTALLED)  ## try a deployment with TLS and users in network namespa
 	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh
 
 prove: $(INSTALLED)  ## the long forms of all proofs, hours: simulations, real clusters with faults, exhaustive runs, mutants, fuzzing
-	PAXOSKV_LONG_TESTS=1 $(BIN)/python -m pytest -n $(JOBS) -m long
+	PAXOSKV_LONG_TESTS=1 $(BIN)/python -m pytest -n $(JOBS)
 	$(BIN)/paxoskv simulate --seeds $(PROVE_SEEDS)
 	for nodes in 3 5; do $(BIN)/paxoskv verify --nodes $$nodes --seconds $(PROVE_SECONDS); done
 	$(BIN)/paxoskv verify --recipes --seconds $(PROVE_SECONDS)
