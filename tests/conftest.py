@@ -17,13 +17,12 @@ from hypothesis import HealthCheck, settings
 
 from paxoskv.garbage import collect_seldom
 from tests.loops import close_late_connections, close_patiently
-from tests.support import POLL_S, RESERVED_PORTS, PortLease, processes_with
+from tests.support import POLL_S, RESERVED_PORTS, RUNS_LONG_TESTS, PortLease, processes_with
 
 SESSION_VARIABLE = "PYTEST_SESSION_MARK"
 """Inherited by every process that a test starts, also by those that detach; so the leftovers can be found."""
 GRACE_S = 2.0
 """A process that was killed takes a moment to vanish."""
-RUNS_LONG_TESTS = os.environ.get("PAXOSKV_LONG_TESTS") == "1"
 
 # On a machine that is busy with other things nothing is too slow: how fast an example is made or run says nothing.
 # `make test` tries the same examples each time. Long runs look for new ones.

@@ -17,6 +17,7 @@ from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.proof.simulator.model import Model
 from tests.kv.logs import LIMITS, command, governed_log, key, random_log, recipe_command
 from tests.kv.snapshots import reloaded
+from tests.support import seeds
 
 SEEDS = 20
 
@@ -55,7 +56,7 @@ def assert_same_past(machine: Machine, model: Model) -> None:
             next(machine.events(oldest, model.revision))
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", seeds(SEEDS))
 def test_every_reply_and_every_state_agree(seed: int) -> None:
     """Slot by slot; the past is compared now and then, and at the end."""
     limits = replace(LIMITS, history_events_max=48) if seed % 2 else LIMITS
@@ -67,7 +68,7 @@ def test_every_reply_and_every_state_agree(seed: int) -> None:
             assert_same_past(machine, model)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS // 2))
+@pytest.mark.parametrize("seed", seeds(SEEDS // 2))
 def test_users_get_the_same_from_both(seed: int) -> None:
     """Every reply, also of a machine that went on from a snapshot in the middle."""
     limits = replace(LIMITS, session_idle_ms=400)
@@ -81,7 +82,7 @@ def test_users_get_the_same_from_both(seed: int) -> None:
         assert machine.digest() == straight.digest(), f"slot {slot}"
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", seeds(SEEDS))
 def test_both_agree_while_expired_keys_wait_to_be_removed(seed: int) -> None:
     """Many keys expire at once, and one is removed in each slot. Strict expiry begins in slot 20."""
     limits = replace(LIMITS, expiry_keys_max=1, session_idle_ms=10_000, history_events_max=160)
@@ -138,6 +139,7 @@ def test_both_agree_on_the_locks_of_users(seed):
         assert machine.apply(slot, value) == model.apply(slot, value), f"slot {slot}"
 
 
+@pytest.mark.long
 def test_the_random_logs_reach_every_reply() -> None:
     """Otherwise the comparison above shows less than it says."""
     elsewhere = ("BARE_ITEMS", "MEMBERS_CHANGED")  # the first is no code, the second one has `test_members`

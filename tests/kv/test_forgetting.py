@@ -18,6 +18,7 @@ from paxoskv.proof.simulator.model import Model
 from paxoskv.proof.simulator.model_history import EVERYTHING, Interval
 from tests.kv.driver import Driver, restored
 from tests.kv.logs import LIMITS, key, random_log
+from tests.support import seeds
 
 NO_WATCH = 1 << 60
 LONG_SESSIONS = KvLimits(session_idle_ms=10 * RETENTION_MS)
@@ -49,7 +50,7 @@ def trim(kv, needed=NO_WATCH):
 # Keys that did not change
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(12))
 def test_the_gaps_between_changes_agree_with_the_model(seed, monkeypatch):
     """Through deletes, expiry, large revisions, compactions and restarts. The reads of the past agree as well."""
     monkeypatch.setattr(gaps, "STEP_KEYS_MAX", 2)
@@ -82,7 +83,7 @@ def test_the_gaps_between_changes_agree_with_the_model(seed, monkeypatch):
     assert oldest
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_the_record_of_deletions_is_bounded_and_omits_none(seed, monkeypatch):
     monkeypatch.setattr(deletions, "SPANS_MAX", 8)
     monkeypatch.setattr(deletions, "KEY_BYTES_MAX", 3)

@@ -13,6 +13,7 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.quota import GROUP_BYTES, Usage
 from tests.kv.driver import Driver
 from tests.kv.logs import random_log
+from tests.support import seeds
 
 COUNT = 1000
 FOREVER_MS = 10**8
@@ -73,7 +74,7 @@ def test_tables_give_back_the_room_of_deleted_keys_and_leases(monkeypatch):
     assert (machine.keys, machine.lease(1).keys, machine.digest()) == (1, 1, digest)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(8))
 def test_no_slot_adds_more_than_its_estimate_and_a_loaded_state_counts_the_same(seed):
     machine = Machine(KvLimits())
 

@@ -13,6 +13,7 @@ from paxoskv.kv.snapshot import END, HEAD, RECORDS, BadSnapshot, Verification
 from tests.kv.driver import Driver
 from tests.kv.logs import LIMITS, governed_log, random_log
 from tests.kv.snapshots import history, look, normal, restored
+from tests.support import seeds
 
 
 @pytest.fixture(autouse=True)
@@ -20,7 +21,7 @@ def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot, "PIECE_ITEMS", 2)
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", seeds(24))
 def test_a_machine_that_was_restored_answers_like_the_original(seed: int) -> None:
     """Taken in the middle of any life, while that goes on, and used for the rest of it."""
     log, random = random_log(seed), Random(seed)
@@ -40,7 +41,7 @@ def test_a_machine_that_was_restored_answers_like_the_original(seed: int) -> Non
     assert look(other) == look(original)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", seeds(10))
 def test_a_machine_knows_how_large_its_records_are(seed: int) -> None:
     """Whatever was written, deleted or loaded: the node looks at it before it writes a snapshot (P9)."""
     machine = Machine(LIMITS)
@@ -128,7 +129,7 @@ def test_an_incomplete_or_damaged_snapshot_is_refused(spoil: object, complaint: 
         restored(spoil(pieces_of_two_keys()), KvLimits())
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", seeds(40))
 def test_damaged_pieces_raise_nothing_else(seed: int) -> None:
     """H1: whoever loads them falls back to an older state, or asks another peer. Checksums belong to the files."""
     random, pieces = Random(seed), pieces_of_two_keys()

@@ -15,6 +15,7 @@ from paxoskv.proof.simulator import CATALOGUE, draw, run_plan, swarm
 from paxoskv.proof.simulator.plan import FaultEvent
 from paxoskv.proof.simulator.read_leases import BEYOND_BOUNDS, LeaseWatch, with_leases
 from paxoskv.proof.simulator.run import Result
+from tests.support import seeds
 
 SEEDS = range(1, 201)
 
@@ -40,7 +41,7 @@ def first_failure(kinds: tuple[str, ...]) -> Result:
     raise AssertionError(f"not seen in {len(SEEDS)} seeds")
 
 
-@pytest.mark.parametrize("seed", range(1, 9))
+@pytest.mark.parametrize("seed", seeds(8, first=4))
 def test_within_the_bound_every_read_is_linearizable(seed: int) -> None:
     result = run_plan(with_leases(draw(seed), Random(seed)))
     assert result.passed, result.violation

@@ -31,7 +31,11 @@ def test_a_share_of_all_seeds_has_each_kind_of_changes() -> None:
 @pytest.mark.parametrize(
     ("kind", "marks"),
     [
-        (MEMBERS, {"members changed", "leads on among others", "promises of other members awaited"}),
+        pytest.param(
+            MEMBERS,
+            {"members changed", "leads on among others", "promises of other members awaited"},
+            marks=pytest.mark.long,
+        ),
         (
             RIVALS,
             {
@@ -45,7 +49,7 @@ def test_a_share_of_all_seeds_has_each_kind_of_changes() -> None:
             {"voter rejoined", "learner rejoined", "late disk keeps its member", "obsolete directory rejoined"},
             marks=pytest.mark.long,
         ),
-        (
+        pytest.param(
             REPLACEMENT,
             {
                 "members changed",
@@ -53,6 +57,7 @@ def test_a_share_of_all_seeds_has_each_kind_of_changes() -> None:
                 "member with a lost disk replaced",
                 "member replaced at its own address",
             },
+            marks=pytest.mark.long,
         ),
     ],
 )

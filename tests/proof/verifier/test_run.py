@@ -19,6 +19,7 @@ from paxoskv import PutResult, connect
 from paxoskv.cli.app import run as run_command
 from paxoskv.cli.proof import verify
 from paxoskv.proof.checker import judge, read_history
+from paxoskv.proof.verifier import watch_recorder
 from paxoskv.proof.verifier.faults import FAULTS
 from paxoskv.proof.verifier.run import CannotRun, Options, Run
 from tests.support import processes_with, wait_for
@@ -87,6 +88,7 @@ class Liar:
 def test_a_cluster_that_lies_fails_the_run_and_everything_is_kept(call, tmp_path, monkeypatch):
     """Puts are acknowledged and not written. A verdict is worthless unless the judge sees that."""
     monkeypatch.setattr(verify, "Run", partial(Run, make_client=Liar))
+    monkeypatch.setattr(watch_recorder, "SETTLE_TIMEOUT_S", 1.0)  # the events of those puts never come
     directory = tmp_path / "kept"
     code, out, _ = call(
         "--seconds", "3", "--clients", "4", "--faults", "delay", "--seed", str(SEED), "--dir", str(directory)
