@@ -31,6 +31,18 @@ def test_a_checkout_that_is_installed_nowhere_runs_itself(monkeypatch: pytest.Mo
     assert "-P" not in module_command("paxoskv")
 
 
+@pytest.mark.parametrize("places", [("venv", "base"), ("base",)])
+def test_a_server_that_embeds_python_starts_that_of_its_virtual_environment(tmp_path, monkeypatch, places):
+    name = f"bin/python{sys.version_info.major}.{sys.version_info.minor}"
+    for place in places:
+        (tmp_path / place / "bin").mkdir(parents=True)
+        (tmp_path / place / name).symlink_to(sys.executable)
+    monkeypatch.setattr(sys, "executable", "/usr/bin/uwsgi")
+    monkeypatch.setattr(sys, "exec_prefix", str(tmp_path / "venv"))
+    monkeypatch.setattr(sys, "base_exec_prefix", str(tmp_path / "base"))
+    assert module_command("paxoskv")[0] == str(tmp_path / places[0] / name)
+
+
 def started_unsafely(path: Path) -> list[str]:
     """Return where a module of ours starts this interpreter so that it looks into the current folder."""
     found = []

@@ -146,6 +146,20 @@ async def test_work_that_fails_or_is_cancelled_stops_no_other():
     assert not budget._waiting
 
 
+async def test_cancelled_work_takes_no_further_step():
+    taken = []
+
+    def work(name):
+        yield taken.append(name)
+
+    budget = Scheduler(asyncio.get_running_loop(), time.monotonic).scans
+    cancelled = asyncio.create_task(budget.run(work("cancelled")))
+    await asyncio.sleep(0)
+    cancelled.cancel()
+    await asyncio.wait_for(budget.run(work("other")), 10)
+    assert taken == ["other"]
+
+
 async def test_a_share_reserves_nothing_while_the_whole_is_used_up(lab):
     lab.scheduler.spend(TURN_S)
     reserving = asyncio.create_task(lab.scheduler.scans.reserve(SLICE_S))

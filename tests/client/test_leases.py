@@ -498,7 +498,8 @@ async def test_a_key_changes_its_lease_and_keeps_its_value(node: FakeNode) -> No
         assert not (await app.attach("k", first)).written, "there is no such key"
         await app.put("k", "v")
         assert (await app.attach("k", first)).written
-        assert (await app.attach("k", first)).revision == 2, "nothing was left to change"
+        again = await app.attach("k", first)
+        assert (again.written, again.revision) == (True, 2), "nothing was left to change"
         await app.attach("k", second)
         await kv.revoke(first)
         assert (await app.get("k")).value == b"v"

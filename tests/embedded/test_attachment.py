@@ -111,7 +111,10 @@ def restarts(caplog):
     return [record.args[1:] for record in caplog.records if "starts again" in record.msg]
 
 
-def test_a_node_starts_again_where_its_client_dials(application, caplog):
+@pytest.mark.parametrize("given", [{}, {"listen_client": "own:9", "advertise_client": "own:9"}])
+def test_a_node_starts_again_where_its_client_dials(application, caplog, given):
+    """The first node may have had the settings of another worker."""
+    application.options.given.update(given)
     worker, node = application.running()
     for port in (2, 3):
         node.end(-9)

@@ -191,6 +191,14 @@ def test_the_socket_of_a_directory_can_be_bound_however_long_its_path(tmp_path: 
     assert path == str(directory / SOCKET_NAME) or not Path(path).parent.exists()
 
 
+def test_the_socket_can_be_bound_if_the_folder_for_temporary_files_has_a_long_path_too(tmp_path, monkeypatch):
+    (directory := tmp_path / ("d" * 120)).mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(directory))
+    with socket_path(directory) as path, socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(path)
+    assert (directory / SOCKET_NAME).is_socket()
+
+
 @pytest.fixture
 def machine(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     """A machine whose clock only a sleep advances. Every name is a loopback address, unless it is `foreign`."""

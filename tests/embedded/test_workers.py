@@ -191,6 +191,12 @@ def test_the_node_removes_only_its_own_socket(node, tmp_path, is_replaced):
     assert file.exists() == is_replaced
 
 
+def test_the_node_can_stop_after_its_socket_was_deleted(node, tmp_path):
+    (tmp_path / SOCKET_NAME).unlink()
+    node.workers.remove_socket()
+    assert not (tmp_path / SOCKET_NAME).exists()
+
+
 @pytest.mark.parametrize("error", [None, KeyError])
 def test_the_thread_stops_the_node_and_ends_one_that_hangs(node, tmp_path, monkeypatch, caplog, error):
     node.first.shutdown(socket.SHUT_WR)

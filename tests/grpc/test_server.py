@@ -154,6 +154,18 @@ async def test_held_work_runs_when_its_stream_has_room_and_never_after_a_reset(s
     assert (ran, server.cancelled) == ([second], server.calls[:1])
 
 
+async def test_a_message_does_not_overtake_a_queued_one_when_the_socket_has_room_again(server):
+    peer = Peer(server)
+    stream = peer.open(b"/t/unread")
+    await peer.exchange()
+    peer.connection.pause_writing()
+    server.calls[0].send(b"first")
+    peer.connection.resume_writing()
+    server.calls[0].send(b"second")
+    await peer.exchange()
+    assert peer.data[stream] == framed(b"first") + framed(b"second")
+
+
 @pytest.mark.parametrize("path", [b"/t/echo", b"/t/stream"])
 @pytest.mark.parametrize(("data", "status"), [(b"\1\0\0\0\0", 12), (b"\0\0\x20\0\1", 8), (b"\0\0\0\0\2a", 13)])
 async def test_a_compressed_oversized_or_truncated_request_fails_only_its_call(server, path, data, status):

@@ -85,6 +85,17 @@ async def test_each_method_of_a_view_checks_the_permission_by_itself():
     assert not node.machine.store.history.holds
 
 
+@pytest.mark.parametrize("forbidden", range(3))
+@on_virtual_time
+async def test_a_list_of_leases_is_denied_wherever_the_lease_with_a_forbidden_key_is(forbidden):
+    node = LiveNode()
+    for at in range(3):
+        await node.put(b"b/k" if at == forbidden else b"a/%d" % at, lease=await node.grant())
+    await node.enforce()
+    with pytest.raises(Refusal, match="no role of the user ana"):
+        list(node.view("ana").lease_ids(0))
+
+
 @on_virtual_time
 async def test_the_keys_of_a_lease_are_shown_only_while_its_owner_may_still_write_them(monkeypatch):
     monkeypatch.setattr(views, "PAGE_KEYS_MAX", 2)

@@ -129,3 +129,26 @@ def test_a_row_that_a_trim_left_behind_still_tells_of_the_latest_transaction() -
     assert (verdict(late, compacted_slot=4).seq, verdict(late, compacted_slot=4).promised) == (7, Ballot(5, 3))
     found = verdict(damaged(late), compacted_slot=4)
     assert (found.seq, found.faulty, found.commit_slot) == (7, (), 4)
+
+
+@pytest.mark.parametrize(
+    ("changed", "is_skipped"),
+    [
+        ({}, True),
+        ({"slot": 5, "slot_copy": 5, "commit_slot": 5, "seq": 7}, True),
+        ({"slot": 6, "slot_copy": 6}, False),
+        ({"slot": 0, "slot_copy": 0}, False),
+        ({"slot_copy": 2}, False),
+        ({"round": 2}, False),
+        ({"node": 2}, False),
+        ({"commit_slot": 6}, False),
+        ({"seq": 8}, False),
+        ({"seq": None}, False),
+    ],
+    ids=str,
+)
+def test_a_quick_start_skips_only_a_chosen_row_that_claims_nothing_new(changed, is_skipped):
+    """A vote is a promise too, so a row with a higher ballot has to be read."""
+    scan = Scan(PromiseRecord(B1, 1), CompactionRecord(0, 1))
+    scan.look_ahead(decode_vote(SEAL, row(6, commit_slot=5, seq=7)))
+    assert scan.skips(damaged(row(1, commit_slot=0), **changed)[:6]) == is_skipped

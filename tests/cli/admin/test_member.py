@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from msgpack import unpackb
+
 from paxoskv.cli.admin.member import _how_to_start
 from paxoskv.cli.common import member_changes
 from paxoskv.client.admin.members import Copy, Member, Membership
 from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.net import protocol
+from paxoskv.node.replication.membership import ADD, PROMOTE
 from tests.cli.conftest import Shell
 from tests.cli.statuses import reports
 from tests.client.fake import raw, refuse
@@ -122,3 +125,11 @@ async def test_replace_names_the_learner_that_any_other_failure_leaves(shell):
     done = await shell("member", "replace", "2", "a:4", "--endpoints", node.endpoint)
     assert done.code == 2
     assert "node 4 was added as a learner" in done.err
+
+
+async def test_replace_names_the_old_node_when_it_adds_the_new_one_and_when_it_promotes_it(shell):
+    node = shell.nodes[0]
+    node.always["change"] = node.always["members"] = with_learner(0)
+    done = await shell("member", "replace", "2", "a:4", "--endpoints", node.endpoint)
+    assert done.code == 0
+    assert [unpackb(payload)[2:6] for payload in node.received("change")] == [[ADD, 0, "a:4", 2], [PROMOTE, 4, "", 2]]

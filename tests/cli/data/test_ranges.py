@@ -173,3 +173,10 @@ async def test_range_says_more_only_if_another_key_follows(shell, option):
     for limit in (1, 2):
         document = (await shell("range", "x/", *option, "--limit", str(limit), "-o", "json")).document
         assert (document["count"], document["more"]) == (limit, limit == 1)
+
+
+async def test_range_says_more_if_the_next_key_comes_after_empty_pages(shell):
+    shell.seed({b"x/old/%d" % number: b"" for number in range(2_100)})
+    shell.seed({b"x/a": b"", b"x/z": b""})
+    document = (await shell("range", "x/", "--modified-since", "2101", "--limit", "1", "-o", "json")).document
+    assert (document["count"], document["more"]) == (1, True)

@@ -5,7 +5,7 @@ from itertools import combinations
 
 import pytest
 
-from paxoskv.client.admin import advice, quota
+from paxoskv.client.admin import advice, quota, remedies
 from paxoskv.client.admin.survey import Survey
 from tests.client.admin.worlds import CUT_OFF, DEAD, FULL, WELL, World, endpoint
 
@@ -95,3 +95,8 @@ def test_a_higher_quota_is_advised_as_far_as_the_memory_holds_it():
 def test_two_voters_get_a_note(size):
     survey = survey_of(World(dict.fromkeys(range(1, size + 1), WELL)))
     assert (advice.pair_of_voters(survey) is not None) == (size == 2)
+
+
+@pytest.mark.parametrize(("address", "words"), [("a:1", "a 1"), ("[::1]:2", "::1 2"), (None, "HOST PORT")])
+def test_the_command_that_tries_a_port_has_the_host_as_nc_takes_it(address, words):
+    assert remedies.probe(address) == f"nc -vz {words}"

@@ -48,6 +48,10 @@ class Counts(pydantic.RootModel[dict[str, int]]):
     pass
 
 
+class Blobs(pydantic.RootModel[list[bytes]]):
+    pass
+
+
 class Cat(pydantic.BaseModel):
     kind: Literal["cat"] = "cat"
     age: int = 1
@@ -99,6 +103,7 @@ def faults(fields, **texts):
         (Strict, '{"pool": 1}', Strict(1)),
         (Open, '{"more": 1}', Open(more=1)),
         (Counts, '{"a": 1}', Counts({"a": 1})),
+        (Blobs, '["text"]', Blobs([b"text"])),
         (set[int] | list, "[1]", [1]),
     ],
     ids=str,

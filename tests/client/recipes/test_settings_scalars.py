@@ -124,6 +124,7 @@ def test_text_with_either_mark_of_utf_16_is_read():
         (dict[bool, Level], {True: Level.LOW}, b'{"true": 1}'),
         (re.Pattern, re.compile("a", re.A | re.M | re.S), b"(?ams)a"),
         (re.Pattern, re.compile("(?i)a"), b"(?i)a"),
+        (re.Pattern, re.compile("(?:a|b)c", re.I), b"(?i)(?:a|b)c"),
         (re.Pattern, re.compile("(?x)a b"), b"(?x)a b"),
     ],
 )

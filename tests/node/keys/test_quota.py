@@ -348,6 +348,8 @@ def test_the_idlest_sessions_with_large_replies_are_closed_and_their_retries_do_
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("paxoskv.kv.access.may", lambda *_: True)
         leader.proposals.on_timer()
+        queue = leader.proposals._queue
+        assert queue.size_bytes == sum(len(one.command) for one in queue) > 0, "or a batch could be too large"
         leader.settle()
     rights.is_enforced = False
     usage = leader.machine.usage()

@@ -117,3 +117,14 @@ async def test_a_change_is_saved_by_itself_once_the_disk_has_room(monkeypatch, c
     running.cancel()
     with suppress(asyncio.CancelledError):
         await running
+
+
+async def test_a_node_that_hears_nobody_still_records_that_only_this_version_has_run():
+    journal = FakeJournal(seq=1)
+    running = asyncio.create_task(Announcements(journal, NEW).run())
+    await asyncio.sleep(0)
+    running.cancel()
+    with suppress(asyncio.CancelledError):
+        await running
+    journal.seq = 9
+    assert Announcements(journal, NEW).is_uniform

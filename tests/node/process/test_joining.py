@@ -276,6 +276,22 @@ async def test_systemd_waits_for_the_vote_of_a_rejoined_node_only_with_a_quorum(
     assert len(predecessors) == 3 - looks
 
 
+async def test_systemd_stops_waiting_for_the_vote_of_a_rejoined_node_when_the_quorum_is_lost(monkeypatch):
+    served, told = [True], []
+
+    async def is_served(node):
+        return bool(served and served.pop())
+
+    monkeypatch.setenv("NOTIFY_SOCKET", "@nobody")
+    monkeypatch.setattr(service_manager, "POLL_S", 0.001)
+    monkeypatch.setattr(service_manager, "_is_served", is_served)
+    monkeypatch.setattr(service_manager.ServiceManager, "notify", lambda self, **fields: told.append(fields))
+    node = SimpleNamespace(leadership=SimpleNamespace(leader=None), status=lambda: SimpleNamespace(predecessor=3))
+    async with service_manager.announced(None, None) as on_started:
+        on_started(node)
+        await eventually(lambda: {"READY": 1, "STATUS": "waiting for other nodes: no quorum"} in told)
+
+
 def test_the_answer_is_saved_in_the_released_form(tmp_path: Path) -> None:
     joined = Joined(4, {"cluster": "1=host1:7401"}, RosterSnapshot(9, 4, ((4, 2, "host4:7401", ""),)))
     save_joined(tmp_path, joined)

@@ -7,6 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.process.main import _fitted
 from paxoskv.node.runtime.exits import USAGE
 
 
@@ -38,3 +42,10 @@ def test_standard_streams_that_are_closed_are_replaced() -> None:
     shell = f'exec "{sys.executable}" -c "{script}" 2>&- <&-'
     done = subprocess.run(["sh", "-c", shell], capture_output=True, text=True, timeout=60, check=True)
     assert int(done.stdout) > 2
+
+
+@pytest.mark.parametrize(("quota_mib", "in_flight_mib", "queue_mib"), [(1, 8, 16), (256, 16, 32), (4096, 40, 50)])
+def test_the_buffers_follow_the_quota_between_a_minimum_and_their_settings(quota_mib, in_flight_mib, queue_mib):
+    limits = {"quota_bytes": quota_mib << 20, "bytes_in_flight_max": 40 << 20, "peer_queue_bytes_max": 50 << 20}
+    fitted = _fitted(NodeConfig(node=1, directory=Path("/nowhere"), cluster={1: "127.0.0.1:1"}, **limits))
+    assert (fitted.bytes_in_flight_max, fitted.peer_queue_bytes_max) == (in_flight_mib << 20, queue_mib << 20)

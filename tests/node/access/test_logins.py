@@ -1,0 +1,30 @@
+"""A node that is behind catches up before it refuses a password or a token (P56)."""
+
+from __future__ import annotations
+
+import pytest
+
+from paxoskv.kv import rights
+from paxoskv.net import passwords, protocol
+from paxoskv.node.access import logins
+from tests.node.live import LiveNode
+from tests.support import eventually
+
+
+@pytest.mark.parametrize(("password", "is_accepted"), [("the new one", True), ("a wrong one", False)])
+async def test_a_login_gets_one_answer_by_the_password_that_the_node_learns_meanwhile(
+    monkeypatch, password, is_accepted
+):
+    monkeypatch.setitem(passwords._COST, "n", 2)
+    monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 0)
+    node, answers = LiveNode(), []
+    await node.enforce()
+    catch_up = node.lose_quorum()
+    node.api.logins.log_in("", "ana", password, answers.append)
+    await eventually(lambda: not node.api.logins._tasks)
+    await node.govern((rights.SET_USER, "ana", passwords.make_verifier("the new one"), b""))
+    assert not answers
+    catch_up()
+    await eventually(lambda: answers and not node.api.logins._tasks)
+    [answer] = answers
+    assert answer.caller.user == "ana" if is_accepted else answer.status == protocol.DENIED
