@@ -176,7 +176,7 @@ async def test_range_says_more_only_if_another_key_follows(shell, option):
 
 
 async def test_range_says_more_if_the_next_key_comes_after_empty_pages(shell):
-    shell.seed({b"x/old/%d" % number: b"" for number in range(2_100)})
+    shell.seed({b"x/old/%d" % number: b"" for number in range(4_200)})
     shell.seed({b"x/a": b"", b"x/z": b""})
-    document = (await shell("range", "x/", "--modified-since", "2101", "--limit", "1", "-o", "json")).document
+    document = (await shell("range", "x/", "--modified-since", "4201", "--limit", "1", "-o", "json")).document
     assert (document["count"], document["more"]) == (1, True)

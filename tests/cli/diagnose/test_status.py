@@ -107,7 +107,7 @@ async def test_the_text_fits_a_terminal_and_is_whole_in_a_pipe_or_when_asked(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "80")
-    error = "the disk is full, " * 8 + "so free some space"
+    error = "the disk is full, " * 8 + "so free some space in " + "/a-long-path" * 5
     large = {"commit_slot": 10**10, "applied_slot": 10**10, "revision": 10**10, "version": "0.2.0"}
     shell.nodes[0].always["status"] = reports(role="leader", leader=1, **large)
     shell.nodes[1].always["status"] = reports(role="follower", leader=1, healthy=False, error=error)

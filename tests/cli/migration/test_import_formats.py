@@ -107,6 +107,11 @@ def test_missing_and_ignored_data_cause_warnings(document: Any, warning: str) ->
     assert warning in warnings(document)
 
 
+@pytest.mark.parametrize("value", ["a-b-c=", "N Q==", "say: NQ==", "x.y.z="])
+def test_a_value_with_characters_outside_base64_is_not_taken_for_it(value: str) -> None:
+    assert "base64" not in warnings([{"key": "a", "value": "NQ=="}, {"key": "b", "value": value}])
+
+
 @pytest.mark.parametrize(
     ("fields", "ttl_s"),
     [

@@ -10,10 +10,11 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller
+from paxoskv.node.answers import Caller, Refusal
 from paxoskv.node.keys import retries
 from paxoskv.node.keys.retries import Retries, Write, WriteResult
 from tests.node.lab import Lab
+from tests.node.live import LiveNode
 
 EXPIRY_MS = KvLimits().session_idle_ms + 1
 
@@ -90,6 +91,15 @@ def test_a_write_gives_up_in_time(cluster):
     cluster.lab.let_pass(retries.TIMEOUT_S)
     cluster.refuse(protocol.UNAVAILABLE)
     assert (cluster.statuses, cluster.retries.is_idle) == ([protocol.UNAVAILABLE], True)
+
+
+async def test_a_node_that_has_stopped_makes_no_attempt_at_a_write():
+    node = LiveNode()
+    revision = await node.put(b"k")
+    await node.api.close()
+    with pytest.raises(Refusal, match="this node has stopped"):
+        await node.put(b"k")
+    assert node.machine.revision == revision
 
 
 def test_a_write_that_never_got_a_session_was_certainly_not_applied():
