@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from paxoskv.node.replication.log_time import ALLOWANCE_S, ALLOWANCE_SHARE
+from paxoskv.node.replication.log_time import ALLOWANCE_S, ALLOWANCE_SHARE, OUTAGE_S
 from paxoskv.node.server import Node
 from paxoskv.paxos.ballot import Ballot, NodeId
 from paxoskv.paxos.replica import Replica
@@ -107,6 +107,8 @@ class ExpiryWatch:
         if wait is not None and (wait.ballot, wait.deadline) == (replica.ballot, deadline):
             wait.was_alone |= is_alone
             wait.on_tick(now, had_long_slot=server.service.engine.long_slot_s > wait.ticked_s)
+            if wait.longest_stall_s > OUTAGE_S:  # as after a failover, the next tick begins a new wait
+                return
             self._waits[replica.node] = wait
             if wait.late_s > 0 and server.service.proposals.is_idle and _is_idle(replica):
                 self._on_idle_tick(replica.node, wait)
