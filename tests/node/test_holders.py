@@ -70,6 +70,8 @@ async def test_unlock_asks_and_frees_only_the_holder(kv, say):
     waiting = asyncio.create_task(second.acquire())
     await eventually(lambda: has_keys(kv, "name/", 2), PATIENCE_S)
     assert [(await say("unlock", *words))[0] for words in (["name"], ["--yes", "--token", "99", "name"])] == [2, 1]
+    _, waiter = (await lines_of(kv, b"name"))[0].parties
+    assert (await say("unlock", "--yes", "--token", str(waiter.token), "name"))[0] == 1
     assert first.is_held
     assert (await say("unlock", "--yes", "name"))[0] == 0
     await asyncio.wait_for(asyncio.gather(first.lost.wait(), waiting), PATIENCE_S)

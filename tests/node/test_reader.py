@@ -97,6 +97,16 @@ async def test_readings_that_wait_for_memory_keep_no_turn_and_no_memory(node):
     assert node.backlog.used_bytes == READINGS_MAX * 2 * MIB
 
 
+async def test_the_memory_of_the_ranges_of_one_reading_adds_up(node):
+    for key in (b"a", b"b"):
+        node.write(ops.put(key, bytes(MIB)))
+    reading, used = await node.begun(), []
+    for _ in range(3):
+        (await node.start(reading.select(Query(b"a", b"c"), 2))).result()
+        used.append(node.backlog.used_bytes)
+    assert used[2] - used[1] == used[1] - used[0] > 0
+
+
 async def test_a_client_that_does_not_read_takes_no_turn_from_others(node):
     slow = node.client
     running = [await node.begun() for _ in range(READINGS_MAX)]

@@ -12,6 +12,7 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.rights import SET_USER
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
+from paxoskv.node.answers import Refusal
 from paxoskv.node.runtime.logs import fields_of, render_json, render_text
 from tests.kv.users import LIMITS, Client as Admin
 from tests.node.lab import Answers
@@ -81,3 +82,20 @@ def test_a_node_that_was_away_does_not_date_old_changes_today(
     assert days == pytest.approx([25, 1], abs=0.01)
     assert "at_latest" not in cyd
     assert [line["on"] for line in told("dan", 3_600_000)] == [["dan"]], "at once on a node that is level"
+
+
+@pytest.mark.parametrize(
+    ("status", "is_dry_run", "logged"),
+    [
+        (protocol.OK, False, ["ok"]),
+        (protocol.DENIED, False, ["denied"]),
+        (protocol.DENIED, True, ["denied"]),
+        (protocol.BAD_REQUEST, True, []),
+        (protocol.OK, True, []),
+    ],
+)
+def test_a_dry_run_is_logged_only_if_it_is_denied(status, is_dry_run, logged, caplog) -> None:
+    caplog.set_level("INFO")
+    outcome, told = None if status == protocol.OK else Refusal(status, "no"), []
+    audit.Audit(float).administering("ana", "127.0.0.1:9", "remove", [3], told.append, is_dry_run)(outcome)
+    assert ([record.outcome for record in caplog.records], told) == (logged, [outcome])

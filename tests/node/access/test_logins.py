@@ -1,6 +1,8 @@
-"""A node that is behind catches up before it refuses a password or a token (P56)."""
+"""Logins that are under way while the node catches up, or while it stops (P56, P37)."""
 
 from __future__ import annotations
+
+import asyncio
 
 import pytest
 
@@ -28,3 +30,12 @@ async def test_a_login_gets_one_answer_by_the_password_that_the_node_learns_mean
     await eventually(lambda: answers and not node.api.logins._tasks)
     [answer] = answers
     assert answer.caller.user == "ana" if is_accepted else answer.status == protocol.DENIED
+
+
+async def test_a_node_that_stops_does_not_wait_for_the_logins_that_it_checks(monkeypatch):
+    monkeypatch.setattr(logins, "is_right", lambda *_: False)
+    monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 600)
+    node, answers = LiveNode(), []
+    node.api.logins.log_in("", "ana", "a wrong one", answers.append)
+    await asyncio.wait_for(node.api.close(), 10)
+    assert (answers, node.api.logins._tasks) == ([], set())

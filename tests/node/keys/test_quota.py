@@ -306,6 +306,12 @@ def test_the_quota_of_a_learner_does_not_apply_and_the_status_names_the_one_that
         assert (status["quota_exceeded"], status["quota_used_bytes"] >= 450_000) == (is_full, is_full)
 
 
+def test_a_member_that_has_announced_nothing_has_no_known_quota(leader):
+    """A learner is then judged by the quota that it named when it asked to join."""
+    leader.announced[2] = Announcement(1, frozenset(), "", "", 5)
+    assert [leader.proposals.quota.announced(node) for node in (1, 2, 3)] == [QUOTA_BYTES, 5, 0]
+
+
 def test_the_log_tells_each_level_of_the_quota_once_and_not_too_often(leader, caplog):
     def logged_after(seconds, size_bytes):
         leader.run(leader.next(ops.put(b"k", bytes(size_bytes))))
