@@ -31,8 +31,8 @@ CORE := tests/paper tests/paxos tests/client tests/sync tests/proof/simulator/te
 	$(addprefix tests/web/,test_permissions.py test_read_requests.py test_server.py test_users.py) \
 	$(addprefix tests/cli/,admin diagnose security test_usage.py) \
 	$(addprefix tests/embedded/,test_founding.py test_options.py test_serve.py)
-SLOW := kv/test_against_model kv/test_determinism kv/test_snapshot storage/test_damage storage/test_flips \
-	etcd/test_cluster etcd/test_large_reads cli/data/test_jobs cli/data/test_locks
+SLOW := $(addprefix kv/test_,against_model commands determinism forgetting operations quota snapshot) \
+	storage/test_damage storage/test_flips etcd/test_cluster etcd/test_large_reads cli/data/test_jobs cli/data/test_locks
 CORE := $(filter-out $(SLOW:%=tests/%.py),$(CORE))
 # Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0

@@ -13,6 +13,7 @@ PATIENCE_S = 60.0
 SETTINGS = {"election_timeout_s": 1.0, "election_jitter_s": 0.5}
 
 
+@pytest.mark.long
 def test_nodes_are_added_replaced_and_removed_by_both_faces() -> None:
     with testing.cluster(settings=SETTINGS) as cluster, cluster.client(timeout_s=PATIENCE_S) as kv:
         kv.put("written", "before")

@@ -51,6 +51,7 @@ def test_progress_is_told_key_by_key() -> None:
 
 
 @pytest.mark.parametrize("functions", [(PUT, GET, GET), EVERYTHING], ids="-".join)
+@pytest.mark.long
 def test_the_size_that_was_promised_is_judged_within_the_budget(functions: tuple[str, ...]) -> None:
     """4,000 operations by 8 clients over 10 keys, 1 % unknown, right and with one stale read: decided, not timed."""
     calls = random_calls(11, Mix(4_000, keys=10, functions=functions, unknown=0.01))

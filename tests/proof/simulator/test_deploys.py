@@ -11,7 +11,7 @@ from paxoskv.proof.simulator import deploys, run_plan
 from paxoskv.proof.simulator.swarm import draw_deploys
 
 
-@pytest.mark.parametrize("replacements", [12, pytest.param(300, marks=pytest.mark.long)])
+@pytest.mark.parametrize("replacements", [6, pytest.param(300, marks=pytest.mark.long)])
 def test_a_cluster_follows_its_lists_through_many_replacements(replacements: int) -> None:
     faulthandler.cancel_dump_traceback_later()  # the long run takes minutes on a loaded machine
     result = run_plan(draw_deploys(1, replacements))

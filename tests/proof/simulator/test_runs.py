@@ -40,6 +40,7 @@ def test_a_seed_gives_the_same_run_also_from_a_saved_plan() -> None:
     assert first.trace_hash != run_seed(12).trace_hash
 
 
+@pytest.mark.long
 def test_a_life_does_not_depend_on_the_order_of_sets() -> None:
     """P44: the same traces under two values of PYTHONHASHSEED, each in a process of its own."""
     outputs = set()
@@ -92,6 +93,7 @@ def test_several_processes_find_what_one_finds() -> None:
         ("wrong state", {"wrong state found out", "wrong state found at a start", "wrong state replaced"}),
     ],
 )
+@pytest.mark.long
 def test_aimed_faults_reach_their_rare_events(kind: str, marks: set[str]) -> None:
     seen: set[str] = set()
     for seed in range(6, 101):

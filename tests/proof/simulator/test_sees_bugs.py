@@ -149,6 +149,7 @@ def test_a_broken_rule_is_seen(name: str, monkeypatch: pytest.MonkeyPatch) -> No
     assert first_failure(bug.kinds).rule in bug.rules
 
 
+@pytest.mark.long
 def test_a_failing_plan_shrinks_to_what_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Votes that are not saved need no fault at all to be seen."""
     without_saving_votes(monkeypatch)

@@ -126,3 +126,12 @@ async def test_a_later_process_with_the_pid_of_a_guarded_one_is_spared(monkeypat
     monkeypatch.setattr(process, "_start_of", lambda _: "later")
     proxies.clean_up()
     assert killed == [os.getpid()]
+
+
+async def test_a_swept_directory_is_removed_at_the_end(tmp_path) -> None:
+    (directory := tmp_path / "cluster" / "node1").mkdir(parents=True)
+    proxies = process.Proxies(seed=1)
+    await proxies.obey({"sweep": [str(directory.parent)]})
+    assert directory.exists()
+    proxies.clean_up()
+    assert not directory.parent.exists()

@@ -112,6 +112,7 @@ async def has_peers(live: Live, node: int, wanted: bool) -> bool:
     return told is not None and bool(told["peers"]) == wanted
 
 
+@pytest.mark.long
 async def test_quorum_loss(live_five: Live) -> None:
     """P20a: every node sees one follower alone; that one leads in the end, and writes go on while the fault stands."""
     await eventually(lambda: live_five.stage.observer.leader, within_s=30)
