@@ -82,6 +82,7 @@ def test_membership_plans_reach_their_intended_situations(
         ("predecessor", None, "is ready in the place of a voter"),
     ],
 )
+@pytest.mark.long
 def test_a_rejoin_that_never_ends_or_ends_too_early_is_seen(name, broken, complaint, monkeypatch) -> None:
     monkeypatch.setattr(swarm, "SAFETY_S", (2.0,))
     monkeypatch.setattr(ending, "REJOIN_S", 2.0)

@@ -30,6 +30,7 @@ async def test_damage_is_harmless_repaired_or_quarantined(live: Live, name: str,
 @pytest.mark.parametrize(
     "name", ["emptied-directory", "swapped-directories", "stale-backup", "foreign-directory", "copied-member"]
 )
+@pytest.mark.long
 async def test_a_node_whose_memory_is_not_its_own_is_refused(live: Live, name: str) -> None:
     """P3, P4, P34. A node that serves then, or ends with another exit code than 5, would be noted as a surprise."""
     async with FAULTS[name].inject(live.stage, Random(1)) as hit:
@@ -51,6 +52,7 @@ async def test_an_emptied_directory_with_bootstrap_is_refused_by_the_peers(live:
     await live.is_sound()
 
 
+@pytest.mark.long
 async def test_a_node_waits_for_what_comes_late_at_boot(live: Live) -> None:
     """Any other exit code than 75 would be noted as a surprise: a service manager would leave the node down."""
     async with FAULTS["late-at-boot"].inject(live.stage, LastChoice(1)) as hit:

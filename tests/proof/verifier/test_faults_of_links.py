@@ -40,6 +40,7 @@ async def test_every_fault_of_links_is_tested_here() -> None:
 
 
 @pytest.mark.parametrize("name", EFFECTS)
+@pytest.mark.long
 async def test_a_link_fault_affects_frames_only_while_it_is_active(live: Live, name: str) -> None:
     before = await counted(live, EFFECTS[name])
 

@@ -9,6 +9,7 @@ from paxoskv.proof.verifier.faults import FAULTS, members
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module")]
 
 
+@pytest.mark.long
 async def test_a_voter_rejoins_and_then_another_one_may_fail(live):
     async with FAULTS["rejoin"].inject(live.stage, Random(1)) as hit:
         assert "as node 4" in hit
