@@ -24,6 +24,7 @@ from paxoskv.errors import (
     TooManyLeases,
 )
 from paxoskv.kv import commands, replies
+from paxoskv.node.client_port import reads
 from paxoskv.proof.checker import HistoryWriter, judge
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.model import Deed, Done, Model
@@ -325,8 +326,8 @@ class Judge:
         """A lease was looked up, and the keys that it holds."""
         self.done += 1
         slots = range(op.floor, self.model.applied_slot + 1)
-        held = (self.model.held_at(lease, slot) for slot in slots if self.model.leases.was_alive(lease, slot))
-        if not any(list(keys) == some for some in held):
+        held = [self.model.held_at(lease, slot) for slot in slots if self.model.leases.was_alive(lease, slot)]
+        if not are_pages_of(list(keys), held, reads.PAGE_KEYS_MAX):
             self._fail("I8", f"lease {lease} was reported with the keys {keys}, which it did not have in slots {slots}")
 
     def holds(self, lease: int, left_s: float) -> None:
@@ -448,3 +449,15 @@ class Ledger:
         left = len(text) - sum(map(len, pieces))
         if left > sum(len(piece) for piece in self._perhaps_appended[key]):
             yield f"text {key!r} holds more than was appended: {text!r:.300}"
+
+
+def are_pages_of(keys: list[bytes], states: list[list[bytes]], page_keys: int, after: bytes = b"") -> bool:
+    """Whether keys are what full pages and a last one find, if each is read in the same state or a later one."""
+    for at, state in enumerate(states):
+        rest = [key for key in state if key > after]
+        if rest == keys:
+            return True
+        has_more = len(rest) > page_keys and rest[:page_keys] == keys[:page_keys]
+        if has_more and are_pages_of(keys[page_keys:], states[at:], page_keys, rest[page_keys - 1]):
+            return True
+    return False
