@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 
 from paxoskv.client.results import Entry
 from paxoskv.errors import (
@@ -327,7 +328,7 @@ class Judge:
         self.done += 1
         slots = range(op.floor, self.model.applied_slot + 1)
         held = [self.model.held_at(lease, slot) for slot in slots if self.model.leases.was_alive(lease, slot)]
-        if not are_pages_of(list(keys), held, reads.PAGE_KEYS_MAX):
+        if not are_pages_of(list(keys), held):
             self._fail("I8", f"lease {lease} was reported with the keys {keys}, which it did not have in slots {slots}")
 
     def holds(self, lease: int, left_s: float) -> None:
@@ -451,13 +452,14 @@ class Ledger:
             yield f"text {key!r} holds more than was appended: {text!r:.300}"
 
 
-def are_pages_of(keys: list[bytes], states: list[list[bytes]], page_keys: int, after: bytes = b"") -> bool:
+def are_pages_of(keys: list[bytes], states: list[list[bytes]], after: bytes = b"") -> bool:
     """Whether keys are what full pages and a last one find, if each is read in the same state or a later one."""
     for at, state in enumerate(states):
         rest = [key for key in state if key > after]
         if rest == keys:
             return True
-        has_more = len(rest) > page_keys and rest[:page_keys] == keys[:page_keys]
-        if has_more and are_pages_of(keys[page_keys:], states[at:], page_keys, rest[page_keys - 1]):
+        sizes = accumulate(map(len, rest[: reads.PAGE_KEYS_MAX]))
+        full = max(1, sum(size <= reads.PAGE_BYTES_MAX for size in sizes))
+        if len(rest) > full and rest[:full] == keys[:full] and are_pages_of(keys[full:], states[at:], rest[full - 1]):
             return True
     return False

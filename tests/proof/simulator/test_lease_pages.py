@@ -2,9 +2,11 @@
 
 import pytest
 
+from paxoskv.node.client_port import reads
 from paxoskv.proof.simulator.judge import are_pages_of
 
 
+@pytest.mark.parametrize("limit", ["PAGE_KEYS_MAX", "PAGE_BYTES_MAX"])
 @pytest.mark.parametrize(
     ("keys", "states", "page_keys", "is_right"),
     [
@@ -19,8 +21,9 @@ from paxoskv.proof.simulator.judge import are_pages_of
         ("", [], 1, False),
     ],
 )
-def test_each_page_has_to_match_one_state(keys, states, page_keys, is_right):
+def test_each_page_has_to_match_one_state(keys, states, page_keys, is_right, limit, monkeypatch):
     def encoded(letters):
         return [letter.encode() for letter in letters]
 
-    assert are_pages_of(encoded(keys), [encoded(state) for state in states], page_keys) == is_right
+    monkeypatch.setattr(reads, limit, page_keys)
+    assert are_pages_of(encoded(keys), [encoded(state) for state in states]) == is_right
