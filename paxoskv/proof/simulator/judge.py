@@ -454,12 +454,13 @@ class Ledger:
 
 def are_pages_of(keys: list[bytes], states: list[list[bytes]], after: bytes = b"") -> bool:
     """Whether keys are what full pages and a last one find, if each is read in the same state or a later one."""
+    keys_max, bytes_max = reads.PAGE_KEYS_MAX, reads.PAGE_BYTES_MAX  # type: ignore[attr-defined]  # the knobs
     for at, state in enumerate(states):
         rest = [key for key in state if key > after]
         if rest == keys:
             return True
-        sizes = accumulate(map(len, rest[: reads.PAGE_KEYS_MAX]))
-        full = max(1, sum(size <= reads.PAGE_BYTES_MAX for size in sizes))
+        sizes = accumulate(map(len, rest[:keys_max]))
+        full = max(1, sum(size <= bytes_max for size in sizes))
         if len(rest) > full and rest[:full] == keys[:full] and are_pages_of(keys[full:], states[at:], rest[full - 1]):
             return True
     return False
