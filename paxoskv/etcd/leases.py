@@ -13,6 +13,7 @@ from paxoskv.grpc.protobuf import MASK_64, Part, decode, encode, signed
 from paxoskv.grpc.status import RpcError
 from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
 from paxoskv.kv.records import is_deadline
+from paxoskv.kv.schema import KeepAlive
 from paxoskv.net import protocol
 from paxoskv.node.reader import REFERENCE_BYTES, WINDOW_BYTES
 
@@ -73,6 +74,7 @@ async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, 
         await asyncio.sleep(0)
         return context.header(), {}
     if context.lacks_login:
+        context.node.denial(context.caller, action=KeepAlive.name)
         raise _denial(context)
     reply = await context.write((KEEP_ALIVE, leases), has_session=False)
     ttls_ms, *_ = reply.values
@@ -84,8 +86,7 @@ async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, 
 
 
 def _denial(context: Context) -> RpcError:
-    """Audit a renewal that is denied, and return its error. Clients resume a stream that has lost its login."""
-    context.node.denial(context.caller, action="keep alive")
+    """Return the error for a renewal that is denied. Clients resume a stream that has lost its login."""
     return errors.rights_changed() if context.lacks_login else errors.denied()
 
 

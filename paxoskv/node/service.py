@@ -60,7 +60,7 @@ class Service:
         self.watches = Watches(config, engine.machine, self.freshness, scheduler, self.backlog, self.audit.denied_watch)
         self.reads = Reads(engine, self.gate, self.waits, scheduler.scans)
         self.timekeeper = Timekeeper(engine, self.freshness)
-        self.router = Router(engine, self.proposals, self.forwards, self.reads, self.audit.denying, config.kv_limits)
+        self.router = Router(engine, self.proposals, self.forwards, self.reads, self.audit, config.kv_limits)
         mesh.on_writes(self.router.write_forwarded, self.router.write_all_forwarded)
 
     @property

@@ -56,6 +56,22 @@ def test_one_lost_lease_among_others_ends_alone() -> None:
     assert harness.renewed("ana", more, lock, empty) == [True, False, True]
 
 
+def test_a_renewal_is_audited_with_the_leases_that_its_user_may_not_keep(caplog) -> None:
+    harness = RightsHarness()
+    harness.enforce()
+    lock, foreign, ended = harness.lock("ana"), harness.lock("root", b"jobs/other"), 999
+
+    def audited(*leases):
+        caplog.clear()
+        harness.renewed("ana", *leases)
+        return [(one.user, one.remote, one.on, one.outcome) for one in caplog.records if one.message == "audit"]
+
+    assert audited(lock, ended) == []
+    assert audited(lock, foreign) == [("ana", "127.0.0.1:9", [str(foreign)], "denied")]
+    harness.govern((rights.TAKE, "ana", "team"))
+    assert audited(lock, ended) == [("ana", "127.0.0.1:9", [str(lock)], "denied")]
+
+
 def test_without_users_a_grant_records_its_user_and_a_put_does_not() -> None:
     """A put stays as its client has sent it: it costs nothing more."""
     limits, put, grant = KvLimits(), commands.put(1, 1, 0, b"k", b"v"), commands.grant(1, 1, 0, TTL_MS)
