@@ -36,26 +36,19 @@ class Session:
         self.reply_bytes = 0
 
     def acknowledge(self, acked: int) -> None:
-        """Forget the replies up to the sequence number `acked`, which is usually the next one."""
+        """Forget the replies up to the sequence number `acked`."""
         if acked <= self.acked:
             return
-        if acked == self.acked + 1:
-            self._forget(acked)
-        elif acked - self.acked <= len(self.replies):
-            for seq in range(self.acked + 1, acked + 1):
-                self._forget(seq)
-        else:  # a client may jump by 2**62, so iterate over the replies and not over the numbers
-            for seq in [seq for seq in self.replies if seq <= acked]:
-                self._forget(seq)
+        # A client may jump by 2**62. Then the replies are fewer than the numbers.
+        is_near = acked - self.acked <= len(self.replies)
+        for seq in range(self.acked + 1, acked + 1) if is_near else [seq for seq in self.replies if seq <= acked]:
+            kept = self.replies.pop(seq, None)
+            if type(kept) is tuple:
+                self.tally.bare -= 1
+            elif isinstance(kept, KeptReply):
+                self.reply_bytes -= kept.held_bytes
+                self.tally.count(kept, -1)
         self.acked = acked
-
-    def _forget(self, seq: int) -> None:
-        kept = self.replies.pop(seq, None)
-        if type(kept) is tuple:
-            self.tally.bare -= 1
-        elif isinstance(kept, KeptReply):
-            self.reply_bytes -= kept.held_bytes
-            self.tally.count(kept, -1)
 
     def keep(self, seq: int, reply: Reply) -> None:
         """Remember the reply of the write `seq` until it is acknowledged."""
@@ -187,7 +180,7 @@ class Sessions:
                 elif isinstance(gone, KeptReply):  # it holds no keys or values
                     self._tally.count(gone, -1)
                 session.acked = acked
-            else:
+            elif acked > session.acked:
                 session.acknowledge(acked)
             if seq <= session.acked or seq in kept or len(kept) >= replies_max:
                 break

@@ -66,8 +66,9 @@ def test_a_flipped_bit_never_becomes_data(payload: bytes, data: st.DataObject) -
     whole = bytearray(frame(payload))
     bit = data.draw(st.integers(0, len(whole) * 8 - 1))
     whole[bit // 8] ^= 1 << (bit % 8)
+    reader, cut = FrameReader(), data.draw(st.integers(0, len(whole)))
     with contextlib.suppress(FrameError):
-        assert FrameReader().feed(bytes(whole)) == []
+        assert reader.feed(bytes(whole[:cut])) + reader.feed(bytes(whole[cut:])) == []
 
 
 @given(st.binary(max_size=200))
