@@ -181,6 +181,8 @@ class Run(Watcher):
             if self._chronicle is not None:
                 self._chronicle.close()
             Ending(self._scene, Random(self._plan.ending)).run()
+            for program in self._programs:  # without a quorum, operations are still open, and may have been applied
+                program.kill()
             self._judge.finish()
         except Violation as violation:
             return violation

@@ -15,6 +15,8 @@ import pytest
 
 from paxoskv import paxos
 from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds, trace
+from paxoskv.proof.simulator.ending import Ending
+from paxoskv.proof.simulator.judge import Judge
 
 HASHES = """
 from paxoskv.proof.simulator import run_seed, swarm
@@ -30,6 +32,17 @@ def test_without_faults_nothing_is_lost_or_unknown(seed: int) -> None:
     assert result.passed, result.violation
     assert not result.faults
     assert not result.marks["quarantine"]
+
+
+@pytest.mark.usefixtures("short_lives")
+def test_operations_that_are_open_at_the_end_count_as_unknown_in_the_verdict(monkeypatch) -> None:
+    """A run without a quorum ends like this. An open increment may have been applied."""
+    unknown, finish = [], Judge.finish
+    monkeypatch.setattr(Ending, "run", lambda _: None)
+    monkeypatch.setattr(Judge, "finish", lambda judge: (unknown.append(judge.unknown), finish(judge)))
+    result = run_seed(1, kinds=())
+    assert result.passed, result.violation
+    assert unknown[0] > 0
 
 
 @pytest.mark.usefixtures("short_lives")
