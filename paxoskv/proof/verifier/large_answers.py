@@ -9,6 +9,8 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
+import aiohttp
+
 from paxoskv import connect
 from paxoskv.errors import PaxoskvError
 from paxoskv.etcd import client, messages as m, methods
@@ -25,7 +27,7 @@ WATCHERS = 2
 """For each node and protocol. All but the first watch a range of their own, so that they can share nothing."""
 _PAUSE_S = 1.0
 _END = prefix_end(PREFIX)
-_FAILURES = (PaxoskvError, RpcError, OSError)
+_FAILURES = (PaxoskvError, RpcError, OSError, aiohttp.ClientError)
 
 
 def readers(cluster: Cluster, revision: int) -> Iterator[Coroutine[object, object, None]]:
@@ -41,6 +43,7 @@ def readers(cluster: Cluster, revision: int) -> Iterator[Coroutine[object, objec
         yield _repeat(partial(_http, port, b"GET /page/keys?flat=1", b""))
         for ask in (_grpc, _json):
             yield _repeat(partial(ask, port, methods.RANGE, m.RangeRequest(PREFIX, _END)))
+        for ask in (_grpc, _json, _websocket):
             for number in range(WATCHERS):
                 watch = m.WatchCreateRequest(PREFIX, _END + bytes(number), revision, prev_kv=True)
                 yield _repeat(partial(ask, port, methods.WATCH, m.WatchRequest(watch)))
@@ -91,7 +94,19 @@ async def _grpc(port: int, method: Method[Any, Any], request: Any) -> None:
 
 
 async def _json(port: int, method: Method[Any, Any], request: Any) -> None:
-    await _http(port, b"POST /v3/" + method.urls.split()[0].encode(), json.dumps(to_json(request)).encode())
+    await _http(port, f"POST {_path(method)}".encode(), json.dumps(to_json(request)).encode())
+
+
+async def _websocket(port: int, method: Method[Any, Any], request: Any) -> None:
+    url = f"http://{LOOPBACK}:{port}{_path(method)}"
+    async with aiohttp.ClientSession() as http, http.ws_connect(url, max_msg_size=0) as socket:
+        await socket.send_json(to_json(request))
+        async for _ in socket:
+            pass
+
+
+def _path(method: Method[Any, Any]) -> str:
+    return f"/v3/{method.urls.split()[0]}"
 
 
 async def _http(port: int, target: bytes, body: bytes) -> None:
