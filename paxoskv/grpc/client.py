@@ -25,8 +25,12 @@ async def connect(host: str, port: int, ssl: SSLContext | None = None) -> Channe
     if ssl is not None:
         ssl.set_alpn_protocols(["h2"])
     authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    make = partial(Channel, b"http" if ssl is None else b"https", authority.encode())
-    _, channel = await asyncio.get_running_loop().create_connection(make, host, port, ssl=ssl)
+    channel = Channel(b"http" if ssl is None else b"https", authority.encode())
+    try:
+        await asyncio.get_running_loop().create_connection(lambda: channel, host, port, ssl=ssl)
+    except asyncio.CancelledError:
+        channel.connection_lost(None)  # uvloop closes the transport without this call
+        raise
     return channel
 
 
