@@ -157,8 +157,9 @@ class Lane:
         self._write(frame(encode(MARK, self._sent)))
 
 
-def cut(payload: bytes, piece_bytes: int = PIECE_BYTES) -> tuple[bytes, ...]:
+def cut(payload: bytes, piece_bytes: int | None = None) -> tuple[bytes, ...]:
     """Return the frames in which `payload` travels."""
+    piece_bytes = piece_bytes or PIECE_BYTES  # a default argument would not follow the simulator's smaller scale
     size = len(payload)
     if size <= max(WHOLE_BYTES_MAX, piece_bytes):
         return (frame(payload),)

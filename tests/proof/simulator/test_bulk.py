@@ -10,8 +10,9 @@ import pytest
 from paxoskv.net import flow
 from paxoskv.proof.simulator import draw, run_seed
 from paxoskv.proof.simulator.bulk import BANDWIDTH, VALUE_BYTES_MAX, with_bulk
-from paxoskv.proof.simulator.knobs import TICK
+from paxoskv.proof.simulator.knobs import TICK, turned
 from paxoskv.proof.simulator.swarm import ALL
+from paxoskv.proof.simulator.world import World
 
 ALONE = (BANDWIDTH,)
 
@@ -21,6 +22,12 @@ def test_large_values_cost_no_leadership_and_heartbeats_pass_them() -> None:
     assert [result.violation for result in results] == ["", ""]
     assert any(result.marks["heartbeat overtakes a value"] for result in results)
     assert all(result.faults == {BANDWIDTH: 1} for result in results)
+
+
+def test_promises_and_states_are_cut_at_the_scale_of_the_run() -> None:
+    """One piece would otherwise fill a narrow link for a second, and every candidate would give up."""
+    with turned({"paxoskv.net.flow.PIECE_BYTES": 256, "paxoskv.net.flow.WHOLE_BYTES_MAX": 512}, {}, World(seed=1)):
+        assert len(flow.cut(bytes(1024))) == 4
 
 
 def test_a_run_sees_heartbeats_that_wait_behind_values(monkeypatch: pytest.MonkeyPatch) -> None:
