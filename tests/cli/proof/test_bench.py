@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
+from random import Random
 from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, strategies as st
 
+from paxoskv.cli.proof import bench_operations
 from paxoskv.cli.proof.bench import _merge, _shares
 from paxoskv.cli.proof.bench_worker import Job, Tally, _loop
 from paxoskv.histogram import Histogram
@@ -69,6 +71,12 @@ def test_clients_are_spread_evenly_and_all_different() -> None:
     assert [job.clients for job in shares] == [3, 2, 2]
     assert [job.connections for job in shares] == [2, 1, 1]
     assert len({job.seed for job in shares}) == 3
+
+
+def test_the_puts_of_one_client_are_spread_over_all_keys() -> None:
+    keys, kv = bench_operations.Keys(5), SimpleNamespace(put=lambda key, value: key)
+    put = bench_operations.put(kv, keys, Random(1), 20)
+    assert {put() for _ in range(100)} == {keys.key(number) for number in range(5)}
 
 
 def test_a_gap_at_the_end_lowers_the_rate() -> None:

@@ -130,6 +130,21 @@ def test_locks_have_a_reserve_even_far_above_the_quota_and_it_is_bounded(leader)
         leader.run(leader.next(ops.delete_range(b"", b"")))
 
 
+def test_a_store_that_has_had_room_again_gets_a_new_reserve(leader):
+    quota, names = leader.proposals.quota, count()
+
+    def lock():
+        return leader.run(leader.next(ops.put(b"%d/.lock/1" % next(names), bytes(5000))))
+
+    for _ in range(2):
+        quota.short_of_memory = [2]
+        quota.check()
+        answers = [lock() for _ in range(5)]
+        assert (is_applied(answers[0]), is_over_quota(answers[-1])) == (True, True)
+        quota.short_of_memory = []
+        quota.check()
+
+
 def test_a_full_store_takes_small_changes_of_keys_from_half_of_its_reserve(leader):
     leader.fill()
     assert is_applied(leader.run(leader.next(ops.put(b"0", VALUE + b"!"))))

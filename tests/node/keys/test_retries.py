@@ -110,6 +110,14 @@ def test_a_write_that_never_got_a_session_was_certainly_not_applied():
     assert cluster.statuses == [protocol.UNAVAILABLE]
 
 
+def test_writes_are_refused_at_once_if_their_session_is_refused_for_good():
+    cluster = Cluster()
+    cluster.put()
+    cluster.put()
+    cluster.refuse(protocol.DENIED)
+    assert (cluster.statuses, len(cluster.attempts)) == ([protocol.DENIED] * 2, 0)
+
+
 def test_a_write_that_cannot_be_encoded_fails_alone():
     """It is encoded when its session has opened, and an error there would stop the node."""
     cluster = Cluster()

@@ -174,6 +174,19 @@ async def test_a_state_that_would_fill_the_disk_is_refused_by_name_until_there_i
         assert peer.transfer.problem is None
 
 
+async def test_a_lack_of_room_for_a_state_is_no_problem_once_the_node_has_caught_up(peer, tmp_path, monkeypatch):
+    await peer.save(30)
+
+    async def space(folder):
+        return peer.checkpoints.sizes[0], 1 << 20
+
+    monkeypatch.setattr(Folder, "space", space)
+    async with transferring(peer, tmp_path / "laggard") as one:
+        await eventually(lambda: peer.transfer.problem)
+        one.engine.replica.log.commit_slot = 30  # another peer still had the slots
+        assert peer.transfer.problem is None
+
+
 @pytest.mark.parametrize("obstacle", [None, "has room", "is distrusted", "is no larger"])
 async def test_a_full_node_copies_a_state_that_deletes_have_halved(peer, tmp_path, monkeypatch, obstacle):
     """P9: it fetches no slots, so no peer tells it that it is far behind."""
