@@ -150,6 +150,11 @@ def test_the_help_lists_each_command_once_with_the_everyday_ones_first(call: Cal
     assert listed[-3:] == ["simulate", "verify", "check"]
 
 
+def test_the_summaries_of_all_commands_begin_in_one_column(call: Call) -> None:
+    commands = call("--help").out.decode().partition("\nEveryday:")[2]
+    assert len({len(name) for name in re.findall(r"^  \w+  +", commands, re.MULTILINE)}) == 1
+
+
 def test_every_command_has_help_that_says_all_in_full(call: Call) -> None:
     """The help has no truncated summary and no unreadably long number."""
     verbs = {tuple(name.split()[1:]) for name, _ in leaves(root, "paxoskv")}

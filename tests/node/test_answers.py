@@ -1,10 +1,12 @@
-"""A denial names what is missing in the words of the request."""
+"""A denial names what is missing in the words of the request, and a read waits for room for its answer."""
+
+from types import SimpleNamespace
 
 import pytest
 
 from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import protocol
-from paxoskv.node.answers import Refusal
+from paxoskv.node.answers import Callback, Refusal, Waiter
 
 
 @pytest.mark.parametrize(
@@ -23,3 +25,13 @@ from paxoskv.node.answers import Refusal
 def test_a_denial_says_what_the_user_lacks_and_is_not_retried(lack, text):
     refusal = Refusal.denied(*lack)
     assert (refusal.status, refusal.retry_after_ms, text in refusal.message) == (protocol.DENIED, 0, True)
+
+
+def test_a_read_with_a_callback_is_served_when_its_client_has_room_again():
+    held, served = [], []
+    waiter = Waiter(Callback(print, SimpleNamespace(is_writable=False, hold=held.append)))
+    waiter.serve(served.append)
+    assert served == []
+    (work,) = held
+    work()
+    assert served == [waiter]

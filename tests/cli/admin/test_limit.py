@@ -1,4 +1,4 @@
-"""The sizes that `limit set quota_bytes` takes."""
+"""The sizes that `limit set quota_bytes` takes, and those that `limit list` shows."""
 
 from contextlib import suppress
 
@@ -8,6 +8,7 @@ from hypothesis import given, strategies as st
 
 from paxoskv.cli.admin.limit import parse_quota
 from paxoskv.kv.limits import QUOTA_BYTES_MAX, QUOTA_BYTES_MIN
+from tests.cli.statuses import reports
 
 
 @pytest.mark.parametrize(
@@ -28,3 +29,10 @@ def test_a_text_that_is_no_possible_size_is_refused(text):
 def test_any_text_is_a_possible_size_or_a_usage_error(text):
     with suppress(click.UsageError):
         assert QUOTA_BYTES_MIN <= parse_quota(text) <= QUOTA_BYTES_MAX
+
+
+async def test_the_list_shows_the_quota_and_its_use(shell):
+    for node in shell.nodes:
+        node.always["status"] = reports(leader=1, cluster="c1", quota_bytes=9000, quota_used_bytes=20)
+    (row,) = (await shell("limit", "list", "-o", "json")).document["limits"]
+    assert (row["name"], row["used"], row["limit"]) == ("quota_bytes", 20, 9000)

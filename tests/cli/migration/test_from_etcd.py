@@ -1,14 +1,17 @@
 """The parts of `import --from-etcd` that need no cluster."""
 
+import asyncio
 from itertools import permutations
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from paxoskv.cli.app import run
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.migration.from_etcd.mirror import Mirror
+from paxoskv.cli.migration.from_etcd import mirror as mirroring
+from paxoskv.cli.migration.from_etcd.mirror import Leases, Mirror
 from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences
 from paxoskv.cli.migration.from_etcd.source import OutOfStep
 from paxoskv.client import Entry
@@ -47,6 +50,24 @@ async def test_a_write_that_overtakes_another_is_noticed():
     mirror = Mirror(None, SimpleNamespace(txn=txn), False, False, ProgressLine())
     with pytest.raises(OutOfStep):
         await mirror._write([[Change(b"a", b"1")], [Change(b"a", b"2")]])
+
+
+@pytest.mark.parametrize(("passed_s", "renewals"), [(9, 0), (11, 1)])
+async def test_a_copied_lease_is_renewed_after_a_third_of_its_time(monkeypatch, passed_s, renewals):
+    clocks = SimpleNamespace(monotonic=lambda: 0, time=lambda: 1e9)
+    monkeypatch.setattr(mirroring, "time", clocks)
+    monkeypatch.setattr(mirroring, "RENEWAL_CHECK_S", 0)
+    keep_alive = AsyncMock(return_value=30)
+    leases = Leases(SimpleNamespace(ttls_s=AsyncMock(return_value=[30])), SimpleNamespace(keep_alive=keep_alive))
+    await leases.copy([7])
+    keep_alive.reset_mock()
+    clocks.monotonic = lambda: passed_s
+    keeping = asyncio.create_task(leases.keep_alive())
+    for _ in range(20):
+        await asyncio.sleep(0)
+    keeping.cancel()
+    await asyncio.wait([keeping])
+    assert keep_alive.await_count == renewals
 
 
 @pytest.mark.parametrize(

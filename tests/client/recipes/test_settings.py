@@ -65,7 +65,7 @@ async def test_keys_replace_defaults_and_reading_sends_nothing(kv, node, kind):
         await kv.put("config/name", "12345")
         await kv.delete("config/low")
         assert await settings.refreshed() == kind(name="12345")
-    with pytest.raises(RuntimeError, match="closed"):
+    with pytest.raises(RuntimeError, match="the settings object is closed"):
         _ = settings.current
 
 

@@ -167,6 +167,14 @@ async def test_a_majority_goes_on_and_names_the_others(harness, caplog):
     assert harness.digests.confirmed_slot == harness.engine.machine.applied_slot
 
 
+async def test_the_status_shows_the_slot_that_a_peer_has_confirmed_before_any_checkpoint(harness):
+    gauges = harness.checkpointer.gauges()
+    assert gauges["confirmed_slot"]() == 0
+    harness.hear(node2="")
+    await eventually(lambda: harness.digests.confirmed_slot)
+    assert (gauges["confirmed_slot"](), gauges["checkpoint_slot"]()) == (harness.engine.machine.applied_slot, 0)
+
+
 @pytest.mark.parametrize(("harness", "told"), [(2, ["x"]), (3, ["x", "y"]), (4, ["", "x", "x"])], indirect=["harness"])
 async def test_without_a_majority_nothing_is_destroyed_and_a_person_is_told(harness, told):
     assert await harness.checkpointer.save()
