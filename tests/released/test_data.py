@@ -26,7 +26,7 @@ from tests.support import LOOPBACK, PortLease
 HERE = Path(__file__).parent
 
 
-@pytest.fixture(params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3"])
+@pytest.fixture(params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3", "2d90bef5"])
 def folder(request: pytest.FixtureRequest) -> Path:
     """What a released commit left behind."""
     return HERE / str(request.param)
