@@ -10,6 +10,8 @@ A name, the code of the rule in docs/rules.md and what the code does right; the 
 first; the file, below the package; then lines to take out of it (-), to put in (+), and to find the place by (two
 spaces), which has to be the only one of its kind in that file. A second place begins with another `in`. Outside the
 simulated world, the code is marked: P25*. An empty line ends a mutant, and # begins a comment.
+
+Only a mutant that breaks a rule of safety belongs here. `generate` makes all others when they are needed.
 """
 
 from __future__ import annotations

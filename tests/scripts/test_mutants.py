@@ -26,20 +26,22 @@ from scripts.mutants.runner import (
 from scripts.mutants.workplace import Seeds, Workplace
 
 ROOT = Path(__file__).parents[2]
-PARTS = 4
-"""The catalogue is checked in parts, so that no test takes long."""
-PITFALLS = {f"P{number}" for number in range(1, 46)} - {f"P{number}" for number in (8, 16, 22, 27, 30, 36, 40, 41, 44)}
-"""Those for which at least one mutant has to stand; what the rest speak of is not built, or not a rule of the code."""
+SAFETY_RULES = {
+    f"P{number}"
+    for number in (*range(1, 8), *range(9, 19), *range(23, 32), 34, 35, 39, 45, 49, 50, 51, 55, 56, 59, 61, 62)
+}
+"""A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""
+MUTANTS_MAX = 200
+"""A release runs all of them."""
 
 
-@pytest.mark.parametrize("part", range(PARTS))
-def test_mutants_fit_the_code_and_use_no_undefined_name(part: int, tmp_path: Path) -> None:
+def test_mutants_fit_the_code_and_use_no_undefined_name(tmp_path: Path) -> None:
     """When the lines of a mutant have changed, change the mutant with them.
 
     A NameError kills a mutant whether or not a test guards its rule.
     """
     unfit = []
-    for mutant in catalogue()[part::PARTS]:
+    for mutant in catalogue():
         try:
             for path, text in mutant.applied_to(ROOT).items():
                 (tmp_path / f"{mutant.name}__{path.name}").write_text(text)
@@ -56,8 +58,9 @@ def test_every_mutant_has_a_name_and_tests_of_its_own() -> None:
     assert [path for mutant in catalogue() for path in mutant.tests if not (ROOT / path).exists()] == []
 
 
-def test_no_pitfall_is_without_a_mutant() -> None:
-    assert PITFALLS - {mutant.pitfall for mutant in catalogue()} == set()
+def test_the_catalogue_is_short_and_covers_exactly_the_rules_of_safety() -> None:
+    assert {mutant.pitfall for mutant in catalogue()} == SAFETY_RULES
+    assert len(catalogue()) <= MUTANTS_MAX
 
 
 def test_mutants_are_found_by_a_part_of_their_name_or_by_their_pitfall() -> None:
