@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: help setup run test test-rest test-all test-deploy docs lint check fix mutants fuzz etcd network prove clean
+.PHONY: help setup run test test-rest test-all test-deploy docs lint check fix coverage mutants fuzz etcd network release prove clean
 
 # Processes that tests start would compile all sources anew each time, for most of the time that it takes to run them.
 unexport PYTHONDONTWRITEBYTECODE
@@ -23,7 +23,8 @@ BASE_PORT ?=
 WORKERS ?=
 JOBS := $(or $(WORKERS),2)
 # Work stealing keeps a file's tests together, so that they share their cluster, and leaves no process idle at the end.
-PYTEST := $(BIN)/python -m pytest -n $(or $(WORKERS),4) --dist worksteal
+PARALLEL := -n $(or $(WORKERS),4) --dist worksteal
+PYTEST := $(BIN)/python -m pytest $(PARALLEL)
 # `make test` runs these folders and files, except for those that try thousands of inputs or start many processes.
 CORE := tests/paper tests/paxos tests/client tests/sync tests/proof/simulator/test_short_run.py tests/cluster/test_kills.py \
 	$(wildcard tests/kv/test_*.py tests/storage/test_*.py tests/node/test_*.py tests/etcd/test_*.py tests/cli/data/test_*.py) \
@@ -77,7 +78,14 @@ fix: $(INSTALLED)  ## repair what the linter can, and format
 	$(BIN)/ruff check --fix
 	$(BIN)/ruff format
 
-mutants: $(INSTALLED)  ## break the rules of the protocol one at a time; every mutant has to be killed by a test
+coverage: $(INSTALLED)  ## list the branches of Paxos, store, storage, backups and recipes that no test takes; quickest on 3.14
+	rm -rf build/coverage
+	$(BIN)/coverage run -m pytest $(PARALLEL)
+	$(BIN)/coverage combine --quiet
+	$(BIN)/coverage report
+	$(BIN)/coverage json --quiet -o - | $(BIN)/python -m scripts.release.branches -
+
+mutants: $(INSTALLED)  ## break the rules of safety one at a time; every mutant has to be killed by a test
 	@exec $(BIN)/python -m scripts.mutants --jobs $(JOBS) --seeds $(MUTANT_SEEDS)
 
 fuzz: $(INSTALLED)  ## feed every port and decoder with mutated frames; FUZZ_INPUTS=10000000 for a long run
@@ -88,6 +96,9 @@ etcd: $(INSTALLED)  ## run the test suites of etcd and its clients, and Patroni,
 
 network: $(INSTALLED)  ## try a deployment with TLS and users in network namespaces; needs root, and Linux
 	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh
+
+release: $(INSTALLED)  ## every check that a release needs, about an hour; a second run repeats only what has not passed
+	@exec $(BIN)/python -m scripts.release
 
 prove: $(INSTALLED)  ## the long forms of all proofs, hours: simulations, real clusters with faults, exhaustive runs, mutants, fuzzing
 	PAXOSKV_LONG_TESTS=1 $(BIN)/python -m pytest -n $(JOBS)

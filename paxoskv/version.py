@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from functools import cache
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 
 @cache

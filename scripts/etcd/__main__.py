@@ -32,7 +32,7 @@ SUITES: dict[str, Callable[[Run], Outcomes]] = {
 }
 
 
-def run_suite(name: str, server: str, base_port: int | None, only: str) -> bool:
+def run_suite(name: str, server: str, base_port: int | None, only: str, may_skip: bool) -> bool:
     """Run a suite and print its result. Return whether it was as expected."""
     log_path = BUILD / f"{name}.log"
     try:
@@ -40,7 +40,7 @@ def run_suite(name: str, server: str, base_port: int | None, only: str) -> bool:
             outcomes = SUITES[name](Run(server, base_port, only, Path(directory), log))
     except Missing as missing:
         click.echo(f"{name}: SKIPPED: {missing.message}")
-        return True
+        return may_skip
     except click.ClickException as error:
         click.echo(f"{name}: FAILED: {error.message}\n  see {log_path}")
         return False
@@ -59,13 +59,14 @@ def run_suite(name: str, server: str, base_port: int | None, only: str) -> bool:
 @click.option("--only", default="", metavar="TEXT", help="Run the tests named *TEXT* in the suites that allow it.")
 @click.option("--server", type=click.Choice(KINDS), default="paxoskv", help="etcd shows what fails on etcd itself.")
 @click.option("--base-port", type=click.IntRange(1024, 65_000), help="Default: a free one. e2e always uses 20000.")
-def main(suites: tuple[str, ...], only: str, server: str, base_port: int | None) -> None:
+@click.option("--no-skip", is_flag=True, help="Fail if this machine lacks a program that a suite needs.")
+def main(suites: tuple[str, ...], only: str, server: str, base_port: int | None, no_skip: bool) -> None:
     """Run the named suites, or all, each against a new cluster. Downloads and logs go into build/etcd.
 
     The exit code is 1 unless exactly the tests in scripts/etcd/expected_failures.toml fail.
     """
     BUILD.mkdir(parents=True, exist_ok=True)
-    failed = [name for name in suites or SUITES if not run_suite(name, server, base_port, only)]
+    failed = [name for name in suites or SUITES if not run_suite(name, server, base_port, only, may_skip=not no_skip)]
     if failed:
         raise click.ClickException(f"unexpected results in {', '.join(failed)}")
 

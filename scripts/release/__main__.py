@@ -1,0 +1,71 @@
+"""Run every check that a release needs: python -m scripts.release --help"""
+
+from __future__ import annotations
+
+import os
+import random
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import click
+
+from scripts.etcd.tools import output
+
+ROOT = Path(__file__).parents[2]
+LOGS = ROOT / "build/release"
+STEPS = {
+    "lint": "make lint docs",
+    "tests": "PAXOSKV_LONG_TESTS=1 make test-all",
+    "previous": "python -m scripts.release.previous",
+    "mutants": "make mutants",
+    "fuzz": "make fuzz FUZZ_INPUTS=300000",
+    "verify": "paxoskv verify --seconds 30 --nodes 5 && paxoskv verify --seconds 60 --recipes",
+    "seeds": f"paxoskv simulate --seeds 1000 --first-seed {random.randrange(10**7, 10**9)}",
+    "etcd": "make etcd SUITES=--no-skip",
+}
+
+
+def run_step(name: str, product: str) -> None:
+    """Run a step. If it passes, note `product`, which is the hash that git has for the package."""
+    log, stamp = LOGS / f"{name}.log", LOGS / f"{name}.passed"
+    stamp.unlink(missing_ok=True)
+    click.echo(f"{name}: {STEPS[name]} > {log}")
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+    began_s = time.monotonic()
+    with log.open("w") as file:
+        code = subprocess.call(
+            STEPS[name], shell=True, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file
+        )
+    click.echo(f"{name}: {'FAILED' if code else 'passed'} after {time.monotonic() - began_s:.0f} s")
+    if code == 0:
+        stamp.write_text(product)
+
+
+def open_steps(product: str) -> list[str]:
+    """Return the steps that have not passed with this package."""
+    passed = {stamp.stem for stamp in LOGS.glob("*.passed") if stamp.read_text() == product}
+    return [name for name in STEPS if name not in passed]
+
+
+@click.command()
+@click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)))
+def main(steps: tuple[str, ...]) -> None:
+    """Run the named steps, or all that have not passed with the committed package. Logs go into build/release.
+
+    The exit code is 0 only when every step has passed. A change in paxoskv/ makes all of them run again.
+    """
+    if output("git", "-C", ROOT, "status", "--porcelain", "paxoskv"):
+        raise click.ClickException("paxoskv/ differs from the last commit; commit the changes first")
+    product = output("git", "-C", ROOT, "rev-parse", "HEAD:paxoskv").strip()
+    LOGS.mkdir(parents=True, exist_ok=True)
+    for name in steps or open_steps(product):
+        run_step(name, product)
+    if left := open_steps(product):
+        raise click.ClickException(f"not passed yet: {', '.join(left)}")
+    click.echo(f"All steps have passed with the package {product[:8]}.")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,79 @@
+"""The checks of a release fail when they should."""
+
+import json
+import subprocess
+
+import pytest
+from click.testing import CliRunner
+
+from scripts.etcd import __main__ as suites
+from scripts.etcd.tools import program
+from scripts.mutants.generate import changed_lines, functions_at
+from scripts.release import __main__ as release, branches, previous
+from tests.manual import read
+
+
+def test_a_step_runs_until_it_has_passed_with_the_present_package(tmp_path, monkeypatch):
+    def shell(line):
+        subprocess.run(line, shell=True, cwd=tmp_path, check=True)
+
+    def run():
+        (tmp_path / "ran").write_text("")
+        return CliRunner().invoke(release.main).exit_code, (tmp_path / "ran").read_text().split()
+
+    commit = "git add paxoskv && git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false commit -qm a"
+    shell(f"git init -q && mkdir paxoskv && touch paxoskv/a && {commit}")
+    monkeypatch.setattr(release, "ROOT", tmp_path)
+    monkeypatch.setattr(release, "LOGS", tmp_path / "logs")
+    monkeypatch.setattr(release, "STEPS", {"one": "echo one >>ran; test -e mended", "two": "echo two >>ran"})
+    assert run() == (1, ["one", "two"])
+    shell("touch mended")
+    assert run() == (0, ["one"])
+    shell("touch paxoskv/b")
+    assert run() == (1, [])
+    shell(commit)
+    assert run() == (0, ["one", "two"])
+
+
+@pytest.mark.parametrize(("options", "code"), [([], 0), (["--no-skip"], 1)])
+def test_a_suite_that_lacks_a_program_fails_only_in_a_release(options, code, tmp_path, monkeypatch):
+    monkeypatch.setattr(suites, "BUILD", tmp_path)
+    monkeypatch.setattr(suites, "SUITES", {"one": lambda run: program("no-such-program", "package")})
+    assert CliRunner().invoke(suites.main, options).exit_code == code
+
+
+def test_unlisted_failures_and_listed_successes_of_the_previous_release_are_reported():
+    outcomes = previous.read_outcomes("""<testsuite>
+        <testcase classname="" name="tests.test_import"><error/></testcase>
+        <testcase classname="tests.a" name="listed[1]"><failure/></testcase>
+        <testcase classname="tests.a" name="listed[2]"/>
+        <testcase classname="tests.a" name="partly[1]"><failure/></testcase>
+        <testcase classname="tests.a" name="partly[2]"><failure/></testcase>
+        <testcase classname="tests.a" name="mended"/>
+        <testcase classname="tests.a" name="slow"><skipped/></testcase>
+    </testsuite>""")
+    failure = previous.Failure("internal", "why", ["a.listed", "a.partly[1]", "a.mended", "a.slow"])
+    assert previous.find_surprises(outcomes, [failure]) == [
+        "a.partly: failed",
+        "test_import: failed",
+        "a.mended: passed, but is listed",
+    ]
+
+
+def test_the_changelog_names_every_corrected_result():
+    newest = " ".join(read("CHANGELOG.md").split("\n## ")[1].split())
+    corrected = [failure.reason for failure in previous.listed().failure if failure.kind == "corrected"]
+    assert [reason for reason in corrected if reason not in newest] == []
+
+
+@pytest.mark.parametrize(("taken", "code"), [(97, 1), (98, 0)])
+def test_too_few_branches_fail(taken, code):
+    files = {"paxoskv/client/recipes/locks.py": {"summary": {"covered_branches": taken, "num_branches": 100}}}
+    result = CliRunner().invoke(branches.main, ["-"], input=json.dumps({"files": files}))
+    assert (result.exit_code, result.stdout.splitlines()[1]) == (code, f"recipes: {taken} of 100 branches, {taken}.0%")
+
+
+def test_mutants_are_generated_for_the_functions_that_have_changed():
+    lines = changed_lines("@@ -2 +2 @@\n-a\n+b\n@@ -8,2 +7,0 @@ class C:\n@@ -9,0 +8,2 @@\n")
+    source = "def a():\n  1\ndef b():\n  2\nclass C:\n  async def d(self):\n    3\ne = 4\nf = 5\n"
+    assert (lines, list(functions_at(source, lines))) == ({2, 7, 8, 9}, ["x_a", "xǁCǁd"])
