@@ -18,6 +18,7 @@ from paxoskv.cli.common.failures import CORRUPT, DONE, Failure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.signals import interruptible
+from paxoskv.kv.snapshot import Form
 from paxoskv.node.process.rescue import NothingLeft, Rescued, rescue
 from paxoskv.storage.directory import check_finished
 from paxoskv.storage.pieces import Framer, Head
@@ -79,7 +80,7 @@ def _write(found: Rescued, draft: Draft) -> Facts:
     try:
         draft.begin()
         draft.take(framer.begin(Head(found.machine.applied_slot, found.promised)))
-        for piece in chain(found.machine.snapshot(), [b""]):
+        for piece in chain(found.machine.snapshot(Form.CONTENTS), [b""]):
             draft.take(b"".join(framer.add(piece)))
         return draft.finish(found.identity.cluster, found.identity.node).facts
     finally:
