@@ -131,7 +131,7 @@ class FakeNode:
     plan[name]: actions for the next requests of that name, one each. always[name]: for all after them; `serve` if
     nothing is said. greeting: raw bytes instead of the welcome; b"" for silence. payloads: all requests received.
     told_revision: up to which it tells watches, None for all; a change shows with the next slot, or `feed`.
-    told_keys: how many keys its answers to ranges have held. features: those of its welcome; by default it is old.
+    told_keys: how many keys its answers to ranges have held. features: those of its welcome; 0.3.0 has none.
     """
 
     def __init__(self, number: int = 1, store: FakeStore | None = None) -> None:
@@ -149,7 +149,7 @@ class FakeNode:
         self.accepted = 0
         self.told_revision: int | None = None
         self.told_keys = 0
-        self.features: tuple[str, ...] = ()
+        self.features: tuple[str, ...] = (protocol.HOLDING,)
         self.port = RESERVED_PORTS.take()
         self._server: asyncio.Server | None = None
         self.store.on_applied.append(self.feed)

@@ -187,11 +187,11 @@ def test_a_service_is_listed_no_more_when_its_thread_forgot_it(
     assert len(sync.Registration.members(kv, "web")) == 1
     await_true(lambda: "is no longer renewed" in caplog.text)
     node.store.pass_time(TTL_S + 0.001)
-    grants = len(node.received("grant"))
+    grants = len(node.received("acquire"))
     with sync.Lock(kv, "name", ttl_s=TTL_S):
         await_true(lambda: len(node.received("keep_alive")) > 1)
     assert sync.Registration.members(kv, "web") == []
-    assert len(node.received("grant")) == grants + 1
+    assert len(node.received("acquire")) == grants + 1
 
 
 def test_closing_a_client_gives_back_what_it_holds(kv: sync.Client, node: FakeNode) -> None:

@@ -13,8 +13,9 @@ import socket
 from contextlib import suppress
 from urllib.parse import quote, unquote_to_bytes
 
-from paxoskv.client.recipes.line import asking, directory, line_now, through_outages, unless_lost, until
+from paxoskv.client.recipes.line import directory, line_now
 from paxoskv.client.recipes.locks import Holding
+from paxoskv.client.recipes.retry import asking, through_outages, unless_lost, until
 from paxoskv.errors import Compacted, LeaseLost, PermissionDenied
 from paxoskv.kv import lines
 

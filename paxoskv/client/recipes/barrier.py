@@ -8,25 +8,14 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
-from paxoskv.client import ops
+from paxoskv.client import access, ops
 from paxoskv.client.arguments import to_int, to_limit_s, to_patience_s
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.recipes.holders import Holders
-from paxoskv.client.recipes.line import (
-    Line,
-    Place,
-    asking,
-    described,
-    directory,
-    line_now,
-    next_change,
-    through_outages,
-    to_store,
-    unless_lost,
-    until,
-)
+from paxoskv.client.recipes.line import Line, Place, described, directory, line_now, next_change, to_store
+from paxoskv.client.recipes.retry import asking, through_outages, unless_lost, until
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, Compacted, LeaseLost
@@ -114,7 +103,7 @@ class Barrier:
     async def leave(self, timeout_s: float | None = None) -> None:
         """Leave, and wait until all parties of this round have left. Raises: TimeoutError, LeaseLost, after leaving."""
         patience_s = to_patience_s(timeout_s)
-        self._kv._deadline_s()  # refuses another event loop before the barrier is left
+        access.check_loop(self._kv)
         place = self._holders.ours(self._holders.places, or_any=True)
         if place is None:
             raise RuntimeError(f"the barrier is not entered: enter {self._what} first")

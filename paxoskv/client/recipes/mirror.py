@@ -6,15 +6,14 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 
+from paxoskv.client import access
 from paxoskv.client.arguments import interval
 from paxoskv.client.calls.watches import read_all, retried
 from paxoskv.client.events import Batch
-from paxoskv.client.recipes.line import ended
+from paxoskv.client.recipes.retry import READ_ERRORS, cancel_all
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
-from paxoskv.errors import Compacted, Overloaded, PaxoskvError, Unavailable
-
-TEMPORARY = (Unavailable, Overloaded, Compacted)
+from paxoskv.errors import Compacted, PaxoskvError
 
 
 @dataclass
@@ -54,7 +53,7 @@ class Mirror:
         self._reset()
         try:
             await self._load()
-        except TEMPORARY as outage:
+        except READ_ERRORS as outage:
             if not await self._begin_in_outage(outage, may_begin_empty):
                 raise
         self._task = asyncio.create_task(self._follow(), name=f"paxoskv {self._what}")
@@ -67,7 +66,7 @@ class Mirror:
     async def close(self) -> None:
         """Stop following."""
         if self._task is not None:
-            await ended(self._task)
+            await cancel_all(self._task)
 
     @property
     def is_open(self) -> bool:
@@ -92,7 +91,7 @@ class Mirror:
             if not self._task.cancelled():
                 self._task.result()
             raise RuntimeError(f"the {self._what} is closed")
-        self._kv._state.refuse_fork()
+        access.refuse_fork(self._kv)
 
     async def refresh(self) -> None:
         """Wait until it includes every write that completed before this call. Raises: Unavailable."""

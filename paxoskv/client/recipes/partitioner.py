@@ -8,11 +8,12 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Generic, NamedTuple, Self, TypeVar
 
-from paxoskv.client import ops
+from paxoskv.client import access, ops
 from paxoskv.client.arguments import to_items, to_key, to_limit_s
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.lease import GIVE_UP_S, Lease
-from paxoskv.client.recipes.line import Place, described, directory, line_now, next_change, to_store, unless_lost, until
+from paxoskv.client.recipes.line import Place, described, directory, line_now, next_change, to_store
+from paxoskv.client.recipes.retry import unless_lost, until
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
 
@@ -117,7 +118,7 @@ class Partitioner(Generic[NameT]):
     def guard(self, part: NameT) -> ops.Compare:
         """Return a comparison like a lock's `guard`. It is true while this member owns the part. Raises: NotHeld."""
         name = to_key(part)
-        self._kv._state.refuse_fork()
+        access.refuse_fork(self._kv)
         if name not in self._ours:
             raise NotHeld(f"{part!r:.80} is not in our share of {self._what}")
         return ops.guard(self._kv.whole_key(self._parts + name), self._ours[name])
@@ -170,7 +171,7 @@ class Partitioner(Generic[NameT]):
     def _entered(self) -> Place:
         if self._place is None:
             raise RuntimeError(f"{self._what} is not entered: use it in a block")
-        self._kv._state.refuse_fork()
+        access.refuse_fork(self._kv)
         return self._place
 
 

@@ -13,13 +13,12 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.leased_writes import put_leased
-from paxoskv.client.recipes.line import RETRY_S, ended, to_store
+from paxoskv.client.recipes.line import to_store
+from paxoskv.client.recipes.retry import REGISTRATION_ERRORS, RETRY_S, cancel_all
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.transport.keeper import LeaseOwner
-from paxoskv.errors import LeaseLost, OutcomeUnknown, Overloaded, Refused, Unavailable
-
-_TEMPORARY = (Unavailable, Overloaded, OutcomeUnknown, LeaseLost, Refused)
+from paxoskv.errors import LeaseLost
 
 
 class Registration:
@@ -60,7 +59,7 @@ class Registration:
             if self._task.done():
                 self._task.result()
         except BaseException:
-            await ended(self._task)
+            await cancel_all(self._task)
             raise
         return self
 
@@ -68,7 +67,7 @@ class Registration:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if self._task is not None:
-            await ended(self._task)
+            await cancel_all(self._task)
             if error is None and not self._task.cancelled():
                 self._task.result()  # it died of a bug, and the service was no longer listed (P38)
 
@@ -98,7 +97,7 @@ async def _stay_listed(
             finally:
                 if lease.is_entered:
                     await lease.end(GIVE_UP_S)
-        except _TEMPORARY as error:
+        except REGISTRATION_ERRORS as error:
             if not listed.done() and not isinstance(error, LeaseLost):
                 raise
         await asyncio.sleep(RETRY_S)

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from paxoskv.client.recipes import periods
-from paxoskv.client.recipes.line import RETRY_S
+from paxoskv.client.recipes.retry import RETRY_S
 from paxoskv.client.recipes.schedules import Schedule
 from paxoskv.client.recipes.work import UnusableWork
 

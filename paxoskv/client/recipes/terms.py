@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol
 
-from paxoskv.client.recipes.line import RETRY_S, TEMPORARY
+from paxoskv.client.recipes.retry import RETRY_S, WAIT_ERRORS
 from paxoskv.client.recipes.work import UnusableWork
 
 log = logging.getLogger(__name__)
@@ -54,7 +54,7 @@ class Terms:
         except Exception as error:
             if self._is_closed():
                 self.is_over = True
-            elif isinstance(error, TEMPORARY if self._began_s else (*TEMPORARY, TimeoutError)):
+            elif isinstance(error, WAIT_ERRORS if self._began_s else (*WAIT_ERRORS, TimeoutError)):
                 log.warning("%s: not leading, campaigning again: %s", self._what, error)
             elif not self._began_s or isinstance(error, UnusableWork):
                 log.error("%s: stopped campaigning: %s", self._what, error)

@@ -286,6 +286,8 @@ async def test_a_command_runs_once_in_a_period(shell: Shell, spawn: Spawn) -> No
 
 
 async def test_holders_and_waiters_are_shown(shell: Shell, spawn: Spawn) -> None:
+    for node in shell.nodes:
+        node.features = ()  # A fake node cannot list holders, so the command reads their keys.
     for command in ("lock", "elect"):
         assert (await shell(command, "--who", "jobs")).code == failures.NOT_MET
     holder = await spawn("lock", "jobs", *python(WAITING))
@@ -320,7 +322,7 @@ async def test_a_lock_without_waiting_is_acquired_only_if_it_is_free(spawn: Spaw
 async def test_without_a_quorum_nobody_is_said_to_hold_it(shell: Shell, spawn: Spawn, command: str) -> None:
     """A nightly job that is skipped for a reason that is none."""
     for node in shell.nodes:
-        node.always["grant"] = refuse(protocol.UNAVAILABLE)
+        node.always["acquire"] = refuse(protocol.UNAVAILABLE)
     waiting = await spawn("-o", "json", command, "--timeout", "2", "--wait", "0.1", "jobs", "true")
     code, out, err = await ending(waiting)
     assert (code, json.loads(out)["code"]) == (failures.UNAVAILABLE, "unavailable")
@@ -337,6 +339,8 @@ async def test_a_deleted_key_ends_the_command(shell: Shell, spawn: Spawn) -> Non
 
 
 async def test_a_holder_of_etcd_is_shown_and_waited_for(shell: Shell, spawn: Spawn) -> None:
+    for node in shell.nodes:
+        node.features = ()  # A fake node cannot list holders, so the command reads their keys.
     async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
         await kv.put("jobs/abc", "", lease=await kv.grant(3600, id=0xABC, shared=True))
     assert (await shell("lock", "--who", "jobs")).out == b"holds  1  etcd client jobs/abc  (lock)\n"

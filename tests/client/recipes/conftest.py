@@ -7,21 +7,14 @@ from collections.abc import AsyncIterator
 import pytest
 
 from paxoskv import client
-from paxoskv.net import protocol
 from tests.client.fake import FakeNode
 from tests.support import Clock
 
 
 @pytest.fixture
-def node(node: FakeNode, request: pytest.FixtureRequest) -> FakeNode:
-    """A node of this version, unless the test uses `old_node`."""
-    node.features = () if "old_node" in request.fixturenames else (protocol.HOLDING,)
-    return node
-
-
-@pytest.fixture
-def old_node() -> None:
+def old_node(node: FakeNode) -> None:
     """The node runs 0.3.0. So recipes take a grant, a put and a read, and holders watch their keys."""
+    node.features = ()
 
 
 @pytest.fixture

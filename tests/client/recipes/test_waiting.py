@@ -11,7 +11,7 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Barrier, Election, Lock, RWLock, Semaphore, ops
-from paxoskv.client.recipes import line
+from paxoskv.client.recipes import line, retry
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.errors import BadRequest, LeaseLost, NoAnswer, NotHeld, Unavailable
 from paxoskv.kv.lines import AHEAD_MAX
@@ -342,7 +342,7 @@ async def test_a_waiter_cancelled_on_its_way_back_leaves_nothing(
     stopped, clock = frozen
     holder = Lock(other, "name", ttl_s=6000.0)
     await holder.acquire()
-    for pause_s, turns in product((0, line.RETRY_S), range(0, 60, 3)):
+    for pause_s, turns in product((0, retry.RETRY_S), range(0, 60, 3)):
         waiting = await waiter_of(node, Lock(stopped, "name", ttl_s=TTL_S))
         if is_gone:
             node.store.pass_time(TTL_S + 0.001)

@@ -14,7 +14,6 @@ from tests.client.fake import hold, refuse
 
 @pytest.fixture
 def node(node):
-    node.features = (protocol.HOLDING,)
     return node
 
 

@@ -1,0 +1,41 @@
+"""What recipes need from a client beyond its public calls. These are functions, so that users do not see them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from paxoskv.client.calls.base import Calls
+
+T = TypeVar("T")
+
+
+def check_loop(kv: Calls) -> None:
+    """Raises: WrongLoop in another event loop than the client's; RuntimeError if the client is not entered."""
+    kv._state.now_s()
+
+
+def refuse_fork(kv: Calls) -> None:
+    """Raises: RuntimeError in a forked child, where leases and caches are no longer updated."""
+    kv._state.refuse_fork()
+
+
+def why_closed(kv: Calls) -> str:
+    """Return why the client is closed or closing, or "" while it is open."""
+    return kv._state.channel.closed_because or ("the client was closed" if kv._state.keeper.is_closed else "")
+
+
+def timeout_s(kv: Calls) -> float:
+    """Return the time limit of each call."""
+    return kv._timeout_s
+
+
+def lease_clock_s(kv: Calls) -> float:
+    """Return the time by which the client judges its leases. It includes time spent suspended."""
+    return kv._state.keeper.clock()
+
+
+def begin_cleanup(kv: Calls, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+    """Start work that the caller's cancellation does not reach. Closing the client waits briefly for it."""
+    return kv._state.cleanups.begin(work)

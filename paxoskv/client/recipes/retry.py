@@ -1,0 +1,125 @@
+"""How recipes retry, wait and give up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager, suppress
+from typing import Any, TypeVar
+
+from paxoskv.client.calls.base import Text
+from paxoskv.client.lease import Lease
+from paxoskv.client.store import Store
+from paxoskv.client.transport.background import FOREVER_S
+from paxoskv.errors import (
+    Compacted,
+    LeaseLost,
+    LeaseNotFound,
+    NoAnswer,
+    OutcomeUnknown,
+    Overloaded,
+    PaxoskvError,
+    QuotaExceeded,
+    Refused,
+    TooManyLeases,
+    Unavailable,
+)
+
+T = TypeVar("T")
+
+WAIT_ERRORS = (Unavailable, Overloaded, OutcomeUnknown, LeaseLost, LeaseNotFound, TooManyLeases)
+"""Errors from an outage or a full store, which a waiter retries."""
+
+READ_ERRORS = (Unavailable, Overloaded, Compacted)
+"""Errors after which a copy of some keys is read again."""
+
+REGISTRATION_ERRORS = (Unavailable, Overloaded, OutcomeUnknown, LeaseLost, Refused)
+"""Errors after which a service that was once listed tries again."""
+
+RETRY_S = 0.2
+
+ANSWER_S = 3.0
+"""Extra time beyond the timeout to wait for a node's answer. It is longer than a failover."""
+
+
+async def through_outages(
+    kv: Store, work: Callable[[], Awaitable[T]], until_s: float | None, has_left: Callable[[], bool] = lambda: False
+) -> T:
+    """Run `work` and return its result. Run it again after each temporary failure.
+
+    Raises: the last error after the loop time `until_s`, or once the caller has left; Unavailable if the client was
+    closed.
+    """
+    loop = asyncio.get_running_loop()
+    while True:
+        try:
+            return await work()
+        except WAIT_ERRORS as error:
+            if kv._state.keeper.is_closed:
+                raise Unavailable(kv._state.channel.closed_because or "the client was closed") from None
+            is_over = until_s is not None and loop.time() >= until_s
+            if has_left() or (is_over and not isinstance(error, LeaseLost)):
+                raise
+        await asyncio.sleep(RETRY_S)
+
+
+async def put_eventually(kv: Store, key: bytes, value: Text) -> None:
+    """Put a value that must not be lost. Wait through any outage, and for room in a full store."""
+    while True:
+        with suppress(QuotaExceeded):
+            await kv.with_timeout(FOREVER_S).put(key, value)
+            return
+        await asyncio.sleep(RETRY_S)
+
+
+def until(timeout_s: float | None) -> float | None:
+    """Return the deadline in loop time for a timeout, or None for none."""
+    return None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
+
+
+@asynccontextmanager
+async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
+    """Run a block that queries the store, allowing it `ANSWER_S` beyond the deadline.
+
+    Raises: NoAnswer for a failure after the deadline; Unavailable instead of OutcomeUnknown, because the caller
+    abandons the attempt and so certainly holds nothing.
+    """
+    loop = asyncio.get_running_loop()
+    try:
+        async with asyncio.timeout_at(None if until_s is None else until_s + ANSWER_S) as limit:
+            yield
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise NoAnswer(f"{what}: no node answered in time. Check that a majority is running") from None
+    except QuotaExceeded:  # the nodes do answer
+        raise
+    except (Unavailable, Overloaded, OutcomeUnknown) as error:
+        if until_s is not None and loop.time() >= until_s:
+            raise NoAnswer(f"{what}: no node answered in time: {error}") from error
+        if isinstance(error, OutcomeUnknown) and isinstance(error.__cause__, PaxoskvError):
+            raise error.__cause__ from None  # no node will serve this client any more
+        if isinstance(error, OutcomeUnknown):
+            raise Unavailable(f"{what} was not acquired: {error}") from error
+        raise
+
+
+async def unless_lost(lease: Lease, work: Coroutine[Any, Any, T]) -> T:
+    """Return the result of `work`, but cancel it if the lease is lost. Raises: LeaseLost."""
+    task = asyncio.ensure_future(work)
+    lost = asyncio.ensure_future(lease.lost.wait())
+    try:
+        await asyncio.wait((task, lost), return_when=asyncio.FIRST_COMPLETED)
+        if task.done():
+            return task.result()
+        lease.check()
+        raise AssertionError("a lease whose event is set is lost")
+    finally:
+        await cancel_all(task, lost)
+
+
+async def cancel_all(*tasks: asyncio.Future[Any]) -> None:
+    """Cancel tasks and wait until they have ended. Their errors are ignored."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
