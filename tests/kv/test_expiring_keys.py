@@ -262,3 +262,14 @@ def test_removal_keeps_up_with_writes(has_lease: bool) -> None:
             batch.append(commands.write(1, seq := next(seqs), seq - 1, put))
         assert {reply[0] for reply in driver.slot(*batch, elapsed_ms=11)} == {APPLIED}
         assert 20 <= driver.machine.keys <= 40
+
+
+def test_large_values_expire_over_several_slots(monkeypatch):
+    monkeypatch.setattr("paxoskv.kv.store.EXPIRY_BYTES_MAX", 1_500)
+    driver = Driver()
+    for key in (b"a", b"b", b"c"):
+        expiring(driver, key, 1_000, bytes(1_000))
+    driver.advance(1_001)
+    assert keys(driver) == [b"c"]
+    driver.advance(0)
+    assert keys(driver) == []

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from paxoskv.kv import commands, operations as ops
+from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.commands import BadCommand, encode_batch
 from paxoskv.kv.gate import Decoded, Entry, admit, admit_own, decode_command
 from paxoskv.kv.limits import KvLimits
@@ -205,3 +205,26 @@ def test_a_log_that_holds_such_a_name_opens_with_the_state_that_its_leader_had(n
         assert leader.apply(slot, value, Decoded(0, [fields])) == reader.apply(slot, value)
     assert reader.get(b"k") is not None
     assert leader.digest() == reader.digest()
+
+
+def test_a_client_cannot_send_a_command_in_the_name_of_another_user():
+    forged = pack((commands.ON_BEHALF, 0, 0, 0, "root", commands.open_session()))
+    admit(forged, LIMITS, is_forwarded=True)
+    with pytest.raises(BadCommand, match="only nodes"):
+        admit(forged, LIMITS, "guest")
+
+
+@pytest.mark.parametrize(
+    ("action", "limit"),
+    [
+        (lambda data: (rights.SET_USER, "a", data, b""), SECRET_BYTES_MAX),
+        (lambda data: (rights.ADD_USER, "a", b"", data), SECRET_BYTES_MAX),
+        (lambda data: (rights.SET_PASSWORD, "a", data[1:], 1), SECRET_BYTES_MAX),
+        (lambda data: (rights.ALLOW, "a", data, b"", rights.READ), rights.BOUND_BYTES_MAX),
+        (lambda data: (rights.ALLOW, "a", b"", data, rights.READ), rights.BOUND_BYTES_MAX),
+    ],
+)
+def test_secrets_and_bounds_are_admitted_up_to_their_limit(action, limit):
+    admit(commands.govern(1, 1, 0, action(bytes(limit))), KvLimits())
+    with pytest.raises(BadCommand, match=f"at most {limit} bytes"):
+        admit(commands.govern(1, 1, 0, action(bytes(limit + 1))), KvLimits())

@@ -4,7 +4,7 @@ import msgpack
 import pytest
 
 from paxoskv.kv import commands, operations as ops
-from paxoskv.kv.kept_replies import SHARED_BYTES_MIN, KeptReply
+from paxoskv.kv.kept_replies import SHARED_BYTES_MIN, KeptReply, opened
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import COMPARE_FAILED, Reply
 from paxoskv.kv.snapshot import Form
@@ -68,3 +68,9 @@ def test_a_key_equal_to_another_packed_record_survives_in_a_kept_reply() -> None
     first = d.machine.apply(d.machine.applied_slot + 1, listing)
     other = restored(list(d.machine.snapshot()), KvLimits())
     assert other.apply(other.applied_slot + 1, listing) == first
+
+
+@pytest.mark.parametrize(("reply", "error"), [([msgpack.ExtType(99, b"\0")], ValueError), (7, TypeError)])
+def test_a_stored_reply_of_another_shape_is_refused(reply, error):
+    with pytest.raises(error, match="a reply"):
+        opened(msgpack.packb(reply), (LONG,))

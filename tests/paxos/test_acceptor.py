@@ -330,3 +330,11 @@ def test_recall_answers_only_for_open_and_undamaged_slots() -> None:
         Acceptor(1, log, MID, 0).on_recall(3, Recall(slot), out)
     told = [Recalled(5, ((5, Vote(LOW, b"e")),)), Recalled(7, ())]
     assert out == Effects(send_synced=[Envelope(3, message) for message in told])
+
+
+def test_a_full_disk_promises_the_ballot_of_a_named_value_and_does_not_vote():
+    log, out = Log(), Effects()
+    log.on_disk(is_full=True)
+    acceptor = Acceptor(1, log, MID, 0)
+    assert acceptor.on_accept_again(HIGH.node, AcceptAgain(HIGH, 1, LOW, 0), out)
+    assert (acceptor.promised, out.persist, out.send_now, out.send_synced) == (HIGH, [SavePromise(HIGH)], [], [])

@@ -19,6 +19,7 @@ from paxoskv.paxos.messages import (
     Grant,
     Heartbeat,
     HeartbeatAck,
+    Lacks,
     Learn,
     Message,
     Prepare,
@@ -642,3 +643,16 @@ def test_a_bounded_jump_of_the_round_is_believed() -> None:
     one = replica()
     one.on_message(2, Prepare(Ballot(ROUND_JUMP_MAX, 2), 1), NOW)
     assert one.promised == Ballot(ROUND_JUMP_MAX, 2)
+
+
+@pytest.mark.parametrize("message", [Lacks(Ballot(1, 1), 1), ReadAsk(1)])
+def test_a_former_leader_ignores_requests_for_a_leader(message):
+    assert replica(promised=Ballot(1, 1)).on_message(2, message, NOW) == Effects()
+
+
+def test_a_node_says_why_it_would_not_lead():
+    learner = Replica(Settings(4, Quorums.of([1, 2, 3], None), Timing(), window=4), Log(), NO_BALLOT, Random(1), NOW)
+    damaged, behind = replica(Log(faulty=[1], known_slot=1)), replica()
+    behind.on_message(2, Heartbeat(B1, 5, 1, connected=True), NOW)
+    reasons = [one.why_not_leading(NOW) for one in (learner, damaged, behind)]
+    assert reasons == ["it has no vote", "it repairs its journal", "it is 5 slots behind"]

@@ -281,3 +281,12 @@ async def test_a_kill_at_any_step_of_shrinking_leaves_the_whole_journal(tmp_path
         async with opened(one) as journal:
             assert await journal.load(9, 9, 1 << 20) == [(9, Vote(B1, value))]
             assert (journal.compacted_slot, journal.recovered.open_votes) == (8, {10: Vote(B1, value)})
+
+
+async def test_a_long_trim_keeps_the_write_ahead_log_short(tmp_path, monkeypatch):
+    """P8."""
+    await written(tmp_path, *votes(*range(1, 9)))
+    monkeypatch.setattr(module, "WAL_BYTES_MAX", 0)
+    async with opened(tmp_path) as journal:
+        await journal.trim(5)
+        assert journal.unsettled_bytes == 0

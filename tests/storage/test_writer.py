@@ -253,3 +253,12 @@ async def test_a_cancelled_idle_timer_never_fires() -> None:
     lull.cancel()
     await asyncio.sleep(2 * LULL_S)  # a timer that is still set would fire before this one
     assert not told
+
+
+async def test_queued_writes_beyond_the_size_of_a_statement_get_the_next_transaction(tmp_path, monkeypatch):
+    monkeypatch.setattr(writer_module, "STATEMENT_ROWS_MAX", 2)
+    async with writing(tmp_path) as (writer, reports):
+        for ticket in range(1, 6):
+            writer.submit(ticket, [vote(ticket)])
+    assert reports.tickets == [2, 4, 5]
+    assert await slots_in(tmp_path) == {1, 2, 3, 4, 5}
