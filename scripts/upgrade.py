@@ -21,12 +21,15 @@ from pathlib import Path
 import click
 
 import paxoskv
+from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.process import THIS, Build
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.library import Shim
 
-PREVIOUS_RELEASE = "95817bd3"
+PREVIOUS_RELEASE = "2d90bef5"
+UNFINISHED_RELEASE = "95817bd3"
+"""The newest release whose upgrade to this one has something to finish."""
 ROOT = Path(__file__).parents[1]
 
 PATIENCE_S = 60.0
@@ -152,9 +155,12 @@ class Operator:
         await self._roll(THIS)
         await self._say(THIS, "upgrade", "finish", "--dry-run")
         await self._demand_way_back(is_open=True)
-        await self._say(THIS, "upgrade", "finish")
-        await self._demand_way_back(is_open=False)
-        await self._demand_refusal(self._cluster.nodes[0])
+        is_changed = json.loads(await self._say(THIS, "upgrade", "finish", "-o", "json"))["changed"]
+        await self._demand_way_back(is_open=FEATURES == PREVIOUS_FEATURES)
+        if is_changed:
+            await self._demand_refusal(self._cluster.nodes[0])
+        else:
+            await self._roll(self._previous)
         await self._roll(THIS)
 
     async def _roll(self, build: Build) -> None:

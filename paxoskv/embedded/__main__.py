@@ -19,9 +19,9 @@ import msgspec
 from paxoskv.embedded import addresses, shared_memory, upgrading, withdrawal
 from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json
 from paxoskv.embedded.identity import Replica, former_address
+from paxoskv.embedded.succession import features_of
 from paxoskv.embedded.workers import Workers
 from paxoskv.environment.secret import node_files
-from paxoskv.kv.gate import PREVIOUS_FEATURES
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.members.resizing import ABSENCE_WAIT_S
@@ -144,7 +144,7 @@ async def _following(
         workers.may_stop = partial(may_stop, node)
         workers.on_absent = partial(hand_over, node)
         workers.on_present = partial(stay, node)
-        workers.can_downgrade = lambda: node.state.features <= PREVIOUS_FEATURES
+        workers.can_downgrade = lambda build: node.state.features <= features_of(build)
         node.on_serving += [partial(on_serving, node), partial(monitor, node)]
         node.before_retiring.append(monitors.cancel)
 

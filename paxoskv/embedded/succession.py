@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection
 
 from paxoskv.embedded.control import Generation
+from paxoskv.kv.gate import FEATURES_OF_0_3, RELEASES
 
 
 def successor(own: Collection[Generation], present: Collection[Generation | None]) -> Generation | None:
@@ -24,6 +25,11 @@ def successor(own: Collection[Generation], present: Collection[Generation | None
 def is_downgrade(running: str, following: str) -> bool:
     """Return whether the second build belongs to an earlier release. "" is a build that does not tell its version."""
     return _release(following) < _release(running)
+
+
+def features_of(build: str) -> frozenset[str]:
+    """Return the features of an earlier build. Embedding began with 0.3.0, which does not tell its version."""
+    return FEATURES_OF_0_3.union(*(known for version, known in RELEASES.items() if not is_downgrade(version, build)))
 
 
 def _release(build: str) -> tuple[int, ...]:

@@ -59,14 +59,14 @@ class Workers:
 
     listener: the socket in `directory`. The worker that has started the node is connected as standard error.
     on_absent, on_present: called in that thread when a reload has left no worker, and when the node may lead again.
-    can_downgrade: asked in that thread before the node yields to an earlier release.
+    can_downgrade: asked in that thread before the node yields to an earlier release, with its build.
     may_stop: announces a stop, and returns whether the cluster allows it by now. With False, the stop cannot wait.
     """
 
     def __init__(self, listener: socket.socket, directory: Path, generation: Generation) -> None:
         self.on_absent: Callable[[], None] = lambda: None
         self.on_present: Callable[[], None] = lambda: None
-        self.can_downgrade: Callable[[], bool] = lambda: True
+        self.can_downgrade: Callable[[str], bool] = lambda _: True
         self.may_stop: Callable[[bool], bool] = lambda can_wait: True
         self._listener = listener
         self._file = directory / SOCKET_NAME
@@ -174,7 +174,7 @@ class Workers:
         if following is None or following == self._refused:
             return False
         versions = {"node_version": self._build, "workers_version": following.build or "0.3.0"}
-        if is_downgrade(self._build, following.build) and not self.can_downgrade():
+        if is_downgrade(self._build, following.build) and not self.can_downgrade(following.build):
             self._refused = following
             log.warning("the node stays newer than its workers, because the way back is closed", extra=versions)
             return False

@@ -34,7 +34,7 @@ each other member. differences: the features that either it or the sender suppor
 
 quota_bytes: the sender's own quota, or 0 for none. The smallest one of all voters applies.
 
-began_with_previous: 1 if the cluster is known to have run nothing older than the sender's previous release, else 0.
+began_with_previous: 1 if the cluster is known to have run nothing older than 0.3.0, else 0.
 
 A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 

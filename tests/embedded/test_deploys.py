@@ -226,10 +226,10 @@ async def test_from_the_previous_release_to_this_one(deploys: Orchestrator, memb
     except click.ClickException as error:
         pytest.skip(error.message)
     three = members[:3]
-    for replica in [deploys.start(address, three, release) for address in three]:  # that release has no `ready`
+    for replica in [deploys.start(address, three, release) for address in three]:
         await deploys.gate(replica, url=f"http://{port_of(replica.address, 100)}/readyz")
     statuses = [await paxoskv.node_status(port_of(one, -100), timeout_s=PATIENCE_S) for one in three]
-    assert not any("why_not_ready" in status for status in statuses), "the previous release runs"
+    assert not any("previous_release" in status for status in statuses), "the previous release runs"
     await deploys.check(three)
     await deploys.roll(three, three, is_fresh)
     await deploys.launch(members[3:], members)

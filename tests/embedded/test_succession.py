@@ -22,7 +22,7 @@ from paxoskv.embedded.control import Generation, Hello, to_json, to_options
 from paxoskv.embedded.succession import is_downgrade, successor
 from paxoskv.embedded.workers import _to_hello
 from paxoskv.storage.lockfile import holder
-from scripts.upgrade import PREVIOUS_RELEASE, checked_out
+from scripts.upgrade import UNFINISHED_RELEASE, checked_out
 from tests.embedded.conftest import PATIENCE_S, SECRET, port_of, serve
 from tests.support import eventually
 
@@ -134,9 +134,9 @@ async def is_open(member: str) -> bool:
 @pytest.mark.cluster
 @pytest.mark.skipif(shutil.which("git") is None, reason="git is not installed")
 @pytest.mark.parametrize("finishes_by", ["argument", "call"])
-async def test_reloads_upgrade_from_the_previous_release_and_back(tmp_path, data, members, caplog, finishes_by) -> None:
+async def test_reloads_upgrade_from_an_earlier_release_and_back(tmp_path, data, members, caplog, finishes_by) -> None:
     try:
-        checked_out(PREVIOUS_RELEASE, package := tmp_path / "released")
+        checked_out(UNFINISHED_RELEASE, package := tmp_path / "released")
     except click.ClickException as error:
         pytest.skip(error.message)
 

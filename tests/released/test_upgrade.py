@@ -5,15 +5,16 @@ import shutil
 import click
 import pytest
 
-from scripts.upgrade import PREVIOUS_RELEASE, checked_out, upgrade
+from scripts.upgrade import PREVIOUS_RELEASE, UNFINISHED_RELEASE, checked_out, upgrade
 
 
 @pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.skipif(shutil.which("git") is None, reason="git is not installed")
-async def test_locks_and_ttls_outlast_an_upgrade_and_a_downgrade(tmp_path):
+@pytest.mark.parametrize("commit", [PREVIOUS_RELEASE, UNFINISHED_RELEASE])
+async def test_locks_and_ttls_outlast_an_upgrade_and_a_downgrade(tmp_path, commit):
     try:
-        previous = checked_out(PREVIOUS_RELEASE, tmp_path / "released")
+        previous = checked_out(commit, tmp_path / "released")
     except click.ClickException as error:
         pytest.skip(error.message)
     done = await upgrade(tmp_path, previous, nodes=3, pause_s=0.5)

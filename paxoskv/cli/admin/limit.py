@@ -63,7 +63,7 @@ def set_command(client: ClientOptions, name: str, number: str) -> int:
     smallest of those. A warning names each member whose memory does not hold it.
 
     Leave the setting of that name in the nodes' configuration as it is. Whatever is above a lowered limit stays. In an
-    upgraded cluster, this closes the way back to the previous release.
+    upgraded cluster, this closes the way back to 0.3.0.
 
     \b
       paxoskv limit set quota_bytes 2GB

@@ -21,7 +21,7 @@ def upgrade_command() -> None:
 @click.option("--dry-run", is_flag=True, help="Check that all members are upgraded, without changing anything.")
 @client_options()
 def finish_command(client: ClientOptions, dry_run: bool) -> int:
-    """Turn on the new release's behavior. After that, no node can be downgraded to an earlier release.
+    """Turn on the new release's behavior. After that, no node can be downgraded to a release that lacks it.
 
     Run it when all members are upgraded, and you are satisfied with the release. If a member is not upgraded, the
     command names it and exits with code 3. Running it again has no effect.
@@ -30,9 +30,9 @@ def finish_command(client: ClientOptions, dry_run: bool) -> int:
     if was_finished:
         text = "the cluster has all features of this release: there is nothing to finish"
     elif dry_run:
-        text = "all members are upgraded: without --dry-run, this closes the way back to the previous release"
+        text = "all members are upgraded: without --dry-run, this turns on features that older releases lack"
     else:
-        text = "the upgrade is finished, and the way back to the previous release is closed"
+        text = "the upgrade is finished, and the way back to releases without its features is closed"
     is_changed = not was_finished and not dry_run
     document = {"finished": was_finished or is_changed, "changed": is_changed, "dry_run": dry_run}
     print_result(client.as_json, document, text)

@@ -220,8 +220,10 @@ def way_back(survey: Survey) -> str | None:
         return f"{way} closed"
     if older:
         return f"{way} open. Not upgraded yet: {named(older)}"
+    if not any(row.get("missing_features", True) for row in survey.newest):
+        return f"{way} open, and there is nothing to finish"
     gains = "strict expiry and the larger limits" if survey.lacks(LARGE_STORE) else "the new features"
-    return f"{way} open. To close it and turn on {gains}, run `paxoskv upgrade finish`"
+    return f"{way} open. To turn on {gains}, run `paxoskv upgrade finish`"
 
 
 def _older(survey: Survey) -> list[int]:
@@ -230,7 +232,12 @@ def _older(survey: Survey) -> list[int]:
 
 
 def _shut_out(survey: Survey) -> Iterator[Problem]:
-    if survey.can_downgrade is False and (older := _older(survey)):
+    older = _older(survey)
+    if survey.can_downgrade:  # the way back to 0.3.0 may be closed nevertheless
+        is_finished = not all(row.get("missing_features", True) for row in survey.newest)
+        before_0_4 = [row["node"] for row in filter(answers, survey.rows) if "missing_features" not in row]
+        older = before_0_4 if is_finished else []
+    if survey.newest and older:
         what = f"The cluster needs a newer release, so the members refuse {named(older)}"
         remedy = f"No data is lost. {with_restart(survey, older, f'Upgrade {named(older)}')}"
         yield Problem(ERROR, what, remedy, tuple(older))

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from paxoskv.client.admin.availability import ERROR, WARNING, Problem, answers
 from paxoskv.client.admin.remedies import Row, named, with_restart
 from paxoskv.client.admin.survey import Survey
+from paxoskv.kv.operations import SET_QUOTA
 from paxoskv.kv.quota import WARNING_SHARE, megabytes
 
 _DELETE = "Find the large folders with `paxoskv ls --by-size`, and remove one with `paxoskv delete --prefix FOLDER/`."
@@ -96,7 +97,7 @@ def _more_room(survey: Survey, quota_bytes: int) -> str:
     command = f"paxoskv limit set quota_bytes {min(2 * quota_bytes, *known.values()) // _MB}MB"
     unknown = [node for node in sizes if node not in known]
     caveat = f" Check first that {named(unknown)} will have the memory for it." if unknown else ""
-    caveat += " That closes the way back to the previous release." if survey.can_downgrade else ""
+    caveat += " That closes the way back to 0.3.0." if survey.lacks(SET_QUOTA) else ""
     return f"Or raise the quota, which needs no restart: `{command}`.{caveat}"
 
 

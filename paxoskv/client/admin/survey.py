@@ -130,10 +130,12 @@ class Survey:
     def newest(self) -> list[Mapping[str, Any]]:
         """The rows of the newest release that reports on the way back. An earlier release means another way."""
         reporting = [row for row in self.rows if type(row.get("can_downgrade")) is bool]
-        return [row for row in reporting if "missing_features" in row] or reporting
+        for field in ("missing_features", "previous_release"):  # new in 0.4.0 and in 0.5.0
+            reporting = [row for row in reporting if field in row] or reporting
+        return reporting
 
     def lacks(self, feature: str) -> bool:
-        """Whether a feature of 0.3.0 is off until the upgrade is finished."""
+        """Whether a feature is off until the upgrade is finished."""
         return bool(self.newest) and all(lacks(row, feature) for row in self.newest)
 
     def document(self) -> dict[str, Any]:

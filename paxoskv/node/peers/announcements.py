@@ -12,7 +12,7 @@ from collections.abc import Mapping, Set
 
 import msgspec
 
-from paxoskv.kv.gate import PREVIOUS_FEATURES
+from paxoskv.kv.gate import FEATURES_OF_0_3
 from paxoskv.net.peering import Announcement, Hello
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.journal import Journal
@@ -49,8 +49,9 @@ class Announcements:
     features: those that this node supports.
     is_uniform: whether every node of this cluster has always run a version with these features, as far as is known.
     If not, the cluster was upgraded, and its operator may want to go back.
-    began_with_previous: whether some node knows that the cluster has never run anything older than the previous
-    release. That release turned on its features only when they were first needed, so the log may still lack them.
+    began_with_previous: whether some node knows that the cluster has never run anything older than 0.3.0. That
+    release turned on its features only when they were first needed, so the log may still lack them. Journals and
+    hellos of 0.4.0 have the flag under this name and with this meaning, so it does not move on with later releases.
     """
 
     def __init__(self, journal: Journal, features: Set[str]) -> None:
@@ -76,7 +77,7 @@ class Announcements:
         self.is_uniform = saved.is_uniform and is_current and self.features == set(saved.features)
         has_taken_part = bool(saved.members) or self._journal.seq > 1
         self.began_with_previous = saved.began_with_previous or (
-            saved.is_uniform and is_current and has_taken_part and PREVIOUS_FEATURES.issubset(saved.features)
+            saved.is_uniform and is_current and has_taken_part and FEATURES_OF_0_3.issubset(saved.features)
         )
         for one in saved.members:
             known = Announcement(one.seq, frozenset(one.features), one.client_endpoint, one.etcd_url, one.quota_bytes)
@@ -92,7 +93,7 @@ class Announcements:
         known[hello.node] = hello.announcement
         is_uniform = self.is_uniform and hello.is_uniform and hello.features == self.features
         # A new directory calls every cluster uniform until it has heard a member.
-        is_witness = hello.is_uniform and bool(hello.announcements) and hello.features >= PREVIOUS_FEATURES
+        is_witness = hello.is_uniform and bool(hello.announcements) and hello.features >= FEATURES_OF_0_3
         began_with_previous = self.began_with_previous or hello.began_with_previous or is_witness
         if (known, is_uniform, began_with_previous) != (self.of, self.is_uniform, self.began_with_previous):
             self.of, self.is_uniform, self.began_with_previous = known, is_uniform, began_with_previous

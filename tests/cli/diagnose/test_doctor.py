@@ -39,6 +39,17 @@ async def test_only_upgraded_nodes_say_whether_the_way_back_is_open(shell: Shell
     assert "Not upgraded yet: nodes 1, 3" in outcome.document["notes"][0]
 
 
+async def test_a_finished_upgrade_shuts_out_0_3_but_not_0_4(shell: Shell) -> None:
+    of_0_3 = {"leader": 1, "can_downgrade": False, "was_upgraded": True}
+    of_0_4 = of_0_3 | {"missing_features": []}
+    of_0_5 = of_0_4 | {"can_downgrade": True, "previous_release": "0.4.0"}
+    for node, fields in zip(shell.nodes, (of_0_5, of_0_4, of_0_3), strict=True):
+        node.always["status"] = reports(role="leader" if fields is of_0_5 else "follower", **fields)
+    text = " ".join((await shell("doctor")).out.decode().split())
+    assert "the members refuse node 3" in text
+    assert "is open. Not upgraded yet: nodes 2, 3" in text
+
+
 async def test_copies_of_one_directory_are_found_by_their_endpoints(shell: Shell) -> None:
     for number, node in enumerate(shell.nodes):
         node.always["status"] = reports(node=1, role="leader", leader=1, cluster="c1", run_id=f"run {number}")

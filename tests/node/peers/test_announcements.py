@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from paxoskv.kv.gate import PREVIOUS_FEATURES
+from paxoskv.kv.gate import FEATURES_OF_0_3
 from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
 from paxoskv.node.peers import announcements as module
 from paxoskv.node.peers.announcements import Announcements
@@ -78,9 +78,9 @@ async def test_a_founder_that_has_never_started_holds_back_nothing_in_a_new_clus
 
 
 @pytest.mark.parametrize("seq", [1, 2], ids=["founded by it", "upgraded to it"])
-async def test_all_nodes_learn_whether_the_previous_release_has_founded_the_cluster(seq):
-    journal, today = FakeJournal(seq), PREVIOUS_FEATURES | {"new"}
-    await heard(started(journal, features=PREVIOUS_FEATURES), replace(hello(2, PREVIOUS_FEATURES), is_uniform=True))
+async def test_all_nodes_learn_whether_0_3_has_founded_the_cluster(seq):
+    journal, today = FakeJournal(seq), FEATURES_OF_0_3 | {"new"}
+    await heard(started(journal, features=FEATURES_OF_0_3), replace(hello(2, FEATURES_OF_0_3), is_uniform=True))
     one = await heard(started(journal, features=today))
     two = await heard(started(FakeJournal(), 2, today), one.hello(2))
     for node in (started(journal, features=today), two):
@@ -88,8 +88,8 @@ async def test_all_nodes_learn_whether_the_previous_release_has_founded_the_clus
 
 
 async def test_a_new_directory_is_no_witness_of_how_the_cluster_began():
-    newcomer = started(FakeJournal(seq=1), 2, PREVIOUS_FEATURES)
-    one = started(FakeJournal(), features=PREVIOUS_FEATURES | {"new"})
+    newcomer = started(FakeJournal(seq=1), 2, FEATURES_OF_0_3)
+    one = started(FakeJournal(), features=FEATURES_OF_0_3 | {"new"})
     assert not (await heard(one, newcomer.hello(1))).announcements.began_with_previous
 
 

@@ -11,7 +11,7 @@ import paxoskv
 from paxoskv.cli.app import run
 from paxoskv.kv import gate
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
+from paxoskv.kv.operations import EXPIRING, SET_QUOTA, STRICT_EXPIRY
 from paxoskv.net import protocol
 from paxoskv.node.features import FEATURES
 from paxoskv.node.replication.upgrade import Upgrade
@@ -53,17 +53,17 @@ async def test_an_upgraded_cluster_keeps_the_way_back_until_the_upgrade_is_finis
             assert document == {"finished": True, "changed": is_changed, "dry_run": False}
     async with running(upgraded) as node:
         assert not (await node.status())["missing_features"]
-        is_closed = gate.FEATURES > gate.PREVIOUS_FEATURES
-        assert ("the way back to the previous release is closed" in await say("status")) == is_closed
+        way = "closed" if gate.FEATURES > gate.PREVIOUS_FEATURES else "open, and there is nothing to finish"
+        assert f"the way back to the previous release is {way}" in await say("status")
 
 
-async def test_a_feature_of_the_previous_release_brings_the_others_of_that_release_only(upgraded, caplog):
+async def test_a_feature_of_an_earlier_release_brings_the_others_of_that_release_only(upgraded, caplog):
     async with running(upgraded) as node, paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
         await kv.incr("hits", ttl_s=60)
         status = await node.status()
-    assert (status["can_downgrade"], set(status["missing_features"])) == (True, gate.FEATURES - gate.PREVIOUS_FEATURES)
+    assert (status["can_downgrade"], set(status["missing_features"])) == (True, gate.FEATURES - gate.FEATURES_OF_0_3)
     (line,) = (record for record in caplog.records if "way back" in record.message)
-    assert line.message == "closing the way back to releases before the previous one"
+    assert line.message == "closing the way back to 0.2.0"
     assert line.reason == "a command uses expiring counters"
 
 
@@ -88,18 +88,20 @@ OLDER, PREVIOUS = gate.OLDER_FEATURES, gate.PREVIOUS_FEATURES
     ("origin", "required", "needed", "after", "closed"),
     [
         ("new", set(), (), NEXT, None),
-        ("previous", set(), (), PREVIOUS, None),
-        ("previous", set(), ("expiring counters",), PREVIOUS, None),
+        ("0.3.0", set(), (), gate.FEATURES_OF_0_3, None),
+        ("0.3.0", set(), ("expiring counters",), gate.FEATURES_OF_0_3, None),
         ("older", set(), (EXPIRING,), {EXPIRING}, None),
-        ("older", OLDER, ("raise-revision",), PREVIOUS, "releases before the previous one"),
-        ("older", PREVIOUS, ("raise-revision",), PREVIOUS, None),
-        ("older", PREVIOUS, ("a",), NEXT, "the previous release"),
-        ("older", OLDER, ("a",), NEXT, "the previous release"),
+        ("older", OLDER, ("raise-revision",), gate.FEATURES_OF_0_3, "0.2.0"),
+        ("0.3.0", set(), (SET_QUOTA,), PREVIOUS, "0.3.0"),
+        ("older", gate.FEATURES_OF_0_3, ("raise-revision",), gate.FEATURES_OF_0_3, None),
+        ("older", PREVIOUS, (SET_QUOTA,), PREVIOUS, None),
+        ("older", PREVIOUS, ("a",), NEXT, "0.4.0"),
+        ("older", OLDER, ("a",), NEXT, "0.4.0"),
     ],
 )
 def test_a_batch_brings_the_features_of_one_release(monkeypatch, caplog, origin, required, needed, after, closed):
     monkeypatch.setattr(gate, "FEATURES", NEXT)
-    announcements = SimpleNamespace(is_uniform=origin == "new", began_with_previous=origin == "previous")
+    announcements = SimpleNamespace(is_uniform=origin == "new", began_with_previous=origin == "0.3.0")
     engine = SimpleNamespace(machine=SimpleNamespace(features=frozenset(required)), ballot=(1, 1))
     upgrade = Upgrade(engine, SimpleNamespace(announcements=announcements, all_support=lambda _: True))
     for _ in range(2):
