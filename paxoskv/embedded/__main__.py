@@ -24,7 +24,6 @@ from paxoskv.embedded.workers import Workers
 from paxoskv.environment.secret import node_files
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.members.resizing import ABSENCE_WAIT_S
 from paxoskv.node.process.main import run
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import USAGE, NodeFailure, Removed, as_failure
@@ -37,10 +36,14 @@ from paxoskv.storage.errors import StorageError
 
 log = logging.getLogger("paxoskv.embedded")
 
+HANGS_S = 5.0
+"""A node whose event loop does not answer for this long cannot hold up a stop."""
+
 
 def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -> int:
     """Run the node, and return its exit code. certificates: the settings that follow from a secret."""
     with structured_logs(options.given.get("log_level", "info"), "json"):
+        _check_list(options)
         try:
             me, chosen = addresses.choose(options, former_address(options.path))
             greet = partial(workers.greet, _greeting(options, chosen))
@@ -59,7 +62,7 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
     def on_serving(node: NodeApi) -> None:
         replica.keep(config)
         if options.me:
-            node.resizer.follow(options.me, options.members)
+            node.resizer.follow(options.me, options.members, is_surplus=options.is_surplus)
         _check_members(node, config.node, options)
         greet()
 
@@ -94,6 +97,19 @@ def _failed(failure: NodeFailure) -> int:
     return failure.code
 
 
+def _check_list(options: Options) -> None:
+    if options.is_surplus:
+        log.warning(
+            f"me is {options.me}, which is not in members: stop this replica once all others have the same list."
+            " Unless you shrink, correct me or members"
+        )
+    elif len(options.members) == 2:
+        log.warning(
+            "two replicas survive no failure: each stop is an outage, and one lost directory ends the cluster."
+            " Add a third to members"
+        )
+
+
 def _check_members(node: NodeApi, number: int, options: Options) -> None:
     """Warn if the application's code and the cluster disagree. A cluster of one takes a new address by itself."""
     members = {member.node: member.address for member in node.members}
@@ -106,7 +122,8 @@ def _check_members(node: NodeApi, number: int, options: Options) -> None:
         )
     elif missing := sorted(set(members.values()) - {*options.members, members.get(number, "")}):
         log.warning(
-            "members is incomplete, unless you shrink: a member that no replica lists is removed once it is gone",
+            "members is incomplete, unless you shrink: while a majority runs, a member that is no longer listed is"
+            " removed once it is gone. One that was never listed needs `paxoskv member remove`",
             extra={"missing": missing},
         )
 
@@ -128,7 +145,7 @@ async def _following(
         answer: futures.Future[bool] = futures.Future()
         with suppress(RuntimeError, TimeoutError):  # the node has stopped, or hangs
             loop.call_soon_threadsafe(lambda: answer.set_result(node.resizer.leave(can_wait).is_set()))
-            return answer.result(ABSENCE_WAIT_S if can_wait else 0)
+            return answer.result(HANGS_S if can_wait else 0)
         return True
 
     def stay(node: NodeApi) -> None:

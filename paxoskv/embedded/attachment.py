@@ -36,6 +36,7 @@ from paxoskv.embedded.control import (
 from paxoskv.embedded.masters import master_pid, refuse_uwsgi_master
 from paxoskv.interpreter import module_command, search_path, why_no_python
 from paxoskv.launcher.process import Child, NodeProcess
+from paxoskv.node.process.obsolete import is_final
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE, NodeFailure, as_failure
 from paxoskv.node.runtime.logs import render_text
 from paxoskv.node.settings import ConfigError
@@ -127,11 +128,13 @@ class _Run:
         with suppress(OSError):
             self.connection.shutdown(socket.SHUT_WR)
 
-    def failure(self) -> Exception:
+    def failure(self, options: Options) -> Exception:
         """Return the error for a node that has ended by itself."""
         code = None if self.process is None else self.process.exit_code
         if self.last_words:
             words = self.last_words[-1]
+            if code == QUARANTINED and options.others and not is_final(words):
+                words += f". To replace this replica, move {options.directory} away while a majority of members runs"
             return ConfigError(words) if code == USAGE else NodeFailure(code or BUG, words)
         how = "" if code is None else f" by signal {-code}" if code < 0 else f" with code {code}"
         return NodeFailure(BUG, f"the node's process ended{how}")
@@ -239,7 +242,7 @@ class Attachment:
             self._released.wait(_VISIT_S if run.stays else 0)
         # If another worker's node has failed to start, this worker starts its own, and so gets its own error.
         elif not self._released.is_set() and (run.process is not None or self.started.done()):
-            raise run.failure()
+            raise run.failure(self._options)
 
     def _reach(self) -> _Run | None:
         """Connect to the node, and start it if there is none. Return None after `release`. Raises: NodeFailure."""

@@ -41,7 +41,7 @@ _DECIDED_BY_SERVE = {
     "node": "a node's number follows from me and members",
     "cluster": "give members",
     "join": "give members",
-    "bootstrap": "the first start founds the cluster",
+    "bootstrap": "the first start founds the cluster, unless initial_cluster_state forbids it",
     "rejoin": "a replica with an empty directory always replaces itself",
 }
 
@@ -80,6 +80,7 @@ class Options(msgspec.Struct, frozen=True):
 
     me: the node's peer address, or "" if it may choose one. members: all peer addresses, sorted. given: further
     settings by key, as a configuration file would hold them. secrets: see `paxoskv.environment.secret`.
+    cluster_exists: the deployment says so. is_surplus: the application's list omits `me`, which `members` has anyway.
     """
 
     directory: str
@@ -87,6 +88,8 @@ class Options(msgspec.Struct, frozen=True):
     members: tuple[str, ...]
     given: dict[str, Any]
     secrets: tuple[str, ...] = ()
+    cluster_exists: bool = False
+    is_surplus: bool = False
 
     def __repr__(self) -> str:
         return f"<Options of {self.directory}>"
@@ -99,7 +102,8 @@ class Options(msgspec.Struct, frozen=True):
     @property
     def generation(self) -> Generation:
         """The generation of a process with these options."""
-        return Generation(build(), hashlib.sha256(json.dumps([self.members, self.secrets]).encode()).hexdigest())
+        listed = self.others if self.is_surplus else self.members
+        return Generation(build(), hashlib.sha256(json.dumps([listed, self.secrets]).encode()).hexdigest())
 
     def public(self) -> Options:
         """Return the options without the secrets and the token."""
@@ -135,8 +139,11 @@ def to_options(
     members: str | Iterable[str] | None,
     given: Mapping[str, object],
     secret: str | Iterable[str] | None = None,
+    initial_cluster_state: str = "new",
 ) -> Options:
     """Check the arguments of `serve`. Relative paths are resolved now. Raises: ConfigError, TypeError."""
+    if initial_cluster_state not in ("new", "existing"):
+        raise ConfigError(f'initial_cluster_state must be "new" or "existing", not {shown(initial_cluster_state)}')
     own = "" if me is None else _address("me", me)
     if members is None:
         listed = [own] if own else []
@@ -144,16 +151,24 @@ def to_options(
         listed = [_address("members", one) for one in (members.split(",") if isinstance(members, str) else members)]
         if not own:
             raise ConfigError("me is not set: with members, give the address of this replica as me")
-        if own not in listed:
-            raise ConfigError(f"me is {own}, which is not in members {listed}: write it the same way in both")
+        if not listed:
+            raise ConfigError(f"me is {own}, which is not in members: that list is empty")
         if twice := next((one for one in listed if listed.count(one) > 1), None):
             raise ConfigError(f"members: {twice} is listed twice: each replica needs its own address")
         if len(listed) > LISTED_MAX:
             raise ConfigError(f"members has {len(listed)} addresses: at most {LISTED_MAX} are allowed")
     path = settings()["directory"].from_toml(os.fspath(directory))
     values = {key: _setting(key, value) for key, value in given.items() if value is not None}
+    if is_surplus := bool(own) and own not in listed:
+        listed.append(own)
     options = Options(
-        str(path.absolute()), own, tuple(sorted(listed, key=parse_address)), values, _secrets(secret, values)
+        str(path.absolute()),
+        own,
+        tuple(sorted(listed, key=parse_address)),
+        values,
+        _secrets(secret, values),
+        cluster_exists=initial_cluster_state == "existing",
+        is_surplus=is_surplus,
     )
     options.provisional()
     return options

@@ -19,6 +19,9 @@ founded only while no member has one. A member that is down, paused or cut off g
 *No vote with a lost memory.* A founding member's number is taken up only by a directory with the pledge. A ticket is
 good for one pledge, so only one directory ever has it, and has it before anyone votes. A wipe removes the pledge.
 
+*A cluster that is known to exist.* The list may omit the members that have it. So a replica that is told of it neither
+founds nor gives a ticket.
+
 *Progress.* A crash before the founder's journal exists leads to a new attempt, and a crash after it finds the pledges
 on disk. A replica that is wiped after its pledge is replaced like any other, if a majority is left.
 """
@@ -47,7 +50,7 @@ class Founding:
 
     node, others: numbers in the sorted member list. cluster_id: returns the id of the cluster with a nonce. pledge: the
     saved nonce, or "". save: saves a nonce durably. ask: sends a question, and reports a failure as `Answer.problem`.
-    problems: why each member has held up the last attempt.
+    problems: why each member has held up the last attempt. may_found: False if the cluster is known to exist.
     """
 
     def __init__(
@@ -61,6 +64,7 @@ class Founding:
     ) -> None:
         self.outcome: Outcome | None = None
         self.problems: dict[int, str] = {}
+        self.may_found = True
         self._node = node
         self._others = others
         self._cluster_id = cluster_id
@@ -74,6 +78,8 @@ class Founding:
         """Answer another empty replica."""
         if self.outcome is not None:
             return Answer(problem="it is starting")
+        if not self.may_found:
+            return Answer(problem='it is empty too, and has initial_cluster_state="existing"')
         if question.terms != self._terms:
             return Answer(problem="its members or cluster-wide settings differ: give every replica the same")
         if question.to_node != self._node:
@@ -96,7 +102,7 @@ class Founding:
     async def attempt(self) -> None:
         """Ask all members, and set `outcome` if the answers decide it."""
         tickets = await self._ask_all({node: Question(self._terms, self._node, node) for node in self._others})
-        if self._node != FOUNDER or not self._is_unanimous(tickets):
+        if self._node != FOUNDER or not self.may_found or not self._is_unanimous(tickets):
             return
         nonce = _draw()
         questions = {node: Question(self._terms, self._node, node, tickets[node], nonce) for node in self._others}

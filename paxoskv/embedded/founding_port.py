@@ -19,6 +19,7 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import client_side, server_side
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.members.waits import State, Unready, reminding
 from paxoskv.node.process.joining import in_words
 from paxoskv.node.runtime.ports import bind, cannot_listen
 from paxoskv.node.settings import parse_address
@@ -59,10 +60,14 @@ class FoundingPort:
         self._told: dict[int, str] = {}
         self._connections: weakref.WeakSet[_Connection] = weakref.WeakSet()
 
+    def forbid_founding(self) -> None:
+        """Wait for the existing cluster, even if all listed members are empty."""
+        self._founding.may_found = False
+
     async def decide(self, on_listening: Callable[[], None], is_empty: Callable[[], bool]) -> Outcome | None:
         """Return the outcome, or None if the directory is not empty any more. Raises: NodeFailure, StorageError."""
         loop, founding, address = asyncio.get_running_loop(), self._founding, self._config.listen_peer
-        with await bind(address, "peers") as sock:
+        with await bind(address, "peers") as sock, reminding(self._unready):
             try:
                 server = await loop.create_server(partial(self._connection, self._reply), sock=sock, ssl=self._serving)
             except OSError as error:
@@ -84,6 +89,12 @@ class FoundingPort:
                 for connection in self._connections:  # a peer would wait for an answer before it dials the node
                     connection.close("the node starts")
         return founding.outcome
+
+    def _unready(self) -> Unready:
+        if not self._founding.may_found:
+            return Unready(State.SEEKING, "its directory is empty, and no member of the existing cluster has answered")
+        founder = self._config.cluster[FOUNDER]
+        return Unready(State.FOUNDING, f"its directory is empty, and {founder} needs all members to found a cluster")
 
     def _log_problems(self) -> None:
         for node, problem in self._founding.problems.items():

@@ -21,14 +21,16 @@ import msgspec
 from paxoskv.embedded.control import Options
 from paxoskv.embedded.founding import Outcome
 from paxoskv.net.node_names import UNKNOWN_NODE
+from paxoskv.net.offers import TOKEN_PREFIX_CHARS
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made, settings
+from paxoskv.node.members.waits import State, Unready, reminding
 from paxoskv.node.peers.roster import read_joined
 from paxoskv.node.process.joining import completed, join
 from paxoskv.node.process.obsolete import is_obsolete
 from paxoskv.node.process.preflight import check_settings
 from paxoskv.node.runtime.credentials import check_certificates
-from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure
+from paxoskv.node.runtime.exits import NOT_YET, QUARANTINED, NodeFailure
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.creation import create_journal
 from paxoskv.storage.directory import replace_file, sync, usable
@@ -40,8 +42,6 @@ log = logging.getLogger(__name__)
 
 PLEDGE_NAME = "pledge.json"
 FOUNDED_NAME = "founded.json"
-_TOKEN_PREFIX_CHARS = 60
-"""With the nonce, this stays within the limit of `cluster_token`."""
 
 
 class Charter(msgspec.Struct, frozen=True):
@@ -64,6 +64,22 @@ def former_address(directory: Path) -> str:
     return "" if charter is None else charter.cluster.get(charter.node, "")
 
 
+def check_surplus(options: Options) -> None:
+    """Tell a replica that a shorter list omits from a typo in `me`. Raises: ConfigError, NodeFailure.
+
+    An empty directory cannot show which it is. The cluster decides that, if the deployment says that there is one.
+    """
+    former = former_address(options.path)
+    if former == options.me or (not former and options.cluster_exists):
+        return
+    hint = 'To shrink with empty directories, pass initial_cluster_state="existing"'
+    if former:
+        hint = f"The directory became a member as {former}"
+    raise ConfigError(
+        f"me is {options.me}, which is not in members {options.others}: write it the same way in both. {hint}"
+    )
+
+
 class Replica:
     """The directory of this process. me: its peer address. values: its settings, without those of a `Charter`.
 
@@ -73,6 +89,9 @@ class Replica:
     def __init__(self, options: Options, me: str, values: Mapping[str, Any], on_waiting: Callable[[], None]) -> None:
         self._directory = options.path
         self._may_have_peers = bool(options.me)
+        self._may_found = not (options.cluster_exists or options.is_surplus)
+        self._is_surplus = options.is_surplus
+        self._why_not_joined = "no member has answered"
         self._me = me
         self._values = values
         self._founder = made({**values, **options.as_founder(me)})
@@ -110,7 +129,7 @@ class Replica:
         return read_joined(self._directory) is None and not has_journal(self._directory)
 
     def _with_nonce(self, nonce: str) -> NodeConfig:
-        return replace(self._founder, cluster_token=f"{self._founder.cluster_token[:_TOKEN_PREFIX_CHARS]}-{nonce}")
+        return replace(self._founder, cluster_token=f"{self._founder.cluster_token[:TOKEN_PREFIX_CHARS]}-{nonce}")
 
     def _pledge(self, nonce: str) -> None:
         _write(self._directory / PLEDGE_NAME, self._with_nonce(nonce))
@@ -126,13 +145,21 @@ class Replica:
         """Create the journal, unless it turns out that the cluster exists without this directory."""
         asyncio.run(self._check())
         if not self._may_have_peers:
+            if not self._may_found:
+                remedy = 'Mount its disk, restore a backup, or pass "new" to begin with an empty store'
+                raise NodeFailure(
+                    NOT_YET, f'{self._directory} is empty, but initial_cluster_state is "existing". {remedy}'
+                )
             self._pledge(secrets.token_hex(16))
         elif asyncio.run(self._decide()) is not Outcome.FOUND:
             return
         if self._is_empty():  # a disk may have been mounted meanwhile
             config = self._with_nonce(self._saved_pledge())
             create_journal(self._directory, Identity.new(config.cluster_id, config.node))
-            log.info("founded", extra={"cluster": config.cluster_id, "members": list(config.cluster.values())})
+            fields = {"cluster": config.cluster_id, "members": list(config.cluster.values())}
+            advice = 'Pass initial_cluster_state="existing" from now on, so that empty directories never found another'
+            level = logging.WARNING if self._may_have_peers else logging.INFO
+            log.log(level, f"founded a new, empty cluster. {advice}", extra=fields)
 
     async def _decide(self) -> Outcome | None:
         from paxoskv.embedded.founding_port import FoundingPort  # most starts need none of this
@@ -140,7 +167,9 @@ class Replica:
         port = FoundingPort(
             self._founder, lambda nonce: self._with_nonce(nonce).cluster_id, self._saved_pledge(), self._pledge
         )
-        if self._others:
+        if not self._may_found:
+            port.forbid_founding()
+        if self._others or not self._may_found:
             async with self._probes():
                 outcome = await port.decide(self._on_waiting, self._is_empty)
         else:
@@ -159,14 +188,20 @@ class Replica:
         values = {name: value for name, value in self._values.items() if name.startswith(("tls_", "rejoin_"))}
         values |= {"directory": self._directory, "listen_peer": self._me, "join": ",".join(self._others)}
         values = {"rejoin": True, "rejoin_delay_s": 0.0, **values}
-        join(values, settings(), log.warning, self._joining, is_replica=True)
+        token = self._values.get("cluster_token", "")
+        join(values, settings(), self._report, self._joining, is_replica=True, token=token, is_surplus=self._is_surplus)
+
+    def _report(self, progress: str) -> None:
+        self._why_not_joined = progress
+        log.warning(progress)
 
     @asynccontextmanager
     async def _joining(self, _: Mapping[str, Any]) -> AsyncIterator[None]:
         await self._check()
         async with self._probes():
             self._on_waiting()
-            yield
+            with reminding(lambda: Unready(State.SURPLUS if self._is_surplus else State.JOINING, self._why_not_joined)):
+                yield
 
     @asynccontextmanager
     async def _probes(self) -> AsyncIterator[None]:

@@ -47,6 +47,9 @@ class ReplicaRoutes(Routes):
         addresses = {member.get("address") for member in status.get("members", ())}
         if addresses.isdisjoint(self._options.others):
             raise Unavailable(f"{endpoint}: this node belongs to a cluster with other members")
+        is_stranger = self._options.me not in addresses and not addresses.issubset(self._options.members)
+        if is_stranger and "cluster_token" in self._options.given:
+            raise Unavailable(f"{endpoint}: its cluster has not accepted the cluster_token of this replica")
 
     def explained(self, endpoint: Endpoint, problem: PaxoskvError) -> PaxoskvError:
         """Say why the own node is down, if it refuses to run."""

@@ -58,7 +58,7 @@ def decode_question(payload: bytes) -> Question | None:
     if fields[:2] != (PEER_MAGIC, FOUNDING):
         return None
     _, _, terms, node, to_node, ticket, nonce = items(fields, 7)
-    return Question(_code(terms), number(node), number(to_node), _code(ticket), _code(nonce))
+    return Question(hex_code(terms), number(node), number(to_node), hex_code(ticket), hex_code(nonce))
 
 
 def decode_answer(payload: bytes) -> Answer:
@@ -68,10 +68,11 @@ def decode_answer(payload: bytes) -> Answer:
         decode_hello(payload)
         raise ProtocolError("unexpected message")
     _, _, cluster, ticket, problem = items(fields, 5)
-    return Answer(_code(cluster), _code(ticket), words(problem))
+    return Answer(hex_code(cluster), hex_code(ticket), words(problem))
 
 
-def _code(raw: object) -> str:
+def hex_code(raw: object) -> str:
+    """Validate a hash or a random code, which may be empty. Raises: ProtocolError."""
     code = text(raw)
     if len(code) > _CODE_CHARS_MAX or code.strip("0123456789abcdef"):
         raise ProtocolError(f"expected at most {_CODE_CHARS_MAX} hexadecimal digits, got {shown(code)}")

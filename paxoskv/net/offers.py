@@ -1,31 +1,55 @@
 """The wire format in which an embedded replica asks to be added, after it has heard that no member has its address.
 
-    offer    newcomer -> member     [PEER_MAGIC, OFFER, address, has_been_member]
+    offer    newcomer -> member     [PEER_MAGIC, OFFER, address, has_been_member, token_digest]
 
 The answer is a refusal, or the "not yet" of `paxoskv.net.peering`. Once the replica is added, its request to join
-succeeds. Earlier versions refuse an offer. `paxoskv.node.members.resizing` has the rule.
+succeeds. 0.3.0 refuses an offer, and 0.4.0 ignores the digest, which is optional. `paxoskv.node.members.resizing` has
+the rule.
 """
 
 from __future__ import annotations
 
+import re
+from hashlib import blake2b
 from typing import NamedTuple
 
 from paxoskv.net.checks import items, number, text
+from paxoskv.net.founding import hex_code
 from paxoskv.net.peering import ENDPOINT_CHARS_MAX, PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError, decode, encode
 
 OFFER = "offer"
 
+TOKEN_PREFIX_CHARS = 60
+"""Replicas found a cluster with this much of their `cluster_token` and a nonce, which together fit that setting."""
+OTHER_TOKEN = "its cluster has another cluster_token: correct members or cluster_token"
+
 
 class Offer(NamedTuple):
-    """address: where peers reach the replica. has_been_member: its directory is that of a removed member."""
+    """address: where peers reach the replica. has_been_member: its directory is that of a removed member.
+
+    token_digest: of the `cluster_token` that it names, or "".
+    """
 
     address: str
     has_been_member: bool
+    token_digest: str = ""
 
     def encode(self) -> bytes:
         """Return the payload."""
-        return encode(PEER_MAGIC, OFFER, self.address, int(self.has_been_member))
+        optional = [self.token_digest] if self.token_digest else []
+        return encode(PEER_MAGIC, OFFER, self.address, int(self.has_been_member), *optional)
+
+
+def digest_token(token: str) -> str:
+    """Return what a replica says of its token, or "" if it names none. Another cluster must not get the token."""
+    return token and blake2b(token[:TOKEN_PREFIX_CHARS].encode(errors="replace"), digest_size=16).hexdigest()
+
+
+def is_other_token(token_digest: str, cluster_token: str) -> bool:
+    """Return whether a replica names a token other than a cluster's. That of a restored cluster has no nonce."""
+    without_nonce = re.sub(r"-[0-9a-f]{32}\Z", "", cluster_token)
+    return token_digest not in ("", digest_token(cluster_token), digest_token(without_nonce))
 
 
 def decode_offer(payload: bytes) -> Offer | None:
@@ -36,4 +60,4 @@ def decode_offer(payload: bytes) -> Offer | None:
     _, _, address, has_been_member = items(fields[:4], 4)
     if len(text(address)) > ENDPOINT_CHARS_MAX:
         raise ProtocolError(f"an address has at most {ENDPOINT_CHARS_MAX} characters")
-    return Offer(address, bool(number(has_been_member)))
+    return Offer(address, bool(number(has_been_member)), hex_code(fields[4]) if len(fields) > 4 else "")

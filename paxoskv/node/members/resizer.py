@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -15,6 +15,7 @@ import msgspec
 from paxoskv.kv.members import FORMER, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
+from paxoskv.net.offers import OTHER_TOKEN, is_other_token
 from paxoskv.net.peering import NO_MEMBER, PEER_MAGIC, REJOIN, Refused
 from paxoskv.node import features
 from paxoskv.node.answers import Refusal
@@ -23,6 +24,7 @@ from paxoskv.node.members import resizing
 from paxoskv.node.members.member_changes import MemberChanges, MemberList
 from paxoskv.node.members.resizing import STAYS, STOPS, WANTS_TO_STOP, Picture, Presence, Record, Records, Report, Step
 from paxoskv.node.members.tolerance import is_able, is_heard
+from paxoskv.node.members.waits import LOOK_S, Reminder, State, Unready
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Disconnected, Mesh, Volunteer
 from paxoskv.node.peers.messages import Listing
@@ -78,7 +80,10 @@ class Resizer:
         self._freshness = freshness
         self._supervisor = supervisor
         self._current_ms = 1000 * max(CURRENT_S, 2 * config.election_timeout_s)
+        self._token = config.cluster_token
+        self._reminder = Reminder()
         self._address = ""
+        self._is_surplus = False
         self._listed: frozenset[str] = frozenset()
         self._intent = STAYS
         self._leaving: asyncio.Event | None = None
@@ -90,7 +95,7 @@ class Resizer:
         self._why_refused = ""
         self._reports: dict[NodeId, tuple[Report, float]] = {}  # with the time of arrival
         self._silent_s: dict[NodeId, float] = {}
-        self._checked_s = self._sent_s = engine.clock()
+        self._checked_s = self._sent_s = self._looked_s = engine.clock()
         self._sent: tuple[Report, list[NodeId]] | None = None  # with its recipients
         changes.is_invited = lambda address: resizing.is_invited(self._records, address)
         mesh.handshake.roster.on_changed.append(self._note_removals)
@@ -98,8 +103,9 @@ class Resizer:
         mesh.on(Disconnected, lambda peer, _: self._reports.pop(peer, None))
         mesh.on(Volunteer, self._on_volunteer)
 
-    def follow(self, address: str, listed: Iterable[str]) -> None:
-        """Take the list of this replica's application. address: its own entry."""
+    def follow(self, address: str, listed: Iterable[str], is_surplus: bool = False) -> None:
+        """Take the list of this replica. address: its own entry. is_surplus: its application has omitted that."""
+        self._is_surplus = is_surplus
         self._address, self._listed, self._is_active = address, frozenset(listed), True
         self._note_removals()
 
@@ -110,6 +116,10 @@ class Resizer:
         self._count_silence()
         self._report()
         self._why_not_arrived()  # notes the arrival, also if nobody asks
+        if self._listed and self._checked_s - self._looked_s >= LOOK_S:
+            self._looked_s = self._checked_s
+            self._note_listed(self._listed)
+            self._reminder.note(self.unready(), self._checked_s)
         if self._engine.leads and not self._is_asking and self._changes.has_settled:
             picture = self._picture()
             if (step := resizing.next_step(picture, self._address)) is not None:
@@ -137,6 +147,7 @@ class Resizer:
         self._reports[peer] = report, self._engine.clock()
         self._is_active = True
         self._remember(records)
+        self._note_listed(report.listed | self._listed)
         self._report()
 
     def _count_silence(self) -> None:
@@ -154,18 +165,23 @@ class Resizer:
 
     def _picture(self) -> Picture:
         known = self._changes.known()
-        seen = {member.node: self._presence(member.node) for member in known.members if member.part != FORMER}
+        seen = {member.node: self._presence(member) for member in known.members if member.part != FORMER}
         return Picture(self._node, known, self._changes.has_settled, seen, self._records)
 
-    def _presence(self, node: NodeId) -> Presence:
+    def _presence(self, member: Member) -> Presence:
+        node = member.node
+        was_listed = resizing.was_listed(self._records, member)
         if node == self._node:
-            return Presence(self._own, runs=True, is_able=True, silent_s=0.0)
+            return Presence(self._own, runs=True, is_able=True, silent_s=0.0, was_listed=was_listed)
         report = self._reports[node][0] if node in self._reports else None
         is_older = not self._mesh.handshake.supports(node, features.MEMBER_LISTS)
         can_vote = is_able(self._engine, node) and (report is not None or (is_older and node in self._mesh.connected))
-        return Presence(report, self._runs(node), can_vote, self._silent_s.get(node, 0.0))
+        return Presence(report, self._runs(node), can_vote, self._silent_s.get(node, 0.0), was_listed)
 
     # Records
+
+    def _note_listed(self, listed: frozenset[str]) -> None:
+        self._remember(resizing.listings(self._records, self._mesh.handshake.roster.members, listed))
 
     def _note_removals(self) -> None:
         if not self._is_active:
@@ -198,10 +214,12 @@ class Resizer:
 
     def _on_volunteer(self, _: NodeId, volunteer: Volunteer) -> None:
         """Take the next step towards adding a replica. It asks again until the cluster has a place for it."""
-        inbound, (address, has_been_member) = volunteer
+        inbound, (address, has_been_member, token_digest) = volunteer
         roster, picture = self._mesh.handshake.roster, self._picture()
         if stranger := inbound.is_not(roster.latest.highest + 1):
             inbound.refuse_peer(stranger)
+        elif is_other_token(token_digest, self._token):
+            inbound.refuse_peer(Refused(f"{NO_MEMBER} the address {address}, and {OTHER_TOKEN}"))
         elif why_not := why_no_address(address) or resizing.why_not_welcome(picture, address, has_been_member):
             remedy = f"`paxoskv member add {address}` adds it"
             inbound.refuse_peer(Refused(f"{NO_MEMBER} the address {address}, and {why_not}: {remedy}"))
@@ -256,15 +274,33 @@ class Resizer:
 
     def why_not_ready(self) -> str | None:
         """Return why a deploy must not count on this node, or None if it votes and is current."""
+        unready = self.unready()
+        return None if unready is None else unready.cause
+
+    def unready(self) -> Unready | None:
+        """Return the same reason together with its state."""
+        return next(self._obstacles(), None)
+
+    def _obstacles(self) -> Iterator[Unready]:
         if self._intent != STAYS:
-            return "this node is stopping"
-        if why_not := self._health.error() or self._why_not_current():
-            return why_not
+            yield Unready(State.STOPPING, "this node is stopping")
+        if why_not := self._health.error():
+            yield Unready(State.UNHEALTHY, why_not)
+        if why_not := self._why_not_current():
+            if self._listed and self._mesh.is_unreachable:
+                yield Unready(State.UNREACHABLE, f"this node reaches its peers, but none reaches it at {self._address}")
+            yield Unready(State.LEADERLESS if self._engine.replica.leader is None else State.BEHIND, why_not)
         if (lost := self._changes.predecessor) is not None:
-            return f"this node has not taken the place of node {lost} yet"
-        if self._node not in self._picture().voters:
-            return "this node has no vote"
-        return self._why_not_arrived()
+            yield Unready(State.BEHIND, f"this node has not taken the place of node {lost} yet")
+        picture = self._picture()
+        if self._node not in picture.voters:
+            is_invited = resizing.is_invited(self._records, self._address)
+            yield Unready(State.BEHIND if is_invited else State.LEARNER, "this node has no vote")
+        # A list that shrinks the cluster has no new address. This one may have misspelled the replica's own.
+        if self._is_surplus and (unknown := self._listed - {member.address for member in picture.members}):
+            yield Unready(State.SURPLUS, f"me is not in members, and {min(unknown)} is not in the cluster")
+        if why_not := self._why_not_arrived():
+            yield Unready(State.RESIZING, why_not)
 
     def _why_not_current(self) -> str | None:
         if self._engine.replica.leader is None:

@@ -5,7 +5,9 @@ directions have different conditions.
 
 *Growing* needs only the word of the new replica. A deploy may wait for it before it gives the others the longer list.
 *Shrinking* needs all that remain: a member is removed when it is gone, and they all have the same list without it. Only
-a stop that would otherwise cost the quorum does not wait for that.
+a stop that would otherwise cost the quorum does not wait for that. A member that no list has ever named is an
+operator's, and is never removed. A *surplus* replica, whose application omits it, adds itself to the list that it
+announces. So it keeps its vote for as long as it runs.
 
 The log does not say who has asked for a change. So the leader first spreads a `Record` of its intention, and makes the
 change when the members have it. Any other removal is an operator's, and only an operator undoes it.
@@ -13,7 +15,7 @@ change when the members have it. Any other removal is an operator's, and only an
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member
@@ -37,11 +39,13 @@ STARTING_S = 5.0
 MEETING_S = 1.5
 """A node that has just started hears all running members within this time."""
 
-ABSENCE_WAIT_S = 5.0
-"""How long a stop waits for absent voters. Docker kills a container 10 s after it has asked it to stop."""
-ARRIVAL_WAIT_S = 20.0
-"""How long a stop waits for a replica that is catching up. Kubernetes and gunicorn allow 30 s."""
+ARRIVAL_WAIT_S = 25.0
+"""How long a stop waits for a replica that is catching up. Kubernetes and gunicorn allow 30 s for the whole stop."""
+ABSENCE_WAIT_S = ARRIVAL_WAIT_S
+"""A stop waits as long for an absent voter, which may come back empty and then needs a quorum to get its vote."""
 
+LISTED: Final = 0
+"""Some list has named the member. 0.4.0 saves such a record and passes it on."""
 INVITED: Final = 1
 """The replica was added at its own request, and gets a vote when it has caught up."""
 BARRED: Final = 2
@@ -81,13 +85,14 @@ class Presence(NamedTuple):
     """A member as one node sees it. report: None if it is not connected, or runs an older version.
 
     silent_s: for how long the cluster has worked without a sign of it. is_able: it could vote at once, and has
-    reported if its version does that.
+    reported if its version does that. was_listed: some list has once named it.
     """
 
     report: Report | None
     runs: bool
     is_able: bool
     silent_s: float
+    was_listed: bool = True
 
     @property
     def intent(self) -> int:
@@ -159,15 +164,36 @@ def bars(members: Iterable[Member]) -> dict[str, Record]:
     return {member.address: Record(member.node, BARRED) for member in members if member.address not in taken}
 
 
+def listings(records: Records, members: Iterable[Member], listed: Collection[str]) -> dict[str, Record]:
+    """Return a record for each member that a list names. That of a learner must not outweigh its invitation."""
+    return {
+        member.address: Record(member.node if member.part == VOTER else 0, LISTED)
+        for member in members
+        if member.address in listed and not is_invited(records, member.address)
+    }
+
+
+def was_listed(records: Records, member: Member) -> bool:
+    """Return whether some list has named a member's address, since an earlier member was last removed from there."""
+    record = records.get(member.address)
+    if record is None:
+        return False
+    return record.event in (LISTED, INVITED) or (record.event == UNLISTED and record.node >= member.node)
+
+
 def is_invited(records: Records, address: str) -> bool:
     """Return whether the replica at an address was added at its own request."""
     return address in records and records[address].event == INVITED
 
 
 def is_prepared(picture: Picture, step: Step) -> bool:
-    """Return whether each member that could be the next leader has the records of a step."""
+    """Return whether each member that could be the next leader has the records of a step, or later ones."""
     reports = [one.report for one in picture.seen.values() if one.is_able and one.report is not None]
-    return all(step.records.items() <= report.records.items() for report in reports)
+    return all(
+        address in report.records and report.records[address] >= record
+        for report in reports
+        for address, record in step.records.items()
+    )
 
 
 # Growing
@@ -183,7 +209,7 @@ def why_not_welcome(picture: Picture, address: str, has_been_member: bool) -> st
     record = picture.records.get(address)
     if record is not None and record.event == BARRED:
         return f"an operator has removed node {record.node} from there"
-    return "an operator has removed it" if record is None and has_been_member else None
+    return "an operator has removed it" if has_been_member and (record is None or record.event == LISTED) else None
 
 
 def admission(picture: Picture, address: str) -> Step | str:
@@ -248,14 +274,15 @@ def _remaining(picture: Picture) -> list[Member]:
 
 
 def _unlisted(picture: Picture) -> list[Member]:
-    """Return the members that no remaining member lists, the newest first.
+    """Return the members that no remaining member lists any more, the newest first.
 
     There are none while a remaining member does not list itself. It has no list, or spells the addresses differently.
     """
     lists = {member: picture.seen[member.node].listed for member in _remaining(picture)}
     if not lists or any(member.address not in listed for member, listed in lists.items()):
         return []
-    return [one for one in reversed(picture.members) if not any(one.address in listed for listed in lists.values())]
+    once_listed = [one for one in reversed(picture.members) if picture.seen[one.node].was_listed]
+    return [one for one in once_listed if not any(one.address in listed for listed in lists.values())]
 
 
 def _surplus(picture: Picture) -> list[Member]:
@@ -287,7 +314,8 @@ def _replaced(picture: Picture) -> list[Member]:
     if not lists or not all(0 < len(listed) < len(picture.voters) for listed in lists):
         return []
     silent = [member for member in picture.members if member.part == VOTER and not picture.seen[member.node].runs]
-    return [member for member in silent if any(member.address not in listed for listed in lists)]
+    once_listed = [member for member in silent if picture.seen[member.node].was_listed]
+    return [member for member in once_listed if any(member.address not in listed for listed in lists)]
 
 
 # The gates of a deploy

@@ -21,11 +21,12 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from paxoskv.kv.members import VOTER
 from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.exchange import exchange
-from paxoskv.net.offers import Offer
+from paxoskv.net.offers import OTHER_TOKEN, Offer, digest_token, is_other_token
 from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
 from paxoskv.net.protocol import ProtocolError, decode, encode
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
@@ -55,6 +56,8 @@ class JoinRequest(NamedTuple):
     delay_s: how long a lost directory may take to appear. is_obsolete: the directory is there, but its member is gone.
     is_replica: the node is embedded. If no member has its address, it asks to be added, and waits for that.
     incarnation: the one that its journal will have. The cluster logs it with the number (P62).
+    token: the `cluster_token` that a replica names, or "". is_surplus: its own list omits it, so it asks only for
+    the place that its address has.
     """
 
     address: str
@@ -67,6 +70,8 @@ class JoinRequest(NamedTuple):
     is_replica: bool = False
     incarnation: str = ""
     quota_bytes: int = 0
+    token: str = ""
+    is_surplus: bool = False
 
     def encode(self) -> bytes:
         """Return the payload of the request."""
@@ -87,10 +92,12 @@ def join(
     waiting: Waiting = lambda values: nullcontext(),
     *,
     is_replica: bool = False,
+    token: str = "",
+    is_surplus: bool = False,
 ) -> dict[str, Any]:
     """Join the cluster if the settings require it and the node has not joined yet. Return the result of `completed`.
 
-    report: called with the reason for waiting whenever it changes. is_replica: see `JoinRequest`.
+    report: called with the reason for waiting whenever it changes. is_replica, token, is_surplus: see `JoinRequest`.
     Raises: ConfigError; StorageError.
     """
     wanted = _wanted(values)
@@ -99,9 +106,8 @@ def join(
     directory = values["directory"]
     with DirectoryLock(directory):  # only one process waits, and other commands can find it
         quota_bytes = values.get("quota_bytes") or memory.Gauge(memory.limits()).safe_quota_bytes
-        wanted = wanted._replace(
-            is_replica=is_replica, incarnation=next_incarnation(directory), quota_bytes=quota_bytes
-        )
+        wanted = wanted._replace(is_replica=is_replica, token=token, is_surplus=is_surplus)
+        wanted = wanted._replace(incarnation=next_incarnation(directory), quota_bytes=quota_bytes)
         if not wanted.has_lost:  # after a restart, it could not ask for another number
             reserve_incarnation(directory, wanted.incarnation)
         joined = asyncio.run(_wait(wanted, values, report, waiting))
@@ -115,7 +121,7 @@ def join(
         if wanted.is_obsolete:
             check_quarantine(directory)
     # The directory that has appeared may be obsolete.
-    return join(values, settings, report, waiting, is_replica=is_replica)
+    return join(values, settings, report, waiting, is_replica=is_replica, token=token, is_surplus=is_surplus)
 
 
 def must_rejoin(values: Mapping[str, Any]) -> bool:
@@ -210,6 +216,7 @@ async def _wait_for_answer(
     Raises: ConfigError, if waiting cannot help.
     """
     reported: dict[str, str] = {}
+    strangers: set[str] = set()
     diallers = {member: Dialler(*parse_address(member), dialling) for member in wanted.through}
     members, leader = cycle(wanted.through), ""
     clock = asyncio.get_running_loop().time
@@ -221,10 +228,15 @@ async def _wait_for_answer(
         dialler = diallers.setdefault(member, Dialler(*parse_address(member), dialling))
         is_early = clock() < lost_at_s
         try:
+            if member in strangers:
+                raise Refused(OTHER_TOKEN)
             if not (is_early and wanted.founded_at):  # a node that was just added has no disk to wait for
                 request = wanted._replace(has_lost=False) if is_early else wanted
                 joined = await _ask_for_own_place(dialler, request)
-                return None if has_come() else joined
+                if not _is_other_cluster(wanted, joined):
+                    return None if has_come() else joined
+                # Each further request would make that cluster add this replica again.
+                strangers |= {member, *(address for _, _, address, _ in joined.roster.members)}
         except ProtocolError as error:
             raise ConfigError(f"unexpected answer from {member}: {error}") from None
         except (_NotYet, Refused, OSError, TimeoutError) as error:
@@ -237,6 +249,13 @@ async def _wait_for_answer(
                 report(f"waiting to join through {member}: {problem}")
         await asyncio.sleep(RETRY_S)
     return None
+
+
+def _is_other_cluster(wanted: JoinRequest, joined: Joined) -> bool:
+    """Return whether a cluster has added a new replica despite its token, as a leader of 0.4.0 does."""
+    if not wanted.token or any((part, at) == (VOTER, wanted.address) for _, part, at, _ in joined.roster.members):
+        return False
+    return is_other_token(digest_token(wanted.token), str(joined.cluster_settings.get("cluster_token")))
 
 
 def in_words(error: Exception) -> str:
@@ -309,8 +328,10 @@ async def _ask_for_own_place(member: Dialler, wanted: JoinRequest) -> Joined:
         except Refused as refused:
             reasons.append(str(refused))
     kind = _NoPlace if all(reason.startswith(NO_MEMBER) for reason in reasons) else Refused
-    if kind is _NoPlace and wanted.is_replica:
-        reasons = await _offer(member, Offer(wanted.address, wanted.is_obsolete)) or reasons
+    if kind is _NoPlace and wanted.is_surplus:
+        reasons = [f"{NO_MEMBER} the address {wanted.address}, and me is not in members"]
+    elif kind is _NoPlace and wanted.is_replica:
+        reasons = await _offer(member, Offer(wanted.address, wanted.is_obsolete, digest_token(wanted.token))) or reasons
     raise kind(reasons[-1] if kind is _NoPlace and wanted.node else "; ".join(dict.fromkeys(reasons)))
 
 
