@@ -20,7 +20,7 @@ GROWTH_MAX = 64
 _CREDITED_KEYS_MAX = 1000
 """The delete of an interval in a transaction makes up for its puts with at most this many keys."""
 
-ESSENTIAL_TTL_MS_MAX = 300_000
+LONG_TTL_MS = 300_000
 """A longer lease could occupy the reserve long after its holder has died."""
 
 SMALL_CHANGE_BYTES = 128
@@ -45,15 +45,18 @@ def is_essential(command: schema.Command) -> bool:
         case schema.Govern():
             return True
         case schema.Grant():
-            return not isinstance(command, schema.GrantWith) and command.ttl_ms <= ESSENTIAL_TTL_MS_MAX
-        case schema.Put() | schema.PutWith() | schema.Incr():
+            return not isinstance(command, schema.GrantWith)
+        case schema.Put() | schema.PutWith() | schema.Cas() | schema.Incr():
             return any(directory in command.key for directory in _ESSENTIAL_DIRECTORIES)
-        case schema.Acquire() if command.ttl_ms > ESSENTIAL_TTL_MS_MAX:
-            return False
         case schema.Txn():
             return all(map(is_essential, command.then + command.otherwise))
         case _:
             return isinstance(command, schema.Delete | schema.DeleteRange | schema.Get | schema.Range)
+
+
+def is_long_grant(command: schema.Command) -> bool:
+    """Whether a command grants a long lease without taking a lock. A leak of such leases may have filled the store."""
+    return isinstance(command, schema.Grant) and command.ttl_ms > LONG_TTL_MS
 
 
 def is_small_change(command: schema.Command, size_bytes: int) -> bool:

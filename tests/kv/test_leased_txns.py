@@ -141,9 +141,9 @@ def test_an_invalid_command_does_not_enter_the_log(operation):
         admit(commands.write(1, 1, 0, operation), KvLimits())
 
 
-def test_a_full_store_takes_a_lock_unless_its_lease_is_long():
+def test_a_full_store_takes_a_lock_with_any_ttl():
     short, long = (admit(commands.write(1, 1, 0, acquire(9, ttl_ms=ms)), KvLimits())[1] for ms in (10_000, 10**7))
-    assert (is_essential(short), is_essential(long)) == (True, False)
+    assert (is_essential(short), is_essential(long)) == (True, True)
 
 
 @pytest.mark.parametrize(

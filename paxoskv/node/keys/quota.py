@@ -12,7 +12,7 @@ from typing import Any
 
 from paxoskv.kv.commands import NUMBER_MAX, close_session
 from paxoskv.kv.gate import Entry, admit
-from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential, is_small_change
+from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential, is_long_grant, is_small_change
 from paxoskv.kv.members import VOTER
 from paxoskv.kv.quota import WARNING_SHARE, Usage, is_too_small, megabytes
 from paxoskv.kv.rights import Rights
@@ -192,7 +192,11 @@ class Quota:
 
 
 def _allowance_bytes(command: Command, size_bytes: int, reserve_bytes: int, usage: Usage) -> int:
-    """Return how much a command may take from what is left of the reserve. Small changes leave half of it to locks."""
+    """Return how much a command may take from what is left of the reserve.
+
+    Small changes and long leases leave half of it to locks.
+    """
+    shared_bytes = reserve_bytes - usage.reserve_bytes // 2
     if is_essential(command):
-        return reserve_bytes
-    return reserve_bytes - usage.reserve_bytes // 2 if is_small_change(command, size_bytes) else 0
+        return shared_bytes if is_long_grant(command) else reserve_bytes
+    return shared_bytes if is_small_change(command, size_bytes) else 0

@@ -101,7 +101,6 @@ def test_a_full_store_refuses_growth_outside_the_log_until_a_key_is_deleted(lead
     slot = leader.lab.engine.replica.next_slot
     assert is_over_quota(leader.run(leader.next(ops.put(b"new", b""))))
     assert is_over_quota(leader.run(leader.next(ops.append(b"0", b"more"))))
-    assert is_over_quota(leader.run(commands.grant(1, next(leader.seqs), 0, 600_000)))
     assert (leader.lab.engine.replica.next_slot, leader.proposals.bytes_in_flight) == (slot, 0)
     assert is_applied(leader.run(leader.next(ops.delete(b"0"))))
     assert is_applied(leader.run(leader.next(ops.put(b"new", b""))))
@@ -153,6 +152,15 @@ def test_a_full_store_takes_small_changes_of_keys_from_half_of_its_reserve(leade
     answers = [leader.run(leader.next(ops.put(b"1", VALUE + bytes(100 * step)))) for step in range(1, 90)]
     assert (is_applied(answers[70]), is_over_quota(answers[-1])) == (True, True)
     assert is_applied(leader.run(leader.next(ops.put(b"name/.lock/1", bytes(7000)))))
+
+
+def test_a_full_store_grants_long_leases_but_a_leak_of_them_leaves_room_for_locks_and_jobs(leader):
+    leader.fill()
+    answers = [leader.run(leader.next((commands.GRANT, 600_000))) for _ in range(30)]
+    assert (is_applied(answers[25]), is_over_quota(answers[-1])) == (True, True)
+    assert is_applied(leader.run(leader.next((commands.GRANT, 300_000))))
+    record = commands.cas(1, next(leader.seqs), 0, b"clean/.job.done/last", bytes(500), commands.ABSENT, None)
+    assert is_applied(leader.run(record))
 
 
 def conditional_writes(leader, key):
