@@ -22,6 +22,6 @@ Where to start reading: `schema` (one class per command), `commands` and `operat
 - Saving and comparing states: `snapshot`, `walk`, `digest`, `founding` (the initial state), `milestones` (earlier
   digests).
 - Also: `queries` (range reads), `lines` (the keys and rules of locks), `holders` (their description),
-  `job_runs`, `limits`, `quota` (the estimated memory of the state),
+  `jobs`, `job_runs`, `limits`, `quota` (the estimated memory of the state),
   `weights` and `growth` (the estimated time and memory of a command).
 """

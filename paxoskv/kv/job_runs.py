@@ -14,12 +14,12 @@ SCANNED_KEYS_MAX = 100_000
 """Jobs that are not running are found by a scan, which is made only among this many keys."""
 
 RECORD_BYTES_MAX = 8192
-_TIME_S_MAX = 2.5e11
+TIME_S_MAX = 2.5e11
 """Later times have no date."""
 
 
 class JobRun(NamedTuple):
-    """A run of a job that has ended. One whose process died leaves no record.
+    """A run of a job that has ended. One whose process died is recorded by the next runner, without a duration.
 
     started_s: seconds since 1970, by the clock of its host. error: why it failed, or "" if it succeeded.
     schedule: the length of the period, or the cron expression, with the time zone. due_s: the start of its period.
@@ -43,5 +43,9 @@ def parse_run(value: bytes) -> JobRun | None:
         run = msgspec.convert([fields.get(name) for name in JobRun._fields], JobRun)
     except (ValueError, RecursionError):
         return None
-    is_sound = all(0 <= one < _TIME_S_MAX for one in (run.started_s, run.duration_s, run.due_s))
-    return run if is_sound else None
+    return run if is_sound(run) else None
+
+
+def is_sound(run: JobRun) -> bool:
+    """Whether the times of a run can be shown."""
+    return all(0 <= one < TIME_S_MAX for one in (run.started_s, run.duration_s, run.due_s))
