@@ -44,8 +44,9 @@ async def run_child(
     """Run `command` and return its exit code, or 128 + N if signal N ended it. Call this within `run_loop`.
 
     variables: added to its environment. If `holding` is lost, the command and its descendants get SIGTERM, and SIGKILL
-    10 s later. The same happens if this process gets SIGTERM or SIGHUP, or dies. The command handles Ctrl-C itself: it
-    gets SIGINT from the terminal, or from this process if there is no terminal. on_signal: called for each such signal.
+    10 s later. The same happens if this process gets SIGHUP, or dies. SIGTERM is only forwarded. The command handles
+    Ctrl-C itself: it gets SIGINT from the terminal, or from this process if there is no terminal.
+    on_signal: called for each such signal.
     Raises: Failure if it cannot be started; LeaseLost if the supervisor has stopped it, or not started it, for lack of
     the lock.
     """
@@ -65,7 +66,7 @@ async def run_child(
                 await _ended(process, holding, order)
         finally:
             if process.returncode is None:
-                order(signal.SIGTERM)
+                order(supervise.END)
                 await process.wait()
         assert process.returncode is not None, "it was waited for"
         return _exit_code(process.returncode, ours, command[0], holding)
@@ -87,7 +88,7 @@ async def _start(
 
 
 async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: Callable[[int], None]) -> None:
-    """Wait until the supervisor exits. Meanwhile send it the lock's deadline, and SIGTERM if the lock is lost."""
+    """Wait until the supervisor exits. Meanwhile send it the lock's deadline, and `END` if the lock is lost."""
     ended = asyncio.create_task(process.wait())
     lost = asyncio.create_task(holding.lost.wait())
     try:
@@ -96,7 +97,7 @@ async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: C
             pause_s = max(holding.left_s / 4, _PAUSE_S_MIN)
             await asyncio.wait([ended, lost], timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
         if lost.done():
-            order(signal.SIGTERM)
+            order(supervise.END)
         await ended
     finally:
         ended.cancel()
@@ -140,9 +141,9 @@ def _signals(order: Callable[[int], None], on_signal: Callable[[], None]) -> Ite
     loop = asyncio.get_running_loop()
     before = signal.getsignal(signal.SIGINT)
 
-    def on_stop() -> None:
+    def on_stop(number: int) -> None:
         on_signal()
-        order(signal.SIGTERM)
+        order(number if number == signal.SIGTERM else supervise.END)  # after a hangup, nobody is left to kill it
 
     def on_interrupt() -> None:
         on_signal()
@@ -150,7 +151,7 @@ def _signals(order: Callable[[int], None], on_signal: Callable[[], None]) -> Ite
             order(signal.SIGINT)
 
     for number in stop_signals():
-        loop.add_signal_handler(number, on_stop)
+        loop.add_signal_handler(number, on_stop, number)
     loop.add_signal_handler(signal.SIGINT, on_interrupt)
     try:
         yield

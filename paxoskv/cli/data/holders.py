@@ -94,6 +94,15 @@ async def show(kv: Client, name: str, as_json: bool, kind: str | None = None) ->
     return DONE if found else NOT_MET
 
 
+async def describe_holders(kv: Client, name: str, kinds: Sequence[str], but: bytes | None) -> list[str]:
+    """Describe who holds a name with one of these recipes, or through etcd's API. but: a key to leave out."""
+    return [
+        _described(line, party)
+        for line, party in _parties(await lines_of(kv, os.fsencode(name)))
+        if party.is_holder and party.key != but and (line.kind in kinds or _is_etcds(line, party))
+    ]
+
+
 def _parties(lines: Sequence[Line]) -> list[Placed]:
     """Return the parties in order of arrival. A client of etcd is in every line, and holds only if it does in all."""
     found: dict[bytes, Placed] = {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -12,20 +13,36 @@ import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
-from paxoskv.cli.common.output import blob_field, optional_document, print_document
+from paxoskv.cli.common.output import blob_field, optional_document, print_document, print_message
 from paxoskv.cli.common.runner import connected, perform, run_loop
 from paxoskv.cli.data import rivals
 from paxoskv.cli.data.child import check_command, run_child
-from paxoskv.cli.data.holders import show
+from paxoskv.cli.data.holders import describe_holders, show
 from paxoskv.cli.data.jobs import CommandJob
 from paxoskv.client import Client, Election, Lock, PeriodicJob
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import LONGEST_S
 from paxoskv.client.recipes.schedules import to_schedule
-from paxoskv.errors import LeaseLost, NoAnswer
+from paxoskv.errors import LeaseLost, NoAnswer, PaxoskvError
 
-_COMMAND_COMES_LAST = {"ignore_unknown_options": True, "allow_interspersed_args": False}
-"""Everything after NAME belongs to CMD, including options."""
+LONG_WAIT_S = 5.0
+"""A command that has waited this long says for whom."""
+
+
+class _LockCommand(click.Command):
+    """Everything after NAME belongs to CMD, including options. NAME may begin with one dash, but not with two."""
+
+    allow_interspersed_args = False
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            self.make_parser(ctx).parse_args(list(args))
+        except click.NoSuchOption as error:
+            if error.option_name.startswith("--"):
+                raise
+        ctx.ignore_unknown_options = True
+        return super().parse_args(ctx, args)
+
 
 _ttl_option = click.option(
     "--ttl",
@@ -48,7 +65,7 @@ _who_option = click.option(
 )
 
 
-@click.command("lock", context_settings=_COMMAND_COMES_LAST)
+@click.command("lock", cls=_LockCommand)
 @_ttl_option
 @_wait_option
 @_who_option
@@ -77,7 +94,8 @@ def lock_command(
 ) -> int:
     """Run CMD while holding the lock NAME, and exit with its exit code. Put options before NAME.
 
-    Waiters, including `etcdctl lock NAME`, get the lock in order of arrival. CMD gets these environment variables:
+    Waiters, including `etcdctl lock NAME`, get the lock in order of arrival. After 5 s of waiting, this command names
+    the holder on standard error. CMD gets these environment variables:
 
     \b
       PAXOSKV_LOCK_TOKEN   a fencing token that increases with each holder
@@ -85,14 +103,14 @@ def lock_command(
                            the write fails once the lock is lost
       PAXOSKV_LOCK_NAME, PAXOSKV_ENDPOINTS
 
-    The lock is released when CMD exits, including after Ctrl-C. SIGTERM is forwarded to CMD. The lock is lost if its
-    key is deleted, or if no node is reachable or this machine pauses for longer than --ttl. CMD and its descendants
-    then get SIGTERM, and SIGKILL 10 s later, and the exit code is 4. If this command is killed or its terminal closes,
-    they are stopped before anyone else can get the lock.
+    The lock is released when CMD exits, including after Ctrl-C. SIGTERM is forwarded to CMD, which may take as long as
+    it needs. The lock is lost if its key is deleted, or if no node is reachable or this machine pauses for longer than
+    --ttl. CMD and its descendants then get SIGTERM, and SIGKILL 10 s later, and the exit code is 4. If this command is
+    killed or its terminal closes, they are stopped before anyone else can get the lock.
 
     With --once-per or --cron, every host can start this command. One runs CMD, with the start of the period in
     PAXOSKV_JOB_DUE. The others wait for it and exit with code 0. If CMD fails or its host dies, the next host runs it.
-    The job and a plain `paxoskv lock` of the same NAME wait for each other.
+    The job and a plain `paxoskv lock` of the same NAME wait for each other, unless one has started the other.
 
     \b
       paxoskv lock images ./shrink.sh --all
@@ -112,7 +130,7 @@ def lock_command(
 
     async def work(kv: Client) -> int:
         holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=rivals.owner(name))
-        return await _run(client, holding, name, words, wait_s, forever)
+        return await _run(kv, client, holding, name, words, wait_s, forever)
 
     return run_loop(connected(client, work))
 
@@ -198,8 +216,8 @@ async def _campaign(
     """Campaign, and lead while the command runs, or until we are interrupted. Raises: LeaseLost, Failure."""
     election = Election(kv, os.fsencode(name), value=value, ttl_s=ttl_s)
     if command:
-        return await _run(client, election, name, command, wait_s)
-    async with _held(election, name, wait_s):
+        return await _run(kv, client, election, name, command, wait_s)
+    async with _held(kv, election, name, wait_s):
         if client.as_json:
             print_document({**blob_field("key", election.key), **blob_field("value", value), "token": election.token})
         else:
@@ -219,6 +237,7 @@ async def _listen(kv: Client, name: str, as_json: bool) -> int:
 
 
 async def _run(
+    kv: Client,
     client: ClientOptions,
     holding: Holding,
     name: str,
@@ -228,7 +247,7 @@ async def _run(
 ) -> int:
     """Run the command while holding the lock or job, and return its exit code. Raises: LeaseLost, Failure."""
     check_command(command[0])
-    held = partial(_held, holding, name, wait_s)
+    held = partial(_held, kv, holding, name, wait_s)
 
     async def child(more: Mapping[str, str], on_signal: Callable[[], None] = lambda: None) -> int:
         variables = {
@@ -250,17 +269,20 @@ async def _run(
 
 
 @asynccontextmanager
-async def _held(holding: Holding, name: str, wait_s: float | None) -> AsyncIterator[None]:
+async def _held(kv: Client, holding: Holding, name: str, wait_s: float | None) -> AsyncIterator[None]:
     """Hold the lock during the block.
 
     Raises: LeaseLost if it is lost; Failure if another client holds it; Unavailable if no node answers.
     """
+    reporting = asyncio.create_task(_report_wait(kv, holding, name))
     try:
         await rivals.acquire(holding, wait_s)
     except NoAnswer:
         raise
     except TimeoutError:
         raise Failure(NOT_MET, "not_acquired", f"{name!r} is held by somebody else after {wait_s:g} s") from None
+    finally:
+        reporting.cancel()
     try:
         yield
     except BaseException:
@@ -268,3 +290,14 @@ async def _held(holding: Holding, name: str, wait_s: float | None) -> AsyncItera
             await holding.release()
         raise
     await holding.release()
+
+
+async def _report_wait(kv: Client, holding: Holding, name: str) -> None:
+    """Say once for whom this command waits, if it waits long."""
+    kinds = ("election",) if isinstance(holding, Election) else ("lock", "job")
+    while True:
+        await asyncio.sleep(LONG_WAIT_S)
+        with suppress(PaxoskvError):  # the wait itself reports an outage
+            if others := await describe_holders(kv, name, kinds, but=holding.key if holding.is_held else None):
+                print_message(f"waiting for {name!r}, which is held by: {'; '.join(others)}")
+                return

@@ -2,6 +2,9 @@
 
 A lock and a job have separate lines, because programs may nest them. A command that has its turn in one line therefore
 also waits for the older keys of the other. Of two commands, the later one always sees the key of the earlier one.
+
+A command does not wait for the rival that has started it. It knows that rival from its environment, or finds the
+rival's process among its ancestors: a job in Python sets no variables, and `sudo` drops them.
 """
 
 from __future__ import annotations
@@ -10,10 +13,14 @@ import asyncio
 import os
 import re
 import socket
+from collections.abc import Collection
 from contextlib import suppress
 from urllib.parse import quote, unquote_to_bytes
 
+from paxoskv.cli.data.ancestors import is_ancestor
+from paxoskv.client import Client
 from paxoskv.client.recipes.line import directory, line_now
+from paxoskv.client.recipes.listing import lines_of
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.retry import asking, through_outages, unless_lost, until
 from paxoskv.errors import Compacted, LeaseLost, PermissionDenied
@@ -35,38 +42,56 @@ def variables() -> dict[str, str]:
     return {"PAXOSKV_LOCK_OUTER_KEYS": " ".join(map(quote, enclosing_keys()))}
 
 
-def owner(name: str) -> str:
-    """Return the value of a command's key, which identifies this process.
+def owner(name: str, found: Collection[bytes] = ()) -> str:
+    """Return the value of a command's key, which identifies this process. found: enclosing keys of its ancestors.
 
     A command that runs within its rival says so. Those ahead of it wait for that rival, and have to let it pass.
     """
     directories = os.fsencode(f"{name}/.lock/"), os.fsencode(f"{name}/.job/")
-    is_nested = any(key.startswith(directories) for key in enclosing_keys())
+    is_nested = any(key.startswith(directories) for key in (*enclosing_keys(), *found))
     return f"{socket.gethostname()} process {os.getpid()}" + ", nested" * is_nested
 
 
 async def acquire(holding: Holding, wait_s: float | None) -> None:
     """Acquire a recipe as its `acquire` does, and wait for the older keys of its rival. Raises: as that does."""
-    until_s, loop = until(wait_s), asyncio.get_running_loop()
+    kv = holding._kv
+    assert isinstance(kv, Client), "commands use no views"
     name, kind = lines.split(holding._directory)
-    while True:
+    if kind not in _RIVALS:
+        await holding.acquire(wait_s)
+        return
+    until_s, loop = until(wait_s), asyncio.get_running_loop()
+    rival = directory(name, _RIVALS[kind])
+    async with asking(holding._what, until_s):
+        found = await _find_keys_of_ancestors(kv, rival)
+    if found:
+        holding._value = os.fsencode(owner(os.fsdecode(name), found))
+    enclosing = {*enclosing_keys(), *found}
+    is_first = False
+    while not is_first:
         await holding.acquire(None if until_s is None else max(0.0, until_s - loop.time()))
-        is_first = kind not in _RIVALS
         try:
             with suppress(LeaseLost):  # a waiter rejoins the line
-                is_first = is_first or await _outwait(holding, directory(name, _RIVALS[kind]), until_s)
+                is_first = await _outwait(holding, rival, enclosing, until_s)
         finally:
             if not is_first:
                 with suppress(LeaseLost):
                     await holding.release()
-        if is_first:
-            return
 
 
-async def _outwait(holding: Holding, rival: bytes, until_s: float | None) -> bool:
+async def _find_keys_of_ancestors(kv: Client, rival: bytes) -> list[bytes]:
+    """Return the keys in the rival's line whose holders have started this command."""
+    with suppress(PermissionDenied):  # such a role does not wait for its rival either
+        if (await kv.range(rival, limit=1, keys_only=True)).entries:
+            name, _ = lines.split(rival)
+            holders = [party for line in await lines_of(kv, name) for party in line.parties if party.is_holder]
+            return [one.key for one in holders if one.key.startswith(rival) and one.origin and is_ancestor(one.origin)]
+    return []
+
+
+async def _outwait(holding: Holding, rival: bytes, enclosing: set[bytes], until_s: float | None) -> bool:
     """Wait until the rival's line has no older key. Return False if this command should go to the end of its own."""
     kv, lease, token = holding._kv, holding._held().lease, holding.token
-    enclosing = set(enclosing_keys())
     while True:
         async with asking(holding._what, until_s):
             try:

@@ -6,7 +6,8 @@ It imports only the standard library, and starts quickly.
 The keeper repeatedly sends the time until which the lock is certainly held, and signals for the command. If the socket
 closes, the keeper has died. The command then gets SIGTERM, and SIGKILL before another client can get the lock. If the
 time passes, the keeper is paused or cut off, and the lock is lost. The command then gets SIGTERM, and SIGKILL after
-`GRACE_S`. If the time has already passed when this process starts, the command does not run at all.
+`GRACE_S`. If the time has already passed when this process starts, the command does not run at all. A
+forwarded SIGTERM has no SIGKILL after it while the lock is held: its sender decides how long the command may take.
 
 PLACE is `session` or `terminal`. With `session`, the command gets its own session, so that signals reach its
 descendants. With `terminal`, it stays in the foreground, where Ctrl-C and Ctrl-Z reach it. A signalled shell exits at
@@ -30,7 +31,9 @@ from contextlib import suppress
 GRACE_S = 10.0
 """From SIGTERM to SIGKILL."""
 ORDER = struct.Struct("=Bd")
-"""To the supervisor: a signal for the command or 0, and the time (`now_s`) until which the lock is held."""
+"""To the supervisor: a signal to forward, `END` or 0, and the time (`now_s`) until which the lock is held."""
+END = 255
+"""The order to send SIGTERM, and SIGKILL after `GRACE_S`."""
 REPORT = struct.Struct("=ii")
 """From the supervisor, once: the errno of starting the command, `TOO_LATE` or 0, and its process ID."""
 TOO_LATE = -1
@@ -41,6 +44,8 @@ OVERDUE = b"!"
 _ORDERS_MAX = 4096
 """Read at once. This is more than a socket holds by default."""
 _POLL_S = 0.02
+_REPEATED_WITHIN_S = 1.0
+"""`timeout` sends SIGTERM twice at once, and many programs take a second one as the order to skip their cleanup."""
 _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
 
 
@@ -112,6 +117,7 @@ class _Supervision:
         self._has_keeper = True
         self._asked: set[int] = set()
         self._expires_s = self._kill_s = float("inf")
+        self._terminated_s: float | None = None
 
     def run(self, orders: list[tuple[int, float]]) -> int:
         """Return the exit code of the command. If it was stopped, first wait for its descendants.
@@ -133,7 +139,7 @@ class _Supervision:
 
     @property
     def _is_ending(self) -> bool:
-        return self._kill_s != float("inf")
+        return self._terminated_s is not None
 
     def _wait(self) -> None:
         """Wait for a signal, an order or the deadline, and catch up. Poll while the command is being stopped."""
@@ -155,8 +161,10 @@ class _Supervision:
             return
         _, self._expires_s = orders[-1]
         for number, _ in orders:
-            if number == signal.SIGTERM:
+            if number == END or (number == signal.SIGTERM and now_s() >= self._expires_s):
                 self._end()
+            elif number == signal.SIGTERM:
+                self._terminate()
             elif number:
                 self._send(number)
 
@@ -165,13 +173,20 @@ class _Supervision:
 
         If the time has passed, tell the keeper that the command's exit code does not mean that it has finished.
         """
-        if self._is_ending:
+        if self._kill_s != float("inf"):
             return
         if self._process.returncode is None and now_s() >= self._expires_s:
             with suppress(ConnectionError):
                 os.write(self._channel, OVERDUE)
         self._kill_s = now_s() + GRACE_S
-        self._send(signal.SIGTERM)
+        self._terminate()
+
+    def _terminate(self) -> None:
+        """Send SIGTERM to the command, unless it has just got one. Its orphans get theirs in `_end_orphans`."""
+        if self._terminated_s is None or now_s() - self._terminated_s > _REPEATED_WITHIN_S:
+            self._terminated_s = now_s()
+            self._asked.clear()
+            self._send(signal.SIGTERM)
 
     def _end_orphans(self) -> None:
         """Stop the descendants that signals to the command do not reach."""
