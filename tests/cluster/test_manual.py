@@ -102,7 +102,7 @@ class Reader:
 def reader(page: str, tmp_path: Path, ports: PortLease) -> Iterator[Reader]:
     """A reader whose `make run` goes on. One node is enough for a page that shows only Python."""
     nodes = 3 if any(block.language == "sh" for block in examples(page)) else 1
-    one = Reader(tmp_path, ports.base(3), ports.base(5))
+    one = Reader(tmp_path, ports.base(5), ports.base(5))
     one.run("paxoskv", *one.adapt(f"cluster up --nodes {nodes} --detach --base-port 7300").split())
     yield one
     one.run("paxoskv", "cluster", "down")

@@ -53,6 +53,7 @@ def load_authority() -> ModuleType:
             raise
         raise UsageFailure(
             f"creating certificates needs the cryptography package: {sys.executable} -m pip install 'paxoskv[certs]'."
+            " With pipx or uv, install paxoskv again with that extra."
             " Nodes and clients do not need it, and accept certificates from other tools"
         ) from None
     return authority
