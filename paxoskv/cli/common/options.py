@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, TextIO, TypeVar, get_args
 
 import click
 
+from paxoskv.cli.common.output import format_value
 from paxoskv.environment.access import VARIABLES, Access
 from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed, remembered
 from paxoskv.errors import TooLarge
@@ -263,8 +264,8 @@ def check_raw(is_raw: bool, as_json: bool, has_value: bool = True) -> None:
 
 
 def print_value(value: bytes, is_raw: bool) -> None:
-    """Print a value as it is, and a newline unless `is_raw`."""
-    click.echo(value, nl=not is_raw)
+    """Print a value and a newline, or only its exact bytes if `is_raw`."""
+    click.echo(value if is_raw else format_value(value, indent=""), nl=not is_raw)
 
 
 def shown(key: bytes) -> str:

@@ -7,14 +7,45 @@ import io
 import json
 import os
 import sys
+import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol, TextIO
 
 import click
 
 if TYPE_CHECKING:  # not imported at run time, so that nodes start faster
     from paxoskv.client import Entry
+
+_INVISIBLE = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})
+"""Unicode's categories of control characters, direction marks, surrogates and line separators."""
+_JOINERS = "\u200c\u200d"
+"""These are invisible too, but they are parts of words in some scripts, and of emoji."""
+
+
+def escape(stored: bytes | str, keep: str = "") -> str:
+    """Return text that cannot steer a terminal. Invalid UTF-8 and invisible characters, except `keep`, are escaped."""
+    text = stored if isinstance(stored, str) else stored.decode(errors="backslashreplace")
+    if text.isprintable():
+        return text
+    invisible = (one for one in set(text).difference(keep, _JOINERS) if unicodedata.category(one) in _INVISIBLE)
+    return text.translate({ord(one): ascii(one)[1:-1] for one in invisible})
+
+
+def format_key(key: bytes) -> bytes:
+    """Return a key for standard output: as one escaped line for a terminal, and otherwise unchanged."""
+    return escape(key).encode() if sys.stdout.isatty() else key
+
+
+def format_value(value: bytes, indent: str = "\t") -> bytes:
+    """Return a value for standard output: escaped for a terminal, and otherwise unchanged.
+
+    It keeps its lines and tabs. Further lines begin with `indent`, so that they cannot pass for rows of a listing.
+    """
+    if not sys.stdout.isatty():
+        return value
+    return escape(value.replace(b"\r\n", b"\n"), keep="\n\t").replace("\n", "\n" + indent).encode()
 
 
 def print_document(document: Mapping[str, Any]) -> None:
@@ -54,7 +85,8 @@ def asks_for_json(arguments: Sequence[str]) -> bool:
 
 
 def table(rows: Sequence[Sequence[str]]) -> str:
-    """Return rows of text in aligned columns; the first one is the heading."""
+    """Return rows of text in aligned columns, escaped. The first row is the heading."""
+    rows = [[escape(cell) for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = ("  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) for row in rows)
     return "\n".join(line.rstrip() for line in lines)
@@ -103,12 +135,12 @@ def optional_document(entry: Entry | None) -> dict[str, Any] | None:
 def print_entries(entries: Iterable[Entry], keys_only: bool = False) -> None:
     """Print a line for each entry, for people: KEY, a tab, VALUE."""
     for entry in entries:
-        click.echo(entry.key if keys_only else entry.key + b"\t" + entry.value)
+        click.echo(format_key(entry.key) + (b"" if keys_only else b"\t" + format_value(entry.value)))
 
 
 def print_message(message: str) -> None:
     """Print a line on stderr, after the name of the program."""
-    click.echo(f"paxoskv: {message}", err=True)
+    click.echo(escape(f"paxoskv: {message}", keep="\n\t"), err=True)
 
 
 class OutputLost(Exception):
@@ -121,6 +153,14 @@ class OutputLost(Exception):
 
 class _Output(io.FileIO):
     """Raises `OutputLost`, which cannot be mistaken for an error of the network or of another file."""
+
+    @cached_property
+    def _is_terminal(self) -> bool:
+        return super().isatty()
+
+    def isatty(self) -> bool:
+        """Ask the system only once, because a listing asks for each key."""
+        return self._is_terminal
 
     def write(self, data: Any) -> int:
         try:

@@ -11,7 +11,15 @@ import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, base64_option, client_options, shown, to_bytes
-from paxoskv.cli.common.output import blob_field, optional_document, place, print_document, print_message
+from paxoskv.cli.common.output import (
+    blob_field,
+    format_key,
+    format_value,
+    optional_document,
+    place,
+    print_document,
+    print_message,
+)
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Change, Client, Consistency
 from paxoskv.client.admin.sizes import Child, Sizes, largest_first, sizes
@@ -61,7 +69,8 @@ def ls_command(
         return DONE
     for child in result.children:
         count = b"\t%d" % child.keys if child.is_folder or child.size_bytes is not None else b""
-        click.echo(child.name + count + (b"" if child.size_bytes is None else f"\t{child.size_bytes:,} bytes".encode()))
+        size = b"" if child.size_bytes is None else f"\t{child.size_bytes:,} bytes".encode()
+        click.echo(format_key(child.name) + count + size)
     if start and not is_base64 and any(child.name == start + b"/" for child in result.children):
         print_message(
             f"{prefix!r} is a folder. To see what is in it, add the slash: paxoskv ls {shlex.quote(prefix + '/')}"
@@ -121,7 +130,7 @@ def history_command(client: ClientOptions, key: str, is_base64: bool, **others: 
         return DONE
     for change in result.changes:
         head = f"{change.revision}\t{_time(change) or '-'}\t{_kind(change)}".encode()
-        click.echo(head if change.entry is None else head + b"\t" + change.entry.value)
+        click.echo(head if change.entry is None else head + b"\t" + format_value(change.entry.value))
     oldest = result.changes[-1].entry
     if not result.more and oldest is not None and oldest.version > 1:
         print_message(f"the key is older than this history: {compacted}")

@@ -11,7 +11,7 @@ import click
 from paxoskv.cli.common.failures import DONE, NOT_MET
 from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import ClientOptions, LeaseId, Seconds, base64_option, client_options, shown, to_bytes
-from paxoskv.cli.common.output import blob_field, place, print_document, print_message, print_result, table
+from paxoskv.cli.common.output import blob_field, format_key, place, print_document, print_message, print_result, table
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client, LeaseInfo
 
@@ -127,7 +127,7 @@ def ttl_command(client: ClientOptions, lease: int, keys: bool) -> int:
         return DONE
     click.echo(f"{info.remaining_s:.1f} of {info.ttl_s:g} s, {info.key_count} keys")
     for key in info.keys if keys else ():
-        click.echo(key)
+        click.echo(format_key(key))
     return DONE
 
 

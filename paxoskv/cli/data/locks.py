@@ -13,7 +13,7 @@ import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
-from paxoskv.cli.common.output import blob_field, optional_document, print_document, print_message
+from paxoskv.cli.common.output import blob_field, format_value, optional_document, print_document, print_message
 from paxoskv.cli.common.runner import connected, perform, run_loop
 from paxoskv.cli.data import rivals
 from paxoskv.cli.data.child import check_command, run_child
@@ -232,7 +232,7 @@ async def _listen(kv: Client, name: str, as_json: bool) -> int:
         if as_json:
             print_document({"leader": optional_document(leader)})
         else:
-            click.echo(leader.value if leader is not None else b"")
+            click.echo(format_value(leader.value) if leader is not None else b"")
     return DONE
 
 

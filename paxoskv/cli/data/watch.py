@@ -13,7 +13,15 @@ import click
 
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.options import ClientOptions, base64_option, client_options, end_option, prefix_option, span
-from paxoskv.cli.common.output import blob_field, entry_document, optional_document, print_document, print_message
+from paxoskv.cli.common.output import (
+    blob_field,
+    entry_document,
+    format_key,
+    format_value,
+    optional_document,
+    print_document,
+    print_message,
+)
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client, Event, Watch
 
@@ -105,9 +113,10 @@ def _print(event: Event, as_json: bool, previous: bool) -> None:
     if as_json:
         print_document(event_document(event, previous))
         return
-    words = [b"PUT", event.key, event.entry.value] if event.entry is not None else [b"DELETE", event.key]
+    key = format_key(event.key)
+    words = [b"PUT", key, format_value(event.entry.value)] if event.entry is not None else [b"DELETE", key]
     if previous:
-        words.append(b"" if event.previous is None else event.previous.value)
+        words.append(b"" if event.previous is None else format_value(event.previous.value))
     click.echo(b"\t".join(words))
 
 

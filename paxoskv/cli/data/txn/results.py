@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from paxoskv.cli.common.output import entry_document, optional_document
+from paxoskv.cli.common.output import entry_document, format_key, format_value, optional_document
 from paxoskv.cli.data.txn.fields import OPERATIONS, Plan, Step
 from paxoskv.client import Entry, SortedResult, TxnResult
 from paxoskv.client.outcomes import Deleted, Page, Written
@@ -73,13 +73,13 @@ def _lines(step: Step, result: Any) -> Iterator[bytes]:
         case None:
             yield op + b": does not exist"
         case Entry():
-            yield op + b": " + result.value
+            yield op + b": " + format_value(result.value)
 
 
 def _entries(entries: Any) -> Iterator[bytes]:
     for entry in entries:
         if entry is not None:
-            yield b"  " + entry.key + b"\t" + entry.value
+            yield b"  " + format_key(entry.key) + b"\t" + format_value(entry.value)
 
 
 def _rest(more: bool) -> bytes:
