@@ -42,6 +42,34 @@ async def test_keys_stay_text_whatever_they_are_made_of(stage: Stage) -> None:
         assert await tab.run("document.title") == "paxoskv"
 
 
+async def test_a_direction_mark_is_escaped_in_folders_json_and_differences(stage: Stage) -> None:
+    folder = "turned\u202e/".encode()
+    await stage.kv.put(folder + b"k", '["old\u202e"]')
+    await stage.kv.put(folder + b"k", '["new\u202e"]')
+    async with stage.tab("#keys") as tab:
+        await tab.click(".keys a", "turned")
+        await tab.sees("turned\\u{202e}/", ".folders")
+        await tab.click(".keys a", "new")
+        await tab.sees('"new\\u{202e}"', "#entry pre")
+        await tab.click("#entry a[href*='version=']")
+        await tab.sees("old\\u{202e}", ".version pre")
+        assert "\u202e" not in await tab.run("document.body.textContent")
+
+
+async def test_commands_in_advice_are_shown_as_code(stage: Stage) -> None:
+    async with stage.tab() as tab:
+        await tab.sees("paxoskv member add HOST:PORT", "main code")  # The cluster has only two voters.
+        await tab.misses("`")
+
+
+async def test_the_page_says_why_a_lock_cannot_be_freed(stage: Stage) -> None:
+    async with paxoskv.Lock(stage.kv, "unfree", ttl_s=600), stage.tab("#locks?text=unfree") as tab:
+        await tab.sees("There is no Free button, because you are not logged in")
+        await log_in(tab, "ana")
+        await tab.sees("Free", ".holder")
+        await tab.misses("no Free button")
+
+
 async def test_folders_have_counts_and_a_search_looks_into_all_of_them(stage: Stage) -> None:
     await stage.kv.put_many({"tree/a/1": "", "tree/a/b/2": "", "tree/c/Color": "", "tree/leaf": ""})
     async with stage.tab("#keys?prefix=tree/") as tab:

@@ -1,8 +1,10 @@
 // Updates elements to match a view, and touches only those that differ. Focus, selection, scrolling and typed text
-// survive. Strings become only text nodes, so a key cannot inject markup.
+// survive. Strings become only text nodes, so a key cannot inject markup. All of them pass through `escape`.
 
 const SVG = "http://www.w3.org/2000/svg";
 const description = Symbol("what an element was made from");
+// Control characters and direction marks. Line breaks, tabs, and the joiners of emoji and of some scripts are harmless.
+const INVISIBLE = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
 
 // Describe an element. `key` identifies it when siblings move. `on...` are listeners. False and null are omitted.
 export function h(tag, attributes, ...children) {
@@ -34,7 +36,7 @@ function fill(parent, children) {
     if (node === next) next = next.nextSibling;
     else parent.insertBefore(node, next);
     if (child.tag) update(node, child);
-    else if (node.data !== String(child)) node.data = child;
+    else write(node, escape(String(child)));
   }
   while (next) {
     const gone = next;
@@ -43,13 +45,25 @@ function fill(parent, children) {
   }
 }
 
+// Spell out what could hide or reverse text, as the node spells the bytes of keys and values.
+function escape(text) {
+  return text.replace(INVISIBLE, (character) => {
+    const code = character.codePointAt(0).toString(16);
+    return code.length <= 2 ? `\\x${code.padStart(2, "0")}` : `\\u{${code}}`;
+  });
+}
+
+function write(node, text) {
+  if (node.data !== text) node.data = text;
+}
+
 function fits(node, child) {
   const old = node[description];
   return child.tag ? old?.tag === child.tag && old.key === child.key : node.nodeType === Node.TEXT_NODE;
 }
 
 function make(child, parent) {
-  if (!child.tag) return document.createTextNode(child);
+  if (!child.tag) return document.createTextNode("");
   const space = child.tag === "svg" ? SVG : parent.namespaceURI;
   const node = document.createElementNS(space, child.tag);
   node[description] = { tag: child.tag, key: child.key, attributes: {} };

@@ -5,7 +5,7 @@ import { copy } from "./copy.js";
 import { h } from "./draw.js";
 import { draftOf, edit, NEW } from "./drafts.js";
 import { isEditable, remove } from "./edits.js";
-import { ago, bytes, count, duration, many, size } from "./format.js";
+import { ago, bytes, count, duration, many, pending, size } from "./format.js";
 import { showForm } from "./form.js";
 import { historyQuestions, showHistory } from "./history.js";
 import { toText } from "./ids.js";
@@ -38,7 +38,7 @@ export function showEntry(place) {
     return panel(
       h("h2", {}, name),
       draft && showForm(draft),
-      h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …"),
+      pending(error),
     );
   return panel(
     h("h2", {}, bytes(entry.key)),

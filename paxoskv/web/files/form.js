@@ -2,7 +2,7 @@
 
 import { h } from "./draw.js";
 import { discard, NEW, save, type } from "./drafts.js";
-import { bytes } from "./format.js";
+import { bytes, prose } from "./format.js";
 import { go, model } from "./model.js";
 
 const PLAIN = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
@@ -52,7 +52,7 @@ export function showForm(draft, entry = null) {
         { class: "quiet", role: "status" },
         "This key has changed since you began to edit. Save shows the new value before it overwrites it.",
       ),
-    h("p", { class: "complaint", role: "alert" }, complaint),
+    h("p", { class: "complaint", role: "alert" }, prose(complaint)),
     h(
       "p",
       { class: "actions" },

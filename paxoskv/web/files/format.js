@@ -23,6 +23,16 @@ export function name(parts) {
   return h("bdi", { class: "name" }, h("span", {}, children), tail && h("span", { class: "tail" }, tail));
 }
 
+// A message from the node, with the commands between its backticks as code.
+export function prose(text) {
+  return text?.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
+}
+
+// What stands in the place of an answer that has not come.
+export function pending(error) {
+  return h("p", { class: "quiet", role: "status" }, error ? prose(error.message) : "Loading …");
+}
+
 // The process that holds a lease.
 export function process({ host, pid }) {
   return [bytes(host), ` process ${pid}`];

@@ -4,7 +4,7 @@ import { answerTo } from "./answers.js";
 import { difference } from "./difference.js";
 import { h } from "./draw.js";
 import { restore } from "./edits.js";
-import { ago, bytes, count } from "./format.js";
+import { ago, bytes, count, pending } from "./format.js";
 import { formatted } from "./json.js";
 import { address, query } from "./place.js";
 
@@ -40,7 +40,7 @@ export function showHistory(place, entry) {
         data.changes.map((change) => version(place, entry, change, data.now_s)),
       ),
     data?.changes.length === 0 && h("p", { class: "quiet" }, "No changes remain in the history."),
-    !data && h("p", { class: "quiet" }, error ? error.message : "Loading …"),
+    !data && pending(error),
     (older || latest) && h("p", { class: "actions" }, latest, older),
   ];
 }

@@ -5,7 +5,7 @@ import { h } from "./draw.js";
 import { NEW, unsaved } from "./drafts.js";
 import { removeFolder } from "./edits.js";
 import { entryQuestions, showEntry } from "./entry.js";
-import { ago, below, bytes, many, name, size } from "./format.js";
+import { ago, below, bytes, many, name, pending, size } from "./format.js";
 import { toId, toText } from "./ids.js";
 import { mayRead, showLoginFirst, showReadOnly, who } from "./login.js";
 import { searchFor } from "./search.js";
@@ -98,7 +98,7 @@ function typed(place) {
 
 function list(place) {
   const { data, error } = answerTo(listQuestion(place));
-  if (!data) return h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …");
+  if (!data) return pending(error);
   const rows =
     place.order === LATEST
       ? data.changes.map((one) => changeRow(place, one, data))

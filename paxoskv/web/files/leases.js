@@ -2,7 +2,7 @@
 
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
-import { ago, duration, many, name, process } from "./format.js";
+import { ago, duration, many, name, pending, process } from "./format.js";
 import { mayRead, showLoginFirst } from "./login.js";
 import { address, query } from "./place.js";
 
@@ -18,7 +18,7 @@ export function showLeases(place) {
     h("h1", {}, "Leases"),
     h("p", { class: "quiet" }, "Keys that are attached to a lease are deleted when it ends."),
     !mayRead() && showLoginFirst(),
-    mayRead() && !data && h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …"),
+    mayRead() && !data && pending(error),
     data && [
       h("ul", { class: "holders" }, data.leases.map((lease) => showLease(lease, data.now_s))),
       h(

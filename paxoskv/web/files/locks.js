@@ -3,8 +3,8 @@
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
 import { unlock } from "./edits.js";
-import { ago, bytes, duration, many, name, process } from "./format.js";
-import { mayRead, showLoginFirst } from "./login.js";
+import { ago, bytes, duration, many, name, pending, process } from "./format.js";
+import { mayRead, showHowToAllow, showLoginFirst, showReadOnly, who } from "./login.js";
 import { address, query } from "./place.js";
 import { searchFor } from "./search.js";
 
@@ -21,8 +21,9 @@ export function showLocks(place) {
     h("p", { class: "quiet" }, "Who holds what, and since when: locks, elections and semaphores."),
     !mayRead() && showLoginFirst(),
     mayRead() && searchFor(place, "Search the names of locks"),
-    mayRead() && !data && h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …"),
+    mayRead() && !data && pending(error),
     data && [
+      showWhyNotFree(data.locks),
       h(
         "ul",
         { class: "holders" },
@@ -43,6 +44,12 @@ export function showLocks(place) {
       showJobs(data),
     ],
   ];
+}
+
+function showWhyNotFree(locks) {
+  if (locks.every(({ holders }) => holders.every((holder) => holder.may_change))) return null;
+  if (!who().may_write) return showReadOnly("There is no Free button");
+  return h("p", { class: "quiet" }, "A lock has no Free button if your roles may not write it. ", showHowToAllow());
 }
 
 function showJobs({ jobs, now_s }) {
@@ -72,16 +79,16 @@ function showLock(lock, nowS) {
 function showHolder(lock, holder, nowS) {
   const { id, key, value, origin, since_s, left_ms, may_change } = holder;
   const since = ago(since_s, nowS);
-  const who = origin ? process(origin) : value.length ? bytes(value) : name(key);
+  const owner = origin ? process(origin) : value.length ? bytes(value) : name(key);
   const isRepeated = origin && value.join("") === `${origin.host.join("")} process ${origin.pid}`;
   return h(
     "p",
     { key: id, class: "holder" },
-    h("a", { href: address({ view: "keys", key: id }) }, who),
+    h("a", { href: address({ view: "keys", key: id }) }, owner),
     origin && value.length > 0 && !isRepeated && bytes(value),
     h("span", {}, since ? ["since ", since] : "since before this node started"),
     left_ms !== null &&
       h("span", { class: "quiet" }, `its lease ends in ${duration(left_ms / 1000)} unless it is renewed`),
-    may_change && h("button", { type: "button", class: "danger", onclick: () => unlock(lock, holder, who) }, "Free"),
+    may_change && h("button", { type: "button", class: "danger", onclick: () => unlock(lock, holder, owner) }, "Free"),
   );
 }

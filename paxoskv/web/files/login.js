@@ -4,6 +4,7 @@ import { answerTo, forgetAnswers, tell } from "./answers.js";
 import { confirmed, closeDialog } from "./dialog.js";
 import { h } from "./draw.js";
 import { discard, unsaved } from "./drafts.js";
+import { prose } from "./format.js";
 import { changed, model } from "./model.js";
 import { send } from "./node.js";
 
@@ -72,7 +73,7 @@ function form(dialog) {
       "Password",
       h("input", { name: "password", type: "password", autocomplete: "current-password", required: true }),
     ),
-    h("p", { class: "complaint", role: "alert" }, dialog.complaint),
+    h("p", { class: "complaint", role: "alert" }, prose(dialog.complaint)),
     h(
       "p",
       { class: "actions" },
@@ -107,10 +108,10 @@ export function loginButton() {
 }
 
 // Why this visitor cannot change any key, and the remedy. Null if the visitor can, or if that is not known yet.
-export function showReadOnly() {
+export function showReadOnly(consequence = "This page is read-only") {
   const { user, has_users, may_write } = who();
   if (answerTo("who").data === null || may_write) return null;
-  const note = (...text) => h("p", { id: "read-only", class: "quiet" }, "This page is read-only, because ", text);
+  const note = (...text) => h("p", { id: "read-only", class: "quiet" }, `${consequence}, because `, text);
   if (!has_users)
     return note(
       "changes need a login and the cluster has no users. Create one with ",

@@ -3,7 +3,7 @@
 import { answerTo } from "./answers.js";
 import { chart } from "./chart.js";
 import { h } from "./draw.js";
-import { count, duration, size } from "./format.js";
+import { count, duration, prose, size } from "./format.js";
 import { leader, silentS } from "./state.js";
 
 const milliseconds = (value) => `${count(value)} ms`;
@@ -14,11 +14,11 @@ export function showOverview() {
   if (!data)
     return [
       verdict(silentS() ? "This node does not answer" : "Loading …"),
-      error && h("p", { class: "quiet" }, error.message),
+      error && h("p", { class: "quiet" }, prose(error.message)),
     ];
   return [
     verdict(silentS() ? "This node does not answer" : data.verdict),
-    h("p", { class: "quiet" }, silentS() ? "This is its last known state." : `${data.summary} ${survives(data)}`),
+    h("p", { class: "quiet" }, silentS() ? "This is its last known state." : prose(`${data.summary} ${survives(data)}`)),
     !silentS() && h("ul", { class: "problems" }, data.problems.map(problem)),
     h("h2", {}, "Members"),
     h(
@@ -40,7 +40,7 @@ export function showOverview() {
 
 function reasonRow({ reason, about, ago_s, count: times }) {
   const when = ` (${count(times)}×, last ${duration(ago_s)} ago)`;
-  return h("li", { key: reason }, h("b", {}, reason), about && `: ${about}`, h("span", { class: "quiet" }, when));
+  return h("li", { key: reason }, h("b", {}, reason), about && prose(`: ${about}`), h("span", { class: "quiet" }, when));
 }
 
 function survives({ failure_tolerance: count }) {
@@ -50,7 +50,7 @@ function survives({ failure_tolerance: count }) {
 }
 
 function problem({ severity, what, remedy }) {
-  return h("li", { class: severity }, h("strong", {}, what), remedy);
+  return h("li", { class: severity }, h("strong", {}, prose(what)), prose(remedy));
 }
 
 function memberRow(member, found) {

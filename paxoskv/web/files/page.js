@@ -4,6 +4,7 @@ import { follow } from "./answers.js";
 import { drawDialog } from "./dialog.js";
 import { draw, h } from "./draw.js";
 import { add, draftOf, dropUntyped, NEW } from "./drafts.js";
+import { prose } from "./format.js";
 import { toText } from "./ids.js";
 import { keysQuestions, showKeys } from "./keys.js";
 import { leasesQuestions, showLeases } from "./leases.js";
@@ -40,7 +41,7 @@ function show() {
   );
   draw(part("trouble"), showTrouble());
   draw(part("main"), view.show(place));
-  draw(part("notice"), model.notice);
+  draw(part("notice"), prose(model.notice));
   drawDialog();
   moveFocus(had);
 }
