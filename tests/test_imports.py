@@ -23,6 +23,7 @@ MAY_IMPORT = {
     "packing": set(),  # how everything is encoded, by all of them alike
     "garbage": set(),
     "version": set(),
+    "starter": set(),  # launchers, nodes and advice share its names
     "interpreter": set(),  # whoever starts processes of ours
     "histogram": set(),  # who measures and who tells share it
     "paxos": set(),
@@ -36,16 +37,16 @@ MAY_IMPORT = {
     "storage": {"histogram", "paxos", "untrusted", "version"},
     "backup": {"packing", "storage", "kv", "paxos"},
     "environment": {"errors", "net", "textfiles"},
-    "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "untrusted"},
+    "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "starter", "untrusted"},
     "ops": {"client"},
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
-    | {"backlog", "errors", "grpc", "scheduler"},
+    | {"backlog", "errors", "grpc", "scheduler", "starter"},
     "web": {"scheduler", "backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "untrusted"},
     "simulator": JUDGING | {"client", "errors", "scheduler", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"}
-    | {"environment", "kv", "version"},
+    | {"environment", "kv", "starter", "version"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
     "verifier": JUDGING
     | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "sync", "testbed"}

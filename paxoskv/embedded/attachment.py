@@ -40,6 +40,7 @@ from paxoskv.node.process.obsolete import is_final
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE, NodeFailure, as_failure
 from paxoskv.node.runtime.logs import render_text
 from paxoskv.node.settings import ConfigError
+from paxoskv.starter import SERVE, STARTER_VARIABLE
 from paxoskv.storage.directory import FILE_MODE, make_directory, usable
 from paxoskv.storage.errors import StorageError
 
@@ -59,7 +60,7 @@ _NO_MASTER = b"%d\n" % ((1 << 31) - 1)
 _VISIT_S = 0.25
 """The pause between two visits to such a node."""
 
-_ENVIRONMENT = {"PYTHONOPTIMIZE": "", "NOTIFY_SOCKET": ""}
+_ENVIRONMENT = {"PYTHONOPTIMIZE": "", "NOTIFY_SOCKET": "", STARTER_VARIABLE: SERVE}
 """A node needs its assertions, and must not tell systemd that the application is stopping."""
 
 _descriptors = RealLock()

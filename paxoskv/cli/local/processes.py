@@ -21,6 +21,7 @@ from paxoskv.launcher.nodes import poll
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.config import settings
 from paxoskv.node.runtime import exits
+from paxoskv.starter import CLUSTER, STARTER_VARIABLE
 from paxoskv.storage.directory import reason_of_quarantine
 from paxoskv.storage.lockfile import holder
 from paxoskv.storage.precheck import JOURNAL_NAME
@@ -73,7 +74,7 @@ def start(layout: Layout, node: int, http_address: str | None) -> Started:
     if http_address is not None:
         arguments += ["--listen-http", http_address]
     is_wiped = node <= layout.choices.nodes and not (layout.data(node) / JOURNAL_NAME).exists()
-    return Started(node, NodeProcess(arguments, log), is_wiped)
+    return Started(node, NodeProcess(arguments, log, environment={STARTER_VARIABLE: CLUSTER}), is_wiped)
 
 
 def pid_of(layout: Layout, node: int) -> int | None:

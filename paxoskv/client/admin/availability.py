@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from paxoskv.client.admin.members import Member
-from paxoskv.client.admin.remedies import Row, local, probe, service
+from paxoskv.client.admin.remedies import Row, how_to, local, probe
 from paxoskv.client.admin.survey import MISMATCH, REFUSED, VOTER, Survey
 
 ERROR, WARNING = "error", "warning"
@@ -158,7 +158,7 @@ def _silent(survey: Survey, row: Row, member: Member | None = None) -> Problem:
     """Return the problem of a node that does not answer."""
     severity = WARNING if survey.serves or (member is not None and member.part != VOTER) else ERROR
     what = "is in quarantine" if row.get("quarantined") else "does not answer"
-    remedy = f"{_revival(row)}{_rest(survey, member)} ({row['error']})"
+    remedy = f"{_revival(survey, row)}{_rest(survey, member)} ({row['error']})"
     return Problem(severity, f"{name_of(row)} {what}", remedy, numbers(row))
 
 
@@ -174,21 +174,19 @@ def _rest(survey: Survey, member: Member | None) -> str:
     return f" {spare} more may fail." if spare > 0 else " No other member may fail now."
 
 
-def _revival(row: Row) -> str:
+def _revival(survey: Survey, row: Row) -> str:
     """Return the remedy for a node that does not answer."""
     if row.get("quarantined"):
-        replace = local("replace", row) if "log" in row else f"paxoskv member replace {row['node']} HOST:PORT"
+        replace = local(survey, "replace", row) or f"paxoskv member replace {row['node']} HOST:PORT"
         return f"Its files are older than its peers remember. Put the original files back, or run `{replace}`."
     if row.get("process") == "paused":
-        return f"Its process is paused: `{local('resume', row)}`."
+        return f"Its process is paused: `{local(survey, 'resume', row)}`."
     if row.get("process") == "down":
-        return f"Its process has exited: `{local('start', row)}`. See {row['log']} for the cause."
+        return f"Its process has exited: `{local(survey, 'start', row)}`. See {row['log']} for the cause."
     if row.get("unreachable") == MISMATCH:
         return "It is running, but its certificates or version do not match ours: see `paxoskv docs security`."
     if row.get("unreachable") == REFUSED:
-        start = (
-            f"Its process is not running. Start it, and check the end of its log: `{service('start', row['node'])}`."
-        )
+        start = f"Its process is not running. Start it, and check the end of its log: {how_to(survey, 'start', row)}."
         return start if row["node"] else f"{start} If it was replaced or removed, remove its endpoint from the list."
     return f"Check its machine, its process, its log, and the network from here: `{probe(row['endpoint'])}`."
 
@@ -238,7 +236,7 @@ def _former(survey: Survey) -> Iterator[Problem]:
     for row in survey.rows:
         if answers(row) and row["node"] not in members and row.get("cluster") == survey.witness.get("cluster"):
             remedy = (
-                f"It has not learned of its removal yet. Stop it: `{service('stop', row['node'])}`. Then remove its"
+                f"It has not learned of its removal yet. Stop it: {how_to(survey, 'stop', row)}. Then remove its"
                 " endpoint from the list."
             )
             yield Problem(WARNING, f"Node {row['node']} is running, but is no longer a member", remedy, numbers(row))

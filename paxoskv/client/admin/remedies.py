@@ -5,9 +5,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Mapping
 from pathlib import PurePath
-from typing import Any
+from typing import Any, Literal
 
 from paxoskv.client.admin.survey import Survey
+from paxoskv.starter import SERVE, SYSTEMD
+from paxoskv.untrusted import prose
 
 Row = Mapping[str, Any]
 
@@ -18,14 +20,30 @@ def named(nodes: Iterable[int]) -> str:
     return f"{'node' if len(numbers) == 1 else 'nodes'} {', '.join(numbers)}"
 
 
-def local(verb: str, row: Row) -> str:
-    """Return the command for a node of a local cluster, whose log is in its cluster's directory."""
-    return shlex.join(["paxoskv", "cluster", verb, str(row["node"]), "--dir", str(PurePath(row["log"]).parent)])
+def local(survey: Survey, verb: str, row: Row) -> str | None:
+    """Return the command for a node of a local cluster, or None for any other node."""
+    directory = str(PurePath(row["log"]).parent) if "log" in row else _reported(survey, row, "cluster_dir", "")
+    return shlex.join(["paxoskv", "cluster", verb, str(row["node"] or "N"), "--dir", directory]) if directory else None
 
 
-def service(verb: str, node: int | None) -> str:
-    """Return the command for a node that runs under the unit in deploy/."""
-    return f"systemctl {verb} paxoskv@{node or 'N'}"
+def how_to(survey: Survey, verb: Literal["start", "stop", "restart"], row: Row) -> str:
+    """Return how to start or stop a node, in the way in which it was started. The text follows a colon."""
+    if start := local(survey, "start", row):
+        kill = local(survey, "kill", row)
+        return {"start": f"`{start}`", "stop": f"`{kill}`", "restart": f"`{kill} && {start}`"}[verb]
+    starter = _reported(survey, row, "started_by", SYSTEMD)  # Nodes before 0.5.0 do not report it.
+    if starter == SYSTEMD:
+        return f"`systemctl {verb} paxoskv@{row['node'] or 'N'}`"
+    if starter == SERVE:
+        return f"it {verb}s with the replica of your application that calls `paxoskv.serve`"
+    return "use the service, container or program that runs its `paxoskv node`"
+
+
+def _reported(survey: Survey, row: Row, field: str, default: str) -> str:
+    """Return a field of a node's status. A silent node is taken to be like the others, and has "" if they differ."""
+    rows = [row] if row["role"] is not None else [other for other in survey.rows if other["role"] is not None]
+    values = {prose(str(one.get(field, default))) for one in rows}
+    return values.pop() if len(values) == 1 else ""
 
 
 def probe(address: str | None) -> str:
@@ -42,10 +60,9 @@ def with_restart(survey: Survey, nodes: Iterable[int], step: str) -> str:
     nodes = sorted(nodes, key=lambda node: (not _is_spare(survey, node), node == survey.leader, node))
     first = nodes[0]
     if _is_spare(survey, first):
-        row = next((row for row in survey.rows if row["node"] == first and "log" in row), None)
-        command = service("restart", first) if row is None else f"{local('kill', row)} && {local('start', row)}"
+        row = next((row for row in survey.rows if row["node"] == first), {"node": first, "role": None})
         again = "Run `paxoskv doctor` again before you restart another."  # other problems may name other nodes
-        return f"{step}. Node {first} can be restarted now: `{command}`. {again}"
+        return f"{step}. Node {first} can be restarted now: {how_to(survey, 'restart', row)}. {again}"
     if _could_spare_one(survey):
         missing = _missing(survey)
         repair = f"bring back {named(missing)}" if missing else "resolve the other problems"

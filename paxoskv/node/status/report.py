@@ -17,6 +17,7 @@ from paxoskv.node.runtime.watchdog import Watchdog
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import HeartbeatAck
 from paxoskv.paxos.settings import Role
+from paxoskv.starter import describe_start
 from paxoskv.storage.writer import JournalWriter
 from paxoskv.version import __version__, commit
 
@@ -33,6 +34,7 @@ class Status:
         self.gauges: dict[str, Callable[[], Any]] = {}
         self.started_s = time.monotonic()
         self._config = config
+        self._start = describe_start(config.node, config.directory)
         self._mesh = mesh
         self._writer = writer
         self._watchdog = watchdog
@@ -68,6 +70,7 @@ class Status:
             "loop_stalls": self._watchdog.stalls,
             "loop_stall_max_ms": self._watchdog.stall_max_ms,
             "loop_late_max_ms": round(self._watchdog.late_max_ms, 1),
+            **self._start,
             **{name: gauge() for name, gauge in self.gauges.items()},
         }
         return fields | {"limits": self._limits(fields)}
