@@ -12,7 +12,7 @@ import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
-from paxoskv.cli.common.output import blob_field, print_document, print_message, table
+from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, table
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.data.jobs import last_runs
 from paxoskv.client import Client, ops
@@ -152,29 +152,29 @@ def _party_document(party: Party, value_bytes: int | None = None) -> dict[str, A
 
 
 def _row(line: Line, party: Party) -> Sequence[str]:
-    value = "" if _text(party.value) == _process(line, party) else _text(party.value[:VALUE_BYTES])
+    value = "" if escape(party.value) == _process(line, party) else escape(party.value[:VALUE_BYTES])
     process, since = _process(line, party) or "-", _since(party) or "-"
-    return _text(line.name), line.kind, str(party.token), process, since, str(line.waiting), value
+    return escape(line.name), line.kind, str(party.token), process, since, str(line.waiting), value
 
 
 def _run_row(name: bytes, run: JobRun) -> Sequence[str]:
-    runner = f"{_text(run.host.encode())} process {run.pid}"
-    outcome = f"failed: {_text(run.error.encode())}" if run.error else "done"
-    return _text(name), _time(run.started_s), f"{run.duration_s:.1f} s", runner, outcome
+    runner = f"{escape(run.host)} process {run.pid}"
+    outcome = f"failed: {escape(run.error)}" if run.error else "done"
+    return escape(name), _time(run.started_s), f"{run.duration_s:.1f} s", runner, outcome
 
 
 def _described(line: Line, party: Party) -> str:
     """Return `TOKEN  VALUE  (KIND, PROCESS, since TIME)`. Without a value, the process takes its place."""
     process, since = _process(line, party), _since(party)
-    value = _text(party.value) or process
+    value = escape(party.value) or process
     details = [line.kind, "" if process == value else process, since and f"since {since}"]
     return f"{party.token}  {value}  ({', '.join(filter(None, details))})"
 
 
 def _process(line: Line, party: Party) -> str:
     if party.origin is not None:
-        return f"{_text(party.origin.host)} process {party.origin.process}"
-    return f"etcd client {_text(party.key)}" if _is_etcds(line, party) else ""
+        return f"{escape(party.origin.host)} process {party.origin.process}"
+    return f"etcd client {escape(party.key)}" if _is_etcds(line, party) else ""
 
 
 def _is_etcds(line: Line, party: Party) -> bool:
@@ -187,8 +187,3 @@ def _since(party: Party) -> str:
 
 def _time(time_s: float) -> str:
     return datetime.fromtimestamp(time_s, UTC).astimezone().isoformat(timespec="seconds")
-
-
-def _text(data: bytes) -> str:
-    """Return what another program has written as one line, which cannot steer a terminal."""
-    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in data.decode(errors="backslashreplace"))
