@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from _ssl import _SSLContext
 
 from paxoskv.client.arguments import Endpoint
 from paxoskv.environment.access import tls_context as tls_context
@@ -31,7 +32,7 @@ _REFUSALS = {
 
 def to_context(given: ssl.SSLContext | None) -> ssl.SSLContext | None:
     """Check and return the `ssl` argument of `connect`. Raises: TypeError."""
-    if given is not None and not isinstance(given, ssl.SSLContext):
+    if given is not None and not isinstance(given, _SSLContext):  # gevent replaces `ssl.SSLContext`, but not its base.
         raise TypeError(f"ssl must be what paxoskv.tls_context returns, or None, not {type(given).__name__}")
     if given is not None and given.protocol == ssl.PROTOCOL_TLS_SERVER:  # uvloop would leak a socket at each attempt
         raise TypeError("ssl is a context for servers: use what paxoskv.tls_context returns")

@@ -11,15 +11,16 @@ their requests are pipelined on one connection.
 Ctrl-C, or any signal whose handler raises, interrupts a waiting call. An unsent request is never sent, a sent write is
 applied at most once, and a lock acquired at that moment is released. The client remains usable.
 
-A forked child must create its own clients. Inherited ones raise an error, but keep the parent's connections open until
-the child exits or calls exec.
+A client opens at its first use, and again in a forked child. The parent's leases, watches and caches raise an error
+there, and its locks are not held. The child keeps the parent's sockets open until it exits or calls exec.
 
 The client never reads ahead of an iteration. Its thread renews all leases, so it runs no user code. Functions, codecs
 and generators run on the caller's thread, and the checks of settings on one of their own. With gevent, the loop still
 has a real thread, and a call blocks only its own greenlet.
 
-Where to start reading: `client` (connecting), `store`, `recipes` and `mirrors` (one line per call), `facade` (wraps
-coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with its own node).
+Where to start reading: `client` (connecting), `opening` (when that happens), `store`, `recipes` and `mirrors` (one line
+per call), `facade` (wraps coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with
+its own node).
 """
 
 from __future__ import annotations

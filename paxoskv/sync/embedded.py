@@ -6,9 +6,10 @@ import os
 from collections.abc import Iterable
 from functools import partial
 from ssl import SSLContext
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING
 
 from paxoskv.sync.client import Client
+from paxoskv.sync.thread import Link
 
 if TYPE_CHECKING:
     from paxoskv.embedded import client as aio
@@ -60,10 +61,11 @@ class EmbeddedClient(Client):
 
     _aio: aio.EmbeddedClient
 
-    def __enter__(self) -> Self:
+    def _connect(self, *, may_wait: bool) -> Link:
+        self._aio._leave_to_parent()
         attachment = self._aio._attach()  # not on the loop's thread: see `Attachment`
         try:
-            return self._enter(partial(self._aio._enter, attachment))
+            return self._link_by(partial(self._aio._enter, attachment))
         except BaseException:
             attachment.release()
             raise
@@ -71,6 +73,8 @@ class EmbeddedClient(Client):
     @property
     def endpoint(self) -> str:
         """The client address of this replica's node, for `connect` and `--endpoints`. Raises: RuntimeError."""
+        if self._link is None:
+            self._open_for_use()
         return self._aio.endpoint
 
     def ready(self) -> bool:
@@ -78,4 +82,6 @@ class EmbeddedClient(Client):
 
         This returns within a second, and is False unless the client is open. The log says why it is False.
         """
+        if self._blocks or self._outlasts_blocks:  # A forked child of an open client has yet to connect.
+            self._open_for_use()
         return self._is_ours() and self._running().call(self._aio.ready())

@@ -19,10 +19,9 @@ from collections.abc import (
 )
 from contextlib import suppress
 from functools import partial
-from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
-from paxoskv.sync.thread import Acquisition, LoopThread, left
+from paxoskv.sync.thread import Acquisition, Link, LoopThread, left
 
 A = TypeVar("A")
 A_co = TypeVar("A_co", covariant=True)
@@ -53,6 +52,13 @@ class Facade(Generic[A_co]):
             raise RuntimeError(f"the {type(self).__name__.lower()} is not entered: use it in a `with` block")
         return self._thread
 
+    def _client_link(self) -> Link | None:
+        """Return the client's latest connection, without opening one."""
+        return None
+
+    def _refuse_fork(self) -> None:
+        """Raises: RuntimeError if this object stands for something that the parent process has."""
+
 
 class Part(Facade[A_co]):
     """A wrapper for an object that belongs to another wrapped object, such as a view, a watch or a lock."""
@@ -63,6 +69,28 @@ class Part(Facade[A_co]):
 
     def _running(self) -> LoopThread:
         return self._whole._running()
+
+    def _client_link(self) -> Link | None:
+        return self._whole._client_link()
+
+
+class Bound(Part[A_co]):
+    """A part that holds something on its client's connection. A forked child can neither use nor release that."""
+
+    _link: Link | None = None
+
+    def _running(self) -> LoopThread:
+        self._refuse_fork()
+        thread = self._whole._running()
+        self._link = self._client_link()
+        return thread
+
+    def _refuse_fork(self) -> None:
+        if self._link is not None and self._link.is_inherited:
+            raise RuntimeError(
+                f"this {type(self).__name__} belongs to the process that forked this one: create a new one here"
+            )
+        self._whole._refuse_fork()
 
 
 F = TypeVar("F")
@@ -96,10 +124,18 @@ def _named_after(method: Callable[..., Any]) -> Callable[[CallableT], CallableT]
 
 
 class Attribute(property, Generic[T]):
-    """A property of the wrapped object that any thread may read, with its docstring."""
+    """A property of the wrapped object that any thread may read, with its docstring.
 
-    def __init__(self, original: Any) -> None:
-        super().__init__(attrgetter(f"_aio.{original.fget.__name__}"))
+    is_live: its value holds only in the process that renews the lease.
+    """
+
+    def __init__(self, original: Any, *, is_live: bool = False) -> None:
+        def read(facade: Facade[Any]) -> Any:
+            if is_live:
+                facade._refuse_fork()
+            return getattr(facade._aio, original.fget.__name__)
+
+        super().__init__(read)
         self.__doc__ = without_asyncio(original.__doc__ or "")
 
     if TYPE_CHECKING:
@@ -123,6 +159,7 @@ def making(
 
     @_named_after(method)
     def make(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> F:
+        self._refuse_fork()
         return face(method(self._aio, *args, **kwargs), self)
 
     return make

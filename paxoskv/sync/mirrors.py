@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, ItemsView, Iterator, ValuesView
+from functools import partial
 from typing import Any, Generic, Self, TypeVar, overload
 
 from paxoskv import client as aio
@@ -10,13 +12,15 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.codecs import Codec
 from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
 from paxoskv.errors import PaxoskvError
-from paxoskv.sync.facade import Attribute, Part, blocking, entering, items_of
+from paxoskv.sync.facade import Attribute, Bound, Part, blocking, entering, items_of
+from paxoskv.sync.opening import OpensOnUse
 from paxoskv.sync.store import Store, TypedStore, asyncio_store
+from paxoskv.sync.thread import Acquisition, Link, left
 
 T = TypeVar("T")
 
 
-class Cache(Part[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[EntryT, EventT]):
+class Cache(Bound[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[EntryT, EventT]):
     """A dict that is kept fresh by a watch: `paxoskv.Cache`, blocking."""
 
     @overload
@@ -57,9 +61,11 @@ class Cache(Part[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entry
         return self._view(self._aio.scoped(prefix))
 
     def __getitem__(self, key: Text) -> EntryT:
+        self._refuse_fork()
         return self._aio[key]
 
     def __contains__(self, key: object) -> bool:
+        self._refuse_fork()
         return key in self._aio
 
     def __iter__(self) -> Iterator[bytes]:
@@ -85,38 +91,70 @@ class Cache(Part[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entry
         return view
 
 
-class Settings(Part[aio.Settings[T]], Generic[T]):
+class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
     """A program's settings as a typed object that is always current: `paxoskv.Settings`, blocking."""
 
     def __init__(self, kv: Store, prefix: Text, kind: type[T], *, begin_with_defaults: bool = False) -> None:
-        super().__init__(aio.Settings(asyncio_store(kv), prefix, kind, begin_with_defaults=begin_with_defaults), kv)
+        self._create = partial(aio.Settings, asyncio_store(kv), prefix, kind, begin_with_defaults=begin_with_defaults)
+        Part.__init__(self, self._create(), kv)
+        OpensOnUse.__init__(self)
+        self._aio_by_pid = {os.getpid(): self._aio}
 
-    __enter__ = entering(aio.Settings.__aenter__)
-    __exit__ = blocking(aio.Settings.__aexit__)
-    close = blocking(aio.Settings.close)
-    current = Attribute[T](aio.Settings.current)
+    @property
+    def current(self) -> T:
+        """The last good settings, loaded at the first use. A change replaces the object, so its fields fit together."""
+        return self._loaded().current
+
     error = Attribute[PaxoskvError | None](aio.Settings.error)
     revision = Attribute[int](aio.Settings.revision)
 
     def open(self) -> Self:
         """Load the settings, and keep them current until `close` or the client's end. An alternative to `with`."""
-        return self.__enter__()
+        return self._open()
+
+    def close(self) -> None:
+        """Stop following the settings. They cannot be read until they are opened again."""
+        self._close()
 
     def refreshed(self) -> T:
         """Wait until every write that completed before this call has arrived. Return `current`. Raises: Unavailable."""
-        return self._running().call(self._aio.refreshed())
+        return self._running().call(self._loaded().refreshed())
 
     def update(self, /, **values: Any) -> T:
         """Validate new values of fields, and store them in one revision. See `paxoskv.Settings.update`."""
-        return self._running().call(self._aio.update(**values))
+        return self._running().call(self._of_this_process().update(**values))
 
     def changed(self, since: T | None = None, *, timeout_s: float | None = None) -> T:
         """Wait for the next change, and return the new settings. See `paxoskv.Settings.changed`."""
-        return self._running().call(self._aio.changed(since, timeout_s=timeout_s))
+        return self._running().call(self._loaded().changed(since, timeout_s=timeout_s))
 
     def changes(self) -> Iterator[T]:
         """Return an iterator over the settings after each change from now on. A slow reader skips to the newest."""
-        return items_of(self._running(), self._aio.changes())
+        return items_of(self._running(), self._loaded().changes())
+
+    def _of_this_process(self) -> aio.Settings[T]:
+        """Return the asyncio settings. A forked child needs new ones, because the parent's wait in another loop."""
+        return self._aio_by_pid.get(os.getpid()) or self._aio_by_pid.setdefault(os.getpid(), self._create())
+
+    def _loaded(self) -> aio.Settings[T]:
+        """Return the asyncio settings, which are open in this process. Raises: RuntimeError if they were closed."""
+        self._open_for_use()
+        if self._is_closed:
+            raise RuntimeError("the settings object is closed")
+        return self._aio
+
+    def _connect(self, *, may_wait: bool) -> Link:
+        thread = self._running()
+        link = self._client_link()
+        assert link is not None, "a client that runs has a connection"
+        self._aio = self._of_this_process()
+        if self._link is not None and self._link.thread is thread:
+            thread.call(self._aio.close())  # Its watch may have outlasted the previous connection.
+        Acquisition(self._aio.__aenter__, partial(left, self._aio)).call(thread)
+        return link
+
+    def _disconnect(self, link: Link) -> None:
+        link.thread.call(self._aio.close())
 
 
 async def _in_loop(read: Callable[[], T]) -> T:

@@ -14,17 +14,32 @@ from typing import Generic, Self, TypeVar
 from paxoskv import client as aio
 from paxoskv.client.calls.base import Text
 from paxoskv.client.ops import Compare
+from paxoskv.client.recipes.holders import Holders
 from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
 from paxoskv.client.recipes.periodic_job import function_of
 from paxoskv.client.recipes.work import Work, call_blocking, check_work, failure_of
+from paxoskv.client.threads import RealLock
 from paxoskv.errors import LeaseLost
-from paxoskv.sync.facade import Attribute, Part, acquiring, blocking, direct, entering, gathering, iterating, making
+from paxoskv.sync.facade import (
+    Attribute,
+    Bound,
+    Part,
+    acquiring,
+    blocking,
+    direct,
+    entering,
+    gathering,
+    iterating,
+    making,
+)
 from paxoskv.sync.mirrors import Cache as Cache  # a released import path
 from paxoskv.sync.store import Lost, Store, asyncio_store
-from paxoskv.sync.thread import Acquisition, left
+from paxoskv.sync.thread import Acquisition, LoopThread, left
 
 H_co = TypeVar("H_co", bound=AioHolding, covariant=True)
+
+_FORGETTING = RealLock()
 
 
 async def _given_back(holding: AioHolding, was_acquired: bool) -> None:
@@ -33,7 +48,7 @@ async def _given_back(holding: AioHolding, was_acquired: bool) -> None:
         await left(holding, None)
 
 
-class Holding(Part[H_co], Generic[H_co]):
+class Holding(Bound[H_co], Generic[H_co]):
     """The base class of recipes that are acquired in order of arrival, and released."""
 
     __enter__ = entering(AioHolding.__aenter__)
@@ -42,17 +57,30 @@ class Holding(Part[H_co], Generic[H_co]):
     release = blocking(AioHolding.release)
     contenders = blocking(AioHolding.contenders)
     check = direct(AioHolding.check)
-    token = Attribute[int](AioHolding.token)
-    key = Attribute[bytes](AioHolding.key)
-    guard = Attribute[Compare](AioHolding.guard)
-    is_held = Attribute[bool](AioHolding.is_held)
-    is_lost = Attribute[bool](AioHolding.is_lost)
-    left_s = Attribute[float](AioHolding.left_s)
+    token = Attribute[int](AioHolding.token, is_live=True)
+    key = Attribute[bytes](AioHolding.key, is_live=True)
+    guard = Attribute[Compare](AioHolding.guard, is_live=True)
+    is_held = Attribute[bool](AioHolding.is_held, is_live=True)
+    is_lost = Attribute[bool](AioHolding.is_lost, is_live=True)
+    left_s = Attribute[float](AioHolding.left_s, is_live=True)
 
     @property
     def lost(self) -> Lost:
         """Set once it is lost, or may be. Stop any work that relies on it."""
         return Lost(self._aio.lost, self)
+
+    def _running(self) -> LoopThread:
+        """In a forked child, forget the parent's places first. The child then contends like any other process."""
+        if (link := self._link) is not None and link.is_inherited:
+            with _FORGETTING:
+                if self._link is link:
+                    self._aio._holders = Holders()
+                    self._link = None
+        return super()._running()
+
+    def _refuse_fork(self) -> None:
+        if self._aio._holders.places:
+            super()._refuse_fork()
 
 
 class Lock(Holding[aio.Lock]):
@@ -121,6 +149,7 @@ class Election(Holding[aio.Election]):
         """
         for function in (work,) if stop is None else (work, stop):
             check_work(function, is_blocking=True)
+        self._running()  # This opens the client.
         terms = self._aio._terms(time.monotonic)
         while not terms.is_over:
             with terms.term(), self, terms.work(self):
@@ -235,7 +264,7 @@ class RateLimiter(Part[aio.RateLimiter]):
     reset = blocking(aio.RateLimiter.reset)
 
 
-class Barrier(Part[aio.Barrier]):
+class Barrier(Bound[aio.Barrier]):
     """Waits until all parties have arrived: `paxoskv.Barrier`, blocking."""
 
     def __init__(
@@ -249,7 +278,7 @@ class Barrier(Part[aio.Barrier]):
     leave = blocking(aio.Barrier.leave)
 
 
-class Partitioner(Part[aio.Partitioner[NameT]], Generic[NameT]):
+class Partitioner(Bound[aio.Partitioner[NameT]], Generic[NameT]):
     """Divides parts of a job evenly among all members: `paxoskv.Partitioner`, blocking."""
 
     def __init__(self, kv: Store, name: Text, parts: Iterable[NameT], *, ttl_s: float = 10.0) -> None:
@@ -260,7 +289,7 @@ class Partitioner(Part[aio.Partitioner[NameT]], Generic[NameT]):
     share = blocking(aio.Partitioner[NameT].share)
     changed = blocking(aio.Partitioner[NameT].changed)
     guard = direct(aio.Partitioner[NameT].guard)
-    is_lost = Attribute[bool](aio.Partitioner.is_lost)
+    is_lost = Attribute[bool](aio.Partitioner.is_lost, is_live=True)
 
 
 class Queue(Part[aio.Queue]):
@@ -291,14 +320,14 @@ class Queue(Part[aio.Queue]):
         return self._pop(timeout_s).value
 
 
-class Claim(Part[aio.Claim]):
+class Claim(Bound[aio.Claim]):
     """A claimed item. It is removed if the block succeeds, and otherwise returned to the queue."""
 
     __enter__ = acquiring(aio.Claim.__aenter__, left)
     __exit__ = blocking(aio.Claim.__aexit__)
     finish = gathering(aio.Claim.finish)
-    guard = Attribute[Compare](aio.Claim.guard)
-    is_lost = Attribute[bool](aio.Claim.is_lost)
+    guard = Attribute[Compare](aio.Claim.guard, is_live=True)
+    is_lost = Attribute[bool](aio.Claim.is_lost, is_live=True)
 
     @property
     def lost(self) -> Lost:
@@ -317,7 +346,7 @@ class Counter(Part[aio.Counter]):
     set = blocking(aio.Counter.set)
 
 
-class Registration(Part[aio.Registration]):
+class Registration(Bound[aio.Registration]):
     """Lists a service while the block runs: `paxoskv.Registration`, blocking."""
 
     def __init__(self, kv: Store, name: Text, value: Text, *, ttl_s: float = 10.0) -> None:

@@ -19,6 +19,7 @@ from paxoskv.client.transaction import pause_s
 from paxoskv.errors import Compacted
 from paxoskv.sync.facade import (
     Attribute,
+    Bound,
     Facade,
     Local,
     Part,
@@ -41,12 +42,17 @@ _PART_KEYS = 10_000
 """`put_all` hands this many keys at a time to the loop's thread."""
 
 
-class Lost(Part[asyncio.Event]):
+class Lost(Bound[asyncio.Event]):
     """An event that is set once a lease or lock is lost, or may be. Stop any work that relies on it."""
+
+    def __init__(self, aio: asyncio.Event, whole: Facade[Any]) -> None:
+        whole._refuse_fork()
+        super().__init__(aio, whole)
+        self._link = whole._client_link()
 
     def is_set(self) -> bool:
         """Return whether it is set. Raises: RuntimeError in a forked child, where it would never be set."""
-        self._running().refuse_fork()
+        self._refuse_fork()
         return self._aio.is_set()
 
     def wait(self, timeout_s: float | None = None) -> bool:
@@ -54,7 +60,7 @@ class Lost(Part[asyncio.Event]):
         return self._running().call(_wait(self._aio, timeout_s))
 
 
-class Lease(Part[aio.Lease]):
+class Lease(Bound[aio.Lease]):
     """A lease that is alive while a block of code runs: `paxoskv.Lease`, for use in `with`."""
 
     __enter__ = entering(aio.Lease.__aenter__)
@@ -63,10 +69,10 @@ class Lease(Part[aio.Lease]):
     detach = blocking(aio.Lease.detach)
     check = direct(aio.Lease.check)
     is_entered = Attribute[bool](aio.Lease.is_entered)
-    id = Attribute[int](aio.Lease.id)
-    ttl_s = Attribute[float](aio.Lease.ttl_s)
-    is_lost = Attribute[bool](aio.Lease.is_lost)
-    left_s = Attribute[float](aio.Lease.left_s)
+    id = Attribute[int](aio.Lease.id, is_live=True)
+    ttl_s = Attribute[float](aio.Lease.ttl_s, is_live=True)
+    is_lost = Attribute[bool](aio.Lease.is_lost, is_live=True)
+    left_s = Attribute[float](aio.Lease.left_s, is_live=True)
 
     @property
     def lost(self) -> Lost:
@@ -74,7 +80,7 @@ class Lease(Part[aio.Lease]):
         return Lost(self._aio.lost, self)
 
 
-class Watch(Part[aio.Watch]):
+class Watch(Bound[aio.Watch]):
     """A stream of changes: the blocking `paxoskv.Watch`, for `for` and `with`.
 
     It starts when it is entered or when its iterator is created, not only at the first iteration.
@@ -102,7 +108,7 @@ class Watch(Part[aio.Watch]):
         self._running().call(_close(self._aio))
 
 
-class TypedWatch(Part[aio.TypedWatch[T]], Generic[T]):
+class TypedWatch(Bound[aio.TypedWatch[T]], Generic[T]):
     """A watch whose values are decoded: `paxoskv.TypedWatch`, blocking."""
 
     __enter__ = entering(aio.TypedWatch.__aenter__)

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import CancelledError, Future
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import copy_context
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Generic, TypeVar
 
@@ -174,6 +175,19 @@ def _report(outcome: Future[T], task: asyncio.Task[T]) -> None:
         outcome.set_exception(error)
 
 
+@dataclass(eq=False)
+class Link:
+    """One connection of a blocking client, from its opening to its closing."""
+
+    thread: LoopThread
+    is_closed: bool = False
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether it was open in the process that forked this one."""
+        return not self.is_closed and self.thread.is_inherited
+
+
 class SharedLoop:
     """The loop that all blocking clients of this process share. It runs while any of them uses it."""
 
@@ -186,6 +200,8 @@ class SharedLoop:
 
     def acquire(self) -> LoopThread:
         """Return the loop, for use until `release`."""
+        if (thread := self._thread) is not None and thread.is_inherited:  # uWSGI forks without Python's hooks.
+            self._on_forked()
         with self._lock:
             if self._thread is None:
                 self._thread = LoopThread("client")

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 import paxoskv.client as client
+from paxoskv.client.client import connect
 from paxoskv.errors import BadRequest, DiskFull, TooLarge
 from paxoskv.net import protocol
 from tests.client.fake import BALLOT, FakeNode, raw, refuse
@@ -211,8 +212,8 @@ async def test_answers_of_a_newer_node_may_have_more_fields(node: FakeNode) -> N
     assert found.entry == client.Entry(b"k", b"v", 1, 2, 3, 0)
 
 
-async def test_a_client_is_used_inside_its_block_only(node: FakeNode) -> None:
-    kv = client.connect(node.endpoint)
+async def test_an_asyncio_client_is_used_inside_its_block_only(node: FakeNode) -> None:
+    kv = connect(node.endpoint)
     with pytest.raises(RuntimeError, match="not entered"):
         await kv.get("k")
     async with kv:

@@ -133,10 +133,8 @@ def test_waiting_for_a_time_that_is_none_is_refused(node: FakeNode) -> None:
         lease.lost.wait(patience)
 
 
-def test_a_client_that_is_not_entered_or_closed_says_so(node: FakeNode) -> None:
+def test_a_closed_client_says_so(node: FakeNode) -> None:
     kv = sync.connect(node.endpoint)
-    with pytest.raises(RuntimeError, match="not entered: use it in a `with`"):
-        kv.get("k")
     with kv:
         kv.get("k")
     with pytest.raises(RuntimeError, match="the client is closed"):
@@ -145,8 +143,6 @@ def test_a_client_that_is_not_entered_or_closed_says_so(node: FakeNode) -> None:
         kv.get("k")  # also while the loop goes on for others
     with kv:
         kv.get("k")
-        with pytest.raises(RuntimeError, match="entered once at a time"):
-            kv.open()
 
 
 def test_the_loop_ends_with_the_last_client(node: FakeNode) -> None:

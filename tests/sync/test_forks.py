@@ -15,13 +15,7 @@ import os, sys, warnings
 from paxoskv import sync
 
 def child():
-    try:
-        kv.get("k")
-    except RuntimeError as error:
-        assert "that forked this one" in str(error), error
-        assert not hasattr(error, "__notes__"), "nothing was sent, so nothing may have been applied"
-    else:
-        raise AssertionError("the parent's client works in the child")
+    assert kv.get("k").value == b"parent"
     try:
         next(scan)
     except RuntimeError as error:
@@ -68,7 +62,68 @@ def test_a_child_uses_clients_of_its_own_and_its_parent_goes_on(node: FakeNode, 
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, complaints(done.stderr)) == (0, "")
     assert done.stdout.splitlines()[0] == "child"
-    assert len(node.received("close")) == 2, "the parent's client and the child's own, each once"
+    assert len(node.received("close")) == 2, "the two clients that have written, each once"
+
+
+AT_IMPORT = """
+import dataclasses, gc, os, sys, threading, time
+import paxoskv
+from paxoskv import sync
+
+@dataclasses.dataclass
+class Config:
+    rate: int = 1
+
+kv = sync.connect(sys.argv[1], timeout_s=60).scoped("app/")
+settings, lock, queue = sync.Settings(kv, "config/", Config), sync.Lock(kv, "lock"), sync.Queue(kv, "queue")
+limiter = sync.RateLimiter(kv, "limiter", 100, 3600)
+
+def refuses(call, *arguments, error=RuntimeError):
+    try:
+        call(*arguments)
+    except error:
+        return
+    raise AssertionError(call)
+
+assert settings.current == Config(1) and limiter.hit("k")
+queue.put("item")
+parts = [kv.lease(60), queue.claim(), sync.Registration(kv, "web", "me"), sync.Barrier(kv, "b", 1), kv.watch("x")]
+parts += [sync.Partitioner(kv, "p", ["a"]), sync.Cache(kv, "x")]
+for part in (lock, *parts):
+    part.__enter__()
+before = [entry for entry in kv.scan() if entry.lease]
+waiting = threading.Thread(target=queue.get)
+waiting.start()
+kv.sync(), kv.sync()
+if (pid := os.fork()) == 0:
+    assert settings.update(rate=2) == settings.current == Config(2)
+    kv.put("config/rate", "3")
+    assert settings.refreshed() == Config(3)
+    for part in parts:
+        refuses(part.__exit__, None, None, None)
+    refuses(parts[0].check)
+    refuses(lambda: parts[1].guard)
+    refuses(lambda: kv.put("k", "v", lease=parts[0]))
+    refuses(lock.release, error=paxoskv.NotHeld)
+    assert (lock.acquire(blocking=False), lock.is_held) == (False, False)
+    queue.put("for one"), queue.put("for the other")
+    assert queue.get(timeout_s=60) and limiter.hit("k", cost=0)
+    sync.Lock(kv, "of the child").acquire()
+    gc.collect()
+    sys.exit()
+assert os.waitpid(pid, 0)[1] == 0
+waiting.join()
+assert [entry for entry in kv.scan() if entry.lease] == before
+assert settings.refreshed() == Config(3)
+for part in (lock, *parts):
+    part.__exit__(None, None, None)
+"""
+
+
+def test_a_child_uses_inherited_recipes_and_cannot_release_what_its_parent_holds(node: FakeNode) -> None:
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", AT_IMPORT, node.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 IMPORTS = """

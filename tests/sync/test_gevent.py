@@ -76,3 +76,33 @@ def test_greenlets_share_a_client_whose_loop_they_neither_see_nor_stop(node, kv,
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     assert [entry.key for entry in kv.scan("n")] == [b"n"]
+
+
+TLS = """
+import secrets, sys
+import paxoskv.sync
+from gevent import monkey
+
+def patch_if(moment):
+    if sys.argv[1] == moment:
+        monkey.patch_all()
+
+secret = secrets.token_hex(32)
+patch_if("imported")
+context = paxoskv.tls_context(secret=secret)
+own = paxoskv.sync.serve(sys.argv[2], me=sys.argv[3], members=sys.argv[3], secret=secret, timeout_s=60)
+patch_if("created")
+own.put("k", "v")
+with paxoskv.sync.connect(own.endpoint, ssl=context, timeout_s=60) as kv:
+    print(kv.get("k").value)
+"""
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("moment", [pytest.param("imported", marks=pytest.mark.long), "created"])
+def test_tls_works_when_gevent_patches_late(tmp_path, ports, moment):
+    pytest.importorskip("gevent")
+    arguments = [moment, tmp_path / "data", f"127.0.0.1:{ports.base(1) + 101}"]
+    command = [sys.executable, "-W", "ignore", "-c", TLS, *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stdout) == (0, "b'v'\n"), done.stderr

@@ -160,8 +160,6 @@ def test_views_are_stores(kv: sync.Client) -> None:
     typed = app.typed(paxoskv.JSON)
     assert typed.update("n", lambda value: (value or 0) + 1) == 1
     assert dict(typed.scan("n")) == {b"n": 1}
-    with pytest.raises(RuntimeError, match="not entered"):
-        sync.connect("127.0.0.1:1").scoped("a").get("k")
 
 
 def test_one_lock_at_a_time(kv: sync.Client, aside: Callable[[Callable[[], int]], Callable[[], int]]) -> None:
