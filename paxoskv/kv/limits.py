@@ -82,6 +82,7 @@ class KvLimits:
                               quota decide, see `History.trim`.
 
     quota_bytes:              of the whole state, on this node: see `paxoskv.kv.quota`.
+    safe_quota_bytes:         the largest quota that the memory of this node holds.
 
     Raises: ValueError if a limit is less than 1, or a transaction could be larger than any version can read.
     """
@@ -109,6 +110,7 @@ class KvLimits:
     history_events_max: int | None = None
     history_bytes_max: int | None = None
     quota_bytes: int = 1 << 40
+    safe_quota_bytes: int = QUOTA_BYTES_MAX
 
     def __post_init__(self) -> None:
         for name, limit in asdict(self).items():

@@ -39,8 +39,8 @@ class MachineState:
     founding: the state that the log continues. features: those that the log has used, which all members support.
     rights: users and permissions. Every command is checked against them when it is applied. caps: see `Caps`.
     set_quota_bytes: the quota that an operator has set, or 0. It replaces that of the members.
-    quota_bytes: the members' quota, as this node knows it. is_short_of_memory: whether a voter has no memory for more
-    data. These two are not part of the state.
+    quota_bytes: the members' quota, as this node knows it. safe_quota_bytes: the most that every voter's memory holds.
+    is_short_of_memory: whether a voter has no memory for more data. These three are not part of the state.
     """
 
     __slots__ = (
@@ -64,6 +64,7 @@ class MachineState:
         "now_ms",
         "quota_bytes",
         "rights",
+        "safe_quota_bytes",
         "set_quota_bytes",
     )
 
@@ -78,6 +79,7 @@ class MachineState:
         self.milestones: dict[int, str] = {}
         self._limits = limits
         self.quota_bytes = limits.quota_bytes
+        self.safe_quota_bytes = limits.safe_quota_bytes
         self.set_quota_bytes = 0
         self.is_short_of_memory = False
         self.caps = Caps(limits.leases_max, limits.sessions_max)
@@ -171,7 +173,7 @@ class MachineState:
         """Return the estimated memory of the state."""
         leases, owners = len(self._leases), len(self.rights.owners)
         return Usage(
-            quota_bytes=self.set_quota_bytes or self.quota_bytes,
+            quota_bytes=min(self.set_quota_bytes or self.quota_bytes, self.safe_quota_bytes),
             keys_bytes=self._store.memory_bytes,
             leases_bytes=LEASE_BYTES * leases + self._leases.origin_bytes + OWNER_BYTES * min(owners, leases),
             sessions_bytes=self._sessions.memory_bytes + OWNER_BYTES * min(owners, len(self._sessions)),

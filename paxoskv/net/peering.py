@@ -3,7 +3,7 @@
     hello    dialler -> listener    a hello: [PEER_MAGIC, PEER_PROTOCOL, cluster, node, incarnation, client_endpoint,
                                              to_node, known, seq, features, roster,
                                              founding, etcd_url, is_uniform, announcements, quota_bytes,
-                                             began_with_previous]
+                                             began_with_previous, safe_quota_bytes]
     welcome  listener -> dialler    the listener's hello
     refusal  listener -> dialler    [PEER_MAGIC, 0, reason, forgotten]
 
@@ -35,6 +35,8 @@ each other member. differences: the features that either it or the sender suppor
 quota_bytes: the sender's own quota, or 0 for none. The smallest one of all voters applies.
 
 began_with_previous: 1 if the cluster is known to have run nothing older than 0.3.0, else 0.
+
+safe_quota_bytes: the largest quota that the sender's memory holds, or 0. It bounds a quota that an operator has set.
 
 A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 
@@ -113,6 +115,7 @@ class Announcement(NamedTuple):
     client_endpoint: str
     etcd_url: str
     quota_bytes: int = 0  # 0 from a version that has no quota
+    safe_quota_bytes: int = 0  # 0 if unknown; other members do not pass it on
 
 
 class Request(NamedTuple):
@@ -159,11 +162,14 @@ class Hello:
     announcements: Mapping[int, Announcement] = field(default_factory=dict)
     quota_bytes: int = 0
     began_with_previous: bool = False
+    safe_quota_bytes: int = 0
 
     @property
     def announcement(self) -> Announcement:
         """What the node says about itself."""
-        return Announcement(self.seq, self.features, self.client_endpoint, self.etcd_url, self.quota_bytes)
+        return Announcement(
+            self.seq, self.features, self.client_endpoint, self.etcd_url, self.quota_bytes, self.safe_quota_bytes
+        )
 
     @property
     def life(self) -> Life:
@@ -207,6 +213,7 @@ class Hello:
             ],
             self.quota_bytes,
             int(self.began_with_previous),
+            self.safe_quota_bytes,
         )
 
 
@@ -250,6 +257,7 @@ def decode_hello(payload: bytes) -> Hello:
         _announcements(fields[14], features) if len(fields) > 14 else {},
         number(fields[15]) if len(fields) > 15 else 0,
         len(fields) > 16 and bool(number(fields[16])),
+        number(fields[17]) if len(fields) > 17 else 0,
     )
 
 

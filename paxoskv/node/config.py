@@ -44,6 +44,9 @@ class NodeConfig(ConfigFields):
     Raises: ConfigError, which names the setting and says how to correct it.
     """
 
+    safe_quota_bytes: int = 0
+    """The largest quota that the node's memory holds, or 0 if unknown. It is no setting: the process measures it."""
+
     def __post_init__(self) -> None:
         for name, setting in settings().items():
             if (value := getattr(self, name)) is not None:
@@ -124,6 +127,7 @@ class NodeConfig(ConfigFields):
             history_events_max=self.history_events_max,
             history_bytes_max=self.history_bytes_max,
             quota_bytes=self.quota_bytes or KvLimits().quota_bytes,
+            safe_quota_bytes=self.safe_quota_bytes or KvLimits().safe_quota_bytes,
         )
 
     @property
@@ -256,7 +260,7 @@ class NodeConfig(ConfigFields):
 
 def settings() -> dict[str, Setting]:
     """Return all settings by the name of their field in `NodeConfig`."""
-    return {item.name: item.metadata["setting"] for item in fields(NodeConfig)}
+    return {item.name: item.metadata["setting"] for item in fields(ConfigFields)}
 
 
 def load(flags: Mapping[str, str | bool | None], environ: Mapping[str, str], file: Path | None = None) -> NodeConfig:
@@ -307,7 +311,7 @@ def misspelt(environ: Mapping[str, str]) -> Iterator[str]:
 
 def _require(values: Mapping[str, Any]) -> None:
     """Raises: ConfigError if a setting without a default is missing."""
-    for item in fields(NodeConfig):
+    for item in fields(ConfigFields):
         setting: Setting = item.metadata["setting"]
         if item.default is MISSING and item.default_factory is MISSING and item.name not in values:
             raise ConfigError(

@@ -1,11 +1,14 @@
 """Nodes with little memory: the smallest one sets the quota, and one that runs out says so."""
 
+import asyncio
+import sys
 from itertools import count
+from subprocess import PIPE
 
 import pytest
 
 from paxoskv import QuotaExceeded
-from paxoskv.client.admin import advice, survey
+from paxoskv.client.admin import advice, quota, survey
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY
 from tests.cluster.clusters import Cluster
 from tests.support import eventually
@@ -46,9 +49,9 @@ async def test_a_node_whose_quota_exceeds_its_memory_refuses_growth_and_exits_on
     tmp_path, ports
 ):
     cluster = Cluster(tmp_path, ports, count=1, flags=("--quota-bytes", str(1 << 30)))
-    cluster[1].through = ["sh", "-c", 'ulimit -d 200000 && exec "$@"', "sh"]
+    cluster[1].through = ["sh", "-c", 'ulimit -d 450000 && exec "$@"', "sh"]
     async with cluster, cluster.connect() as kv:
-        with pytest.raises(QuotaExceeded, match="Node 1 has no memory"):  # noqa: PT012
+        with pytest.raises(QuotaExceeded, match=r"quota of 94\.2 MB that node 1 sets"):  # noqa: PT012
             for at in count():
                 await kv.put(f"k{at}", VALUE * 5)
         assert (await kv.get("k0")).value == VALUE * 5
@@ -57,3 +60,29 @@ async def test_a_node_whose_quota_exceeds_its_memory_refuses_growth_and_exits_on
         cluster[1].start()
         assert await cluster[1].ended() == OUT_OF_MEMORY
         assert "out of memory" in cluster[1].tail()
+
+
+@pytest.mark.linux
+async def test_a_quota_that_is_set_is_bounded_by_the_memory_of_a_voter_even_while_it_is_down(tmp_path, ports):
+    cluster = Cluster(tmp_path, ports, flags=("--quota-bytes", "1000000"))
+    cluster[3].through = ["sh", "-c", 'ulimit -d 200000 && exec "$@"', "sh"]
+    async with cluster:
+        await cluster.agreement()
+        words = "--endpoints", cluster[1].endpoint, "--timeout", "60", "limit", "set", "quota_bytes", "50MB"
+        command = await asyncio.create_subprocess_exec(sys.executable, "-m", "paxoskv", *words, stdout=PIPE)
+        said, _ = await command.communicate()
+        assert said == b"quota_bytes is now 50,000,000, but 25,600,000 applies until the voters have more memory\n"
+        [problem] = quota.problems(await survey.ask_all([cluster[1].endpoint], 60))
+        assert problem.what == "The quota of 50.0 MB is more than the memory of node 3 holds"
+        for node in cluster:
+            await node.stop()
+        cluster.start(1, 2)
+        await cluster.leader([1, 2])
+
+        async def applies(quota_bytes):
+            return (await cluster[1].status()).get("quota_bytes") == quota_bytes
+
+        await eventually(lambda: applies(25_600_000))
+        cluster[3].through = []
+        cluster.start(3)
+        await eventually(lambda: applies(50_000_000))

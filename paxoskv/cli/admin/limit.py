@@ -60,7 +60,7 @@ def set_command(client: ClientOptions, name: str, number: str) -> int:
     """Change a limit of the whole cluster to NUMBER, while it runs.
 
     The quota takes a unit, as in 500MB or 2GiB. It replaces the quotas of the members, and `auto` returns to the
-    smallest of those. A warning names each member whose memory does not hold it.
+    smallest of those. If the memory of a voter does not hold it, a lower quota applies until that node has more.
 
     Leave the setting of that name in the nodes' configuration as it is. Whatever is above a lowered limit stays. In an
     upgraded cluster, this closes the way back to 0.3.0.
@@ -73,13 +73,14 @@ def set_command(client: ClientOptions, name: str, number: str) -> int:
     _, (_, revision, slot, *_) = perform(
         client, lambda kv: kv._write(answers.write_answer, commands.set_limit, name, value)
     )
-    warnings = _doubts(client, value) if name == QUOTA and value else []
+    effective, warnings = _effect(client, value) if name == QUOTA and value else (value, [])
     for warning in warnings:
         print_message(f"warning: {warning}")
     text = f"{name} is now {value:,}" if value else "the quota follows the members again"
-    print_result(
-        client.as_json, {"name": name, "limit": value, "revision": revision, "slot": slot, "warnings": warnings}, text
-    )
+    if effective < value:
+        text += f", but {effective:,} applies until the voters have more memory"
+    result = {"name": name, "limit": value, "revision": revision, "slot": slot, "warnings": warnings}
+    print_result(client.as_json, result | ({"effective_limit": effective} if name == QUOTA and value else {}), text)
     return DONE
 
 
@@ -107,8 +108,10 @@ def parse_quota(text: str) -> int:
     return size
 
 
-def _doubts(client: ClientOptions, quota_bytes: int) -> list[str]:
-    """Return what an operator should know about the quota that was just set."""
+def _effect(client: ClientOptions, quota_bytes: int) -> tuple[int, list[str]]:
+    """Return the quota that applies after this one was set, and what an operator should know about it."""
     survey = remote_target(client).survey(client.timeout_s)
     full = ["The store is full with this quota: writes that add data are refused"] if quota.is_full(survey) else []
-    return [*quota.doubts(survey, quota_bytes), *full]
+    row = quota.row_of(survey) or {}
+    effective = row["quota_bytes"] if row.get("quota_set_bytes") == quota_bytes else quota_bytes
+    return effective, [*quota.doubts(survey, quota_bytes), *full]

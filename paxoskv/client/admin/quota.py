@@ -71,14 +71,15 @@ def problems(survey: Survey) -> Iterator[Problem]:
     if row is None:
         return
     if short := _short_of_memory(row):
-        step = f"Deleted keys have left gaps in the memory of {named(short)}, which a restart closes"
+        step = f"The memory of {named(short)} may have gaps, as after a large delete, which a restart closes"
         yield Problem(ERROR, str(quota_use(survey)), f"{with_restart(survey, short, step)} {_DELETE}", tuple(short))
     elif is_nearly_full(survey):
         remedy = f"{_DELETE} {_more_room(survey, row['quota_bytes'])}"
         yield Problem(ERROR if is_full(survey) else WARNING, str(quota_use(survey)), remedy)
-    small = {node: size for node, size in capacities(survey).items() if size is not None and size < row["quota_bytes"]}
+    set_bytes = reported if type(reported := row.get("quota_set_bytes")) is int else row["quota_bytes"]
+    small = {node: size for node, size in capacities(survey).items() if size is not None and size < set_bytes}
     if small and row.get("quota_is_set") is True:
-        what = f"The quota of {megabytes(row['quota_bytes'])} is more than the memory of {named(small)} holds"
+        what = f"The quota of {megabytes(set_bytes)} is more than the memory of {named(small)} holds"
         lower = f"Lower it with `paxoskv limit set quota_bytes {min(small.values()) // _MB}MB`."
         remedy = f"{lower} {with_restart(survey, small, f'Or give {named(small)} more memory')}"
         yield Problem(WARNING, what, remedy, tuple(small))

@@ -1,5 +1,6 @@
 """Keeps the state within the cluster's quota: the one that an operator has set, or the smallest of the voters (P60).
 
+It is never more than the memory of every voter holds, because deletes and checkpoints need memory too.
 The leader decides, before a command enters the log. So the quota also protects members that run an earlier release.
 `paxoskv.kv.quota` says how it is divided.
 """
@@ -13,6 +14,7 @@ from typing import Any
 from paxoskv.kv.commands import NUMBER_MAX, close_session
 from paxoskv.kv.gate import Entry, admit
 from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential, is_long_grant, is_small_change
+from paxoskv.kv.limits import QUOTA_BYTES_MAX
 from paxoskv.kv.members import VOTER
 from paxoskv.kv.quota import WARNING_SHARE, Usage, is_too_small, megabytes
 from paxoskv.kv.rights import Rights
@@ -55,6 +57,11 @@ class Quota:
         voters = [one.node for one in self._handshake.roster.members if one.part == VOTER]
         quotas = [(size, node) for node in voters if (size := self.announced(node))]
         machine.quota_bytes, self._smallest = min(quotas, default=(self._limits.quota_bytes, self._engine.replica.node))
+        machine.safe_quota_bytes, tightest = min(
+            ((self._safe_bytes(node), node) for node in voters), default=(QUOTA_BYTES_MAX, 0)
+        )
+        if machine.set_quota_bytes > machine.safe_quota_bytes:
+            self._smallest = tightest
         machine.is_short_of_memory = bool(self.short_of_memory)
         usage = machine.usage()
         quota_bytes = usage.quota_bytes
@@ -77,6 +84,13 @@ class Quota:
             return self._limits.quota_bytes
         announcement = self._handshake.announcements.of.get(node)
         return 0 if announcement is None else announcement.quota_bytes
+
+    def _safe_bytes(self, node: NodeId) -> int:
+        """Return the largest quota that a member's memory holds. One that has not announced it sets no bound."""
+        if node == self._engine.replica.node:
+            return self._limits.safe_quota_bytes
+        announcement = self._handshake.announcements.of.get(node)
+        return (announcement.safe_quota_bytes if announcement else 0) or QUOTA_BYTES_MAX
 
     def why_too_small(self, who: str, quota_bytes: int) -> str | None:
         """Return why a node with this quota cannot be a member, or None if it can. 0 stands for an unknown one."""
@@ -130,6 +144,8 @@ class Quota:
     def _why_full(self, usage: Usage) -> str:
         if self.short_of_memory:
             cause = f"Node {self.short_of_memory[0]} has no memory for more data"
+        elif self._engine.machine.set_quota_bytes > usage.quota_bytes:
+            cause = f"The memory of node {self._smallest} holds a quota of only {megabytes(usage.quota_bytes)}"
         else:
             who = "`paxoskv limit` has set" if self._engine.machine.set_quota_bytes else f"node {self._smallest} sets"
             cause = f"It has reached the quota of {megabytes(usage.quota_bytes)} that {who}"
@@ -184,6 +200,7 @@ class Quota:
             "quota_bytes": lambda: usage().quota_bytes,
             "quota_node": lambda: self._smallest,
             "quota_is_set": lambda: bool(self._engine.machine.set_quota_bytes),
+            "quota_set_bytes": lambda: self._engine.machine.set_quota_bytes,
             "short_of_memory": lambda: self.short_of_memory,
             "quota_used_bytes": lambda: usage().used_bytes,
             "quota_exceeded": lambda: usage().is_full,

@@ -31,6 +31,7 @@ class _SavedMember(msgspec.Struct, array_like=True):
     client_endpoint: str
     etcd_url: str
     quota_bytes: int = 0
+    safe_quota_bytes: int = 0
 
 
 class _Saved(msgspec.Struct):
@@ -80,15 +81,24 @@ class Announcements:
             saved.is_uniform and is_current and has_taken_part and FEATURES_OF_0_3.issubset(saved.features)
         )
         for one in saved.members:
-            known = Announcement(one.seq, frozenset(one.features), one.client_endpoint, one.etcd_url, one.quota_bytes)
+            known = Announcement(
+                one.seq,
+                frozenset(one.features),
+                one.client_endpoint,
+                one.etcd_url,
+                one.quota_bytes,
+                one.safe_quota_bytes,
+            )
             self.of[one.node] = known if is_current else known._replace(seq=0, features=frozenset())
 
     def hear(self, hello: Hello, others: Set[int]) -> None:
         """Record an accepted hello. others: the other members. Announcements of any other node are dropped."""
         known = dict(self.of)
         for node, passed_on in hello.announcements.items():
-            if node not in known or passed_on.seq > known[node].seq:
+            if node not in known:
                 known[node] = passed_on
+            elif passed_on.seq > known[node].seq:
+                known[node] = passed_on._replace(safe_quota_bytes=known[node].safe_quota_bytes)
         known = {node: one for node, one in known.items() if node in others}
         known[hello.node] = hello.announcement
         is_uniform = self.is_uniform and hello.is_uniform and hello.features == self.features
@@ -123,7 +133,15 @@ class Announcements:
 
     async def _save(self) -> None:
         members = [
-            _SavedMember(node, one.seq, sorted(one.features), one.client_endpoint, one.etcd_url, one.quota_bytes)
+            _SavedMember(
+                node,
+                one.seq,
+                sorted(one.features),
+                one.client_endpoint,
+                one.etcd_url,
+                one.quota_bytes,
+                one.safe_quota_bytes,
+            )
             for node, one in self.of.items()
         ]
         saved = _Saved(sorted(self.features), self.is_uniform, self._progress, members, self.began_with_previous)

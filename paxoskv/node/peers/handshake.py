@@ -72,6 +72,7 @@ class Handshake:
         self._supervisor = supervisor
         self._client_endpoint = config.advertise_client
         self._quota_bytes = config.quota_bytes
+        self._safe_quota_bytes = config.safe_quota_bytes
         self.cluster = identity.cluster
         self.node = identity.node
         self.roster = Roster(config.cluster, joined)
@@ -121,6 +122,7 @@ class Handshake:
             {node: one for node, one in self.announcements.of.items() if node != to_node},
             self._quota_bytes,
             self.announcements.began_with_previous,
+            self._safe_quota_bytes,
         )
 
     def all_support(self, feature: str) -> bool:

@@ -105,7 +105,8 @@ def join(
         return completed(values, settings)
     directory = values["directory"]
     with DirectoryLock(directory):  # only one process waits, and other commands can find it
-        quota_bytes = values.get("quota_bytes") or memory.Gauge(memory.limits()).safe_quota_bytes
+        safe_bytes = memory.Gauge(memory.limits()).safe_quota_bytes
+        quota_bytes = min(values.get("quota_bytes") or safe_bytes, safe_bytes)
         wanted = wanted._replace(is_replica=is_replica, token=token, is_surplus=is_surplus)
         wanted = wanted._replace(incarnation=next_incarnation(directory), quota_bytes=quota_bytes)
         if not wanted.has_lost:  # after a restart, it could not ask for another number

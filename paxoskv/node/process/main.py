@@ -89,6 +89,7 @@ def _fitted(config: NodeConfig) -> NodeConfig:
     return replace(
         config,
         quota_bytes=quota_bytes,
+        safe_quota_bytes=memory.Gauge(memory.limits()).safe_quota_bytes,
         bytes_in_flight_max=min(config.bytes_in_flight_max, buffer_bytes),
         peer_queue_bytes_max=min(config.peer_queue_bytes_max, 2 * buffer_bytes),
     )

@@ -74,15 +74,16 @@ def quota_within(room_bytes: int) -> int:
 
 
 def quota(configured_bytes: int) -> int:
-    """Return this node's quota, and log it: the configured one, or with 0 the one that its tightest limit allows."""
+    """Return this node's quota, and log it: the one that its tightest limit allows, or a lower configured one."""
     limit = min(limits(), key=lambda one: one.size_bytes)
     safe_bytes = safe_quota(limit.size_bytes)
-    facts = {"quota_bytes": configured_bytes or safe_bytes, "memory_bytes": limit.size_bytes, "limited_by": limit.name}
+    quota_bytes = min(configured_bytes or safe_bytes, safe_bytes)
+    facts = {"quota_bytes": quota_bytes, "memory_bytes": limit.size_bytes, "limited_by": limit.name}
     if configured_bytes > safe_bytes:
-        log.warning("with this quota the node may run out of memory", extra={**facts, "safe_bytes": safe_bytes})
+        log.warning("the node may run out of memory with the configured quota, so a lower one applies", extra=facts)
     else:
         log.info("quota", extra=facts)
-    return configured_bytes or safe_bytes
+    return quota_bytes
 
 
 class Gauge:
@@ -131,7 +132,7 @@ async def exhaustion(found: list[Limit]) -> NodeFailure:
 
 def out_of_memory(detail: str) -> NodeFailure:
     """Return the failure of a node that has no memory left."""
-    remedy = "Give the node more memory. If quota_bytes is set, lower it or remove it"
+    remedy = "Give the node more memory. If it shares its memory with other programs, set a lower quota_bytes"
     return NodeFailure(OUT_OF_MEMORY, f"this node is out of memory: {detail}. {remedy}")
 
 

@@ -212,6 +212,16 @@ def test_a_quota_that_is_set_applies_at_once_and_outlasts_a_checkpoint(leader):
     assert "that node 1 sets" in set_quota(0)[1]
 
 
+def test_writes_stop_at_what_the_smallest_memory_holds_whatever_quota_is_set(leader):
+    leader.announced[2] = Announcement(1, frozenset(), "", "", 100_000)  # its release announces no memory
+    leader.announced[3] = Announcement(1, frozenset(), "", "", 200_000, safe_quota_bytes=300_000)
+    assert is_applied(leader.run(commands.set_limit(1, next(leader.seqs), 0, "quota_bytes", 2 * QUOTA_BYTES)))
+    leader.proposals.quota.check()
+    leader.fill()
+    assert "The memory of node 3 holds a quota of only 0.3 MB" in leader.run(leader.next(ops.put(b"new", b"")))[1]
+    assert reloaded(leader.machine, KvLimits(safe_quota_bytes=400_000)).usage().quota_bytes == 400_000
+
+
 def test_the_quota_has_a_feature_of_its_own_and_the_other_limits_keep_theirs():
     def features(*limit):
         return tuple(admit_own(commands.set_limit(1, 1, 0, *limit))[1].features())

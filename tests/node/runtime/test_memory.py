@@ -106,7 +106,7 @@ def test_the_default_quota_follows_the_tightest_limit(monkeypatch, caplog, kind,
     monkeypatch.setattr(resource, "getrlimit", lambda asked: (limits.get(asked, resource.RLIM_INFINITY),) * 2)
     assert memory.quota(0) == quota_mib * MIB
     assert "may run out of memory" not in caplog.text
-    assert memory.quota(1 << 30) == 1 << 30
+    assert memory.quota(1 << 30) == quota_mib * MIB
     assert "may run out of memory" in caplog.text
 
 
