@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from paxoskv.client.calls.base import Calls
+from paxoskv.client.transport.features import Features
+from paxoskv.client.transport.request import Parse
 
 T = TypeVar("T")
 
@@ -22,8 +24,9 @@ def refuse_fork(kv: Calls) -> None:
 
 
 def why_closed(kv: Calls) -> str:
-    """Return why the client is closed or closing, or "" while it is open."""
-    return kv._state.channel.closed_because or ("the client was closed" if kv._state.keeper.is_closed else "")
+    """Return why the client is closed or closing, or "" if it is open or new."""
+    state = kv._state
+    return (state.channel.closed_because or "the client was closed") if state.loop and state.keeper.is_closed else ""
 
 
 def timeout_s(kv: Calls) -> float:
@@ -39,3 +42,23 @@ def lease_clock_s(kv: Calls) -> float:
 def begin_cleanup(kv: Calls, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
     """Start work that the caller's cancellation does not reach. Closing the client waits briefly for it."""
     return kv._state.cleanups.begin(work)
+
+
+def identity(kv: Calls) -> object:
+    """Return an object that all views of one client share, as the key of a weak mapping."""
+    return kv._state
+
+
+def features(kv: Calls) -> Features:
+    """Return what the cluster supports."""
+    return kv._state.channel.features
+
+
+def prefix(kv: Calls) -> bytes:
+    """Return what a view adds to every key."""
+    return kv._prefix
+
+
+def read(kv: Calls, parse: Parse, kind: int, *fields: object) -> Awaitable[Any]:
+    """Send a read of `paxoskv.net.protocol` that has no public call."""
+    return kv._read(parse, kind, *fields)

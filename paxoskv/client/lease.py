@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Self
 
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.results import LeaseNumber
-from paxoskv.client.transport.keeper import KeptLease, LeaseOwner
+from paxoskv.client.transport.keeper import KeptLease, LeaseOwner, Stage
 from paxoskv.client.transport.state import ClientState
-from paxoskv.errors import BadRequest, LeaseLost, LeaseNotFound, OutcomeUnknown, PaxoskvError
+from paxoskv.errors import LeaseLost, LeaseNotFound
 
 GIVE_UP_S = 1.0
 """The longest wait for a revocation by a caller that was cancelled, has failed or has timed out."""
@@ -76,11 +75,11 @@ class Lease:
         self._let_go(kept)
         keeper = self._state.keeper
         try:
-            if keeper.is_closed or kept.is_revoked:  # closing has revoked it too
+            if keeper.is_closed or kept.stage is Stage.RELEASED:  # closing has revoked it too
                 return not was_lost
             revoking = keeper.revoke(kept.id, kept)  # even a lost one may outlast an outage in the store
             done, _ = await asyncio.wait((revoking,), timeout=self._waits_s(patience_s, was_lost))
-            return not was_lost and not kept.has_lost_key and (not done or revoking.result())
+            return not was_lost and kept.stage is not Stage.LOST_KEY and (not done or revoking.result())
         finally:
             kept.lost.set()
 
@@ -134,30 +133,6 @@ class Lease:
         if self.is_lost:
             raise LeaseLost(self._why_lost())
 
-    @contextmanager
-    def _acquiring(self, id: int, ttl_s: float) -> Iterator[None]:
-        """Wrap a write that grants this lease under a chosen number. The lease is entered unless that is refused.
-
-        So `end` and closing the client also revoke a lease whose outcome is unknown. Its key would block others.
-        Raises: BadRequest also if only a retry was refused, as after a failover during an upgrade.
-        """
-        kept = self._keep(id, ttl_s, self._now_s_at_entry())
-        kept.was_acquired = kept.is_in_doubt = kept.is_renewing = True  # a renewal could overtake the grant
-        try:
-            yield
-        except PaxoskvError as error:
-            refusal = error.__cause__ if isinstance(error, OutcomeUnknown) else error
-            if refusal is not error and not isinstance(refusal, BadRequest):
-                raise
-            self._kept = None
-            self._state.keeper.drop(kept)
-            if refusal is error:
-                raise
-            self._state.keeper.revoke(id, kept)  # in case the first attempt was applied
-            raise BadRequest(str(refusal)) from error
-        kept.is_in_doubt = kept.is_renewing = False
-        self._state.keeper.schedule(kept)
-
     def _now_s_at_entry(self) -> float:
         """Return the keeper's time. Raises: RuntimeError if the lease cannot be entered."""
         if self._kept is not None:
@@ -182,7 +157,7 @@ class Lease:
         return limit_s if patience_s is None else min(patience_s, limit_s)
 
     def _why_lost(self) -> str:
-        if self._entered().has_lost_key:
+        if self._entered().stage is Stage.LOST_KEY:
             return f"lease {self.id} was lost: its key was deleted, or it was revoked"
         lost = f"lease {self.id} was lost: its {self.ttl_s:g} s ran out without a renewal"
         problem = self._entered().problem

@@ -10,8 +10,8 @@ an increasing `token`, a `guard` that the store checks within a transaction (P27
 A recipe's name is a key prefix. Its keys are under `NAME/.KIND/`, relative to the view that it was given. No recipe
 keeps a task, lease or watch after its block ends.
 
-Where to start reading: `line` (waiting under a lease), `waiters` (including etcd's clients), `leased_writes` (one
-write to take or release), `held_keys` (noticing a deleted key), `holders` (sharing an object), `locks`, `listing`.
+Where to start reading: `line` (waiting under a lease), `waiters` (including etcd's clients), `retry` (outages and
+timeouts), `holders` (sharing an object), `locks`, `listing`.
 The other recipes are `election` with `terms`, `barrier`, `counter`, `cache` with `mirror`, `settings`,
 `registration`, `partitioner`, `rate_limiter` with `periods`, `queue` with `free_items`, and `periodic_job` with
 `schedules`, `job_records`, `rounds` (keeping a schedule) and `work` (calling the user's function).

@@ -15,7 +15,7 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.recipes.holders import Holders
 from paxoskv.client.recipes.line import Line, Place, described, directory, line_now, next_change, to_store
-from paxoskv.client.recipes.retry import asking, through_outages, unless_lost, until
+from paxoskv.client.recipes.retry import asking, is_over, through_outages, unless_lost, until
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, Compacted, LeaseLost
@@ -110,8 +110,8 @@ class Barrier:
         until_s = until(patience_s)
         was_there = await self._holders.remove(place).leave()
         async with asking(self._what, until_s):
-            is_over = await through_outages(self._kv, lambda: self._is_over(place.key, until_s), until_s)
-        if not is_over:
+            has_ended = await through_outages(self._kv, lambda: self._is_over(place.key, until_s), until_s)
+        if not has_ended:
             raise TimeoutError(f"{self._what}: other parties have not left after {patience_s:g} s")
         if not was_there:
             raise LeaseLost(f"{self._what} was lost before it was left: {place.why_lost}")
@@ -131,8 +131,8 @@ class Barrier:
             if now is not None and place.key in _members(now, self._directory):
                 return True
             has_moved = await (self._has_declared(line) if now is None else self._has_ended(line, now))
-            is_over = not has_moved and not await self._has_changed(line, until_s, place)
-            if is_over and await self._has_withdrawn(place, now):
+            is_late = not has_moved and not await self._has_changed(line, until_s, place)
+            if is_late and await self._has_withdrawn(place, now):
                 return False
 
     async def _has_withdrawn(self, place: Place, now: Entry | None) -> bool:
@@ -203,7 +203,7 @@ class Barrier:
 
     async def _has_changed(self, line: Line, until_s: float | None, place: Place | None = None) -> bool:
         """Wait until a party arrives or leaves, or until the deadline. Raises: LeaseLost if the place is lost."""
-        if until_s is not None and asyncio.get_running_loop().time() >= until_s:
+        if is_over(until_s):
             return False
         change = next_change(self._kv, self._directory, line.revision)
         with suppress(TimeoutError):  # then read for the last time

@@ -14,6 +14,7 @@ from random import Random
 from types import TracebackType
 from typing import Self
 
+from paxoskv.client.recipes.retry import is_over
 from paxoskv.client.store import Store
 from paxoskv.client.watch import Watch
 from paxoskv.errors import Compacted
@@ -154,7 +155,7 @@ class ItemFinder:
                 asked_s = asyncio.get_running_loop().time()
                 number, revision = await self._keys.free(rank)
                 self._answer_s = asyncio.get_running_loop().time() - asked_s
-                if number is not None or (until_s is not None and asyncio.get_running_loop().time() >= until_s):
+                if number is not None or is_over(until_s):
                     return number
                 await self._follow(revision)
             except Compacted:

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
-from paxoskv.client.arguments import interval, to_key
+from paxoskv.client.arguments import Interval, interval, to_key
 from paxoskv.client.caller import BLOCKED, Holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.watches import read_all
-from paxoskv.client.lease import GIVE_UP_S, Lease
-from paxoskv.client.ops import Compare, delete, guard
-from paxoskv.client.recipes.held_keys import HeldKeys
-from paxoskv.client.recipes.leased_writes import put_leased
-from paxoskv.client.recipes.retry import through_outages, unless_lost
+from paxoskv.client.leased_key import LeasedKey
+from paxoskv.client.recipes.retry import is_over, through_outages
 from paxoskv.client.recipes.waiters import waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
@@ -25,7 +22,6 @@ from paxoskv.errors import (
     Compacted,
     LeaseLost,
     LeaseNotFound,
-    PaxoskvError,
 )
 from paxoskv.kv import lines
 from paxoskv.untrusted import shown
@@ -67,7 +63,7 @@ NEAR_MAX = 8
 few waiters however long the line is."""
 
 
-class Place:
+class Place(LeasedKey):
     """A place in a waiting line: a key under its own lease. The key's creation revision gives its position.
 
     directory: the line's key prefix. suffix: follows the lease number in the key. what: the recipe's name in messages.
@@ -85,65 +81,27 @@ class Place:
         value: bytes = b"",
         suffix: bytes = b"",
     ) -> None:
+        super().__init__(kv, ttl_s, LeaseOwner(self, what, BLOCKED.get()))
         self.holder = holder
-        self.key = b""
-        self.created = 0
         self.has_turn = self.is_in_block = self.has_left = False
-        self._kv = kv
         self._directory = directory
-        self._ttl_s = ttl_s
         self._what = what
         self._value = value
         self._suffix = suffix
-        self._is_in_line = False
-        self._seen = 0  # a revision at which the key existed
-        self._ahead: list[bytes] | None = None  # as of the key's creation, until the wait begins
-        self._owner = LeaseOwner(self, what, BLOCKED.get())
-        self.lease = self._new_lease()
-
-    @property
-    def guard(self) -> Compare:
-        """A compare that the key still exists, so that no later waiter can have acquired what this place holds."""
-        return guard(self._kv.whole_key(self.key), self.created)
-
-    @property
-    def why_lost(self) -> str:
-        """The reason for messages, once the place is lost."""
-        if self.lease._entered().has_lost_key:
-            return "its key was deleted, or its lease was revoked"
-        return f"its {self._ttl_s:g} s lease expired or was revoked"
+        self._ahead: list[bytes] | None = None  # The earlier keys at the revision `seen`, if they are known.
 
     async def enter(self) -> None:
         """Join the end of the line. If this is cancelled, nothing outlasts the lease."""
         line = self._directory if lines.split(self._directory)[1] in lines.KINDS else b""
         try:
-            placed = await put_leased(self._kv, self.lease, self._ttl_s, self._key_of, self._value, line)
+            self._ahead = await self.put(self._key_of, self._value, line)
         except LeaseNotFound:
             raise LeaseLost(f"{self._what}: lease {self.lease.id} expired before it was used") from None
-        self.key, self.created, self._ahead = placed
-        self._is_in_line = True
-        self._seen = self.created
-
-    def hold(self, others: Collection[bytes] = (), revision: int = 0) -> None:
-        """Count the lease as lost if the place's key or one of the others is deleted. revision: when all existed."""
-        HeldKeys(self._kv, self.lease, [self.key, *others], revision or self._seen)
 
     async def leave(self, timeout_s: float | None = None) -> bool:
         """Give up the place, and return whether it was still held. timeout_s: as in `Lease.end`."""
         self.has_left = True
-        if not self.lease.is_entered:
-            return True
-        self.lease._entered().needs_key = self._is_in_line
-        was_lost = self.lease.is_lost
-        return await self.lease.end(timeout_s) or (await self._delete_overwritten() and not was_lost)
-
-    async def _delete_overwritten(self) -> bool:
-        """Delete the key if a put has detached it from the lease, because it would never expire. Return True if so."""
-        if self.lease._entered().has_lost_key and not self._kv._state.keeper.is_closed:
-            with suppress(PaxoskvError):  # the caller reports the loss
-                kv = self._kv.with_timeout(GIVE_UP_S)
-                return (await kv.txn(compare=[self.guard], then=[delete(self.key)])).succeeded
-        return False
+        return await self.release(timeout_s)
 
     async def wait_for_turn(self, until_s: float | None) -> Sequence[bytes]:
         """Wait until no waiter blocks this one, or until the loop time `until_s`. Return the remaining blockers.
@@ -159,7 +117,8 @@ class Place:
         """
 
         async def in_line() -> T:
-            await self._return()
+            if not await self.resume():
+                await self.enter()
             return await work()
 
         return await through_outages(self._kv, in_line, until_s, lambda: self.has_left)
@@ -170,74 +129,53 @@ class Place:
         for at, entry in enumerate(line):
             if entry.key == self.key:
                 return at
-        self._is_in_line = False
-        self._kv._state.keeper.lose_key(self.lease._entered())
+        self.mark_deleted()
         raise LeaseLost(f"{self._what}: lease {self.lease.id} expired while waiting")
 
     def _key_of(self, lease: int) -> bytes:
         return b"%b%016x%b" % (self._directory, lease, self._suffix)
 
-    def _new_lease(self, existing: Lease | None = None) -> Lease:
-        lease = self._kv.lease(self._ttl_s, existing=existing)
-        lease._owner = self._owner
-        return lease
-
-    async def _return(self) -> None:
-        """Rejoin the line if necessary. The old place may still exist, because leases do not age during an outage."""
-        if self._is_in_line and self.lease.is_lost:
-            lease = self._new_lease(self.lease)
-            try:
-                await lease.__aenter__()
-                self.lease = lease
-            except LeaseNotFound:
-                self._is_in_line = False
-        if not self._is_in_line:
-            if self.lease.is_entered:
-                await self.lease.end(GIVE_UP_S)
-            self.lease = self._new_lease()
-            await self.enter()
-
     async def _wait(self, until_s: float | None) -> Sequence[bytes]:
-        ahead, self._ahead = self._ahead, None
         while True:
-            if ahead is None:
-                line, self._seen, _ = await waiters_now(self._kv, self._directory)
-                ahead = [entry.key for entry in line[: self.find(line)]]
+            ahead = await self._read_ahead() if self._ahead is None else self._ahead
+            self._ahead = None
             self.lease.check()
             blockers = lines.blockers(self._directory, ahead, self.key)
-            if not blockers or (until_s is not None and asyncio.get_running_loop().time() >= until_s):
+            if not blockers or is_over(until_s):
                 return blockers
             is_near = len(ahead) <= NEAR_MAX and all(key.startswith(self._directory) for key in ahead)
-            waiting = self._moved_up(ahead) if is_near else self._left(set(blockers))
-            ahead = None
+            waiting = self._move_up(ahead) if is_near else self._outwait_one(blockers)
+            del ahead  # A long line would stay in memory for the whole wait.
             with suppress(Compacted, TimeoutError):  # then read again, for the last time after a timeout
                 async with asyncio.timeout_at(until_s):
-                    ahead = await unless_lost(self.lease, waiting)
+                    await waiting
 
-    async def _moved_up(self, ahead: list[bytes]) -> list[bytes] | None:
-        """Wait for the turn, and return the keys that are still ahead. Return None if the place's own key is deleted.
+    async def _read_ahead(self) -> list[bytes]:
+        line = await waiters_now(self._kv, self._directory)
+        self.seen = line.revision
+        return [entry.key for entry in line.entries[: self.find(line.entries)]]
+
+    async def _move_up(self, ahead: list[bytes]) -> None:
+        """Wait for the turn, or until the place's own key is deleted.
 
         Nobody can join ahead of this place, so the deletions tell all, and the turn begins without another read.
         """
-        async with self._kv.watch(self._directory, revision=self._seen + 1, puts=False) as watch:
-            while True:
-                batches = [await watch._next_batch(False), *iter(watch._pop, None)]
-                deleted = {event.key for batch in batches for event in batch.events}
-                if self.key in deleted:
-                    return None
-                ahead = [key for key in ahead if key not in deleted]
-                if not lines.blockers(self._directory, ahead, self.key):
-                    self._seen = batches[-1].revision
-                    return ahead
 
-    async def _left(self, names: set[bytes]) -> None:
+        def is_enough(deleted: set[bytes], revision: int) -> bool:
+            if self.key not in deleted:
+                ahead[:] = [key for key in ahead if key not in deleted]
+                if lines.blockers(self._directory, ahead, self.key):
+                    return False
+                self._ahead = ahead
+                self.seen = revision
+            return True
+
+        await self.wait_for_deletions([Interval(self._directory, lines.end_of(self._directory))], is_enough)
+
+    async def _outwait_one(self, keys: Sequence[bytes]) -> None:
         """Wait until one of these keys is deleted."""
-        only = next(iter(names)) if len(names) == 1 else None
-        where = None if only else self._directory
-        async with self._kv.watch(where, key=only, revision=self._seen + 1, puts=False) as events:
-            async for event in events:
-                if event.key in names:
-                    return
+        where = [Interval(min(keys), max(keys) + b"\0")]
+        await self.wait_for_deletions(where, lambda deleted, _: not deleted.isdisjoint(keys))
 
 
 class Line(NamedTuple):

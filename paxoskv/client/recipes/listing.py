@@ -6,10 +6,12 @@ from collections.abc import AsyncIterator
 
 from msgspec.structs import replace
 
+from paxoskv.client import access
 from paxoskv.client.client import Client
 from paxoskv.client.recipes.line import directory
 from paxoskv.client.recipes.waiters import waiters_now
 from paxoskv.client.transport import answers
+from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS
 from paxoskv.errors import BadRequest, PermissionDenied
 from paxoskv.kv import lines
 from paxoskv.kv.holders import Line, Party
@@ -24,17 +26,17 @@ class _Page(answers.Read):
 
 async def lines_below(kv: Client, prefix: bytes) -> AsyncIterator[Line]:
     """Yield the lines whose names begin with a prefix. Raises: BadRequest if the node is too old."""
-    if protocol.HOLDING not in kv._state.channel.features:
+    if not access.features(kv).supports(FOLLOW_AND_HOLDERS):
         raise BadRequest("the node runs a version that cannot list locks: upgrade it, or use `paxoskv lock --who NAME`")
-    async for line in _asked(kv, prefix, is_name=False):
+    async for line in _ask(kv, prefix, is_name=False):
         yield line
 
 
 async def lines_of(kv: Client, name: bytes) -> list[Line]:
     """Return the lines of a name, of every kind, with all their waiters and whole values."""
     directory(name, "lock")  # refuses a name that no recipe can have
-    if protocol.HOLDING in kv._state.channel.features:
-        found = [line async for line in _asked(kv, name, is_name=True)]
+    if access.features(kv).supports(FOLLOW_AND_HOLDERS):
+        found = [line async for line in _ask(kv, name, is_name=True)]
         return [await _read(kv, line) if line.is_cut and line.kind.encode() in lines.KINDS else line for line in found]
     found, denials = [], []
     for kind in lines.KINDS:
@@ -48,10 +50,10 @@ async def lines_of(kv: Client, name: bytes) -> list[Line]:
     return ours or [line for line in found[:1] if line.parties]  # etcd's clients are in every line
 
 
-async def _asked(kv: Client, text: bytes, is_name: bool) -> AsyncIterator[Line]:
+async def _ask(kv: Client, text: bytes, is_name: bool) -> AsyncIterator[Line]:
     start = b""
     while True:
-        page: _Page = await kv._read(_page_answer, protocol.HOLDERS, text, start, int(is_name))
+        page: _Page = await access.read(kv, _page_answer, protocol.HOLDERS, text, start, int(is_name))
         for line in page.lines:
             yield line
         if page.resume is None or page.resume <= start:

@@ -13,7 +13,7 @@ from paxoskv.client.arguments import to_items, to_key, to_limit_s
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.recipes.line import Place, described, directory, line_now, next_change, to_store
-from paxoskv.client.recipes.retry import unless_lost, until
+from paxoskv.client.recipes.retry import is_over, unless_lost, until
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
 
@@ -108,7 +108,7 @@ class Partitioner(Generic[NameT]):
                 break
             if division.surplus or division.free or division.ours != self._ours:
                 return True
-            if until_s is not None and asyncio.get_running_loop().time() >= until_s:
+            if is_over(until_s):
                 return False
             with suppress(TimeoutError, LeaseLost):  # then read for the last time
                 async with asyncio.timeout_at(until_s):

@@ -10,9 +10,7 @@ from typing import Self
 from paxoskv.client.arguments import to_bytes, to_key
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.calls.base import Text
-from paxoskv.client.lease import GIVE_UP_S
-from paxoskv.client.recipes.held_keys import HeldKeys
-from paxoskv.client.recipes.leased_writes import put_leased
+from paxoskv.client.leased_key import LeasedKey
 from paxoskv.client.recipes.line import to_store
 from paxoskv.client.recipes.retry import REGISTRATION_ERRORS, RETRY_S, cancel_all
 from paxoskv.client.results import Entry
@@ -86,18 +84,16 @@ async def _stay_listed(
     Raises: PaxoskvError from the first attempt.
     """
     while not lease_owner.is_gone():
-        lease = kv.lease(ttl_s)
-        lease._owner = lease_owner
+        leased = LeasedKey(kv, ttl_s, lease_owner)
         try:
-            try:
-                HeldKeys(kv, lease, [key], (await put_leased(kv, lease, ttl_s, lambda _: key, value)).created)
-                if not listed.done():
-                    listed.set_result(None)
-                await lease.lost.wait()
-            finally:
-                if lease.is_entered:
-                    await lease.end(GIVE_UP_S)
+            await leased.put(lambda _: key, value)
+            leased.hold()
+            if not listed.done():
+                listed.set_result(None)
+            await leased.lease.lost.wait()
         except REGISTRATION_ERRORS as error:
             if not listed.done() and not isinstance(error, LeaseLost):
                 raise
+        finally:
+            await leased.abandon()
         await asyncio.sleep(RETRY_S)

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
+from paxoskv.client import access
 from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import Lease
 from paxoskv.client.store import Store
@@ -50,15 +51,13 @@ async def through_outages(
     Raises: the last error after the loop time `until_s`, or once the caller has left; Unavailable if the client was
     closed.
     """
-    loop = asyncio.get_running_loop()
     while True:
         try:
             return await work()
         except WAIT_ERRORS as error:
-            if kv._state.keeper.is_closed:
-                raise Unavailable(kv._state.channel.closed_because or "the client was closed") from None
-            is_over = until_s is not None and loop.time() >= until_s
-            if has_left() or (is_over and not isinstance(error, LeaseLost)):
+            if reason := access.why_closed(kv):
+                raise Unavailable(reason) from None
+            if has_left() or (is_over(until_s) and not isinstance(error, LeaseLost)):
                 raise
         await asyncio.sleep(RETRY_S)
 
@@ -77,6 +76,11 @@ def until(timeout_s: float | None) -> float | None:
     return None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
 
 
+def is_over(until_s: float | None) -> bool:
+    """Whether such a deadline has passed."""
+    return until_s is not None and asyncio.get_running_loop().time() >= until_s
+
+
 @asynccontextmanager
 async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
     """Run a block that queries the store, allowing it `ANSWER_S` beyond the deadline.
@@ -84,7 +88,6 @@ async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
     Raises: NoAnswer for a failure after the deadline; Unavailable instead of OutcomeUnknown, because the caller
     abandons the attempt and so certainly holds nothing.
     """
-    loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout_at(None if until_s is None else until_s + ANSWER_S) as limit:
             yield
@@ -95,7 +98,7 @@ async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
     except QuotaExceeded:  # the nodes do answer
         raise
     except (Unavailable, Overloaded, OutcomeUnknown) as error:
-        if until_s is not None and loop.time() >= until_s:
+        if is_over(until_s):
             raise NoAnswer(f"{what}: no node answered in time: {error}") from error
         if isinstance(error, OutcomeUnknown) and isinstance(error.__cause__, PaxoskvError):
             raise error.__cause__ from None  # no node will serve this client any more

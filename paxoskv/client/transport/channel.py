@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import partial
 from random import Random
 from typing import Any
 
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.connection import Connection, Listener
+from paxoskv.client.transport.features import Features
 from paxoskv.client.transport.request import Parse, Request, backoff_s
 from paxoskv.client.transport.watch_streams import WatchStreams
 from paxoskv.errors import PaxoskvError, TooLarge, Unavailable
@@ -52,7 +53,7 @@ class Channel(Listener):
     attention: set when the navigator has something to do. trouble: why there is no connection.
     is_failing: requests have been refused or have timed out at this node for `silence_s`. The navigator resets it.
     streams: the watches, which use the same connection as the requests.
-    features: those of the latest node. on_detached: called with each lease that a notice names.
+    on_detached: called with each lease that a notice names.
     closed_because: why it takes no more requests and watches, "" while it does.
     """
 
@@ -73,7 +74,7 @@ class Channel(Listener):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = 0.0
         self.closed_because = ""
-        self.features: Collection[str] = protocol.CLIENT_FEATURES
+        self.features = Features()
         self.on_detached: Callable[[int], None] = lambda _: None
         self.streams = WatchStreams(self.take_number, self._has_room, self.leave, random)
 
@@ -149,7 +150,7 @@ class Channel(Listener):
     def adopt(self, connection: Connection) -> None:
         """Switch to `connection`, and resend the requests that the previous one has not answered."""
         before, self.connection = self.connection, connection
-        self.features = connection.features
+        self.features.on_welcome(connection.features)
         self.is_failing, self._failing_since_s = False, None
         self._silence_s = max(self._silence_s_min, connection.greeting_s)
         self.streams.lose()

@@ -17,6 +17,7 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.background import BackgroundTasks
 from paxoskv.client.transport.channel import Channel
 from paxoskv.client.transport.connection import Connection
+from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS
 from paxoskv.errors import BadRequest, PaxoskvError
 from paxoskv.net import protocol
 from paxoskv.untrusted import Fields
@@ -100,7 +101,7 @@ class LeaseFollower:
     async def _ask(self, batch: list[int]) -> None:
         """Report the counts of these leases. Raises: BadRequest if the node is too old; PaxoskvError."""
         channel = self._channel
-        if protocol.HOLDING not in channel.features:
+        if not channel.features.supports(FOLLOW_AND_HOLDERS):
             raise BadRequest("the node cannot follow leases")
         parse, leases = partial(self._counts, batch), struct.pack(f"<{len(batch)}Q", *batch)
         request = channel.request(parse, self._loop.time() + _TIMEOUT_S, False, protocol.FOLLOW, leases)

@@ -10,6 +10,7 @@ import time
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 
 from paxoskv.client.transport import answers
@@ -70,35 +71,24 @@ class LeaseOwner:
             self._warned = warning
 
 
+class Stage(Enum):
+    """How far a lease has come. At any stage, it can also be lost by the clock."""
+
+    ASKED = auto()  # ACQUIRE has had no answer, and may still be under way.
+    GRANTED = auto()
+    HAS_KEY = auto()  # Its owner holds something only while the lease has a key.
+    LOST_KEY = auto()  # That key was deleted.
+    RELEASED = auto()  # RELEASE has ended it, and it does not count as lost.
+
+
 class KeptLease:
     """A lease that is kept alive.
 
     expires_s: the lease is certainly alive until this time of our clock. It counts from just before the last successful
     renewal was sent (P24, P26). renew_s: when the next renewal is due.
     lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
-    needs_key: a recipe holds something only while the lease has a key. has_lost_key: such a key was deleted.
-    was_acquired: ACQUIRE has asked for it. is_in_doubt: that has had no answer, and may still be under way.
-    is_revoked: RELEASE has ended it, and it does not count as lost.
     on_end: called when it is no longer kept.
     """
-
-    __slots__ = (
-        "_clock",
-        "expires_s",
-        "has_lost_key",
-        "id",
-        "is_in_doubt",
-        "is_renewing",
-        "is_revoked",
-        "lease_owner",
-        "lost",
-        "needs_key",
-        "on_end",
-        "problem",
-        "renew_s",
-        "ttl_s",
-        "was_acquired",
-    )
 
     def __init__(
         self, id: int, ttl_s: float, sent_s: float, clock: Callable[[], float], lease_owner: LeaseOwner
@@ -107,8 +97,8 @@ class KeptLease:
         self.ttl_s = ttl_s
         self.lease_owner = lease_owner
         self.lost = asyncio.Event()
-        self.is_renewing = self.needs_key = self.has_lost_key = False
-        self.was_acquired = self.is_in_doubt = self.is_revoked = False
+        self.stage = Stage.GRANTED
+        self.is_renewing = False
         self.on_end: Callable[[], None] = _nothing
         self._clock = clock
         self.renew(sent_s)
@@ -185,7 +175,8 @@ class LeaseKeeper:
     def on_revoked(self, kept: KeptLease) -> None:
         """Stop renewing a lease that has ended together with the work that it protected."""
         self.drop(kept)
-        kept.is_revoked, kept.expires_s = True, math.inf
+        kept.stage = Stage.RELEASED
+        kept.expires_s = math.inf
 
     def drop(self, kept: KeptLease) -> None:
         """Stop renewing a lease."""
@@ -197,7 +188,7 @@ class LeaseKeeper:
     def lose_key(self, kept: KeptLease) -> None:
         """Mark a lease as lost, because a key that its owner relies on was deleted."""
         if not kept.is_lost:  # otherwise the key went with the lease
-            kept.has_lost_key = True
+            kept.stage = Stage.LOST_KEY
         self._lose(kept)
 
     def close(self) -> None:
@@ -221,10 +212,10 @@ class LeaseKeeper:
         The task returns whether the lease still existed, as far as known. If not, others may have taken over.
         kept: learns whether the lease had the key that it needs.
         """
-        return self._cleanups.begin(partial(self._revoked, lease, kept))
+        return self._cleanups.begin(partial(self._revoke, lease, kept))
 
-    async def _revoked(self, lease: int, kept: KeptLease | None) -> bool:
-        if kept is not None and kept.is_in_doubt:
+    async def _revoke(self, lease: int, kept: KeptLease | None) -> bool:
+        if kept is not None and kept.stage is Stage.ASKED:
             await self._outwait_grant()
         was_tried = False
         while not self._writer.is_closed:
@@ -241,8 +232,8 @@ class LeaseKeeper:
             except PaxoskvError:  # not permitted, so the lease has to expire
                 break
             else:
-                if kept is not None and kept.needs_key and not deleted:
-                    kept.has_lost_key = True
+                if kept is not None and kept.stage is Stage.HAS_KEY and not deleted:
+                    kept.stage = Stage.LOST_KEY
                 break
         return True
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import os
 from collections.abc import AsyncGenerator
 from contextlib import suppress
@@ -92,7 +91,6 @@ class ClientState:
 
     channel: sends and retries. writer: exactly once. keepalive: opens and closes watches. keeper: keeps leases alive.
     follower: notices when they lose keys. cleanups: releases leases and queue items.
-    single_steps_until_s: see `paxoskv.client.recipes.leased_writes`.
     security: the TLS context and the login.
     life: a generator that closes all of them when it is closed, which also happens when it is garbage collected.
     """
@@ -108,7 +106,6 @@ class ClientState:
         "life",
         "loop",
         "security",
-        "single_steps_until_s",
         "writer",
     )
 
@@ -123,7 +120,6 @@ class ClientState:
         self.loop: asyncio.AbstractEventLoop | None = None
         self.security = PLAIN
         self.life: AsyncGenerator[None, None] | None = None
-        self.single_steps_until_s = -math.inf
         self._pid = 0
 
     def __reduce_ex__(self, protocol: Any) -> str | tuple[object, ...]:
@@ -138,7 +134,7 @@ class ClientState:
     def enter(self, loop: asyncio.AbstractEventLoop) -> None:
         """Bind the client to this event loop and this process."""
         self.loop, self._pid = loop, os.getpid()
-        self.life, self.single_steps_until_s = None, -math.inf
+        self.life = None
 
     def refuse_fork(self) -> None:
         """Refuse use in a forked child, where leases and caches are no longer updated.

@@ -13,11 +13,6 @@ from tests.client.fake import hold, refuse
 
 
 @pytest.fixture
-def node(node):
-    return node
-
-
-@pytest.fixture
 async def counts(kv):
     """What the follower has told of the leases 1, 2 and 3, which have as many keys."""
     for lease in (1, 2, 3):

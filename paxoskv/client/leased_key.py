@@ -1,0 +1,252 @@
+"""A key under its own lease, on which locks, claims and registrations are built.
+
+One write grants the lease and puts the key, and one ends both. The lease records the host and the process that have
+asked for it. A cluster whose upgrade is not finished refuses such writes. The same steps are then taken one by one.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import time
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+
+from paxoskv.client import ops
+from paxoskv.client.arguments import Interval
+from paxoskv.client.calls.base import to_ttl_ms
+from paxoskv.client.calls.keys import txn_parser
+from paxoskv.client.events import WatchStream
+from paxoskv.client.held_keys import HeldKeys
+from paxoskv.client.lease import GIVE_UP_S, Lease
+from paxoskv.client.results import TxnResult
+from paxoskv.client.steps import scoped
+from paxoskv.client.store import Store
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.features import LEASED_WRITES
+from paxoskv.client.transport.keeper import LeaseOwner, Stage
+from paxoskv.client.transport.request import Parse
+from paxoskv.errors import BadRequest, LeaseExists, LeaseNotFound, OutcomeUnknown, PaxoskvError
+from paxoskv.kv import commands, operations
+from paxoskv.kv.replies import Reply
+from paxoskv.kv.schema import HOST_BYTES_MAX
+from paxoskv.net import protocol
+
+_CHOSEN = 1 << 52
+"""The client chooses a lease's number from here to twice this. JSON's numbers are exact in that range."""
+
+_REVISION, _OUTCOME, _RESULTS = 1, 3, 4
+"""The positions in the reply to a transaction."""
+
+Txn = ops.Operation[TxnResult]
+
+
+class LeasedKey:
+    """A key that exists while its owner lives. Its lease goes through the stages of `Stage`.
+
+    The owner calls `put` or `transact`, then `hold`, and at last `release` or `abandon`, also after an error.
+    key: relative to the view. created: its revision of creation. seen: the latest revision at which it existed.
+    """
+
+    def __init__(self, kv: Store, ttl_s: float, owner: LeaseOwner | None = None) -> None:
+        self.key = b""
+        self.created = self.seen = 0
+        self._kv = kv
+        self._ttl_s = ttl_s
+        self._owner = owner
+        self._exists = False
+        self.lease = self._new_lease()
+
+    @property
+    def guard(self) -> ops.Compare:
+        """A compare that the key still exists, so that nobody else can have acquired what it holds."""
+        return ops.guard(self._kv.whole_key(self.key), self.created)
+
+    @property
+    def why_lost(self) -> str:
+        """The reason for messages, once the key is lost."""
+        if self.lease._entered().stage is Stage.LOST_KEY:
+            return "its key was deleted, or its lease was revoked"
+        return f"its {self._ttl_s:g} s lease expired or was revoked"
+
+    async def put(self, key_of: Callable[[int], bytes], value: bytes, line: bytes = b"") -> list[bytes] | None:
+        """Enter the lease and put the key. Return the earlier keys of its line, or None if they have to be read.
+
+        key_of: returns the key for the lease's number. line: the directory of the line that the key joins, if any.
+        Raises: LeaseNotFound if the lease expired before it was used; PaxoskvError.
+        """
+        scope = self._kv._prefix
+        key = key_of(number := _new_number())
+        put = operations.txn((), (operations.put(scope + key, value, number),))
+        parse = answers.line_answer if line else answers.reply_to(commands.ACQUIRE)
+        if reply := await self._acquire(number, put, line and scope + line, parse):
+            self._on_put(key, reply[_REVISION])
+            ahead = reply[_RESULTS][-1] if line else None
+            return None if ahead is None else [other[len(scope) :] for other in ahead]
+        key = key_of(self.lease.id)
+        self._on_put(key, (await self._kv.put(key, value, lease=self.lease)).revision)
+        return None
+
+    async def transact(self, key: bytes, txn_of: Callable[[int], Txn]) -> TxnResult:
+        """Run a transaction that puts the key if it succeeds. This enters the lease if necessary. Raises: as `put`."""
+        reply = None
+        if not self.lease.is_entered:
+            txn = txn_of(number := _new_number())
+            reply = await self._acquire(number, scoped(txn, self._kv._prefix), b"", txn_parser(txn, self._kv._prefix))
+        done: TxnResult = reply[_OUTCOME] if reply else await _run_plain(self._kv, txn_of(self.lease.id))
+        if done.succeeded:
+            self._on_put(key, done.revision)
+        return done
+
+    async def resume(self) -> bool:
+        """Return whether the key may still exist. If not, prepare a new lease for the next `put`.
+
+        A lease that counts as lost is taken up again if the store has it, because leases do not age during an outage.
+        """
+        if self._exists and self.lease.is_lost:
+            try:
+                self.lease = await self._new_lease(self.lease).__aenter__()
+                self.lease._entered().stage = Stage.HAS_KEY
+            except LeaseNotFound:
+                self._exists = False
+        if not self._exists:
+            await self.abandon()
+            self.lease = self._new_lease()
+        return self._exists
+
+    async def wait_for_deletions(self, where: Iterable[Interval], is_enough: Callable[[set[bytes], int], bool]) -> None:
+        """Pass the keys that are deleted after `seen`, and the revision, to a function until it returns True.
+
+        This needs no task, because every turn of the event loop delays the next holder of a lock.
+        Raises: LeaseLost, and the errors of a watch.
+        """
+        state = self._kv._state
+        scope = self._kv._prefix
+        whole = (Interval(scope + start, scope + end) for start, end in where)
+        streams = [WatchStream(interval, protocol.NO_PUT, self.seen + 1, len(scope)) for interval in whole]
+        news = streams[0].news
+        self.lease._entered().on_end = news.set
+        try:
+            for stream in streams:
+                stream.news = news
+                state.keepalive.open(stream)
+            while True:
+                self.lease.check()
+                news.clear()
+                for stream in streams:
+                    batches = list(iter(stream.pop, None))
+                    if batches and is_enough(
+                        {one.key for batch in batches for one in batch.events}, batches[-1].revision
+                    ):
+                        return
+                    if stream.error is not None:
+                        raise stream.error
+                    state.channel.streams.refill(stream)
+                await news.wait()
+        finally:
+            for stream in streams:
+                state.keepalive.close_stream(stream)
+
+    def hold(self, others: Collection[bytes] = (), revision: int = 0) -> None:
+        """Count the lease as lost if the key or one of the others is deleted. revision: when all of them existed."""
+        HeldKeys(self._kv, self.lease, [self.key, *others], revision or self.seen)
+
+    def expect_deletion(self) -> None:
+        """Undo `hold`, because the owner is about to delete the key."""
+        self.lease._entered().on_end()
+
+    def mark_deleted(self) -> None:
+        """Count the lease as lost, because a read has not found the key."""
+        self._exists = False
+        self._kv._state.keeper.lose_key(self.lease._entered())
+
+    async def release(self, timeout_s: float | None = None) -> bool:
+        """End the lease, and return whether the key was still held. timeout_s: as in `Lease.end`."""
+        if not self.lease.is_entered:
+            return True
+        was_lost = self.lease.is_lost
+        if await self.lease.end(timeout_s):
+            return True
+        if self.lease._entered().stage is Stage.LOST_KEY and not self._kv._state.keeper.is_closed:
+            # A put may have detached the key, which would then never expire. After an error, the loss is reported.
+            with suppress(PaxoskvError):
+                kv = self._kv.with_timeout(GIVE_UP_S)
+                return (await kv.txn(compare=[self.guard], then=[ops.delete(self.key)])).succeeded and not was_lost
+        return False
+
+    async def abandon(self) -> None:
+        """End the lease, and wait only briefly for that."""
+        if self.lease.is_entered:
+            await self.lease.end(GIVE_UP_S)
+
+    def _new_lease(self, existing: Lease | None = None) -> Lease:
+        lease = self._kv.lease(self._ttl_s, existing=existing)
+        lease._owner = self._owner
+        return lease
+
+    def _on_put(self, key: bytes, revision: int) -> None:
+        self.key = key
+        self.created = self.seen = revision
+        self._exists = True
+        self.lease._entered().stage = Stage.HAS_KEY
+
+    async def _acquire(self, number: int, txn: operations.Operation, line: bytes, parse: Parse) -> Reply | None:
+        """Enter the lease together with a transaction, and return the reply. If that is refused, only enter the lease.
+
+        The lease is entered first. So it is also revoked after an unknown outcome, when its key might block others.
+        """
+        sent_s = self.lease._now_s_at_entry()
+        state = self._kv._state
+        refusal: PaxoskvError | None = None
+        if state.channel.features.supports(LEASED_WRITES):
+            ttl_ms = to_ttl_ms(self._ttl_s)
+            origin = os.fsencode(socket.gethostname())[:HOST_BYTES_MAX], os.getpid(), time.time_ns() // 10**6
+            command = (commands.ACQUIRE, *txn[1:], number, ttl_ms, origin, line)
+            kept = self.lease._keep(number, ttl_ms / 1000, sent_s)
+            kept.stage = Stage.ASKED
+            kept.is_renewing = True  # A renewal could overtake the grant.
+            try:
+                _, reply = await self._kv._write(parse, commands.write, command)
+            except OutcomeUnknown as error:
+                if not isinstance(error.__cause__, BadRequest):
+                    raise
+                refusal = error.__cause__  # Only a retry was refused, as after a failover during an upgrade.
+                state.keeper.revoke(number, kept)
+            except PaxoskvError as error:
+                refusal = error
+            else:
+                kept.stage = Stage.GRANTED
+                kept.is_renewing = False
+                state.keeper.schedule(kept)
+                return reply
+            self.lease._kept = None
+            state.keeper.drop(kept)
+            if not isinstance(refusal, BadRequest | LeaseExists):
+                raise refusal
+        await self.lease.__aenter__()
+        if isinstance(refusal, BadRequest):  # The TTL was not the cause, because the grant has succeeded.
+            state.channel.features.on_refused(LEASED_WRITES)
+        return None
+
+
+async def txn_and_revoke(kv: Store, lease: Lease, txn: Txn) -> TxnResult:
+    """Run a transaction, and if it succeeds, revoke the lease with it where that is possible. The caller ends it."""
+    kept = lease._entered()
+    if kept.id >= _CHOSEN and kv._state.channel.features.supports(LEASED_WRITES):  # ACQUIRE has granted it.
+        command = (commands.RELEASE, *scoped(txn, kv._prefix)[1:], kept.id)
+        with suppress(BadRequest):  # The plain transaction gets the same error, unless the node was the cause.
+            _, reply = await kv._write(txn_parser(txn, kv._prefix), commands.write, command)
+            done: TxnResult = reply[_OUTCOME]
+            if done.succeeded:
+                kv._state.keeper.on_revoked(kept)
+            return done
+    return await _run_plain(kv, txn)
+
+
+def _new_number() -> int:
+    return _CHOSEN + int.from_bytes(os.urandom(8)) % _CHOSEN  # `random` repeats itself after a fork or a seed
+
+
+async def _run_plain(kv: Store, txn: Txn) -> TxnResult:
+    _, compare, then, otherwise = txn
+    return await kv.txn(compare=compare, then=then, otherwise=otherwise)
