@@ -57,7 +57,7 @@ class Channel(Listener):
     closed_because: why it takes no more requests and watches, "" while it does.
     """
 
-    def __init__(self, silence_s: float, in_flight_max: int, random: Random) -> None:
+    def __init__(self, silence_s: float, in_flight_max: int, random: Random, clock: Callable[[], float]) -> None:
         self.connection: Connection | None = None
         self.attention = asyncio.Event()
         self.trouble = "no connection was made yet"
@@ -74,7 +74,7 @@ class Channel(Listener):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = 0.0
         self.closed_because = ""
-        self.features = Features()
+        self.features = Features(clock)
         self.on_detached: Callable[[int], None] = lambda _: None
         self.streams = WatchStreams(self.take_number, self._has_room, self.leave, random)
 

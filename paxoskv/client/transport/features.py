@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from paxoskv.net import protocol
@@ -27,10 +26,10 @@ EXPIRING_KEYS = Feature("keys with a TTL", retry_s=600.0)  # An attempt can take
 class Features:
     """The features of one client's cluster. Before the first welcome, all count as supported."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Callable[[], float]) -> None:
         self._announced: Collection[str] = protocol.CLIENT_FEATURES
         self._refused_until_s: dict[Feature, float] = {}
-        self._clock = asyncio.get_running_loop().time
+        self._clock = clock
 
     def supports(self, feature: Feature) -> bool:
         """Whether a feature is worth an attempt."""

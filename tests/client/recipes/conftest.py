@@ -12,9 +12,15 @@ from tests.support import Clock
 
 
 @pytest.fixture
-def old_node(node: FakeNode) -> None:
+def node(node: FakeNode, request: pytest.FixtureRequest) -> FakeNode:
+    """A node of this version, unless the test uses `old_node`."""
+    node.features = () if "old_node" in request.fixturenames else node.features
+    return node
+
+
+@pytest.fixture
+def old_node() -> None:
     """The node runs 0.3.0. So recipes take a grant, a put and a read, and holders watch their keys."""
-    node.features = ()
 
 
 @pytest.fixture
