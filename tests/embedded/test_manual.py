@@ -45,6 +45,7 @@ async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members,
         for number in (1, 2, 3):
             exec(example("paxoskv.serve(", number).replace("secret=", f"{keywords}secret="), names := {})
             clients.append(await stack.enter_async_context(names["kv"]))
+        stack.push_async_callback(lambda: asyncio.gather(*(kv.close() for kv in clients)))  # or each waits for the rest
         for kv in clients:
             await eventually(kv.ready, PATIENCE_S)
         return clients[0]

@@ -1,7 +1,8 @@
 """An orchestrator that deploys embedded replicas again and again, with their readiness as its only gate (P61).
 
 It restarts them with kept and with fresh disks, grows and shrinks the cluster, moves replicas to new addresses, and
-kills some that are not ready yet. After each deploy, the voters must be the listed replicas.
+kills some that are not ready yet. After each deploy, the voters must be the listed replicas. Between the deploys,
+a replica with another token tries to join, and an ordinary node reboots.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from paxoskv.proof.simulator.users import OPERATOR
 from paxoskv.proof.simulator.world import Violation
 
 SPARE_PORTS = range(6001, 6006)
+ORDINARY_PORT = 6010
+STRANGER_PORT = 6011
 SKIPPED_TO = 1000
 """A node's number is also that of its host, and clients have hosts up to 200. So new nodes come after this one."""
 LOOK_S = 0.02
@@ -32,15 +35,20 @@ _STOPPED = "the orchestrator has stopped it"
 class Machine:
     """The place of one replica. node: its directory, or None if that is empty. listed: its list while it runs.
 
-    peers: the addresses of the members when its node last ran.
+    peers: the addresses of the members when its node last ran. token: the `cluster_token` that it names.
+    is_replica: False for an ordinary node, which uses its list only to join.
     """
 
-    def __init__(self, scene: Scene, address: str, node: SimulatedNode | None) -> None:
+    def __init__(
+        self, scene: Scene, address: str, node: SimulatedNode | None, token: str = "", is_replica: bool = True
+    ) -> None:
         self.address = address
         self.node = node
         self.listed: tuple[str, ...] = ()
         self.peers: set[str] = set()
         self._scene = scene
+        self._token = token
+        self._is_replica = is_replica
         self._waiter: Process | None = None
         self._told: object = None
         self._directories = 0
@@ -59,6 +67,11 @@ class Machine:
     def is_obsolete(self) -> bool:
         """Whether its node has learned that it was removed."""
         return self.node is not None and "was removed" in self.node.retired
+
+    @property
+    def is_surplus(self) -> bool:
+        """Whether its own list omits it."""
+        return self._is_replica and self.address not in self.listed
 
     def start(self, listed: Collection[str]) -> None:
         """Start the application with a list."""
@@ -95,11 +108,13 @@ class Machine:
             self._waiter.start(self._join())
         elif (server := node.server) is not None and node.process is not None and server is not self._told:
             self._told = server
-            node.process.report(server.resizer.follow, self.address, self.listed)
+            if self._is_replica:
+                node.process.report(server.resizer.follow, self.address, {*self.listed, self.address}, self.is_surplus)
 
     async def _join(self) -> None:
         through = tuple(address for address in self.listed if address != self.address)
-        request = JoinRequest(self.address, through, has_lost=True, is_obsolete=self.is_obsolete, is_replica=True)
+        request = JoinRequest(self.address, through, has_lost=True, is_obsolete=self.is_obsolete)
+        request = request._replace(is_replica=self._is_replica, token=self._token, is_surplus=self.is_surplus)
         incarnation = f"incarnation-{self.address}-{self._directories}"
         joined = await _wait_for_answer(request._replace(incarnation=incarnation), self._scene.world.tell)
         self.wipe()
@@ -121,9 +136,12 @@ class Orchestrator:
         self._world = scene.world
         self._rng = rng
         self._running = [Machine(scene, node.config.listen_peer, node) for node in scene.cluster.nodes.values()]
-        self._spare = [Machine(scene, f"127.0.0.1:{port}", None) for port in SPARE_PORTS]
-        self._machines = self._running + self._spare
-        scene.network.hosts.update(dict.fromkeys(SPARE_PORTS, OPERATOR))
+        token = next(iter(scene.cluster.nodes.values())).config.cluster_token
+        self._spare = [Machine(scene, f"127.0.0.1:{port}", None, token) for port in SPARE_PORTS]
+        self._ordinary = Machine(scene, f"127.0.0.1:{ORDINARY_PORT}", None, is_replica=False)
+        self._stranger = Machine(scene, f"127.0.0.1:{STRANGER_PORT}", None, token=f"not {token}")
+        self._machines = [*self._running, *self._spare, self._ordinary, self._stranger]
+        scene.network.hosts.update(dict.fromkeys((*SPARE_PORTS, ORDINARY_PORT, STRANGER_PORT), OPERATOR))
 
     def run(self, replacements: int) -> None:
         """Deploy until so many new numbers were given out."""
@@ -133,8 +151,9 @@ class Orchestrator:
         self._skip_numbers()
         self._check()
         goal, deploys = len(cluster.disks) + replacements, list[Callable[[bool], None]]()
+        kinds = [self._restart, self._resize, self._resize, self._move, self._bar, self._intrude, self._reboot]
         while len(cluster.disks) < goal:
-            deploys = deploys or rng.sample([self._restart, self._resize, self._resize, self._move, self._bar], 5)
+            deploys = deploys or rng.sample(kinds, len(kinds))
             deploy, is_fresh = deploys.pop(), rng.random() < 0.7
             self._world.tell(f"DEPLOY {deploy.__name__[1:]} with {'fresh' if is_fresh else 'kept'} disks")
             deploy(is_fresh)
@@ -162,7 +181,7 @@ class Orchestrator:
             self._world.fail("P61", "a deploy with kept disks and the same list has changed the members")
 
     def _resize(self, is_fresh: bool) -> None:
-        (self._grow if len(self._running) < 5 else self._shrink)(is_fresh)
+        (self._grow if len(self._running) < 5 else self._rng.choice((self._shrink, self._scale_down)))(is_fresh)
 
     def _grow(self, is_fresh: bool) -> None:
         old, new = list(self._running), [self._take_spare(is_fresh), self._take_spare(is_fresh)]
@@ -187,6 +206,37 @@ class Orchestrator:
             self._roll(self._running, is_fresh)
         self._spare += surplus
 
+    def _scale_down(self, is_fresh: bool) -> None:
+        """Shrink as a StatefulSet does: all get the shorter list, the highest first, and then the surplus ones stop."""
+        everyone = self._running[::-1]
+        surplus = everyone[:2]
+        del self._running[-2:]
+        for machine in everyone:
+            self._roll([machine], is_fresh)
+        self._check(*surplus)
+        for machine in surplus:
+            self._stop(machine)
+        self._spare += surplus
+
+    def _intrude(self, _: bool) -> None:
+        """A replica with another token has one address of this cluster in its list."""
+        stranger = self._stranger
+        stranger.start([stranger.address, self._rng.choice(self._addresses)])
+        if self._wait(lambda: stranger.address in self._members(), resizing.GONE_S):
+            self._world.fail("P61", "a replica with another token was added")
+        stranger.kill()
+
+    def _reboot(self, _: bool) -> None:
+        """An operator adds an ordinary node that no list names. It stays a member while it is down."""
+        machine = self._ordinary
+        machine.start(self._addresses)
+        number = self._add(machine)
+        machine.kill()
+        if self._wait(lambda: machine.address not in self._members(), 2 * resizing.GONE_S):
+            self._world.fail("P61", "a member that no list has ever named was removed")
+        self._operate(ChangeRequest(REMOVE, number), lambda: machine.address not in self._members())
+        machine.wipe()
+
     def _move(self, is_fresh: bool) -> None:
         """Start a replica at a new address before the old one stops."""
         old = self._running.pop(self._rng.randrange(len(self._running)))
@@ -209,11 +259,16 @@ class Orchestrator:
         self._roll(others, is_fresh)
         if barred.address in self._members():
             self._world.fail("P61", f"the replica at {barred.address} was added again without an operator")
-        self._operate(ChangeRequest(ADD, 0, barred.address), lambda: not barred.is_obsolete and bool(barred.node))
-        assert barred.node is not None, "it has joined"
-        self._operate(ChangeRequest(PROMOTE, barred.node.node), lambda: barred.is_ready)
+        self._add(barred)
 
     # Their steps
+
+    def _add(self, machine: Machine) -> int:
+        """Make a waiting node a voter, as an operator does. Return its number."""
+        self._operate(ChangeRequest(ADD, 0, machine.address), lambda: not machine.is_obsolete and bool(machine.node))
+        assert machine.node is not None, "it has joined"
+        self._operate(ChangeRequest(PROMOTE, machine.node.node), lambda: machine.is_ready)
+        return machine.node.node
 
     def _take_spare(self, is_fresh: bool) -> Machine:
         machine = self._spare.pop(self._rng.randrange(len(self._spare)))

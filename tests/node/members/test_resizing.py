@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member
-from paxoskv.net.offers import OFFER, Offer, decode_offer
+from paxoskv.net.offers import OFFER, Offer, decode_offer, digest_token, is_other_token
 from paxoskv.net.peering import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError, encode
 from paxoskv.node.members import resizing
@@ -16,6 +16,7 @@ from paxoskv.node.members.resizing import (
     BARRED,
     GONE_S,
     INVITED,
+    LISTED,
     STAYS,
     STOPS,
     UNLISTED,
@@ -64,6 +65,7 @@ def test_a_member_that_is_gone_and_that_nobody_lists_is_removed_once_the_others_
 @pytest.mark.parametrize(
     "seen",
     [
+        pytest.param((*3 * [lists(*THREE)], GONE._replace(was_listed=False)), id="no list has named it"),
         pytest.param((*3 * [lists(*THREE)], AWAY), id="it may come back"),
         pytest.param((*3 * [lists(*THREE)], lists(1, 2, 3, 4)), id="it runs"),
         pytest.param((*3 * [lists(*THREE)], lists()), id="it runs as an ordinary node"),
@@ -101,6 +103,7 @@ def test_a_replaced_voter_is_removed_only_to_save_the_quorum() -> None:
     assert due(cluster(lists(*THREE), lists(*THREE), GONE, lists(1, 2, 4))) is None
     leaving = lists(*THREE, intent=WANTS_TO_STOP)
     assert due(cluster(lists(*THREE), leaving, GONE, lists(1, 2, 4))) == ChangeRequest(REMOVE, 3)
+    assert due(cluster(lists(*THREE), leaving, GONE._replace(was_listed=False), lists(1, 2, 4))) is None
 
 
 presences = st.sampled_from([GONE, AWAY, OLDER]) | st.builds(
@@ -148,10 +151,17 @@ def test_a_leader_adds_nobody_before_a_quorum_could_tell_it_of_a_bar() -> None:
 
 @pytest.mark.parametrize(
     ("event", "has_been_member", "is_welcome"),
-    [(None, False, True), (None, True, False), (BARRED, False, False), (BARRED, True, False), (UNLISTED, True, True)],
+    [
+        (None, False, True),
+        (None, True, False),
+        (BARRED, False, False),
+        (BARRED, True, False),
+        (UNLISTED, True, True),
+        (LISTED, True, False),
+    ],
 )
 def test_only_an_operator_undoes_the_removal_by_an_operator(event, has_been_member, is_welcome) -> None:
-    picture = cluster(lists(1), records=event and {"a:2": Record(2, event)})
+    picture = cluster(lists(1), records={} if event is None else {"a:2": Record(2, event)})
     assert (resizing.why_not_welcome(picture, "a:2", has_been_member) is None) == is_welcome
 
 
@@ -167,6 +177,25 @@ def test_only_a_cluster_of_one_takes_a_new_address_by_itself() -> None:
 
 
 # Records
+
+
+def test_a_list_leaves_a_record_of_its_members_and_keeps_their_invitations() -> None:
+    members = cluster(*4 * [OLDER], learners=[3]).members
+    records = resizing.listings({"a:2": Record(1, INVITED)}, members, {"a:1", "a:2", "a:3", "a:9"})
+    assert records == {"a:1": Record(1, LISTED), "a:3": Record(0, LISTED)}
+
+
+def test_a_member_counts_as_listed_unless_its_address_was_vacated_before_it_came() -> None:
+    member = Member(5, VOTER, "a:1", "")
+    records = [Record(1, LISTED), Record(1, INVITED), Record(5, UNLISTED), Record(4, UNLISTED), Record(6, BARRED)]
+    assert [resizing.was_listed({"a:1": record}, member) for record in records] == [True, True, True, False, False]
+    assert not resizing.was_listed({}, member)
+
+
+def test_a_voter_can_be_removed_after_the_learner_that_was_to_replace_it() -> None:
+    step = resizing.Step(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
+    assert resizing.is_prepared(cluster(lists(1, records={"a:2": Record(3, UNLISTED)})), step)
+    assert not resizing.is_prepared(cluster(lists(1, records={"a:2": Record(2, LISTED)})), step)
 
 
 def test_a_removal_bars_the_address_unless_it_was_announced_or_the_address_is_in_use() -> None:
@@ -236,3 +265,12 @@ def test_an_offer_is_read_or_refused(rest) -> None:
         return
     assert decode_offer(offer.encode()) == Offer(rest[0], bool(rest[1]))
     assert len(offer.address) <= 300
+
+
+@pytest.mark.parametrize("token", ["prod", "prod-eu", "é" * 100, f"prod-{'b' * 32}"], ids=range(4))
+def test_a_token_fits_the_cluster_that_was_founded_or_restored_with_it(token) -> None:
+    digest = decode_offer(Offer("a:1", False, digest_token(token)).encode()).token_digest
+    nonce = "a" * 32
+    tokens = [token, f"{token[:60]}-{nonce}", f"prod-us-{nonce}", "prod-us", f"paxoskv-{nonce}"]
+    assert [is_other_token(digest, one) for one in tokens] == [False, False, True, True, True]
+    assert not is_other_token(digest_token(""), token)
