@@ -1,10 +1,14 @@
-"""The application in the manual under load, deployed as an orchestrator does it. `/ready` is the only gate."""
+"""The application in the manual under load, deployed as an orchestrator does it.
+
+The command, the variables, the probe and the time to stop come from the files in deploy/. The probe is the only gate.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import faulthandler
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -21,7 +25,8 @@ import paxoskv
 from paxoskv.launcher.detached import lives
 from paxoskv.storage.lockfile import holder
 from scripts.upgrade import PREVIOUS_RELEASE, checked_out
-from tests.embedded.conftest import PATIENCE_S, port_of
+from tests.embedded.conftest import PATIENCE_S, SECRET, port_of
+from tests.embedded.templates import Template, pod, service
 from tests.manual import ROOT, blocks
 from tests.support import PortLease, eventually
 
@@ -37,6 +42,7 @@ class Replica:
     directory: Path
     port: int
     process: subprocess.Popen
+    template: Template
     was_ready: bool = False
 
 
@@ -46,6 +52,10 @@ class Orchestrator:
     def __init__(self, root: Path, ports: PortLease, session: aiohttp.ClientSession) -> None:
         [text] = [block.text for block in blocks("docs/frameworks.md") if "FastAPI(" in block.text]
         (root / "app.py").write_text(text)
+        (root / "earlier").mkdir()  # 0.4.0 lacks one argument
+        (root / "earlier/app.py").write_text(re.sub(r"initial_cluster_state=.*?\),?", "", text))
+        self.template = pod
+        self.access = {"ssl": paxoskv.tls_context(secret=SECRET), "timeout_s": PATIENCE_S}
         self.root, self.ports, self.session = root, ports, session
         self.replicas: list[Replica] = []
         self.visits: list[int] = []
@@ -56,14 +66,17 @@ class Orchestrator:
 
     def start(self, address: str, listed: list[str], release: Path = ROOT, workers: int = 1) -> Replica:
         [port], directory = self.ports.take(1), self.root / address.replace(":", "-")
-        flags = f"--port {port} --workers {workers} --timeout-worker-healthcheck 600 --no-access-log"
+        template = self.template(0, "existing" if self.clusters else "new")
+        flags = f"--host 127.0.0.1 --port {port} --workers {workers} --timeout-worker-healthcheck 600 --no-access-log"
         given = {"DATA": str(directory), "ME": address, "MEMBERS": ",".join(listed), "PYTHONPATH": str(release)}
         with (self.root / "log").open("a") as log:
-            command = [sys.executable, "-m", "uvicorn", "app:app", *flags.split()]
+            command = [sys.executable, "-m", *template.command, *flags.split()]
+            folder = self.root if release == ROOT else self.root / "earlier"
+            environment = os.environ | template.environment | given
             process = subprocess.Popen(
-                command, cwd=self.root, env=os.environ | given, stdout=log, stderr=log, start_new_session=True
+                command, cwd=folder, env=environment, stdout=log, stderr=log, start_new_session=True
             )
-        self.replicas.append(replica := Replica(address, directory, port, process))
+        self.replicas.append(replica := Replica(address, directory, port, process, template))
         return replica
 
     async def stop(self, replica: Replica, is_wiped: bool = False, how: int = signal.SIGTERM) -> None:
@@ -71,7 +84,7 @@ class Orchestrator:
         node = holder(replica.directory)
         self.replicas.remove(replica)
         (os.killpg if how == signal.SIGKILL else os.kill)(replica.process.pid, how)
-        await eventually(lambda: replica.process.poll() is not None, PATIENCE_S)
+        await eventually(lambda: replica.process.poll() is not None, replica.template.grace_s, "it stops in time")
         if all(other.directory != replica.directory for other in self.replicas):
             if (node := holder(replica.directory) or node) is not None:
                 with suppress(ProcessLookupError):
@@ -86,17 +99,19 @@ class Orchestrator:
                 return await response.text() if response.ok else None
         return None
 
-    async def gate(self, *replicas: Replica, url: str = "") -> None:
+    async def gate(self, *replicas: Replica) -> None:
         async def is_ready(replica: Replica) -> bool:
             assert replica.process.poll() is None
             await asyncio.sleep(PAUSE_S)
-            return await self.request("GET", url or f"http://127.0.0.1:{replica.port}/ready") is not None
+            return await self.request("GET", f"http://127.0.0.1:{replica.port}{replica.template.probe[1]}") is not None
 
         for replica in replicas:
             await eventually(lambda one=replica: is_ready(one), PATIENCE_S, f"{replica.address} is ready")
             replica.was_ready = True
-            with suppress(paxoskv.Unavailable):
-                self.clusters.add((await paxoskv.node_status(port_of(replica.address, -100)))["cluster"])
+            self.clusters.add((await self.status(replica.address))["cluster"])
+
+    async def status(self, address: str) -> dict:
+        return await paxoskv.node_status(port_of(address, -100), **self.access)
 
     async def launch(self, addresses: list[str], listed: list[str], workers: int = 1) -> None:
         await self.gate(*[self.start(address, listed, workers=workers) for address in addresses])
@@ -116,7 +131,7 @@ class Orchestrator:
 
     async def check(self, listed: list[str]) -> None:
         """Check that there was one cluster and one scheduler, no visit is lost, and `listed` are the voters."""
-        async with paxoskv.connect([port_of(one, -100) for one in listed], timeout_s=PATIENCE_S) as kv:
+        async with paxoskv.connect([port_of(one, -100) for one in listed], **self.access) as kv:
 
             async def has_members() -> bool:
                 await asyncio.sleep(PAUSE_S)
@@ -150,6 +165,7 @@ async def deploys(tmp_path: Path, ports: PortLease):
 
 
 async def test_one_replica_becomes_three_and_the_first_gets_a_fresh_disk(deploys: Orchestrator, members) -> None:
+    deploys.template = service
     one, three = members[:1], members[:3]
     await deploys.launch(one, one)
     await deploys.launch(three[1:], three)
@@ -176,6 +192,17 @@ async def test_from_one_replica_to_three_to_five_and_back_to_three(deploys: Orch
         await deploys.stop(deploys.at(address), is_fresh)
     await deploys.roll(three, three, is_fresh)
     await deploys.check(three)
+
+
+@pytest.mark.long
+@DISKS
+async def test_a_statefulset_shrinks_from_five_to_three_and_to_one(deploys: Orchestrator, members, is_fresh) -> None:
+    await deploys.launch(members, members)
+    for count in (3, 1):
+        pods = members[: count + 2]
+        await deploys.roll(pods[::-1], pods[:count], is_fresh)
+        await asyncio.gather(*(deploys.stop(deploys.at(address), is_fresh) for address in pods[count:]))
+        await deploys.check(pods[:count])
 
 
 @pytest.mark.long
@@ -226,12 +253,11 @@ async def test_from_the_previous_release_to_this_one(deploys: Orchestrator, memb
     except click.ClickException as error:
         pytest.skip(error.message)
     three = members[:3]
-    for replica in [deploys.start(address, three, release) for address in three]:
-        await deploys.gate(replica, url=f"http://{port_of(replica.address, 100)}/readyz")
-    statuses = [await paxoskv.node_status(port_of(one, -100), timeout_s=PATIENCE_S) for one in three]
+    await deploys.gate(*[deploys.start(address, three, release) for address in three])
+    statuses = [await deploys.status(one) for one in three]
     assert not any("previous_release" in status for status in statuses), "the previous release runs"
     await deploys.check(three)
     await deploys.roll(three, three, is_fresh)
     await deploys.launch(members[3:], members)
     await deploys.check(members)
-    assert (await paxoskv.node_status(port_of(three[0], -100), timeout_s=PATIENCE_S))["can_downgrade"]
+    assert (await deploys.status(three[0]))["can_downgrade"]

@@ -33,7 +33,7 @@ from scripts.etcd.run import Outcomes, Run
 from scripts.etcd.servers import servers
 from scripts.etcd.tools import HERE, Missing, program
 
-MANIFEST = HERE.parents[1] / "deploy/kubernetes.yaml"
+DEPLOY = HERE.parents[1] / "deploy"
 API_PORT_OFFSETS = (11, 12)
 
 
@@ -125,17 +125,17 @@ def paged_lists(plane: ControlPlane, _: Store) -> None:
         expect(f"the {kind.name}s on all pages", versions(listed), versions(created))
 
 
-def manifest(plane: ControlPlane, _: Store) -> None:
-    """The API server accepts our manifest with strict validation, and then the pods of its StatefulSet."""
+def manifest(file: str, label: str, plane: ControlPlane, _: Store) -> None:
+    """The API server accepts a manifest with strict validation, and then the pods of its StatefulSet."""
     api = plane.apis[0]
-    for document in MANIFEST.read_text().split("\n---\n"):
+    for document in (DEPLOY / file).read_text().split("\n---\n"):
         fields = dict(re.findall(r"^(kind|apiVersion): (.+)", document, re.MULTILINE))
         path = f"{Kind(fields['kind'], fields['apiVersion']).path}?fieldValidation=Strict"
         with _refused("a misspelled field", 400):
             api.open("POST", path, document.replace("\nspec:", "\nspec:\n  misspelled: 1"), "application/yaml").close()
         with api.open("POST", path, document, "application/yaml") as response:
             expect(f"warnings about the {fields['kind']}", response.headers.get_all("Warning"), None)
-    wait_for("three pods", lambda: len(api.get(f"{POD.path}?labelSelector=app%3Dpaxoskv")["items"]) == 3, 180)
+    wait_for("three pods", lambda: len(api.get(f"{POD.path}?labelSelector=app%3D{label}")["items"]) == 3, 180)
 
 
 def kill_leader(plane: ControlPlane, nodes: Store) -> None:
@@ -211,7 +211,8 @@ STEPS: dict[str, Callable[[ControlPlane, Store], None]] = {
     "custom resources at two API servers": custom_resources,
     "Events": events,
     "paged lists": paged_lists,
-    "deploy/kubernetes.yaml": manifest,
+    "deploy/kubernetes.yaml": partial(manifest, "kubernetes.yaml", "paxoskv"),
+    "deploy/embedded-kubernetes.yaml": partial(manifest, "embedded-kubernetes.yaml", "app"),
     "fault: kill the leader": kill_leader,
     "fault: restart all nodes in turn": restart_in_turn,
     "fault: restart all nodes at once": restart_at_once,
