@@ -7,6 +7,7 @@ the navigator's choice. Costs nothing per request but a dict entry and a future:
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -57,7 +58,9 @@ class Channel(Listener):
     closed_because: why it takes no more requests and watches, "" while it does.
     """
 
-    def __init__(self, silence_s: float, in_flight_max: int, random: Random, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, silence_s: float, in_flight_max: int, random: Random, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self.connection: Connection | None = None
         self.attention = asyncio.Event()
         self.trouble = "no connection was made yet"
