@@ -56,3 +56,20 @@ def test_the_pages_of_a_line_skip_the_data_around_it():
     while pages[-1].resume is not None:
         pages.append(read(store, query.after(pages[-1])))
     assert [page.matches.keys for page in pages] == [line[:2], line[2:4], line[4:]]
+
+
+@pytest.mark.parametrize(
+    ("kind", "line", "watched"),
+    [
+        (b"lock", b"a b c", b"b"),
+        (b"semaphore", b"a.3 b.3 c.3", b""),
+        (b"semaphore", b"a.3 b.3 c.3 d.3 e.3", b"a.3 c.3 d.3"),
+        (b"semaphore", b"a.5 b.3 c.5 d.5", b"b.3 a.5 c.5"),
+        (b"semaphore", b"a.5 b.5 c.5 d.2", b"c.5 b.5"),
+        (b"semaphore", b"a b", b"a"),
+    ],
+)
+def test_the_last_waiter_watches_no_more_keys_than_it_has_to(kind, line, watched):
+    directory = b"name/.%b/" % kind
+    *ahead, key = (directory + name for name in line.split())
+    assert lines.blockers(directory, ahead, key) == [directory + name for name in watched.split()]
