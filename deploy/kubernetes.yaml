@@ -22,6 +22,10 @@
 # still running. To replace a volume on purpose, one node at a time:
 #   kubectl delete pvc/data-paxoskv-1 pod/paxoskv-1
 # Wait until that pod is ready before you replace the next volume.
+#
+# Take a backup. Once permissions are enforced, that also needs a login:
+#   kubectl exec paxoskv-0 -- paxoskv backup - --endpoints paxoskv-0.paxoskv:7300 \
+#     --ca /certs/ca.pem --cert /certs/node-any.pem --key /certs/node-any.key > monday.db
 
 apiVersion: v1
 kind: Service
@@ -119,7 +123,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: certs, mountPath: /certs, readOnly: true}
+            # `backup -` builds and verifies its file here before it prints it.
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: certs
           secret: {secretName: paxoskv-certs, defaultMode: 0440}
   volumeClaimTemplates:

@@ -281,6 +281,12 @@ def test_kubernetes_knows_every_field(resources) -> None:
             kubernetes_validate.validate(resource, version, strict=True)
 
 
+def test_a_pod_has_a_temporary_directory_on_disk_for_backups(resources) -> None:
+    pod = resources["StatefulSet"]["spec"]["template"]["spec"]
+    assert {"name": "tmp", "mountPath": "/tmp"} in pod["containers"][0]["volumeMounts"]
+    assert {"name": "tmp", "emptyDir": {}} in pod["volumes"]
+
+
 @pytest.mark.parametrize("ordinal", range(3))
 def test_each_pod_starts_its_own_node(resources, ordinal, tmp_path) -> None:
     """The command is run by a real shell, with a paxoskv that only prints its arguments."""

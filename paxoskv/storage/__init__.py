@@ -37,5 +37,5 @@ Where to start reading: `journal` (the interface) and `writer` (the only task th
   `identity`, `recovery` and `scan` (reading and verifying).
 - While running: `inspection` (rereading), `files` (reserved space, vanished files).
 - Checkpoints: `checkpoints`, `pieces`, `folder`.
-- Damaged disks: `salvage` (reads what remains), `sectors` (finds unreadable parts).
+- Damaged disks: `salvage` (reads what remains), `sectors` (finds unreadable parts), `scratch` (room for copies).
 """

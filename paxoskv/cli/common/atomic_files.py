@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,6 +15,7 @@ import click
 from paxoskv.cli.common.failures import USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import standard_input
 from paxoskv.errors import PaxoskvError
+from paxoskv.storage.scratch import scratch_directory
 
 STANDARD_STREAM = Path("-")
 
@@ -80,7 +80,7 @@ def written_to(path: Path, as_json: bool) -> Iterator[Path]:
         raise UsageFailure(
             "standard output is a terminal: give a file name, or use a pipe such as `| gzip > monday.gz`"
         )
-    with tempfile.TemporaryDirectory(prefix="paxoskv-") as folder:
+    with scratch_directory() as folder:
         draft = Path(folder, "whole")
         yield draft
         with draft.open("rb") as file:
@@ -100,7 +100,7 @@ def read_from(path: Path) -> Iterator[Path]:
     if path != STANDARD_STREAM:
         yield path
         return
-    with tempfile.TemporaryDirectory(prefix="paxoskv-") as folder:
+    with scratch_directory() as folder:
         copy = Path(folder, "standard input")
         try:
             with copy.open("wb") as file:

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from paxoskv.kv.commands import BadBatch
 from paxoskv.kv.founding import digest_of_rules
@@ -30,6 +29,7 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import holder
 from paxoskv.storage.precheck import JOURNAL_NAME
 from paxoskv.storage.scan import Recovered
+from paxoskv.storage.scratch import scratch_directory
 from paxoskv.storage.sectors import copy_readable
 
 
@@ -114,7 +114,7 @@ async def examine(directory: Path, configuration: Callable[[int], NodeConfig | N
     elif rules - {None, digest_of_rules(config.kv_limits)}:
         found.unread = "the node does not use the default limits: pass its configuration with --config"
     else:
-        with TemporaryDirectory(prefix="paxoskv-") as copy:
+        with scratch_directory() as copy:
             await _open(found, checkpoints, config, Path(copy))
     return found
 

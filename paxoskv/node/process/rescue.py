@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from paxoskv.kv.commands import BadBatch
 from paxoskv.kv.founding import digest_of_rules
@@ -35,6 +34,7 @@ from paxoskv.storage.identity import Identity
 from paxoskv.storage.lockfile import holder
 from paxoskv.storage.precheck import JOURNAL_NAME, WAL_NAME
 from paxoskv.storage.salvage import SalvagedJournal
+from paxoskv.storage.scratch import scratch_directory
 
 _ELSEWHERE = "Recover from another survivor, or restore a backup"
 
@@ -71,7 +71,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
     pid = holder(directory)
     if pid is not None:
         raise NothingLeft(f"the node of {directory} is running as process {pid}: stop it")
-    with TemporaryDirectory(prefix="paxoskv-") as name:
+    with scratch_directory() as name:
         copy = Path(name)
         flaws = await asyncio.to_thread(copy_journal, directory, copy)
         unread = next((flaw for flaw in flaws if flaw.startswith(f"{directory / WAL_NAME}:")), None)
