@@ -15,6 +15,7 @@ from paxoskv.backup import rights, schema
 from paxoskv.backup.reader import Backup, check_contents
 from paxoskv.backup.schema import APPLICATION_ID, FORMAT, NEWER_FORMAT, STATEMENTS, BackupDamaged, Facts, is_text, seal
 from paxoskv.kv.gate import FEATURES
+from paxoskv.kv.limits import COUNT_MAX, Caps
 from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import HEAD, LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, NewerSnapshot, Reading, translated
@@ -230,6 +231,7 @@ class Draft:
     def _facts(self, cluster: str, node: int) -> Facts:
         head, row = self._reading.head, self._row.head
         assert row is not None, "pieces came before the head"
+        caps = Caps(*head.get("caps", (COUNT_MAX, COUNT_MAX)))
         return Facts(
             written_by=software(),
             taken_at=datetime.now(UTC).isoformat(timespec="seconds"),
@@ -248,6 +250,9 @@ class Draft:
             digest=head["digest"],
             users=len(self._rights.users),
             shared_leases=" ".join(map(str, self._shared)),
+            leases_max=0 if caps.leases_max == COUNT_MAX else caps.leases_max,
+            sessions_max=0 if caps.sessions_max == COUNT_MAX else caps.sessions_max,
+            quota_bytes=head.get("quota", 0),
         )
 
 

@@ -16,9 +16,10 @@ from typing import Any
 
 from paxoskv.backup.reader import Backup
 from paxoskv.backup.rights import features
+from paxoskv.backup.schema import Facts
 from paxoskv.kv.founding import founding_head
-from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import ETCD, EXPIRING
+from paxoskv.kv.limits import LEASES_DEFAULT, SESSIONS_DEFAULT, Caps, KvLimits
+from paxoskv.kv.operations import ETCD, EXPIRING, LARGE_STORE, SET_QUOTA
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import LEASES, RIGHTS, compose
 from paxoskv.paxos.ballot import Ballot
@@ -61,13 +62,29 @@ async def _pieces(backup: Backup, limits: KvLimits, rights: Rights, cluster: str
     counted = (facts.revision + GAP, facts.leases_granted + GAP, facts.sessions_opened + GAP)
     digests = backup.contents, backup.leases_digest
     head: dict[str, Any] = {"cluster": cluster}
-    head |= founding_head(limits, facts.slot, facts.log_time_ms, counted, *digests, rights)
-    # An older version would never expire these keys, and would lock users out.
+    set_limits: tuple[int, ...] = ()
+    if facts.leases_max or facts.sessions_max or facts.quota_bytes:
+        caps = _caps(facts, limits)
+        head |= {"caps": caps, "quota": facts.quota_bytes}
+        set_limits = (caps.leases_max, caps.sessions_max, facts.quota_bytes)
+    head |= founding_head(limits, facts.slot, facts.log_time_ms, counted, *digests, rights, set_limits)
+    # An older version would never expire these keys, would lock users out, and would ignore the limits.
     used = {EXPIRING: backup.has_expiring, ETCD: backup.has_newer_leases}
+    used |= {LARGE_STORE: bool(set_limits), SET_QUOTA: bool(facts.quota_bytes)}
     head["features"] = sorted(features(rights).union(filter(used.get, used)))
     small = [(LEASES, backup.held_leases()), (RIGHTS, rights.held())]
     for piece in compose(head, small, backup.records()):
         yield piece
+
+
+def _caps(facts: Facts, limits: KvLimits) -> Caps:
+    """Return the limits on counts of the backup, except those that the new cluster's configuration sets."""
+    caps = Caps(limits.leases_max, limits.sessions_max).lifted()
+    if facts.leases_max and limits.leases_max == LEASES_DEFAULT:
+        caps = caps._replace(leases_max=facts.leases_max)
+    if facts.sessions_max and limits.sessions_max == SESSIONS_DEFAULT:
+        caps = caps._replace(sessions_max=facts.sessions_max)
+    return caps
 
 
 class NotEmpty(Exception):

@@ -59,6 +59,9 @@ _MEANINGS = {
     "digest": "digest of the state, as `paxoskv status` shows it at that slot",
     "users": "number of users; the row `rights` has their roles",
     "shared_leases": "numbers of the leases that have no owner",
+    "leases_max": "limit on leases, or 0 for the default",
+    "sessions_max": "limit on sessions, or 0 for the default",
+    "quota_bytes": "quota from `paxoskv limit set`, or 0 for none",
 }
 
 RIGHTS = "rights"
@@ -98,6 +101,9 @@ class Facts:
     digest: str
     users: int = 0
     shared_leases: str = ""
+    leases_max: int = 0
+    sessions_max: int = 0
+    quota_bytes: int = 0
 
     def rows(self) -> list[tuple[str, int | str, str]]:
         """Return the rows of the table."""

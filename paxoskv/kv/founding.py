@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from functools import reduce
 from typing import Any, NamedTuple
 
 from paxoskv.kv import digest
@@ -53,18 +54,28 @@ def founding_of(head: Mapping[str, Any]) -> Founding:
 
 
 def founding_head(
-    limits: KvLimits, slot: int, now_ms: int, counted: tuple[int, int, int], contents: int, leases: int, rights: Rights
-) -> dict[str, int | str]:
+    limits: KvLimits,
+    slot: int,
+    now_ms: int,
+    counted: tuple[int, int, int],
+    contents: int,
+    leases: int,
+    rights: Rights,
+    set_limits: Iterable[int] = (),
+) -> dict[str, Any]:
     """Return the head, for `compose`, of the initial state of a new cluster.
 
     counted: the revision, and the numbers of the newest lease and the newest session.
     contents, leases: the digests of all records and of all leases.
+    set_limits: those that the state has instead of `limits`. They enter the digest, so that a member is refused if an
+    older version has restored it without them.
     """
     rules, (revision, granted, opened) = digest_of_rules(limits), counted
-    state = digest.of_state(rights.mixed_into(rules), contents, revision, leases, granted, opened, now_ms, slot)
-    head: dict[str, int | str] = {"applied_slot": slot, "batch_slot": slot, "has_resumed": True, "now_ms": now_ms}
+    history = reduce(digest.mix, set_limits, rules)
+    state = digest.of_state(rights.mixed_into(history), contents, revision, leases, granted, opened, now_ms, slot)
+    head: dict[str, Any] = {"applied_slot": slot, "batch_slot": slot, "has_resumed": True, "now_ms": now_ms}
     head |= {"revision": revision, "granted": granted, "opened": opened}
-    return head | {"history": rules, "rules": rules, "digest": state}
+    return head | {"history": history, "rules": rules, "digest": state, "founding": Founding(slot, state, True)}
 
 
 def digest_of_rules(limits: KvLimits) -> int:
