@@ -11,6 +11,8 @@ import time
 import uuid
 from collections.abc import Generator, Iterator
 from contextlib import suppress
+from functools import cache
+from hashlib import scrypt
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -117,3 +119,11 @@ def unrepeated(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients repeat no request after a pause of the machine, so that a test on real time can count requests."""
     monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 60.0)
     monkeypatch.setattr("paxoskv.client.transport.session.SILENT_S_MAX", 60.0)
+
+
+@pytest.fixture(scope="module")
+def quick_logins() -> Iterator[None]:
+    """This process hashes each password only once."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("paxoskv.net.passwords.scrypt", cache(scrypt))
+        yield

@@ -7,7 +7,21 @@ from typing import Any
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
 from paxoskv.net import protocol
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.server import recover
+from paxoskv.storage.checkpoints import Checkpoints
+from paxoskv.storage.folder import Folder
+from paxoskv.storage.journal import Journal
 from tests.cluster.wire import PlainClient
+
+
+async def recovered(config: NodeConfig) -> Machine:
+    """The state that a start finds."""
+    journal = await Journal.open(config.directory, config.cluster_id, 1)
+    try:
+        return await recover(config, journal, Checkpoints(Folder(config.directory)), lambda: Machine(config.kv_limits))
+    finally:
+        await journal.close()
 
 
 def contents(machine: Machine) -> dict[str, Any]:

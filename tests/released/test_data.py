@@ -10,23 +10,23 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv.kv.machine import Machine
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.server import recover
 from paxoskv.node.state import checkpointer
-from paxoskv.storage.checkpoints import Checkpoints
-from paxoskv.storage.folder import Folder
-from paxoskv.storage.journal import Journal
 from tests.cluster.wire import plain_client
+from tests.lived_in.filling import trim_journal
+from tests.lived_in.seeing import LIMITS, REPLIES, go_on, see
 from tests.nodes import running
-from tests.released.contents import contents, retry
+from tests.released.contents import contents, recovered, retry
 from tests.released.write import MEMBERS
 from tests.support import LOOPBACK, PortLease
 
 HERE = Path(__file__).parent
 
+PLAIN = ["9b4d3c3", "d7ebf96", "d556886b", "95817bd3"]
+LIVED_IN = ["2d90bef5"]
 
-@pytest.fixture(params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3", "2d90bef5"])
+
+@pytest.fixture(params=PLAIN + LIVED_IN)
 def folder(request: pytest.FixtureRequest) -> Path:
     """What a released commit left behind."""
     return HERE / str(request.param)
@@ -51,21 +51,27 @@ def config(folder: Path, tmp_path: Path, ports: PortLease) -> NodeConfig:
     )
 
 
-async def recovered(config: NodeConfig) -> Machine:
-    """The state that a start finds."""
-    journal = await Journal.open(config.directory, config.cluster_id, 1)
-    try:
-        return await recover(config, journal, Checkpoints(Folder(config.directory)), lambda: Machine(config.kv_limits))
-    finally:
-        await journal.close()
-
-
 async def test_the_state_is_the_same(config: NodeConfig, released: dict[str, Any]) -> None:
     found = contents(await recovered(config))
     del released["replies"]
     assert {name: found[name] for name in released} == released
 
 
+@pytest.mark.parametrize("folder", LIVED_IN, indirect=True)
+@pytest.mark.usefixtures("quick_logins")
+async def test_the_work_of_a_released_program_goes_on(config: NodeConfig, released: dict[str, Any]) -> None:
+    endpoint, replies = config.listen_client, released["replies"]
+    async with running(config):
+        seen = await see(endpoint, replies)
+        assert seen[REPLIES] == replies
+        assert seen[LIMITS] == {"leases_max": 7_011, "sessions_max": 70_110, "quota_bytes": 70_110_000}
+        await trim_journal(endpoint)
+    async with running(config):
+        assert await see(endpoint, replies) == seen
+        await go_on(endpoint)
+
+
+@pytest.mark.parametrize("folder", PLAIN, indirect=True)
 async def test_released_data_keeps_its_replies_through_checkpoints_and_trimming(
     config: NodeConfig, released: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:

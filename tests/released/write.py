@@ -10,18 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import sys
-import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import paxoskv
-from paxoskv import ops
-from paxoskv.cli.app import run
-from paxoskv.kv import commands
-from paxoskv.kv.machine import Machine
 from paxoskv.net import codec, protocol
 from paxoskv.net.peering import Hello, InitialState, Life, RosterSnapshot
 from paxoskv.node.config import NodeConfig
@@ -41,17 +35,13 @@ from paxoskv.node.peers.messages import (
     TransferRequest,
     View,
 )
-from paxoskv.node.server import recover, serve
-from paxoskv.node.state import checkpointer
 from paxoskv.packing import pack
 from paxoskv.paxos import messages
 from paxoskv.paxos.ballot import Ballot, Vote
-from paxoskv.storage.checkpoints import Checkpoints
-from paxoskv.storage.folder import Folder
-from paxoskv.storage.journal import Journal
-from tests.cluster.wire import PlainClient, plain_client
-from tests.released.contents import contents, retry
-from tests.support import LOOPBACK, PortLease, eventually
+from tests.lived_in.filling import live_in
+from tests.lived_in.program import connect
+from tests.released.contents import contents, recovered
+from tests.support import LOOPBACK, PortLease
 
 MEMBERS = {1: "127.0.0.1:7399"}
 """A part of the cluster's identity: whoever opens the directory has to say the same."""
@@ -81,93 +71,6 @@ SAMPLES = (
     messages.Full(HIGH),
 )
 """One of each message of the core."""
-
-
-async def write_everything(kv: paxoskv.Client) -> None:
-    """Every kind of command that a client can send."""
-    for number in range(60):
-        await kv.put(f"numbers/{number:02}", b"%d" % number * (number % 7))
-    for number in range(0, 60, 4):
-        await kv.delete(f"numbers/{number:02}", previous=number % 8 == 0)
-    for name in ("hits", "hits", "misses"):
-        await kv.incr(f"count/{name}", 3)
-        await kv.append("log", f"{name};")
-    await kv.put("config", "1", if_absent=True)
-    await kv.put("config", "2", if_absent=True)
-    await kv.put("config", "3", if_present=True, previous=True)
-    for expected in ("3", "never"):
-        await kv.cas("config", "4", expect=expected)
-    await kv.cas("fresh", b"\x00\xff", absent=True)
-    await kv.put_many({f"many/{number}": "x" for number in range(10)})
-    await kv.delete_range("many/", limit=4, previous=True)
-    held, revoked = await kv.grant(3_600), await kv.grant(7_200)
-    for number in range(5):
-        await kv.put(f"held/{number}", "by a lease", lease=held.lease)
-    await kv.put("held/0", "still", keep_lease=True)
-    await kv.put("gone", "soon", lease=revoked.lease)
-    await kv.keep_alive(held.lease)
-    await kv.revoke(revoked.lease)
-    inner = ops.txn(compare=[ops.present("config")], then=[ops.delete_range("many/")], otherwise=[])
-    for missing in ("absent", "config"):
-        await kv.txn(
-            compare=[ops.absent(missing), ops.value("config", "=", "4"), ops.version("config", ">", 1)],
-            then=[ops.put("txn", "then"), ops.incr("count/txn"), inner, ops.get("log")],
-            otherwise=[ops.append("txn", ", otherwise"), ops.delete("fresh")],
-        )
-    await kv.compact(40)
-
-
-async def write_time_limits(kv: paxoskv.Client, client: PlainClient, name: str, lease: int) -> None:
-    """Keys with a TTL, and a lease as etcd's API grants it: shared, and with a number that the client has chosen."""
-    await kv.put(f"{name}/ttl", "for a day", ttl_s=86_400)
-    await kv.put_many({f"{name}/touched": "", f"{name}/kept": ""}, ttl_s=60)
-    await kv.touch(f"{name}/touched", 7_200)
-    await kv.touch(f"{name}/kept", None)
-    session = (await client.request(protocol.WRITE, commands.open_session()))[-1][-1]
-    for write in (commands.first_revision(), commands.grant(session, 1, 0, 3_600_000, lease, commands.SHARED)):
-        assert (await retry(client, write))[0] == protocol.OK
-    await kv.put(f"{name}/etcd", "by a shared lease", lease=lease)
-
-
-async def let_many_expire(kv: paxoskv.Client) -> None:
-    """Let more keys expire at once than one slot removes."""
-    await kv.put_all({f"e{number}": "" for number in range(1_100)}, ttl_s=1.0)
-    time.sleep(1.5)  # noqa: ASYNC251 - the node, on this loop, must not remove the first ones earlier
-    while await kv.count("e"):
-        await kv.incr("count/looks")
-
-
-GOVERN = (
-    "user add ann",
-    "user add machine --no-password",
-    "role allow readers --prefix config --access read",
-    "user grant ann readers",
-    "role allow-backup readers",
-    "member add 127.0.0.1:7398 --learner",
-    "member remove 2",
-)
-"""Users, a role, and a learner that comes and goes."""
-
-
-def carry_out(endpoints: str) -> None:
-    """Say every line of `GOVERN`."""
-    os.environ["PAXOSKV_NEW_PASSWORD"] = "a long secret"
-    for line in GOVERN:
-        assert run(["--endpoints", endpoints, *line.split()]) == 0, line
-
-
-async def leave_session(client: PlainClient) -> list[list[Any]]:
-    """Open a session that is never closed; return its writes and their replies, which nobody has acknowledged."""
-    status, *opened = await client.request(protocol.WRITE, commands.open_session())
-    assert status == protocol.OK, opened
-    session = opened[-1][-1]
-    writes = [
-        commands.put(session, 1, 0, b"once", b"1"),
-        commands.cas(session, 2, 0, b"once", b"2", commands.EXPECT_VALUE, b"never"),
-        commands.delete(session, 3, 0, b"once"),
-        commands.delete(session, 4, 0, b"once"),
-    ]
-    return [[write.hex(), await retry(client, write)] for write in writes]
 
 
 def words() -> dict[str, str]:
@@ -217,48 +120,10 @@ async def back_up(kv: paxoskv.Client, target: Path) -> None:
     (target / "backup.json").write_text(json.dumps(document) + "\n")
 
 
-async def fill(target: Path, config: NodeConfig) -> list[list[Any]]:
-    """Write through a node that ends and begins again once; return writes with the replies that are kept for them."""
-
-    async def has(name: str, least: int) -> bool:
-        try:
-            return ((await paxoskv.node_status(config.listen_client))[name] or 0) >= least
-        except paxoskv.Unavailable:
-            return False
-
-    replies: list[list[Any]] = []
-    for _ in range(2):
-        stop = asyncio.Event()
-        node = asyncio.create_task(serve(config, stop))
-        await eventually(lambda: has("leader", 1), 20, "a leader")
-        async with plain_client(int(config.listen_client.rpartition(":")[2])) as client:
-            if not replies:
-                replies = await leave_session(client)
-                async with paxoskv.connect(config.listen_client) as kv:
-                    await write_everything(kv)
-                    await write_time_limits(kv, client, "checkpoint", 2**63 + 5)
-                    await asyncio.to_thread(carry_out, config.listen_client)
-                    changed_slot = (await kv.status())["applied_slot"]
-                    while not await has("compacted_slot", changed_slot):  # two checkpoints have all that
-                        await kv.put("padding", b"x" * 1_000)
-                    await kv.put(b"\x00\xff", b"\xff\x00")
-                    await back_up(kv, target)
-            else:
-                assert await retry(client, bytes.fromhex(replies[0][0])) == replies[0][1]
-                checkpointer.GROWTH_BYTES_MIN = 1 << 30  # the rest stays in the journal, and has to be replayed
-                async with paxoskv.connect(config.listen_client) as kv:
-                    await let_many_expire(kv)
-                    await write_time_limits(kv, client, "journal", 4_711)
-        stop.set()
-        await node
-    return replies
-
-
 async def main(target: Path) -> None:
     """Write a directory and a backup of a node, what the node held at the end, and what peers say."""
     data, lease = target / "data", PortLease()
-    checkpointer.GROWTH_BYTES_MIN, checkpointer.CHECK_S = 1_000, 0.01
-    client_port, peer_port = lease.take(2)
+    client_port, peer_port, spare_port = lease.take(3)
     config = NodeConfig(
         node=1,
         directory=data,
@@ -269,12 +134,10 @@ async def main(target: Path) -> None:
         bootstrap=True,
         ballast_bytes=0,
     )
-    replies = await fill(target, config)
+    async with live_in(config, f"{LOOPBACK}:{spare_port}") as replies, connect(config.listen_client) as kv:
+        await back_up(kv, target)
     lease.release()
-    journal = await Journal.open(data, config.cluster_id, 1)
-    machine = await recover(config, journal, Checkpoints(Folder(data)), lambda: Machine(config.kv_limits))
-    await journal.close()
-    document = {**contents(machine), "replies": replies}
+    document = {**contents(await recovered(config)), "replies": replies}
     (target / "data.json").write_text(json.dumps(document) + "\n")
     (target / "node_messages.json").write_text(json.dumps(node_messages(), indent=1) + "\n")
     (target / "words.json").write_text(json.dumps(words(), indent=1) + "\n")
