@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import math
+import re
 from abc import ABC, abstractmethod
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import NamedTuple
 
-from paxoskv.client.recipes.periods import to_period_s
+from paxoskv.client.recipes.periods import now_s, to_period_s
 from paxoskv.errors import BadRequest
 from paxoskv.untrusted import shown
 
 _DAY_S = 24 * 3600
 _EPOCH = datetime(1970, 1, 1)  # on the wall clock of any zone
 _CRON_LENGTH_MAX = 400
+_YEARS_MAX = 50
+"""How far a time is searched for. The 29th of February has each weekday within 40 years."""
 _NICKNAMES = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
@@ -88,7 +92,11 @@ class Days(Schedule):
 
 
 class Cron(Schedule):
-    """Periods that last from one time of a cron expression to the next. The number of each is its start."""
+    """Periods that last from one time of a cron expression to the next. The number of each is its start.
+
+    As in Debian's cron, a time of day comes once when the clocks skip or repeat it. An expression whose minute or hour
+    begins with * follows the clocks. cronsim sees only times without a zone: it can loop for ever in some zones.
+    """
 
     def __init__(self, expression: str, zone: tzinfo) -> None:
         from cronsim import CronSim, CronSimError  # most programs have no schedule
@@ -106,10 +114,11 @@ class Cron(Schedule):
                 raise CronSimError(f"it has more than {_CRON_LENGTH_MAX} characters")
             next(CronSim(self._expression, _EPOCH))
         except (CronSimError, StopIteration) as error:
-            raise BadRequest(
-                f"{shown(expression)} is no cron expression ({str(error).lower() or 'no day matches it'}): give the"
-                " minute, hour, day, month and weekday, such as '30 3 * * *' for 03:30 every day"
-            ) from None
+            why = str(error).lower() or "no day matches it"
+            raise BadRequest(f"{shown(expression)} is no cron expression ({why}): {_advise(words)}") from None
+        minute, hour = self._expression.split()[-5:-3]
+        self._follows_clocks = minute.startswith("*") or hour.startswith("*")
+        self.at(now_s())  # refuses an expression whose times are all skipped
 
     def at(self, time_s: float) -> Span:
         span = self._latest
@@ -121,15 +130,49 @@ class Cron(Schedule):
         return self.at(number)
 
     def _find(self, time_s: float) -> Span:
-        """Step back, and then forward. Only steps forward are exact around a change of the clocks."""
-        earlier = self._times(self._expression, datetime.fromtimestamp(time_s, self.zone), reverse=True)
-        first = next(one for one in earlier if one.timestamp() <= time_s)
-        start_s = first.timestamp()
-        for following in self._times(self._expression, first):
-            if (end_s := following.timestamp()) > time_s:
-                return Span(int(start_s), start_s, end_s)
-            start_s = max(start_s, end_s)
-        raise AssertionError("the calendar repeats, so a time that has matched matches again")
+        """Within an hour that is repeated, search from the reading of both the old clock and the new one."""
+        second = math.floor(time_s)
+        local = datetime.fromtimestamp(second, self.zone)
+        offsets = {local.replace(fold=fold).utcoffset() or timedelta() for fold in (0, 1)}
+        readings = [_EPOCH + timedelta(seconds=second) + offset for offset in offsets]
+        start_s = max(self._search(reading + timedelta(seconds=1), second, backward=True) for reading in readings)
+        end_s = min(self._search(reading, second, backward=False) for reading in readings)
+        return Span(int(start_s), start_s, end_s)
+
+    def _search(self, reading: datetime, time_s: float, *, backward: bool) -> float:
+        """Return the first time after `time_s`, or the last one up to it, from a reading of the clock on."""
+        for match in self._times(self._expression, reading, reverse=backward):
+            if found := [due_s for due_s in self._due_times(match) if (due_s <= time_s) == backward]:
+                return max(found) if backward else min(found)
+            if abs(match.year - reading.year) > _YEARS_MAX:
+                break
+        raise BadRequest(f"summer time in {self.zone} skips all times of {shown(self._expression)}: give another hour")
+
+    def _due_times(self, reading: datetime) -> list[float]:
+        if self._follows_clocks:
+            return _times_of(reading, self.zone)
+        while not (times_s := _times_of(reading, self.zone)):
+            reading = reading.replace(second=0) + timedelta(minutes=1)
+        return [min(times_s)]
+
+
+def _times_of(reading: datetime, zone: tzinfo) -> list[float]:
+    """Return when the clocks of a zone have this reading: never if they skip it, and twice if they repeat it."""
+    times_s = {reading.replace(tzinfo=zone, fold=fold).timestamp() for fold in (0, 1)}
+    return [time_s for time_s in times_s if datetime.fromtimestamp(time_s, zone).replace(tzinfo=None) == reading]
+
+
+def _advise(words: str) -> str:
+    """Return how to write an expression that was refused, which may be in the dialect of another scheduler."""
+    if found := re.fullmatch(r"(?:CRON_)?TZ=(\S+) (.+)", words):
+        return f"write {shown(found[2])}, and give the zone as timezone={shown(found[1])}, or with --timezone"
+    if words.lower().startswith(("@every", "rate(")):
+        return "give the seconds of an interval as period_s, or with --once-per"
+    fields = words.split()
+    if len(fields) in (5, 6) and "?" in (fields[-3], fields[-1]):
+        return f"write * for ?, as in {shown(words.replace('?', '*'))}. Monday is 1 here, and 2 in Quartz"
+    usual = "give the minute, hour, day, month and weekday, such as '30 3 * * *' for 03:30 every day"
+    return usual + ". A sixth field, in front, gives the seconds. There is no field for the year" * (len(fields) > 5)
 
 
 def to_schedule(period_s: float | str | None, cron: str | None, timezone: str | tzinfo | None) -> Schedule:

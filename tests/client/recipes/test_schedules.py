@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from types import SimpleNamespace
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, available_timezones
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -40,6 +40,51 @@ def test_a_time_that_is_skipped_or_repeated_comes_once():
     assert starts("@hourly", "2027-10-31", 3) == ["31 02:00+0200", "31 02:00+0100", "31 03:00+0100"]
 
 
+def read_the_clock(zone, around_s, minutes, hours, follows_clocks):
+    """Yield the times at which a person would start the job who looks at the clock every quarter of an hour."""
+    latest, step = None, timedelta(minutes=15)
+    for time_s in range(around_s - 27 * 3600, around_s + 27 * 3600, 900):
+        now = datetime.fromtimestamp(time_s, zone).replace(tzinfo=None)
+        latest = latest or now
+        passed = [now] if follows_clocks else [now - step * back for back in range((now - latest) // step)]
+        latest = max(latest, now)
+        if any(one.minute in minutes and one.hour in hours for one in passed):
+            yield time_s
+
+
+@pytest.mark.parametrize(
+    "zones",
+    [
+        [*CHANGES, "Pacific/Chatham", "Antarctica/Troll", "Europe/Dublin"],
+        pytest.param(sorted(available_timezones()), marks=pytest.mark.long),
+    ],
+    ids=["odd", "all"],
+)
+@pytest.mark.parametrize(
+    ("cron", "minutes", "hours"),
+    [
+        ("0 30 2 * * *", [30], [2]),
+        ("0,45 0-3,23 * * *", [0, 45], [0, 1, 2, 3, 23]),
+        ("*/30 2 * * *", [0, 30], [2]),
+        ("0 15 */3 * * *", [15], range(0, 24, 3)),
+    ],
+)
+def test_the_periods_are_those_on_the_clock_of_the_zone(zones, cron, minutes, hours):
+    days_s = range(int(midnight_s("2027-01-01")), int(midnight_s("2028-01-01")), 86400)
+    for zone in map(ZoneInfo, zones):
+        schedule = to_schedule(None, cron, zone)
+        offsets = {day_s: datetime.fromtimestamp(day_s, zone).utcoffset() for day_s in days_s}
+        changes_s = [after for before, after in pairwise(days_s) if offsets[before] != offsets[after]]
+        for day_s in changes_s or days_s[:1]:
+            hours_s = range(day_s - 86400, day_s + 1, 3600)
+            change_s = next(one for one in hours_s if datetime.fromtimestamp(one, zone).utcoffset() == offsets[day_s])
+            near_s = range(change_s - 9000, change_s + 9000, 850) if changes_s else ()
+            for start_s, end_s in pairwise(read_the_clock(zone, change_s, minutes, hours, "*/" in cron)):
+                times_s = (start_s, end_s - 0.5, *(one for one in near_s if start_s <= one < end_s))
+                found = set(map(schedule._find, times_s))
+                assert found == {(start_s, start_s, end_s)}, zone
+
+
 @pytest.mark.parametrize("zone", CHANGES)
 @pytest.mark.parametrize("when", [86400, "@daily", "30 2 * * *", "0,15 0-3 * * *", "*/45 * * * *", "0 30 2 * * *"])
 def test_all_hosts_agree_on_the_periods_whenever_they_look(zone, when):
@@ -66,6 +111,11 @@ def test_all_hosts_agree_on_the_periods_whenever_they_look(zone, when):
         ((None, "0 0 30 2 *", None), BadRequest, "bad day-of-month"),
         ((None, "0 0 */31 2 1#5", None), BadRequest, "no day matches"),
         ((None, "0," * 200 + "0 * * * *", None), BadRequest, "more than 400 characters"),
+        ((None, "0 30 2 ? * MON", None), BadRequest, r"as in '0 30 2 \* \* MON'"),
+        ((None, "0 12 * * ? *", None), BadRequest, "no field for the year"),
+        ((None, "CRON_TZ=Asia/Tokyo @daily", None), BadRequest, "write '@daily', and .* timezone='Asia/Tokyo'"),
+        ((None, "@every 5m", None), BadRequest, "period_s"),
+        ((None, "* 2 * 3 0L", "Europe/Berlin"), BadRequest, "skips all times"),
         ((181 * 86400, None, None), BadRequest, "180 days"),
         ((None, "@daily", "Berlin"), BadRequest, "no time zone 'Berlin'"),
         ((None, "@daily", "Europe"), BadRequest, "no time zone"),
