@@ -16,14 +16,18 @@ from paxoskv.storage.journal import Journal
 PART_SCALE_MAX = 8
 """A part may have this many times its usual size."""
 
+QUICK_S = 0.1
+"""Parts double while a peer asks again within this time, because many small parts cost more than a few large ones."""
+
 KEPT_S = 60.0
 """The time after its last part in which a peer can load the checkpoint and fetch the slots that follow it."""
 
 
 class _Copy(NamedTuple):
-    """The last part that a peer was sent. The sizes are values of `Journal.value_bytes`."""
+    """The last part that a peer was sent. The last two fields are values of `Journal.value_bytes`."""
 
     slot: Slot
+    size_bytes: int
     next_offset: int
     sent_s: float
     at_first_part_bytes: int
@@ -39,7 +43,7 @@ class Receivers:
         self._copies: dict[NodeId, _Copy] = {}
 
     def part_bytes(self, peer: NodeId, offset: int, usual_bytes: int) -> int:
-        """Return a size for the next part that makes the copy twice as fast as the writes.
+        """Return a size for the next part that makes the copy twice as fast as the writes, and suits a quick link.
 
         A repeated request gets the usual size, because the link may be too slow for more.
         """
@@ -47,14 +51,17 @@ class Receivers:
         if copy is None or offset != copy.next_offset:
             return usual_bytes
         written_bytes = self._journal.value_bytes - copy.at_last_part_bytes
-        return min(max(usual_bytes, 2 * written_bytes), PART_SCALE_MAX * usual_bytes)
+        quick_bytes = copy.size_bytes if self._clock() - copy.sent_s < QUICK_S else 0
+        return min(max(usual_bytes, 2 * written_bytes, 2 * quick_bytes), PART_SCALE_MAX * usual_bytes)
 
     def on_sent(self, peer: NodeId, part: StatePart) -> None:
         """Record a part that was sent to a peer."""
         if part.data:
             copy, now_bytes = self._copies.get(peer), self._journal.value_bytes
             first_bytes = copy.at_first_part_bytes if copy and copy.slot == part.slot else now_bytes
-            self._copies[peer] = _Copy(part.slot, part.offset + len(part.data), self._clock(), first_bytes, now_bytes)
+            self._copies[peer] = _Copy(
+                part.slot, len(part.data), part.offset + len(part.data), self._clock(), first_bytes, now_bytes
+            )
 
     def trimmable(self, slot: Slot, growth_bytes_max: int) -> Slot:
         """Return `slot`, or an earlier one after which a peer needs the journal.
