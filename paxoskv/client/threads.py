@@ -14,6 +14,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import copy_context
+from functools import partial
 from typing import Any, TypeVar
 
 from paxoskv.client.caller import BLOCKED
@@ -39,24 +40,30 @@ class Outcome(Future[T]):
             self._condition = threading.Condition(RealLock())
 
 
-def wait_for(outcome: Future[Any], notice_s: float, *, may_switch: bool = True) -> None:
-    """Wait until a future is done. Other greenlets run meanwhile, if it may switch to them.
+def new_wakeup(*, may_switch: bool = True) -> tuple[Callable[[], object], Callable[..., bool]]:
+    """Return a function that any thread may call once, and one with which this thread waits for that until `timeout`.
 
-    notice_s: how often to wake up, because a signal just before a wait does not interrupt it.
-    The wait itself raises nothing. Any exception therefore comes from a signal handler, including a TimeoutError from a
-    program that limits a call with `signal.alarm`, or from gevent's `kill` and `Timeout`.
+    Other greenlets run during the wait, if it may switch to them. The wait itself raises nothing. Any exception
+    therefore comes from a signal handler, including a TimeoutError from a program that limits a call with
+    `signal.alarm`, or from gevent's `kill` and `Timeout`.
     """
     gevent = patched_gevent()
     if gevent is not None and may_switch and gevent.getcurrent() is not (hub := gevent.get_hub()):
         done = gevent.event.Event()
-        outcome.add_done_callback(lambda _: hub.loop.run_callback_threadsafe(done.set))
-        while not done.wait(notice_s):
-            pass
-        return
+        return partial(hub.loop.run_callback_threadsafe, done.set), done.wait
     running = _thread.allocate_lock() if gevent is None else gevent.monkey.get_original("_thread", "allocate_lock")()
     running.acquire()
-    outcome.add_done_callback(lambda _: running.release())
-    while not running.acquire(timeout=notice_s):
+    return running.release, running.acquire
+
+
+def wait_for(outcome: Future[Any], notice_s: float, *, may_switch: bool = True) -> None:
+    """Wait until a future is done, as `new_wakeup` describes.
+
+    notice_s: how often to wake up, because a signal just before a wait does not interrupt it.
+    """
+    wake, wait = new_wakeup(may_switch=may_switch)
+    outcome.add_done_callback(lambda _: wake())
+    while not wait(timeout=notice_s):
         pass
 
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import CancelledError, Future
 from contextlib import AbstractAsyncContextManager, suppress
-from contextvars import copy_context
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from typing import Any, Generic, TypeVar
 
 from paxoskv.client.caller import BLOCKED, acting_holder
-from paxoskv.client.threads import Outcome, RealLock, start_thread, wait_for
+from paxoskv.client.threads import Outcome, RealLock, new_wakeup, patched_gevent, start_thread, wait_for
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
 
 LINGER_S = 2.0
@@ -24,6 +24,39 @@ NOTICE_S = 0.5
 """Maximum delay in noticing a signal that arrived just before a wait."""
 
 T = TypeVar("T")
+NewLoop = Callable[[], asyncio.AbstractEventLoop]
+
+
+class Call(Generic[T]):
+    """Work for the loop. on_end: called there with its finished task, unless it was abandoned before its start."""
+
+    __slots__ = ("is_abandoned", "on_end", "task", "work")
+
+    def __init__(self, work: Coroutine[Any, Any, T], on_end: Callable[[asyncio.Task[T]], object]) -> None:
+        self.work = work
+        self.on_end = on_end
+        self.is_abandoned = False
+        self.task: asyncio.Task[T] | None = None
+
+    def start(self, loop: asyncio.AbstractEventLoop, caller: threading.Thread) -> None:
+        """Create the task, on the loop and in a copy of the caller's context."""
+        if self.is_abandoned:
+            self.work.close()
+            return
+        BLOCKED.set(caller)
+        self.task = loop.create_task(self.work)
+        self.task.add_done_callback(self.on_end)
+
+    def abandon(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Cancel the work from any thread."""
+        self.is_abandoned = True
+        with suppress(RuntimeError):  # The loop has ended, and the work with it.
+            loop.call_soon_threadsafe(self._cancel)
+
+    def _cancel(self) -> None:
+        if self.task is not None:
+            self.task.cancel()
+            self.task.add_done_callback(_error_of)  # asyncio logs an error that nobody has asked for.
 
 
 class LoopThread:
@@ -33,7 +66,7 @@ class LoopThread:
     A forked child inherits the object without the thread. There, every call fails and `stop` does nothing.
     """
 
-    def __init__(self, what: str) -> None:
+    def __init__(self, what: str, new_loop: NewLoop = asyncio.new_event_loop) -> None:
         self._what = what
         self._pid = os.getpid()
         self._stopped = asyncio.Event()
@@ -42,7 +75,7 @@ class LoopThread:
         self._ended: Future[None] = Outcome()
         self._thread_id = 0
         created: Outcome[asyncio.AbstractEventLoop] = Outcome()
-        self._join = start_thread(partial(self._run, created), f"paxoskv {what}")
+        self._join = start_thread(partial(self._run, new_loop, created), f"paxoskv {what}")
         try:
             wait_for(created, NOTICE_S, may_switch=False)  # the caller may hold a `RealLock`
         except BaseException:
@@ -75,21 +108,24 @@ class LoopThread:
         if threading.get_ident() == self._thread_id:
             work.close()
             raise RuntimeError("this call would wait for its own thread: make it from another one")
-        outcome: Future[T] = Outcome()  # created first, so that an interrupt has something to cancel
+        wake, wait = new_wakeup()
+        call = Call(work, lambda _: wake())
         try:
-            self._begin(work, outcome)
-            wait_for(outcome, NOTICE_S)
-            return outcome.result()
+            self._begin(call)
+            while not wait(timeout=NOTICE_S):
+                pass
         except BaseException as error:
-            if isinstance(error, CancelledError) and outcome.done():
-                raise OutcomeUnknown(
-                    "everything was closed during the call: the request may have been applied"
-                ) from None
-            if outcome.cancel():
+            if not call.is_abandoned and not (call.task is not None and call.task.done()):
+                call.abandon(self._loop)
                 error.add_note("interrupted while waiting: a write may have been applied, once, or not at all")
             raise
+        assert call.task is not None, "only a task ends the wait"
+        try:
+            return call.task.result()
+        except asyncio.CancelledError:
+            raise OutcomeUnknown("everything was closed during the call: the request may have been applied") from None
         finally:
-            del outcome  # it holds the error, whose traceback holds this frame
+            del call  # It holds the error, whose traceback holds this frame.
 
     def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Begin `work` on the loop; cancelling the future cancels it.
@@ -97,7 +133,9 @@ class LoopThread:
         Raises: RuntimeError after `stop`, and in a forked child.
         """
         outcome: Future[T] = Outcome()
-        self._begin(work, outcome)
+        call = Call(work, partial(_report, outcome))
+        self._begin(call)
+        outcome.add_done_callback(lambda ended: call.abandon(self._loop) if ended.cancelled() else None)
         return outcome
 
     def stop(self) -> None:
@@ -114,37 +152,23 @@ class LoopThread:
                 self._loop.call_soon_threadsafe(self._stopped.set)
         return self._ended
 
-    def _begin(self, work: Coroutine[Any, Any, T], outcome: Future[T]) -> None:
-        """Hand `work` to the loop. Raises: RuntimeError if it was not started. That is then also the outcome."""
+    def _begin(self, call: Call[T]) -> None:
+        """Hand a call to the loop. Raises: RuntimeError if it was not started."""
         try:
-            self.refuse_fork()  # before the lock, which a thread of the parent may have held
+            self.refuse_fork()  # This comes before the lock, which a thread of the parent may have held.
             with self._submitting:
-                self.check()
-                context = copy_context()
-                context.run(BLOCKED.set, threading.current_thread())
-                self._loop.call_soon_threadsafe(self._start, work, outcome, context=context)
-        except RuntimeError as refusal:
-            work.close()
-            outcome.set_exception(refusal)
+                if self._is_stopped:
+                    self.check()
+                self._loop.call_soon_threadsafe(call.start, self._loop, threading.current_thread())
+        except RuntimeError:
+            call.is_abandoned = True
+            call.work.close()
             raise
 
-    def _start(self, work: Coroutine[Any, Any, T], outcome: Future[T]) -> None:
-        """Create a task for `work` on the loop, unless its caller has stopped waiting."""
-        if outcome.cancelled():
-            work.close()
-            return
-        task = self._loop.create_task(work)
-        task.add_done_callback(partial(_report, outcome))
-        outcome.add_done_callback(partial(self._on_outcome, task))
-
-    def _on_outcome(self, task: asyncio.Task[Any], outcome: Future[Any]) -> None:
-        if outcome.cancelled():
-            self._loop.call_soon_threadsafe(task.cancel)
-
-    def _run(self, created: Future[asyncio.AbstractEventLoop]) -> None:
+    def _run(self, new_loop: NewLoop, created: Future[asyncio.AbstractEventLoop]) -> None:
         """Create the loop and run it. With gevent, its sockets belong to the thread that creates them."""
         try:
-            loop = asyncio.new_event_loop()
+            loop = new_loop()
         except Exception as error:  # noqa: BLE001 - the constructor raises it
             created.set_exception(error)
             return
@@ -164,9 +188,13 @@ class LoopThread:
             await asyncio.wait(others, timeout=LINGER_S)
 
 
+def _error_of(task: asyncio.Task[Any]) -> BaseException | None:
+    return CancelledError() if task.cancelled() else task.exception()
+
+
 def _report(outcome: Future[T], task: asyncio.Task[T]) -> None:
     """Pass a task's outcome to the waiting thread, unless that thread was interrupted."""
-    error = CancelledError() if task.cancelled() else task.exception()
+    error = _error_of(task)
     if not outcome.set_running_or_notify_cancel():
         return
     if error is None:
@@ -188,6 +216,30 @@ class Link:
         return not self.is_closed and self.thread.is_inherited
 
 
+def _fastest_loop() -> NewLoop:
+    """Return uvloop's loop where it works, and otherwise asyncio's own."""
+    if patched_gevent() is not None:  # Patched sockets need the patched selector.
+        return asyncio.new_event_loop
+    try:
+        for standard_stream in (0, 1, 2):  # libuv aborts the process if it gets one of these numbers.
+            os.fstat(standard_stream)
+        return _uvloop()
+    except (OSError, ImportError):
+        return asyncio.new_event_loop
+
+
+@cache
+def _uvloop() -> NewLoop:
+    import uvloop
+
+    class Loop(uvloop.Loop):
+        """uvloop's own clock stands still while another thread holds the GIL, which would shorten the next timeout."""
+
+        time = staticmethod(time.monotonic)
+
+    return Loop
+
+
 class SharedLoop:
     """The loop that all blocking clients of this process share. It runs while any of them uses it."""
 
@@ -202,9 +254,10 @@ class SharedLoop:
         """Return the loop, for use until `release`."""
         if (thread := self._thread) is not None and thread.is_inherited:  # uWSGI forks without Python's hooks.
             self._on_forked()
+        new_loop = _fastest_loop()
         with self._lock:
             if self._thread is None:
-                self._thread = LoopThread("client")
+                self._thread = LoopThread("client", new_loop)
             self._users += 1
             return self._thread
 

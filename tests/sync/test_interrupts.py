@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import threading
 from collections.abc import Callable
-from concurrent.futures import CancelledError, Future, wait
+from concurrent.futures import CancelledError
 from typing import Any
 
 import pytest
@@ -156,16 +156,19 @@ def test_a_signals_handler_may_use_the_client_in_the_middle_of_a_call(node: Fake
 @pytest.fixture
 def too_late(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     """Let an interrupt come when the next call has its result, and before its thread has seen that."""
-    hand_over = thread_module.wait_for
+    new_wakeup = thread_module.new_wakeup
 
-    def interrupt(outcome: Future[Any], notice_s: float, may_switch: bool = True) -> Any:
-        if not may_switch:  # a loop starts
-            return hand_over(outcome, notice_s)
-        monkeypatch.setattr(thread_module, "wait_for", hand_over)
-        wait([outcome])
-        raise KeyboardInterrupt
+    def interrupted() -> Any:
+        monkeypatch.setattr(thread_module, "new_wakeup", new_wakeup)
+        wake, wait = new_wakeup()
 
-    return lambda: monkeypatch.setattr(thread_module, "wait_for", interrupt)
+        def interrupt(timeout: float) -> None:
+            wait()
+            raise KeyboardInterrupt
+
+        return wake, interrupt
+
+    return lambda: monkeypatch.setattr(thread_module, "new_wakeup", interrupted)
 
 
 GAINS: dict[str, Callable[[sync.Client], Callable[[], object]]] = {

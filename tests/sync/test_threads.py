@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -119,3 +121,23 @@ def test_a_call_from_the_loops_own_thread_is_refused_instead_of_waiting_for_itse
     with pytest.raises(RuntimeError, match="its own thread"):
         loop_thread.call(call_again())
     loop_thread.stop()
+
+
+def test_clients_run_on_uvloop_with_a_clock_that_moves_within_a_turn(kv: sync.Client) -> None:
+    uvloop = pytest.importorskip("uvloop")
+
+    async def measure_stall_s() -> float:
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, uvloop.Loop)
+        before_s = loop.time()
+        threading.Event().wait(0.01)
+        return loop.time() - before_s
+
+    assert kv._running().call(measure_stall_s()) > 0
+
+
+@pytest.mark.parametrize("start", ["os.close(0)", "sys.modules['uvloop'] = None"])
+def test_a_program_works_without_standard_input_or_uvloop(node: FakeNode, start: str) -> None:
+    program = f"import os, sys, paxoskv; {start}; kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60); kv.incr('n')"
+    subprocess.run([sys.executable, "-c", program, node.endpoint], timeout=120, check=True)
+    assert node.store.machine.keys == 1
