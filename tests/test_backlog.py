@@ -20,7 +20,7 @@ class Transport:
         return self.buffered_bytes
 
     def get_extra_info(self, name):
-        return "127.0.0.1", 1
+        return {"peername": ("127.0.0.1", 1)}.get(name)
 
     def is_closing(self):
         return self.is_aborted

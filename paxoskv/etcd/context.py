@@ -38,6 +38,9 @@ class Peer(Protocol):
     peername: str
     certificate: dict[str, Any] | None
 
+    @property
+    def transport(self) -> asyncio.Transport | None: ...
+
 
 class Call(Protocol):
     """A call over gRPC or through the JSON gateway: see `paxoskv.grpc.server.ServerCall`."""

@@ -10,7 +10,7 @@ from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
-from paxoskv.backlog import Backlog, Reservation
+from paxoskv.backlog import RELAYED_BYTES, Backlog, Reservation
 from paxoskv.etcd import responses
 from paxoskv.etcd.messages import WatchResponse
 from paxoskv.grpc.protobuf import MASK_64, Deferred
@@ -139,8 +139,7 @@ class Encoding:
     def finish(self) -> None:
         """All events have been added. What was reserved beyond them is free again."""
         self._end_block()
-        self._reservation.release()
-        self._reservation.take(self.size_bytes)
+        self._reservation.resize(self.size_bytes)
 
     def use(self) -> None:
         """Keep the memory reserved until `release`."""
@@ -171,11 +170,13 @@ class Encodings:
     etcd's clients get a revision in one response, whose size has to be known first. So a revision of many pages is
     collected, once for all watches with the same selection, also if they reach it at different times.
     turns: for sending a large response. Each connection then holds a slice or two of its own.
+    huge_turns: the same for responses above `ORDINARY_BYTES`, whose slow readers keep a turn for minutes.
     """
 
     def __init__(self, backlog: Backlog) -> None:
         self.backlog = backlog
         self.turns = asyncio.Semaphore(max(1, backlog.bytes_max // (4 * SLICE_BYTES)))
+        self.huge_turns = asyncio.Semaphore(max(1, backlog.bytes_max // RELAYED_BYTES))
         self.encoders = {form: partial(self._of_page, form) for form in (PROTOBUF, JSON)}  # for `Events.encoded`
         self._revisions: dict[tuple[int, Selection], Encoding] = {}
 

@@ -6,12 +6,14 @@ import asyncio
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
 
 from paxoskv import backlog
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.encodings import JSON, PROTOBUF, Block, Encoding
 from paxoskv.etcd.messages import WatchResponse
 from paxoskv.grpc.protobuf import Deferred, Part, Parts, encode
+from paxoskv.sockets import unacknowledged_bytes
 
 log = logging.getLogger(__name__)
 
@@ -101,9 +103,11 @@ class Outbox:
             call.hold(self._on_room)
 
     async def _send_large(self, response: SharedParts) -> None:
-        async with self._encodings.turns:
-            await self._call.send_parts(response)
-            await self._context.writable()  # over HTTP/1 it has only been queued
+        is_huge = self._used_bytes > backlog.ORDINARY_BYTES  # its fragments may be small
+        async with self._encodings.huge_turns if is_huge else self._encodings.turns:
+            with self._encodings.backlog.relaying(self._call.peer.transport) if is_huge else nullcontext():
+                await self._call.send_parts(response)
+                await self._context.writable()  # over HTTP/1 it has only been queued
         self.queue.popleft()
         for encoding in response.encodings:
             self.release(encoding)
@@ -118,6 +122,10 @@ class Outbox:
             self._on_empty()
 
     # Shared memory counts for no connection, so the budget cannot tell which client keeps it in use.
+
+    @property
+    def _used_bytes(self) -> int:
+        return sum(one.size_bytes for one in self._used)
 
     def use(self, encoding: Encoding) -> Encoding:
         """Keep an encoding until `release` or `close`."""
@@ -134,17 +142,25 @@ class Outbox:
         if not self._used[encoding]:
             del self._used[encoding]
 
-    def _check(self, before: tuple[int, int] | None, idle_checks: int) -> None:
+    def _socket_bytes(self) -> int:
+        """Return what the socket holds, if it is full. Otherwise its traffic belongs to other calls."""
+        transport = self._call.peer.transport
+        if transport is None or transport.is_closing() or not transport.get_write_buffer_size():
+            return 0
+        return unacknowledged_bytes(transport)
+
+    def _check(self, before: tuple[int, int, int] | None, idle_checks: int) -> None:
         """Disconnect a client that has stopped reading, if others wait for its memory or its turn (H5)."""
         self._timer = None
         if not self._used:
             return
         first = self.queue[0] if self.queue else None
-        progress = id(first), first.taken if isinstance(first, SharedParts) else 0
+        progress = id(first), first.taken if isinstance(first, SharedParts) else 0, self._socket_bytes()
         idle_checks = idle_checks + 1 if progress == before and first and not self._call.is_writable else 0
-        is_wanted = self._encodings.backlog.is_awaited or self._encodings.turns.locked()
+        shared = self._encodings
+        is_wanted = shared.backlog.is_awaited or shared.turns.locked() or shared.huge_turns.locked()
         if is_wanted and idle_checks >= backlog.STALLED_CHECKS:
-            fields = {"remote": self._call.peer.peername, "unread_bytes": sum(one.size_bytes for one in self._used)}
+            fields = {"remote": self._call.peer.peername, "unread_bytes": self._used_bytes}
             log.warning("client disconnected: too many answers wait to be read", extra=fields)
             self._call.disconnect()
         else:

@@ -146,6 +146,11 @@ def keep_alive(leases: Iterable[int]) -> bytes:
     return pack((KEEP_ALIVE, 0, 0, 0, list(leases)))
 
 
+def is_renewal(command: object) -> bool:
+    """Whether a client's command, which may be invalid, renews leases. Its operation follows the array's first byte."""
+    return isinstance(command, bytes) and len(command) > 1 and command[1] == KEEP_ALIVE
+
+
 def revoke(session: int, seq: int, acked: int, lease: int) -> bytes:
     """End a lease, and delete the keys that it holds."""
     return pack((REVOKE, session, seq, acked, lease))

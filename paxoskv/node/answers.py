@@ -9,12 +9,14 @@ from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
+from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.rights import ADMIN, READ, Need, Rights
 from paxoskv.net import protocol
 from paxoskv.untrusted import shown
 
 RETRY_AFTER_MS = 20
+RENEWAL_BYTES = 1 << 20
 
 T = TypeVar("T")
 
@@ -67,6 +69,11 @@ class Refusal(Exception):
         if isinstance(error, Compacted):
             return Refusal(protocol.COMPACTED, str(error), 0, error.compacted_revision)
         return Refusal(protocol.FUTURE_REVISION, str(error), detail=error.current)
+
+
+def may_exceed(op: int, excess_bytes: int) -> bool:
+    """Whether a command may exceed the node's limit on bytes in flight. Other writes must not cost a lock."""
+    return op == KEEP_ALIVE and excess_bytes <= RENEWAL_BYTES
 
 
 def _keys(start: bytes, end: bytes) -> str:

@@ -164,6 +164,21 @@ METRICS = (
     Metric("server_quota_backend_bytes", GAUGE, "The cluster's quota.", _of_status("quota_bytes")),
     Metric("server_quota_used_bytes", GAUGE, "How much of the quota is used.", _of_status("quota_used_bytes")),
     Metric(
+        "server_answer_budget_bytes",
+        GAUGE,
+        "The memory budget for large answers and events.",
+        lambda source: source.service.backlog.bytes_max,
+    ),
+    Metric(
+        "server_answer_bytes",
+        GAUGE,
+        "Memory that unsent answers and events take.",
+        lambda source: source.service.backlog.used_bytes,
+    ),
+    Metric(
+        "server_answers_waiting", GAUGE, "Answers that wait for memory.", lambda source: source.service.backlog.waiting
+    ),
+    Metric(
         "server_state_bytes",
         GAUGE,
         "Estimated memory of keys, leases, users, sessions and history.",

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
-from paxoskv.backlog import Backlog, budget_bytes
+from paxoskv import backlog
 from paxoskv.kv.replies import Reply
 from paxoskv.node.access.audit import Audit, RightsAudit
 from paxoskv.node.config import NodeConfig
@@ -56,7 +56,7 @@ class Service:
         self.freshness = Freshness(engine, mesh)
         self._trail = RightsAudit(engine.machine, self.freshness.age_ms)
         self.transfers = Transfers(engine, mesh, clock)
-        self.backlog = Backlog(budget_bytes(config.kv_limits.quota_bytes))
+        self.backlog = backlog.of_node(config.kv_limits.quota_bytes)
         self.watches = Watches(config, engine.machine, self.freshness, scheduler, self.backlog, self.audit.denied_watch)
         self.reads = Reads(engine, self.gate, self.waits, scheduler.scans)
         self.timekeeper = Timekeeper(engine, self.freshness)

@@ -49,7 +49,7 @@ class HttpCall:
 
     def __init__(self, request: web.Request, path: str, server: Server, is_json: bool, token: str = "") -> None:
         self.is_json = is_json
-        self._backlog, self._budget, self._transport = server.backlog, server.budget, request.transport
+        self._backlog, self._budget, self.transport = server.backlog, server.budget, request.transport
         headers, metadata = request.headers, {b":path": path.encode()}
         for header in filter(headers.__contains__, _METADATA):  # a loop over all names would slow down every call
             metadata[_METADATA[header]] = headers[header].encode(errors="replace")
@@ -114,12 +114,12 @@ class HttpCall:
             await self._budget.reserve(len(part) * SENT_BYTE_S)
 
     def _count(self) -> None:
-        if self._transport is not None:
+        if self.transport is not None:
             self._counted_bytes = self._queued_bytes
             for parts in self._sending:  # alone, any response can be sent
                 part_bytes = SLICE_BYTES if isinstance(parts, SharedParts) else _PART_BYTES
                 self._counted_bytes += min(parts.held_bytes + part_bytes, self._backlog.bytes_max)
-            self._backlog.count(self._transport, self._counted_bytes)
+            self._backlog.count(self.transport, self._counted_bytes)
 
     def cancel(self) -> None:
         """The request is over."""
@@ -166,8 +166,8 @@ class HttpCall:
         self.end()
 
     def disconnect(self) -> None:
-        if self._transport is not None:
-            self._transport.abort()
+        if self.transport is not None:
+            self.transport.abort()
 
     def end(self) -> None:
         self.is_open = False

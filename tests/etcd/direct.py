@@ -13,6 +13,7 @@ class Call:
     """A `paxoskv.etcd.context.Call`. outcome: None while it is open, then "OK", or code and text of its error."""
 
     is_json, peername, on_cancel = False, "127.0.0.1:9", None
+    transport = None
 
     def __init__(self, method, metadata, certificate):
         self.method, self.metadata, self.certificate, self.peer = method, metadata, certificate, self

@@ -48,6 +48,7 @@ class LiveNode:
         self.lab.elect()
         self.api, self.machine, self.backlog = self.service.api, self.lab.engine.machine, self.service.backlog
         self.backlog.bytes_max = BUDGET_BYTES
+        self.backlog.spare_bytes = 0  # so that a test can make ordinary answers wait
         self.leadership = self.api.leadership = SimpleNamespace(node=1, leader=1, ballot=self.lab.engine.ballot)
         self.report = {"node": 1, "error": None, "predecessor": None}
         self.service.status.report = self.report.copy

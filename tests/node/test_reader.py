@@ -29,6 +29,7 @@ class Node:
         self._send(OPEN)
         self.api, self.backlog = self._service.api, self._service.backlog
         self.backlog.bytes_max, self.holds = BUDGET_BYTES, self.api.state.store.history.holds
+        self.backlog.spare_bytes = 0  # so that a test can make ordinary answers wait
 
     def _send(self, command):
         do(self._service.requests.parse((protocol.WRITE, 1, command), Answers()))

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import tracemalloc
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
@@ -207,7 +208,30 @@ async def test_a_range_is_answered_only_when_many_expired_keys_have_been_removed
 # Memory
 
 
+async def test_ordinary_reads_pass_a_huge_answer_and_another_that_waits_for_it(port, budget):
+    revision = (await port.kv.put("large", LARGE)).revision
+    with await budget.reserve(3 * BUDGET_BYTES):
+        budget.hold(BUDGET_BYTES, lambda: None)
+        assert [await port.get(b"large", at) for at in (0, revision)] == [LARGE] * 2
+        assert await port.range(b"l") == {b"large": LARGE}
+        async with port.http.get("/metrics") as response:
+            found = dict(re.findall(r"^paxoskv_server_(answer\w+) (.+)", await response.text(), re.MULTILINE))
+        assert float(found["answer_bytes"]) >= 3 * BUDGET_BYTES
+        assert (float(found["answer_budget_bytes"]), float(found["answers_waiting"])) == (BUDGET_BYTES, 1)
+
+
+async def test_a_wait_for_memory_ends_when_its_caller_has_given_up(port, budget):
+    budget.spare_bytes = 0
+    await port.kv.put("large", LARGE)
+    with await budget.reserve(BUDGET_BYTES):
+        read = asyncio.ensure_future(port.get(b"large"))
+        await eventually(lambda: budget.is_awaited, 20)
+        read.cancel()
+        await eventually(lambda: not budget.is_awaited, 20)
+
+
 async def test_a_large_value_waits_for_memory_and_a_small_one_does_not(port, budget):
+    budget.spare_bytes = 0
     revision = (await port.kv.put_many({"large": LARGE, "small": "1"})).revision
     await port.kv.put("other", "")
     for at in (0, revision):
@@ -220,6 +244,7 @@ async def test_a_large_value_waits_for_memory_and_a_small_one_does_not(port, bud
 
 @of_ranges
 async def test_a_range_that_has_waited_for_memory_shows_one_revision(port, budget):
+    budget.spare_bytes = 0
     await port.kv.put_many({"k1": LARGE, "k2": "old"})
     with await budget.reserve(BUDGET_BYTES):
         read = asyncio.ensure_future(port.range(b"k"))

@@ -11,6 +11,7 @@ from typing import Any
 from paxoskv.grpc.http2 import PREFACE
 from paxoskv.grpc.server import Server, ServerConnection
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.kv.commands import is_renewal
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, NOT_HTTP, frame
@@ -33,6 +34,9 @@ WRITE_BYTES_MAX = 16 << 20
 
 PAUSE_BYTES = 1 << 20
 """While more bytes of answers wait for a client, its reads are held back and its connection is not read (H5)."""
+
+RENEWALS_MAX = 1024
+"""A connection that has reached its limit on requests may still have this many renewals in flight."""
 
 ENDPOINTS_SENT_MAX = 12
 """This many endpoints of any length fit into the first frame that a client accepts."""
@@ -249,11 +253,17 @@ class ClientStream(FrameStream):
         kind = fields[0]
         if kind != protocol.WRITE:  # writes are the common case, so only other kinds are recorded
             self._kinds[fields[1]] = kind if type(kind) is int and kind in protocol.KINDS else 0
-        if self._in_flight > self._clients.requests_max and kind != protocol.CANCEL:  # a cancel only frees resources
+        if self._in_flight > self._clients.requests_max and not self._may_exceed(fields):
             reason = f"more than {self._clients.requests_max} requests on one connection"
             Waiter(self, fields[1]).fail(protocol.OVERLOADED, reason)
             return None
         return self._clients.requests.parse(fields, self)
+
+    def _may_exceed(self, request: Request) -> bool:
+        """A cancel only frees resources. Renewals have room of their own, or other requests could cost a lock."""
+        if request[0] == protocol.WRITE and is_renewal(request[-1]):
+            return self._in_flight <= self._clients.requests_max + RENEWALS_MAX
+        return bool(request[0] == protocol.CANCEL)
 
 
 def _encode_events(events: Events) -> bytes:

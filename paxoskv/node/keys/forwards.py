@@ -9,7 +9,7 @@ from functools import partial
 from msgspec import Struct
 
 from paxoskv.net import protocol
-from paxoskv.node.answers import Waiter
+from paxoskv.node.answers import Waiter, may_exceed
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.peers.mesh import Disconnected, Mesh
@@ -51,9 +51,10 @@ class Forwards:
         mesh.on(Forwarded, self._on_answer)
         mesh.on(Disconnected, self._on_disconnected)
 
-    def submit(self, leader: int, command: bytes, waiter: Waiter) -> None:
-        """Forward a valid command."""
-        if self.bytes_in_flight + len(command) > self._bytes_max:
+    def submit(self, leader: int, command: bytes, waiter: Waiter, op: int = 0) -> None:
+        """Forward a valid command. op: its kind."""
+        excess_bytes = self.bytes_in_flight + len(command) - self._bytes_max
+        if excess_bytes > 0 and not may_exceed(op, excess_bytes):
             waiter.fail(protocol.OVERLOADED, f"more than {self._bytes_max} bytes are in flight on this node")
             return
         self._number += 1

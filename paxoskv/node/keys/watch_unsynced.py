@@ -154,8 +154,16 @@ class UnsyncedWatches:
     def _starve(self, watch: Watch) -> None:
         subscription = watch.subscription
         if not subscription.starved:
-            subscription.backlog.hold(watch.lacking_bytes, partial(self._on_memory, watch))
+            subscription.backlog.hold(
+                watch.lacking_bytes, partial(self._on_memory, watch), partial(self._give_up, watch)
+            )
         subscription.starved[watch] = None
+
+    def _give_up(self, first: Watch) -> bool:
+        """End the wait of a watch that was closed, and return whether it was."""
+        if is_closed := first not in first.subscription.starved:
+            self._on_memory(first)
+        return is_closed
 
     def _on_memory(self, first: Watch) -> None:
         """Keep the room for the watch that has waited for it. The others of its connection ask again."""

@@ -62,6 +62,16 @@ async def test_each_request_of_a_bundle_counts_against_the_limit(client):
     assert statuses == [protocol.OK] * REQUESTS_MAX + [protocol.OVERLOADED] * 2
 
 
+async def test_some_renewals_pass_the_limits_of_the_connection_and_of_the_node(port, client, monkeypatch):
+    monkeypatch.setattr("paxoskv.node.client_port.clients.RENEWALS_MAX", 2)
+    port.service.proposals._bytes_max = 0
+    writes = [commands.open_session(), b"", 7, *[commands.keep_alive([1])] * 3]
+    beyond = [(protocol.WRITE, 1000 + at, command) for at, command in enumerate(writes)]
+    answers = await answers_to(client, *map(get, range(1, REQUESTS_MAX + 1)), *beyond)
+    statuses = [status for _, status, *_ in answers[REQUESTS_MAX:]]
+    assert statuses == [protocol.OVERLOADED] * 3 + [protocol.OK] * 2 + [protocol.OVERLOADED]
+
+
 @pytest.mark.parametrize("rest", [[7], [b"\4\2"], [()], [(get(2), get(3))], [get(0)], [get(2)] * protocol.BUNDLE_MAX])
 async def test_a_malformed_bundle_closes_the_connection_and_nothing_in_it_is_done(client, rest):
     client.send(get(1), *rest)
