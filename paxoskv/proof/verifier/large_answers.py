@@ -25,6 +25,7 @@ from paxoskv.proof.testbed.fillers import PREFIX
 
 WATCHERS = 2
 """For each node and protocol. All but the first watch a range of their own, so that they can share nothing."""
+SLOW_BYTES_PER_S = 500_000
 _PAUSE_S = 1.0
 _END = prefix_end(PREFIX)
 _FAILURES = (PaxoskvError, RpcError, OSError, aiohttp.ClientError)
@@ -47,6 +48,13 @@ def readers(cluster: Cluster, revision: int) -> Iterator[Coroutine[object, objec
             for number in range(WATCHERS):
                 watch = m.WatchCreateRequest(PREFIX, _END + bytes(number), revision, prev_kv=True)
                 yield _repeat(partial(ask, port, methods.WATCH, m.WatchRequest(watch)))
+
+
+def slow_watchers(cluster: Cluster, revision: int) -> Iterator[Coroutine[object, object, None]]:
+    """Yield an endless loop for each node that reads the same events steadily, but for minutes."""
+    watch = m.WatchRequest(m.WatchCreateRequest(PREFIX, _END, revision, prev_kv=True))
+    for port in _http_ports(cluster):
+        yield _repeat(partial(_json, port, methods.WATCH, watch, 1 / SLOW_BYTES_PER_S))
 
 
 async def delete(cluster: Cluster, number: int) -> None:
@@ -93,8 +101,8 @@ async def _grpc(port: int, method: Method[Any, Any], request: Any) -> None:
                 pass
 
 
-async def _json(port: int, method: Method[Any, Any], request: Any) -> None:
-    await _http(port, f"POST {_path(method)}".encode(), json.dumps(to_json(request)).encode())
+async def _json(port: int, method: Method[Any, Any], request: Any, byte_s: float = 0) -> None:
+    await _http(port, f"POST {_path(method)}".encode(), json.dumps(to_json(request)).encode(), byte_s)
 
 
 async def _websocket(port: int, method: Method[Any, Any], request: Any) -> None:
@@ -109,10 +117,10 @@ def _path(method: Method[Any, Any]) -> str:
     return f"/v3/{method.urls.split()[0]}"
 
 
-async def _http(port: int, target: bytes, body: bytes) -> None:
+async def _http(port: int, target: bytes, body: bytes, byte_s: float = 0) -> None:
     reader, writer = await asyncio.open_connection(LOOPBACK, port)
     with closing(writer):
         headers = b"Host: localhost\r\nConnection: close\r\nContent-Length: %d" % len(body)
         writer.write(b"%b HTTP/1.1\r\n%b\r\n\r\n%b" % (target, headers, body))
-        while await reader.read(1 << 20):
-            pass
+        while data := await reader.read(1 << 20):  # noqa: ASYNC110 - the pause sets the rate
+            await asyncio.sleep(len(data) * byte_s)

@@ -1,4 +1,4 @@
-"""Fills nodes that have little memory. None may run out of it, and a lock must stay held."""
+"""Fills nodes that have little memory. None may run out of it, and other programs must not suffer."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from paxoskv.proof.testbed import changes
 from paxoskv.proof.testbed.builds import NEXT
 from paxoskv.proof.testbed.fillers import LARGE_VALUES, LEASE_TTL_S, PREFIX, WAYS, Way, empty, write_forever
 from paxoskv.proof.verifier import large_answers
+from paxoskv.proof.verifier.bystander import KEY, VALUE, Suffered, bystander
 from paxoskv.proof.verifier.faults.base import Lane, fault, in_background
 from paxoskv.proof.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
 
@@ -49,11 +50,12 @@ async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
             connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv,
             Lock(kv, "memory", ttl_s=LOCK_TTL_S) as lock,
         ):
+            await kv.put(KEY, VALUE)
             for number, (name, way) in enumerate(WAYS.items()):
                 await _fill(stage, way, random, replaces=name == replacing)
                 await _empty(stage, number)
                 await kv.guarded(lock.guard).put(PREFIX, name)
-    except (PaxoskvError, TimeoutError) as error:
+    except (PaxoskvError, TimeoutError, Suffered) as error:
         stage.surprise(f"with a memory limit, during {name}: {type(error).__name__}: {error}")
     yield f"{MEMORY_BYTES >> 20} MiB, a node replaced during {replacing}"
     cluster.memory_bytes = None
@@ -78,18 +80,19 @@ async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
 
 
 async def _empty(stage: Stage, number: int) -> None:
-    """Empty the store while clients read and watch it through every port. Raises: PaxoskvError."""
+    """Empty the store while clients read and watch it through every port. Raises: PaxoskvError, Suffered."""
     cluster = stage.cluster
-    async with (
-        connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv,  # it has no session yet
-        in_background(*large_answers.readers(cluster, (await kv.sync()).revision + 1)),
-    ):
-        await asyncio.sleep(READING_S)
-        await large_answers.delete(cluster, number)
-        await empty(kv)
-        await asyncio.sleep(READING_S)
-        await kv.put(PREFIX, bytes(1 << 20))
-        await kv.revoke((await kv.grant(LEASE_TTL_S)).lease)
+    async with connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv:  # it has no session yet
+        revision = (await kv.sync()).revision + 1
+        # Other huge answers wait for a slow watcher, so every second round goes without one.
+        slow = () if number % 2 else large_answers.slow_watchers(cluster, revision)
+        async with in_background(*slow, *large_answers.readers(cluster, revision)), bystander(cluster.endpoints):
+            await asyncio.sleep(READING_S)
+            await large_answers.delete(cluster, number)
+            await empty(kv)
+            await asyncio.sleep(READING_S)
+            await kv.put(PREFIX, bytes(1 << 20))
+            await kv.revoke((await kv.grant(LEASE_TTL_S)).lease)
     await _all_catch_up(stage)
 
 
