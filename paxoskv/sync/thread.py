@@ -118,6 +118,7 @@ class LoopThread:
             if not call.is_abandoned and not (call.task is not None and call.task.done()):
                 call.abandon(self._loop)
                 error.add_note("interrupted while waiting: a write may have been applied, once, or not at all")
+                self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
             raise
         assert call.task is not None, "only a task ends the wait"
         try:
@@ -151,6 +152,13 @@ class LoopThread:
                 self._is_stopped = True
                 self._loop.call_soon_threadsafe(self._stopped.set)
         return self._ended
+
+    def _wait_for_callbacks(self) -> None:
+        """Wait until the loop has run what it was given so far, or for CLEAN_UP_S."""
+        wake, wait = new_wakeup()
+        with suppress(RuntimeError):  # The loop has ended.
+            self._loop.call_soon_threadsafe(wake)
+            wait(timeout=CLEAN_UP_S)
 
     def _begin(self, call: Call[T]) -> None:
         """Hand a call to the loop. Raises: RuntimeError if it was not started."""

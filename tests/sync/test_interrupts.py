@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import threading
 from collections.abc import Callable
@@ -227,3 +228,18 @@ def test_a_client_that_was_connected_at_the_moment_of_an_interrupt_is_closed(
         with pytest.raises(KeyboardInterrupt):
             sync.connect(node.endpoint).__enter__()
         await_true(lambda: len(node.connections) == 1)
+
+
+def test_an_interrupt_reaches_the_caller_only_after_the_loop_has_cancelled_the_call(kv: sync.Client) -> None:
+    """uvloop reads its sockets before it runs callbacks, and an answer makes room for a request that waits."""
+    tasks = []
+
+    async def work() -> None:
+        tasks.append(asyncio.current_task())
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        threading.Event().wait(0.1)
+        await asyncio.Event().wait()
+
+    with pytest.raises(KeyboardInterrupt):
+        kv._running().call(work())
+    assert tasks[0].cancelling()
