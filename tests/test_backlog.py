@@ -1,10 +1,12 @@
 """H5: which answers wait for memory, and which clients are disconnected."""
 
 import asyncio
+import socket
 
 import pytest
 
-from paxoskv.backlog import BYTES_MAX, SMALL_BYTES, STALLED_CHECKS, Backlog, budget_bytes
+from paxoskv.backlog import BYTES_MAX, RELAYED_BYTES, SMALL_BYTES, STALLED_CHECKS, Backlog, budget_bytes, of_node
+from tests.support import LOOPBACK, eventually
 
 MIB = 1 << 20
 STALLED_BYTES_MAX = BYTES_MAX // 2
@@ -222,3 +224,75 @@ async def test_a_stalled_client_stays_while_half_of_the_budget_is_free():
     for checks in range(STALLED_CHECKS + 2):
         assert (larger.is_aborted, smaller.is_aborted) == (checks >= STALLED_CHECKS, False)
         backlog.check()
+
+
+# The spare room
+
+
+async def test_each_ordinary_answer_leaves_spare_room_for_smaller_ones_however_large_a_slow_one_grows():
+    backlog = of_node(quota_bytes=0)
+    huge = await backlog.reserve(30 * MIB)
+    huge.take(10 * MIB)
+    for size_bytes in (4 * MIB, 2 * MIB, MIB):
+        assert (backlog.has_room(size_bytes), backlog.has_room(size_bytes + 1)) == (True, False)
+        await backlog.reserve(size_bytes)
+        huge.resize(40 * MIB)
+
+
+async def test_the_spare_room_returns_to_the_top_of_the_budget_when_a_huge_answer_is_sent():
+    backlog = of_node(quota_bytes=0)
+    (await backlog.reserve(40 * MIB)).release()
+    backlog.check()
+    Transport(backlog, 30 * MIB)
+    assert (backlog.has_room(MIB), backlog.has_room(MIB + 1)) == (True, False)
+
+
+async def test_the_parts_that_connections_copy_from_a_huge_response_take_no_spare_room():
+    backlog = of_node(quota_bytes=0)
+    await backlog.reserve(40 * MIB)
+    with backlog.relaying(Transport(backlog, RELAYED_BYTES + 2 * MIB)), backlog.relaying(None):
+        assert (backlog.has_room(3 * MIB), backlog.has_room(3 * MIB + 1)) == (True, False)
+    assert not backlog.has_room(3 * MIB)
+
+
+async def test_a_crowd_of_ordinary_answers_overtakes_only_by_the_spare_room_at_each_check():
+    backlog, served = of_node(quota_bytes=0), []
+    await backlog.reserve(20 * MIB)
+    for size in (30, 3, 3, 3, 1):
+        backlog.hold(size * MIB, lambda size=size: served.append((size, backlog.has_room(size * MIB))))
+    assert (backlog.has_room(MIB // 2), backlog.has_room(MIB)) == (True, False)
+    backlog.check()
+    assert served == [(1, True), (3, True), (3, True)]
+    backlog.check()
+    assert (backlog.waiting, backlog.has_room(4 * MIB)) == (1, True)
+
+
+@pytest.mark.parametrize(("wanted", "stays"), [(MIB, False), (5 * MIB, True)])
+async def test_a_stalled_client_loses_the_spare_room_if_an_ordinary_answer_waits(wanted, stays):
+    backlog = of_node(quota_bytes=0)
+    await backlog.reserve(40 * MIB)
+    stalled = Transport(backlog, 7 * MIB)
+    backlog.hold(wanted, lambda: None)
+    wait(backlog)
+    assert (stalled.is_aborted, backlog.is_awaited) == (not stays, stays)
+
+
+@pytest.mark.linux
+async def test_a_client_that_reads_only_from_the_buffer_of_the_kernel_is_not_stalled():
+    backlog, loop = Backlog(10 * MIB), asyncio.get_running_loop()
+    with socket.create_server((LOOPBACK, 0)) as listener:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        transport, _ = await loop.create_connection(asyncio.Protocol, *listener.getsockname())
+        client, _ = listener.accept()
+    with client:
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, MIB)
+        backlog.add(transport)
+        transport.write(bytes(15 * MIB))
+        backlog.count(transport)
+        backlog.hold(5 * MIB, lambda: None)
+        await turns()
+        for _ in range(2 * STALLED_CHECKS):  # the loop does not run, so the transport sends nothing
+            client.recv(16_384, socket.MSG_WAITALL)
+            backlog.check()
+            assert not transport.is_closing()
+        await eventually(lambda: backlog.check() or transport.is_closing())

@@ -1,6 +1,7 @@
 """A call of Watch over time: its progress, and a client that is slow to read (P29, H5)."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -233,3 +234,45 @@ async def test_a_watcher_is_disconnected_only_if_it_has_stopped_and_others_wait(
     await asyncio.sleep(4 * STALLED_CHECKS * outbox.CHECK_S)
     assert call.outcome == outcome
     assert (node.backlog.used_bytes == 0) == (outcome is not None)
+
+
+@pytest.mark.parametrize(("buffered_bytes", "outcome"), [(1, None), (0, "left")])
+@on_virtual_time
+async def test_a_watcher_stays_while_its_full_socket_drains(monkeypatch, buffered_bytes, outcome):
+    monkeypatch.setattr(outbox, "unacknowledged_bytes", Mock(side_effect=range(999, 0, -1)))
+    node = await ready()
+    call = await node.watch(b"k")
+    call.is_writable = False
+    call.transport = Mock(is_closing=lambda: False, get_write_buffer_size=lambda: buffered_bytes)
+    await node.put(b"k", value=LARGE)
+    await idle()
+    with await node.backlog.reserve(BUDGET_BYTES):
+        node.backlog.hold(BUDGET_BYTES, lambda: None)
+        await asyncio.sleep(3 * STALLED_CHECKS * outbox.CHECK_S)
+    assert call.outcome == outcome
+
+
+@on_virtual_time
+async def test_slow_watchers_of_a_huge_revision_take_no_turn_from_ordinary_events(monkeypatch):
+    monkeypatch.setattr("paxoskv.backlog.ORDINARY_BYTES", 2 * len(LARGE))
+    node = await ready()
+    node.etcd._backend.encodings.turns = asyncio.Semaphore(1)
+    slow, other = [await node.watch(key) for key in (b"a", b"k")]
+    slow.send_parts = lambda _: asyncio.sleep(100)
+    await node.put(b"a", value=3 * LARGE)
+    await idle()
+    await node.put(b"k", value=LARGE)
+    assert told(await other.news()) == [(0, 3)]
+
+
+@on_virtual_time
+async def test_a_watch_waits_for_memory_only_until_it_is_closed():
+    node = await ready()
+    call = await node.watch(b"k")
+    with await node.backlog.reserve(BUDGET_BYTES):
+        await node.put(b"k", value=LARGE)
+        for waiting in (1, 0):
+            await idle()
+            node.backlog.check()
+            assert node.backlog.waiting == waiting
+            call.disconnect()

@@ -16,6 +16,7 @@ from paxoskv.grpc.protojson import from_json, to_json, transcode
 from paxoskv.kv.history import Event
 from paxoskv.node.api import Events
 from paxoskv.node.keys import watch_groups
+from paxoskv.web.entries import to_id
 from tests.etcd.conftest import dial
 from tests.support import eventually
 from tests.web.nodes import config_in, running
@@ -168,6 +169,16 @@ async def test_watchers_of_different_ranges_take_turns_at_a_delete_beyond_the_bu
     told = await asyncio.gather(*(watcher(30 - at) for at, watcher in enumerate(watchers)))
     assert told == [list(VALUES.items())[at:] for at in range(8)]
     assert node.peak_bytes < 4_000_000 + 2 * BUDGET_BYTES, "one revision in JSON, and what waits in connections"
+
+
+@pytest.mark.parametrize("port", ["own", "grpc", "json", "websocket"])
+async def test_an_ordinary_event_arrives_while_a_huge_answer_keeps_the_budget(node, port):
+    await node.kv.put(b"d/k", bytes(100_000))
+    async with node.http.get("/page/value", params={"id": to_id(b"d/k")}):  # it makes the backlog known
+        watcher = await getattr(node, port)(b"d/")
+    with await node.backlog.reserve(3 * BUDGET_BYTES):
+        await node.kv.delete(b"d/k")
+        assert await asyncio.wait_for(watcher(1), 30) == [(b"d/k", bytes(100_000))]
 
 
 async def test_a_watch_that_is_cancelled_within_a_revision_gives_its_memory_back(node, monkeypatch):
