@@ -13,9 +13,10 @@ import aiohttp
 
 from paxoskv import connect
 from paxoskv.errors import PaxoskvError
-from paxoskv.etcd import client, messages as m, methods
+from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.methods import Method
 from paxoskv.grpc.client import connect as dial
+from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
 from paxoskv.launcher.ports import LOOPBACK
@@ -26,6 +27,7 @@ from paxoskv.proof.testbed.fillers import PREFIX
 WATCHERS = 2
 """For each node and protocol. All but the first watch a range of their own, so that they can share nothing."""
 SLOW_BYTES_PER_S = 500_000
+_DECODED_BYTES_MAX = 4096
 _PAUSE_S = 1.0
 _END = prefix_end(PREFIX)
 _FAILURES = (PaxoskvError, RpcError, OSError, aiohttp.ClientError)
@@ -51,7 +53,7 @@ def readers(cluster: Cluster, revision: int) -> Iterator[Coroutine[object, objec
 
 
 def slow_watchers(cluster: Cluster, revision: int) -> Iterator[Coroutine[object, object, None]]:
-    """Yield an endless loop for each node that reads the same events steadily, but for minutes."""
+    """Yield an endless loop for each node that reads the same events steadily, but slowly."""
     watch = m.WatchRequest(m.WatchCreateRequest(PREFIX, _END, revision, prev_kv=True))
     for port in _http_ports(cluster):
         yield _repeat(partial(_json, port, methods.WATCH, watch, 1 / SLOW_BYTES_PER_S))
@@ -91,14 +93,16 @@ async def _watch(endpoint: str, revision: int) -> None:
 
 
 async def _grpc(port: int, method: Method[Any, Any], request: Any) -> None:
+    """Make a call. Large responses are not decoded, which would stop the other clients of this process for seconds."""
     async with await dial(LOOPBACK, port) as channel:
         if not method.has_responses:
-            await client.call(channel, method, request)
+            await channel.unary(method.path, encode(request))
             return
-        with client.stream(channel, method) as stream:
-            stream.send(request)
-            while not (await stream.receive()).canceled:
-                pass
+        with channel.open(method.path) as call:
+            call.send(encode(request))
+            while (response := await call.receive()) is not None:
+                if len(response) <= _DECODED_BYTES_MAX and decode(method.response, response).canceled:
+                    return
 
 
 async def _json(port: int, method: Method[Any, Any], request: Any, byte_s: float = 0) -> None:
