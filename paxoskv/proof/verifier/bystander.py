@@ -1,19 +1,27 @@
-"""An ordinary program with a lock, a watch and small reads. The large answers of other clients must not harm it."""
+"""An ordinary program with a lock, a watch and small reads. The large answers of other clients must not harm it.
+
+It is a process of its own, because those answers keep the verifier's event loop busy for seconds.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from select import select
+from subprocess import PIPE, STDOUT
 
 from paxoskv import Lock, connect
-from paxoskv.errors import PaxoskvError
+from paxoskv.interpreter import module_command
 
 KEY = "bystander"
 VALUE = bytes(70_000)
 """An answer of this size needs room in a node's budget. The key has to exist before the store is full."""
-PATIENCE_S = 15.0
-"""Even a busy machine answers within this time. A slow watcher keeps its memory for much longer."""
+ANSWER_S = 15.0
+EVENT_S = 45.0
+"""An event follows the earlier ones of all watches, which a busy machine is slow to encode. A slow watcher keeps its
+memory for longer still."""
 _PAUSE_S = 0.1
 
 
@@ -24,29 +32,37 @@ class Suffered(Exception):
 @asynccontextmanager
 async def bystander(endpoints: Sequence[str]) -> AsyncIterator[None]:
     """Run the program during a block, and for one more round at its end. Raises: Suffered."""
-    is_over = asyncio.Event()
-    task = asyncio.create_task(_run(endpoints, is_over), name="bystander")
+    command = *module_command(__name__), *endpoints
+    process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=STDOUT)
+    assert process.stdout is not None, "it is a pipe"
     try:
+        await process.stdout.readline()
         yield
-        is_over.set()
-        await task
+        said, _ = await process.communicate(b"stop")
     finally:
-        task.cancel()
-        await asyncio.wait([task])
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+    if process.returncode:
+        reason = said.decode(errors="replace").strip().rpartition("\n")[2]
+        raise Suffered(f"the bystander exited with {process.returncode}: {reason}")
 
 
-async def _run(endpoints: Sequence[str], is_over: asyncio.Event) -> None:
-    try:
-        async with connect(endpoints, timeout_s=PATIENCE_S) as kv, Lock(kv, KEY) as lock, kv.watch(KEY) as watch:
-            events = aiter(watch)
-            is_last = False
-            while not is_last:
-                is_last = is_over.is_set()
-                written = await kv.guarded(lock.guard).put(KEY, VALUE)
-                found = await kv.get(KEY)
-                event = await asyncio.wait_for(anext(events), PATIENCE_S)
-                if (found.value, event.revision) != (VALUE, written.revision):
-                    raise Suffered(f"the bystander has not seen its write of revision {written.revision}")
-                await asyncio.sleep(_PAUSE_S)
-    except (PaxoskvError, TimeoutError) as error:
-        raise Suffered(f"the bystander got {error!r}") from error
+async def _run(endpoints: Sequence[str]) -> None:
+    """Write, read and watch the key until standard input has data or ends."""
+    async with connect(endpoints, timeout_s=ANSWER_S) as kv, Lock(kv, KEY) as lock, kv.watch(KEY) as watch:
+        print("ready", flush=True)
+        events = aiter(watch)
+        is_last = False
+        while not is_last:
+            is_last = any(select([sys.stdin], [], [], 0))
+            written = await kv.guarded(lock.guard).put(KEY, VALUE)
+            found = await kv.get(KEY)
+            event = await asyncio.wait_for(anext(events), EVENT_S)
+            if (found.value, event.revision) != (VALUE, written.revision):
+                raise Suffered(f"it has not seen its write of revision {written.revision}")
+            await asyncio.sleep(_PAUSE_S)
+
+
+if __name__ == "__main__":
+    asyncio.run(_run(sys.argv[1:]))
