@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterable, Iterator
-from heapq import nsmallest
+from heapq import nlargest, nsmallest
 from itertools import chain, islice
 from typing import NamedTuple
 
@@ -24,8 +24,7 @@ PARTIES_MAX = 200
 """At most this many parties of a line are described."""
 DATED_MAX = 10
 GONE_MAX = 200
-"""The turns of the first DATED_MAX holders are dated, from at most GONE_MAX former waiters. With more, a date may
-be too early."""
+"""The turns of the first DATED_MAX holders are dated, from the GONE_MAX earlier waiters that left last."""
 SCANNED_KEYS_MAX = 200_000
 """Among more keys than this, lines are found through the leases. That misses a key that a put has detached."""
 
@@ -156,8 +155,8 @@ class Holders:
         holders = len(present) if is_group else lines.count_holders(directory, [one.key for one in present])
         parties = [self._party(one.key, at < holders) for at, one in enumerate(present)]
         self._view.looked_at += _PARTY_KEYS * (1 + len(parties))
-        if not is_group:
-            self._date_turns(directory, present[: min(holders, DATED_MAX)], parties)
+        if holders and not is_group:
+            yield from self._date_turns(directory, present[: min(holders, DATED_MAX)], parties)
         if is_group or holders == PARTIES_MAX:  # too many to tell which of the others hold
             holders = count
         yield
@@ -197,10 +196,13 @@ class Holders:
             party.left_ms = found.remaining_ms
         return party
 
-    def _date_turns(self, directory: bytes, holders: list[_Arrival], parties: list[Party]) -> None:
+    def _date_turns(self, directory: bytes, holders: list[_Arrival], parties: list[Party]) -> Steps[None]:
         """Let each holder hold since its last blocker left, if the history still has that."""
-        gone = self._gone(directory) if holders else []
-        self._view.looked_at += _PARTY_KEYS * len(gone)
+        gone: list[tuple[int, _Arrival]] = []
+        for keys in self._former_keys(directory, holders[0].created):
+            gone = nlargest(GONE_MAX, chain(gone, self._exits(directory, keys, holders[-1].created)))
+            self._view.looked_at += _PARTY_KEYS * len(keys)
+            yield
         for at, holder in enumerate(holders):
             ahead = holders[:at]
             for revision, former in gone:
@@ -210,17 +212,30 @@ class Holders:
                         parties[at].since_s = self._view.time_s(revision, self._now_s) or parties[at].came_s
                         break
 
-    def _gone(self, directory: bytes) -> list[tuple[int, _Arrival]]:
-        """Return former waiters that are still in the history, with the revisions of their exits, newest first."""
-        store, (name, _), found = self._machine.store, lines.split(directory), []
-        _, end = lines.interval_of(name)
-        keys = islice(store.history.deleted_keys(directory, lines.end_of(directory), descending=True), GONE_MAX)
-        others = islice(store.history.deleted_keys(name + b"/1", end, descending=False), GONE_MAX)
-        for key in chain(keys, others if self._view.may_read(*lines.interval_of(name)) else ()):
+    def _former_keys(self, directory: bytes, since: int) -> Iterator[list[bytes]]:
+        """Yield the keys in and around a line that were deleted after a revision, some at a time."""
+        name, _ = lines.split(directory)
+        intervals = [(directory, lines.end_of(directory))]
+        if self._view.may_read(*lines.interval_of(name)):
+            intervals.append((name + b"/1", lines.interval_of(name)[1]))
+        for start, end in intervals:
+            rest = start
+            while keys := list(islice(self._machine.store.history.deleted_keys(rest, end, descending=False), _CHUNK)):
+                self._view.looked_at += len(keys)
+                yield [key for key in keys if self._machine.store.history.change_after(key, since)]
+                rest = keys[-1] + b"\0"
+
+    def _exits(self, directory: bytes, keys: list[bytes], token: int) -> Iterator[tuple[int, _Arrival]]:
+        """Yield those of these deleted keys that were waiters before a token, with the revisions of their exits."""
+        store = self._machine.store
+        name, _ = lines.split(directory)
+        for key in keys:
             for revision, (_, _, before) in islice(store.history.changes_of(key, store.revision + 1), 1):
-                if before and (key.startswith(directory) or lines.etcd_lock_name(key, header(before)[LEASE]) == name):
-                    found.append((revision, _Arrival(header(before)[CREATED], key)))
-        return sorted(found, reverse=True)
+                is_waiter = before and (
+                    key.startswith(directory) or lines.etcd_lock_name(key, header(before)[LEASE]) == name
+                )
+                if before and is_waiter and header(before)[CREATED] < token:
+                    yield revision, _Arrival(header(before)[CREATED], key)
 
 
 def _directories(keys: Iterable[bytes]) -> set[bytes]:
