@@ -21,6 +21,7 @@ Where to start reading: `schema` (one class per command), `commands` and `operat
   (for retries), `history` and `segments` (recent changes), `deletions` and `gaps` (what is known of older ones).
 - Saving and comparing states: `snapshot`, `walk`, `digest`, `founding` (the initial state), `milestones` (earlier
   digests).
+- For reads of locks: `line_orders` (the blockers of a waiter in a long line).
 - Also: `queries` (range reads), `lines` (the keys and rules of locks), `holders` (their description),
   `jobs`, `job_runs`, `limits`, `quota` (the estimated memory of the state),
   `weights` and `growth` (the estimated time and memory of a command).

@@ -24,6 +24,10 @@ WRITER = b".w"
 AHEAD_MAX = 64
 """The reply to ACQUIRE lists the earlier waiters only if there are at most this many."""
 
+NEAR_MAX = 8
+"""A waiter with at most this many ahead follows them all. The others watch only their blockers, so that a release wakes
+few waiters however long the line is. A node may leave out keys beyond these, so a client must not raise the number."""
+
 _END = b"/g"
 
 

@@ -44,6 +44,7 @@ reused while open. Fields in braces may be omitted from the right, and default t
     [LOGIN,  number, user, secret]                                        secret: a password, or a token for one
     [RIGHTS, number]                                                      users and roles, for administrators
     [FOLLOW, number, leases]                                              8 bytes each, little-endian; see DETACHED
+    [FOLLOW_KEYS, number, leases, tokens]                                 counts only keys created at a token; 0: all
     [HOLDERS, number, prefix, after, is_name]                             the lines whose names begin with, or are, that
 
 An interval is start <= key < end; end b"" is the end of all keys, and that of the key k alone is k + b"\0".
@@ -146,7 +147,9 @@ CRC_PIECES = "crc pieces"
 """The feature by which a client announces that the copy for a backup may use CRC-32; see `paxoskv.storage.pieces`."""
 HOLDING = "holding"
 """The feature by which a node announces that it knows FOLLOW, HOLDERS, and the commands ACQUIRE and RELEASE."""
-CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES, HOLDING)
+TOKENS = "tokens"
+"""The feature by which a node announces that it knows FOLLOW_KEYS, and the option BLOCKERS."""
+CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES, HOLDING, TOKENS)
 WANTS_TLS = 1
 """Marks a refusal that was sent in plain text because the port requires TLS."""
 
@@ -172,6 +175,7 @@ RIGHTS = 21
 FOLLOW = 30
 HOLDERS = 31
 SIZES = 32
+FOLLOW_KEYS = 33
 KINDS = {
     WRITE: "write",
     GET: "get",
@@ -194,6 +198,7 @@ KINDS = {
     LOGIN: "login",
     RIGHTS: "rights",
     FOLLOW: "follow",
+    FOLLOW_KEYS: "follow_keys",
     HOLDERS: "holders",
 }
 
@@ -212,6 +217,9 @@ that it saw at the start, and so asks for a change that preceded the watch. If t
 events are rebuilt, unless the watch needs their previous records.
 """
 
+BLOCKERS = 1 << 7
+"""An option of a RANGE of a line. The node may leave out the keys that the waiter created at `created_max` does not
+need: see `paxoskv.kv.line_orders`."""
 LINE_SHIFT = 8
 """The options of a RANGE may hold a kind of line above this many bits: 1 for the first of `paxoskv.kv.lines.KINDS`.
 

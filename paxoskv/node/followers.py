@@ -3,12 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import islice
 from typing import Protocol
 from weakref import WeakValueDictionary
 
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.records import CREATED, header
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller
+
+SEARCHED_KEYS_MAX = 16
+"""At most this many keys of a lease are compared with a token (P42). A client checks a count of 0 by itself."""
+
+
+def count_keys(machine: Machine, lease: int, token: int) -> int:
+    """Return the number of a lease's keys that were created at the revision `token`, or with 0 of all."""
+    if not token:
+        return len(machine.leased(lease))
+    records = machine.store.packed_of(list(islice(machine.leased(lease), SEARCHED_KEYS_MAX)))
+    return sum(header(packed)[CREATED] == token for packed in records)
 
 
 class Follower(Protocol):
@@ -31,12 +44,12 @@ class Followers:
         self._machine = machine
         self._of: WeakValueDictionary[int, Follower] = WeakValueDictionary()
 
-    def follow(self, follower: Follower, leases: Iterable[int]) -> list[int]:
+    def follow(self, follower: Follower, leases: Iterable[int], tokens: Iterable[int]) -> list[int]:
         """Return the number of keys of each lease, and notify the follower when it next loses one."""
         machine, counts = self._machine, []
         user = follower.caller.user_in(machine.rights)
-        for lease in leases:
-            counts.append(len(machine.leased(lease)) if machine.may_use_lease(user, lease) else 0)
+        for lease, token in zip(leases, tokens, strict=True):
+            counts.append(count_keys(machine, lease, token) if machine.may_use_lease(user, lease) else 0)
             if counts[-1]:
                 if (former := self._of.get(lease, follower)) is not follower:
                     # This may be a late request on a connection that the client has left. The client then asks again.

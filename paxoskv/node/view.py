@@ -18,6 +18,7 @@ from paxoskv.kv.execution import holds, holds_for
 from paxoskv.kv.gaps import STEP_KEYS_MAX, GapSearch
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.leases import LeaseView
+from paxoskv.kv.line_orders import LineOrders
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Compare
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query, Selection, Totals, contains, select
@@ -72,6 +73,7 @@ class Source:
     backlog: Backlog
     denial: Callable[[Caller, Need | None], Refusal]  # also writes the audit log
     totals: Totals = field(default_factory=lambda: deque(maxlen=_LISTS_MAX))
+    line_orders: LineOrders = field(default_factory=LineOrders)
     unchanged: deque[Unchanged] = field(default_factory=lambda: deque(maxlen=_LISTS_MAX))
 
 
@@ -191,15 +193,15 @@ class View:
         """Return whether a read of an interval should wait until expired keys have been removed."""
         return self.machine.store.has_many_overdue(start, end)
 
-    def page(self, query: Query, line: bytes = b"") -> Page:
+    def page(self, query: Query, line: bytes = b"", only_blockers: bool = False) -> Page:
         """Return the first page of a query. One of the past needs `prepare`. Raises: NoRoom.
 
-        line: a kind of `paxoskv.kv.lines`, to read only the waiters of that kind.
+        line: a kind of `paxoskv.kv.lines`, to read only the waiters of that kind. only_blockers: see BLOCKERS.
         """
         self.check(query.start, query.end)
         store = self.machine.store
         if line:
-            query = only_line(self.machine, query, line)
+            query = only_line(self.machine, query, line, self.source.line_orders if only_blockers else None)
         elif store.has_many_overdue(query.start, query.end):
             raise Expiring
         if self._moved:  # the client's next page has to name the revision that it knows
@@ -328,7 +330,10 @@ class View:
         return self.source.timekeeper.times.of(revision, now_s)
 
 
-def only_line(machine: Machine, query: Query, kind: bytes) -> Query:
-    """Narrow a query of a name's interval to the line of one kind, and to etcd's waiters."""
+def only_line(machine: Machine, query: Query, kind: bytes, orders: LineOrders | None = None) -> Query:
+    """Narrow a query of a name's interval to the line of one kind, and to etcd's waiters. orders: for BLOCKERS."""
     name = lines.name_of(query.end)
+    _, token = query.created
+    if orders and (keys := orders.keys_for(machine.store, b"%b/.%b/" % (name, kind), token)):
+        return replace(query, parts=tuple((key, key + b"\0") for key in sorted([*keys, *machine.etcd_waiters(name)])))
     return replace(query, parts=lines.parts_of(name, kind, machine.etcd_waiters(name)))

@@ -15,11 +15,13 @@ from paxoskv.kv import replies
 from paxoskv.kv.commands import CLOSE_SESSION, OPEN_SESSION, encode_batch
 from paxoskv.kv.gate import admit, as_tuple, decode_command
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.line_orders import LineOrders
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import PUT_WITH, TXN
 from paxoskv.kv.schema import KINDS
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
+from paxoskv.node.followers import count_keys
 from tests.client import serving
 from tests.client.serving import BALLOT
 from tests.support import RESERVED_PORTS, eventually, stop_listening
@@ -49,6 +51,7 @@ KINDS = {
     protocol.PART: "part",
     protocol.LOGIN: "login",
     protocol.FOLLOW: "follow",
+    protocol.FOLLOW_KEYS: "follow",
 }
 EXECUTED = (replies.APPLIED, replies.COMPARE_FAILED)
 LIMITS = KvLimits()
@@ -67,6 +70,7 @@ class FakeStore:
         self.on_applied: list[Callable[[], None]] = []
         self.applied: list[tuple[Any, ...]] = []
         self.session_count = 0
+        self.line_orders = LineOrders()
 
     def apply(self, command: bytes) -> tuple[Any, ...]:
         """Put one command into the log; return its reply."""
@@ -149,7 +153,7 @@ class FakeNode:
         self.accepted = 0
         self.told_revision: int | None = None
         self.told_keys = 0
-        self.features: tuple[str, ...] = (protocol.HOLDING,)
+        self.features: tuple[str, ...] = (protocol.HOLDING, protocol.TOKENS)
         self.port = RESERVED_PORTS.take()
         self._server: asyncio.Server | None = None
         self.store.on_applied.append(self.feed)
@@ -233,14 +237,16 @@ class FakeNode:
 
 def serve(connection: FakeConnection, request: Request) -> None:
     """Do and answer as a healthy leader."""
-    (_follow if request[0] == protocol.FOLLOW else serving.serve)(connection, request)
+    (_follow if KINDS.get(request[0]) == "follow" else serving.serve)(connection, request)
 
 
 def _follow(connection: FakeConnection, request: Request) -> None:
     machine = connection.node.store.machine
     keys = {lease: set(machine.leased(lease)) for (lease,) in struct.iter_unpack("<Q", request[2])}
+    tokens = struct.unpack(f"<{len(keys)}Q", request[3]) if request[3:] else [0] * len(keys)
+    counts = [count_keys(machine, lease, token) for lease, token in zip(keys, tokens, strict=True)]
     connection.followed |= keys
-    connection.send(request[1], protocol.OK, BALLOT, machine.revision, machine.applied_slot, [*map(len, keys.values())])
+    connection.send(request[1], protocol.OK, BALLOT, machine.revision, machine.applied_slot, counts)
 
 
 def hold(connection: FakeConnection, request: Request) -> None:

@@ -104,7 +104,8 @@ def _range(connection: FakeConnection, number: int, fields: list[Any]) -> None:
         options >> protocol.ORDER_SHIFT,
     )
     if line := options % (1 << protocol.ORDER_SHIFT) >> protocol.LINE_SHIFT:
-        query = only_line(connection.node.store.machine, query, lines.KINDS[line - 1])
+        orders = connection.node.store.line_orders if options & protocol.BLOCKERS and not revision else None
+        query = only_line(connection.node.store.machine, query, lines.KINDS[line - 1], orders)
     page = connection.node.store.machine.query(query)
     connection.node.told_keys += len(page.records)
     slot = connection.node.store.machine.applied_slot

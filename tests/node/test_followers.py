@@ -70,3 +70,18 @@ async def test_the_lease_of_another_user_looks_empty_and_keeps_its_follower():
 async def test_a_broken_or_endless_list_of_leases_is_a_fault_of_the_connection(size_bytes):
     with pytest.raises(protocol.ProtocolError, match="can be followed at once"):
         await LiveNode().ask(protocol.FOLLOW, bytes(size_bytes))
+
+
+@on_virtual_time
+async def test_only_the_key_of_a_token_is_counted():
+    node = LiveNode()
+    client, lease = Client(node), await node.grant()
+    for key in (b"own", b"other"):
+        await node.put(key, lease=lease)
+    request = (protocol.FOLLOW_KEYS, pack("<2Q", lease, lease), pack("<2Q", 1, 0))
+    assert (await node.ask(*request, client=client))[-1] == [1, 2]
+    await node.write(ops.delete(b"own"))
+    await node.put(b"own", lease=lease)
+    assert ((await node.ask(*request, client=client))[-1], client.detached) == ([0, 2], [lease])
+    with pytest.raises(protocol.ProtocolError, match="needs one token"):
+        await node.ask(protocol.FOLLOW_KEYS, bytes(8), b"")

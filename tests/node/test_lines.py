@@ -207,3 +207,26 @@ async def test_last_runs_are_listed_as_far_as_they_are_readable_and_not_too_many
     ):
         runs = await node.run(seen_by(node, user).last_runs(prefix, limit, text))
         assert (runs and list(runs)) == names
+
+
+@on_virtual_time
+async def test_a_turn_is_dated_however_many_others_have_come_and_gone(dated, monkeypatch):
+    monkeypatch.setattr(holders, "GONE_MAX", 2)
+    monkeypatch.setattr(holders, "_CHUNK", 3)
+    node = LiveNode()
+    for step in b"1 -1 8 -8 9 -9 5 holder -5 2 -2 6 -6 7 -7".split():
+        key = b"n/.lock/" + step.lstrip(b"-")
+        await node.write(ops.delete(key) if step.startswith(b"-") else ops.put(key, b""))
+    assert [(party.came_s, party.since_s) for party in (await line_of(node)).parties] == [(8, 9)]
+
+
+@pytest.mark.parametrize(("option", "first"), [(0, 1), (protocol.BLOCKERS, 61)])
+@on_virtual_time
+async def test_a_waiter_in_a_long_line_is_sent_only_its_neighbors_and_the_clients_of_etcd(option, first):
+    node = LiveNode()
+    await queue_as_etcd(node, b"n", 0xA1)
+    for number in range(1, 80):
+        await node.put(b"n/.lock/%02d" % number)
+    fields = (protocol.LINEARIZABLE, b"n/-", b"n/g", 0, option | 1 << protocol.LINE_SHIFT, 0, 0, 0, 0, 0, 71)
+    *_, found, _, _ = await node.ask(protocol.RANGE, *fields)
+    assert [key for key, _ in found] == [*(b"n/.lock/%02d" % number for number in range(first, 71)), b"n/a1"]

@@ -111,6 +111,7 @@ OWN = {
     protocol.HOLDERS: each(FOLDERS, READ, lambda prefix: (prefix, b"", 0)),
     protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
     protocol.LEASE: once(ADMIN, (FRESH, 1 << 41)),  # not the user's own
+    protocol.FOLLOW_KEYS: once(ANYBODY, ((7).to_bytes(8, "little"),) * 2),
     protocol.FOLLOW: once(ANYBODY, ((7).to_bytes(8, "little"),)),
     protocol.LEASES: once(ADMIN, (FRESH, 0, 10)),
     protocol.STATUS: once(ANYBODY, ()),

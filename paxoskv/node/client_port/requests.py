@@ -46,6 +46,7 @@ class Requests:
             protocol.HISTORY: reads.history,
             protocol.HOLDERS: reads.holders,
             protocol.FOLLOW: reads.follow,
+            protocol.FOLLOW_KEYS: reads.follow,
             protocol.WATCH: self._watch,
             protocol.CANCEL: self._cancel,
             protocol.SYNC: self._sync,
