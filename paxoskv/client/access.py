@@ -29,6 +29,12 @@ def why_closed(kv: Calls) -> str:
     return (state.channel.closed_because or "the client was closed") if state.loop and state.keeper.is_closed else ""
 
 
+def is_down(kv: Calls) -> bool:
+    """Whether an outage has outlasted a failover."""
+    now_s = kv._state.now_s()
+    return kv._state.channel.outage.is_lasting(now_s)
+
+
 def timeout_s(kv: Calls) -> float:
     """Return the time limit of each call."""
     return kv._timeout_s

@@ -17,15 +17,20 @@ WATCHES_MAX = 5_000
 _AGAIN_S = 0.02
 
 
+def may_watch(kv: Store) -> bool:
+    """Whether the client has room for a watch that a recipe can do without."""
+    return len(kv._state.channel.streams) < WATCHES_MAX
+
+
 class HeldKeys:
     """Marks a lease as lost when one of these keys is deleted after `revision` (P27).
 
     The node reports when the lease loses a key. A watch is needed only for a node that is too old for that, and for a
     key that a put has detached from the lease. This ends with the lease, with `stop`, or when another one is created
-    for the same lease.
+    for the same lease. token: as in `LeaseFollower.follow`.
     """
 
-    def __init__(self, kv: Store, lease: Lease, keys: Collection[bytes], revision: int) -> None:
+    def __init__(self, kv: Store, lease: Lease, keys: Collection[bytes], revision: int, token: int = 0) -> None:
         self._kv = kv
         self._kept = kept = lease._entered()
         self._keys = frozenset(keys)
@@ -34,7 +39,7 @@ class HeldKeys:
         kept.on_end()
         if not kept.lost.is_set():
             kept.on_end = self.stop
-            kv._state.follower.follow(kept.id, self._on_count)
+            kv._state.follower.follow(kept.id, self._on_count, token)
 
     def stop(self) -> None:
         """Stop looking for deletions."""
@@ -43,21 +48,22 @@ class HeldKeys:
             self._task.cancel()
 
     def _on_count(self, count: int | None) -> None:
-        if count != len(self._keys):
-            if self._task is not None:
-                self._task.cancel()
-            self._task = self._kv._state.keeper.background.begin(self._look(count), "held keys")
+        if self._task is not None:
+            self._task.cancel()
+        self._task = self._kv._state.keeper.background.begin(self._look(count), "held keys")
 
     async def _look(self, count: int | None) -> None:
-        """Find out why the lease has another number of keys. It may have further ones, which do not matter here."""
+        """Find out whether the keys exist. Even the right count proves nothing, because the lease may have others."""
         is_deleted = False
         if count is not None:
-            with suppress(PaxoskvError):  # the watch or the polls will tell
+            try:
                 missing = await self._missing() if count else self._keys
                 if not missing:
                     return
                 entry = (await self._kv.get(min(missing))).entry
                 is_deleted = entry is None or entry.created > self._revision
+            except PaxoskvError as error:  # The watch or the polls will tell, unless the user may no longer know.
+                is_deleted = isinstance(error, PermissionDenied)
         if not is_deleted:
             self._kv._state.follower.unfollow(self._kept.id)
             await self._until_deleted()
@@ -68,7 +74,7 @@ class HeldKeys:
         may_read = True
         while True:
             pause_s = self._kept.ttl_s / RENEWALS_PER_TTL
-            if may_read and len(self._kv._state.channel.streams) < WATCHES_MAX:
+            if may_read and may_watch(self._kv):
                 try:
                     return await self._watch()
                 except Compacted:

@@ -77,6 +77,8 @@ class Lease:
         try:
             if keeper.is_closed or kept.stage is Stage.RELEASED:  # closing has revoked it too
                 return not was_lost
+            if patience_s is None and not was_lost and kept.stage is not Stage.ASKED:
+                return await keeper.revoke_in_caller(kept, self._timeout_s) and kept.stage is not Stage.LOST_KEY
             revoking = keeper.revoke(kept.id, kept)  # even a lost one may outlast an outage in the store
             done, _ = await asyncio.wait((revoking,), timeout=self._waits_s(patience_s, was_lost))
             return not was_lost and kept.stage is not Stage.LOST_KEY and (not done or revoking.result())

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
-from paxoskv.client import ops
+from paxoskv.client import access, ops
 from paxoskv.client.arguments import Interval
 from paxoskv.client.calls.base import to_ttl_ms
 from paxoskv.client.calls.keys import txn_parser
@@ -149,7 +149,7 @@ class LeasedKey:
 
     def hold(self, others: Collection[bytes] = (), revision: int = 0) -> None:
         """Count the lease as lost if the key or one of the others is deleted. revision: when all of them existed."""
-        HeldKeys(self._kv, self.lease, [self.key, *others], revision or self.seen)
+        HeldKeys(self._kv, self.lease, [self.key, *others], revision or self.seen, 0 if others else self.created)
 
     def expect_deletion(self) -> None:
         """Undo `hold`, because the owner is about to delete the key."""
@@ -165,7 +165,7 @@ class LeasedKey:
         if not self.lease.is_entered:
             return True
         was_lost = self.lease.is_lost
-        if await self.lease.end(timeout_s):
+        if await self.lease.end(0 if timeout_s and access.is_down(self._kv) else timeout_s):
             return True
         if self.lease._entered().stage is Stage.LOST_KEY and not self._kv._state.keeper.is_closed:
             # A put may have detached the key, which would then never expire. After an error, the loss is reported.
@@ -177,7 +177,7 @@ class LeasedKey:
     async def abandon(self) -> None:
         """End the lease, and wait only briefly for that."""
         if self.lease.is_entered:
-            await self.lease.end(GIVE_UP_S)
+            await self.lease.end(0 if access.is_down(self._kv) else GIVE_UP_S)
 
     def _new_lease(self, existing: Lease | None = None) -> Lease:
         lease = self._kv.lease(self._ttl_s, existing=existing)
@@ -195,6 +195,8 @@ class LeasedKey:
 
         The lease is entered first. So it is also revoked after an unknown outcome, when its key might block others.
         """
+        if access.is_down(self._kv):
+            await self._kv.sync()  # Otherwise every attempt of a long outage would leave a revocation to be retried.
         sent_s = self.lease._now_s_at_entry()
         state = self._kv._state
         refusal: PaxoskvError | None = None

@@ -212,6 +212,18 @@ async def test_a_renewal_goes_before_all_that_waits(node: FakeNode) -> None:
     assert names.index("keep_alive") == names.index("get") + 1
 
 
+async def test_a_renewal_passes_the_limit_if_no_request_ends(node: FakeNode) -> None:
+    async with client.connect(node.endpoint, max_in_flight=1) as kv:
+        lease = (await kv.grant(LONG_S)).lease
+        node.plan["get"].append(hold)
+        get = asyncio.create_task(kv.get("k"))
+        await eventually(lambda: node.held, PATIENCE_S)
+        await kv.keep_alive(lease)
+        assert (get.done(), node.accepted) == (False, 1)
+        node.release()
+        await get
+
+
 async def test_a_lease_lives_through_failovers(trio: list[FakeNode]) -> None:
     async with client.connect(",".join(node.endpoint for node in trio)) as kv, kv.lease(0.9) as lease:
         await eventually(lambda: trio[0].received("keep_alive"), PATIENCE_S)

@@ -62,7 +62,7 @@ async def acquire(holding: Holding, wait_s: float | None) -> None:
         return
     until_s, loop = until(wait_s), asyncio.get_running_loop()
     rival = directory(name, _RIVALS[kind])
-    async with asking(holding._what, until_s):
+    async with asking(holding._kv, holding._what, until_s):
         found = await _find_keys_of_ancestors(kv, rival)
     if found:
         holding._value = os.fsencode(owner(os.fsdecode(name), found))
@@ -93,7 +93,7 @@ async def _outwait(holding: Holding, rival: bytes, enclosing: set[bytes], until_
     """Wait until the rival's line has no older key. Return False if this command should go to the end of its own."""
     kv, lease, token = holding._kv, holding._held().lease, holding.token
     while True:
-        async with asking(holding._what, until_s):
+        async with asking(holding._kv, holding._what, until_s):
             try:
                 theirs = await through_outages(kv, lambda: line_now(kv, rival), until_s)
             except PermissionDenied:  # the role covers only this recipe's directory, as it could before 0.4.0

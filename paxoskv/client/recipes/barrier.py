@@ -88,7 +88,7 @@ class Barrier:
         place = Place(self._kv, self._directory, self._ttl_s, self._what, me)
         self._holders.add(place)
         try:
-            async with asking(self._what, until_s):
+            async with asking(self._kv, self._what, until_s):
                 await place.enter()
                 seen = _Seen()
                 place.has_turn = await place.persist(lambda: self._is_in(place, seen, until_s), until_s)
@@ -108,8 +108,8 @@ class Barrier:
         if place is None:
             raise RuntimeError(f"the barrier is not entered: enter {self._what} first")
         until_s = until(patience_s)
-        was_there = await self._holders.remove(place).leave()
-        async with asking(self._what, until_s):
+        async with asking(self._kv, self._what, until_s):
+            was_there = await self._holders.remove(place).leave()
             has_ended = await through_outages(self._kv, lambda: self._is_over(place.key, until_s), until_s)
         if not has_ended:
             raise TimeoutError(f"{self._what}: other parties have not left after {patience_s:g} s")

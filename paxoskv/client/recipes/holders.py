@@ -11,26 +11,38 @@ from paxoskv.client.recipes.line import Place
 
 
 class Holders:
-    """The places of all holders that share an object. places: in the order in which they were taken.
+    """The places of all holders that share an object. held: those that have their turn.
 
-    Other threads may read `places` while the event loop changes it, so each change makes a new tuple.
+    Other threads may read `held` while the event loop changes it, so each change makes a new tuple.
     """
 
     def __init__(self) -> None:
-        self.places: tuple[Place, ...] = ()
+        self.held: tuple[Place, ...] = ()
+        self._places: dict[Place, None] = {}
         self._former: WeakSet[Holder] = WeakSet()
+
+    @property
+    def places(self) -> tuple[Place, ...]:
+        """All places, in the order in which they were taken. The usual paths avoid this, because a line can be long."""
+        return tuple(self._places.copy())
 
     def add(self, place: Place) -> None:
         """Add a place."""
         place.holder.held += 1
-        self.places += (place,)
+        self._places[place] = None
+
+    def give_turn(self, place: Place) -> None:
+        """Record that the wait of a place is over."""
+        place.has_turn = True
+        self.held += (place,)
 
     def remove(self, place: Place) -> Place:
         """Remove a place, and return it."""
-        if place in self.places:
-            self.places = tuple(other for other in self.places if other is not place)
+        if place in self._places:
+            del self._places[place]
             place.holder.held -= 1
             if place.has_turn:
+                self.held = tuple(other for other in self.held if other is not place)
                 self._former.add(place.holder)
         return place
 
@@ -59,7 +71,7 @@ class Holders:
         and a thread inside a `with` block, are certain to deadlock.
         """
         who = caller()
-        if not me.is_caller(who):
+        if not me.held or not me.is_caller(who):
             return None
         for place in self.places:
             is_surely_ours = BLOCKED.get() is None or place.is_in_block or who is threading.main_thread()

@@ -11,6 +11,7 @@ from paxoskv.client.arguments import Interval, interval, to_key
 from paxoskv.client.caller import BLOCKED, Holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.watches import read_all
+from paxoskv.client.held_keys import may_watch
 from paxoskv.client.leased_key import LeasedKey
 from paxoskv.client.recipes.retry import is_over, through_outages
 from paxoskv.client.recipes.waiters import waiters_now
@@ -24,6 +25,7 @@ from paxoskv.errors import (
     LeaseNotFound,
 )
 from paxoskv.kv import lines
+from paxoskv.kv.lines import NEAR_MAX
 from paxoskv.untrusted import shown
 
 
@@ -57,10 +59,6 @@ def described(directory: bytes) -> str:
 
 
 T = TypeVar("T")
-
-NEAR_MAX = 8
-"""A waiter with at most this many ahead follows them all. The others watch only their blockers, so that a release wakes
-few waiters however long the line is."""
 
 
 class Place(LeasedKey):
@@ -108,6 +106,8 @@ class Place(LeasedKey):
 
         Raises: PaxoskvError, as `persist`.
         """
+        if self._ahead == [] and not self.lease.is_lost:
+            return ()
         return await self.persist(lambda: self._wait(until_s), until_s)
 
     async def persist(self, work: Callable[[], Awaitable[T]], until_s: float | None) -> T:
@@ -151,7 +151,7 @@ class Place(LeasedKey):
                     await waiting
 
     async def _read_ahead(self) -> list[bytes]:
-        line = await waiters_now(self._kv, self._directory)
+        line = await waiters_now(self._kv, self._directory, token=self.created)
         self.seen = line.revision
         return [entry.key for entry in line.entries[: self.find(line.entries)]]
 
@@ -174,7 +174,10 @@ class Place(LeasedKey):
 
     async def _outwait_one(self, keys: Sequence[bytes]) -> None:
         """Wait until one of these keys is deleted."""
-        where = [Interval(min(keys), max(keys) + b"\0")]
+        if len(keys) <= NEAR_MAX and may_watch(self._kv):
+            where = [Interval(key, key + b"\0") for key in keys]
+        else:
+            where = [Interval(min(keys), max(keys) + b"\0")]
         await self.wait_for_deletions(where, lambda deleted, _: not deleted.isdisjoint(keys))
 
 

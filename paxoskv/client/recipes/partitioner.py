@@ -13,7 +13,7 @@ from paxoskv.client.arguments import to_items, to_key, to_limit_s
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.recipes.line import Place, described, directory, line_now, next_change, to_store
-from paxoskv.client.recipes.retry import is_over, unless_lost, until
+from paxoskv.client.recipes.retry import asking, is_over, unless_lost, until
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
 
@@ -99,11 +99,13 @@ class Partitioner(Generic[NameT]):
         """Wait until `share` would return different parts. Return False if `timeout_s` passes first.
 
         A lost share also counts as a change, because others may then be working on this member's parts.
+        Raises: NoAnswer if no node answered in time.
         """
         place, until_s = self._entered(), until(to_limit_s(timeout_s))
         while not place.lease.is_lost:
             try:
-                division = await self._read(place)
+                async with asking(self._kv, self._what, until_s):
+                    division = await self._read(place)
             except LeaseLost:
                 break
             if division.surplus or division.free or division.ours != self._ours:

@@ -12,6 +12,7 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import Lease
 from paxoskv.client.store import Store
 from paxoskv.client.transport.background import FOREVER_S
+from paxoskv.client.transport.outage import FAILOVER_S
 from paxoskv.errors import (
     Compacted,
     LeaseLost,
@@ -39,8 +40,11 @@ REGISTRATION_ERRORS = (Unavailable, Overloaded, OutcomeUnknown, LeaseLost, Refus
 
 RETRY_S = 0.2
 
-ANSWER_S = 3.0
-"""Extra time beyond the timeout to wait for a node's answer. It is longer than a failover."""
+ANSWER_S = FAILOVER_S
+"""Extra time beyond the timeout to wait for a node's answer."""
+ATTEMPT_S = 0.2
+"""The shortest wait in a longer outage, which may just have ended."""
+_LOOK_S = 0.05
 
 
 async def through_outages(
@@ -82,20 +86,19 @@ def is_over(until_s: float | None) -> bool:
 
 
 @asynccontextmanager
-async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
-    """Run a block that queries the store, allowing it `ANSWER_S` beyond the deadline.
+async def asking(kv: Store, what: str, until_s: float | None) -> AsyncIterator[None]:
+    """Run a block that queries the store, allowing it `ANSWER_S` beyond the deadline unless the cluster is down.
 
     Raises: NoAnswer for a failure after the deadline; Unavailable instead of OutcomeUnknown, because the caller
     abandons the attempt and so certainly holds nothing.
     """
     try:
-        async with asyncio.timeout_at(None if until_s is None else until_s + ANSWER_S) as limit:
+        if until_s is None:
             yield
-    except TimeoutError:
-        if not limit.expired():
-            raise
-        raise NoAnswer(f"{what}: no node answered in time. Check that a majority is running") from None
-    except QuotaExceeded:  # the nodes do answer
+        else:
+            async with _time_limit(kv, what, until_s):
+                yield
+    except (NoAnswer, QuotaExceeded):  # Both already say what has happened.
         raise
     except (Unavailable, Overloaded, OutcomeUnknown) as error:
         if is_over(until_s):
@@ -105,6 +108,31 @@ async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
         if isinstance(error, OutcomeUnknown):
             raise Unavailable(f"{what} was not acquired: {error}") from error
         raise
+
+
+@asynccontextmanager
+async def _time_limit(kv: Store, what: str, until_s: float) -> AsyncIterator[None]:
+    loop = asyncio.get_running_loop()
+    limit = asyncio.timeout_at(until_s + ANSWER_S)
+    timer: asyncio.TimerHandle
+
+    def end_if_down() -> None:
+        nonlocal timer
+        if not access.is_down(kv):
+            timer = loop.call_later(_LOOK_S, end_if_down)
+        elif not limit.expired():
+            limit.reschedule(loop.time())
+
+    timer = loop.call_at(max(until_s, loop.time() + ATTEMPT_S), end_if_down)
+    try:
+        async with limit:
+            yield
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise NoAnswer(f"{what}: no node answered in time. Check that a majority is running") from None
+    finally:
+        timer.cancel()
 
 
 async def unless_lost(lease: Lease, work: Coroutine[Any, Any, T]) -> T:

@@ -14,7 +14,7 @@ from paxoskv.client.results import Entry
 from paxoskv.client.steps import range_options
 from paxoskv.client.store import Store
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.features import LINE_READS
+from paxoskv.client.transport.features import LINE_READS, TOKENS
 from paxoskv.errors import BadRequest, Compacted, PermissionDenied
 from paxoskv.kv import lines
 from paxoskv.kv.lines import split
@@ -35,11 +35,14 @@ class Waiters(NamedTuple):
     where: Interval
 
 
-async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True) -> Waiters:
-    """Read the waiters in a directory and those of etcd's clients, if the user may read the keys of the latter."""
+async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True, token: int = 0) -> Waiters:
+    """Read the waiters in a directory and those of etcd's clients, if the user may read the keys of the latter.
+
+    token: that of a waiter. Later ones may then be left out, and earlier ones that are neither near nor block it.
+    """
     where = Interval(*lines.interval_of(split(directory)[0]))
     try:
-        entries, revision = await _of_both_kinds(kv, directory, where, keys_only)
+        entries, revision = await _of_both_kinds(kv, directory, range_options(False, keys_only), token)
     except PermissionDenied:
         where = interval(directory, None, None)
         entries, revision = await read_all(kv, where, keys_only)
@@ -50,27 +53,31 @@ async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True) ->
     return Waiters(sorted(entries, key=lambda entry: entry.created), revision, where)
 
 
-async def _of_both_kinds(kv: Store, directory: bytes, where: Interval, keys_only: bool) -> tuple[list[Entry], int]:
-    """Let the node skip the data in the interval. If it is too old for that, skip the data here."""
+async def _of_both_kinds(kv: Store, directory: bytes, options: int, token: int) -> tuple[list[Entry], int]:
+    """Let the node leave out as much as it can. An old one even sends the data in the interval."""
     access.check_loop(kv)
+    only_line = options | (lines.KINDS.index(split(directory)[1]) + 1) << protocol.LINE_SHIFT
+    choices = [(TOKENS, only_line | protocol.BLOCKERS)] if token else []
     while True:
         with suppress(Compacted):  # between two pages
-            if access.features(kv).supports(LINE_READS):
-                with suppress(BadRequest):
-                    return await _read(kv, directory, where, keys_only, skips=True)
-                access.features(kv).on_refused(LINE_READS)
-            return await _read(kv, directory, where, keys_only, skips=False)
+            for feature, narrow in (*choices, (LINE_READS, only_line)):
+                if access.features(kv).supports(feature):
+                    with suppress(BadRequest):
+                        return await _read(kv, directory, narrow, token)
+                    access.features(kv).on_refused(feature)
+            return await _read(kv, directory, options, token)
 
 
-async def _read(kv: Store, directory: bytes, where: Interval, keys_only: bool, skips: bool) -> tuple[list[Entry], int]:
-    """Return the entries of all waiters in key order, and the revision. skips: the node leaves out the data."""
-    name, kind = split(directory)
-    options = range_options(False, keys_only) | skips * (lines.KINDS.index(kind) + 1) << protocol.LINE_SHIFT
-    rest = interval(None, where.start, where.end, access.prefix(kv))
+async def _read(kv: Store, directory: bytes, options: int, token: int) -> tuple[list[Entry], int]:
+    """Return the entries of the waiters in key order, and the revision."""
+    name, _ = split(directory)
+    skips = options >> protocol.LINE_SHIFT
+    rest = interval(None, *lines.interval_of(name), access.prefix(kv))
+    created = (0, token)
     mode, revision = protocol.LINEARIZABLE, 0
     found: list[Entry] = []
     while True:
-        fields = (mode, *rest, _NO_LIMIT, options, revision, revision, *_ANY_REVISION, *_ANY_REVISION)
+        fields = (mode, *rest, _NO_LIMIT, options, revision, revision, *_ANY_REVISION, *created)
         page: answers.RangeAnswer = await access.read(kv, answers.range_answer, protocol.RANGE, *fields)
         found += [
             entry

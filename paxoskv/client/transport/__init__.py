@@ -2,7 +2,7 @@
 
 Where to start reading: `state` (the parts of an open client). A request passes through `session` (exactly once),
 `channel` (sending and deadlines), `request` (retries), `navigator` (choosing a node) and `connection` with `login`.
-Its reply passes through `answers`. `features` knows what the cluster supports.
+Its reply passes through `answers`. `features` knows what the cluster supports, and `outage` whether it serves.
 
 - In the background: `background` (tasks and cleanups), `keeper` (renews leases), `follower` (notices their lost keys),
   `watch_streams` (resumes watches).

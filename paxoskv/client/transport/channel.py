@@ -17,6 +17,7 @@ from typing import Any
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.connection import Connection, Listener
 from paxoskv.client.transport.features import Features
+from paxoskv.client.transport.outage import Outage
 from paxoskv.client.transport.request import Parse, Request, backoff_s
 from paxoskv.client.transport.watch_streams import WatchStreams
 from paxoskv.errors import PaxoskvError, TooLarge, Unavailable
@@ -78,6 +79,8 @@ class Channel(Listener):
         self._timer_s = 0.0
         self.closed_because = ""
         self.features = Features(clock)
+        self.outage = Outage()
+        self._oldest = 0
         self.on_detached: Callable[[int], None] = lambda _: None
         self.streams = WatchStreams(self.take_number, self._has_room, self.leave, random)
 
@@ -186,6 +189,8 @@ class Channel(Listener):
         if status == protocol.OK:
             outcome = request.parse(answer)
             connection.proven = True
+            if self.outage.since_s is not None:
+                self.outage.on_served(request.payload)
             self._in_flight -= 1
             request.in_flight = False
             self._finish(request, outcome)
@@ -204,6 +209,8 @@ class Channel(Listener):
                 self.on_answer(connection, number, protocol.OK, answer)
                 continue
             connection.proven = True
+            if self.outage.since_s is not None:
+                self.outage.on_served(request.payload)
             self._in_flight -= 1
             request.in_flight = False
             del self._open[number]
@@ -241,6 +248,8 @@ class Channel(Listener):
             return
         self.connection = None
         self.trouble = f"{connection.endpoint}: {reason}"
+        if self._open:
+            self.outage.on_failure(self._loop.time(), self._loop.time())
         for request in self._open.values():
             request.last_loss = self.trouble
         self._take_back()
@@ -249,9 +258,9 @@ class Channel(Listener):
 
     # Sending
 
-    def _send_or_wait(self, request: Request) -> None:
+    def _send_or_wait(self, request: Request, beyond_limit: bool = False) -> None:
         connection = self.connection
-        if connection is not None and self._has_room(connection):
+        if connection is not None and self._has_room(connection, beyond_limit):
             if not self._in_flight and not self._is_owed(connection):
                 connection.heard_s = self._loop.time()
             self._in_flight += 1
@@ -266,9 +275,9 @@ class Channel(Listener):
         if connection is None:
             self.attention.set()
 
-    def _has_room(self, connection: Connection) -> bool:
+    def _has_room(self, connection: Connection, beyond_limit: bool = False) -> bool:
         """Whether another request may be sent: watches that are asked for are under way as well."""
-        in_flight = self._in_flight + len(self.streams.unanswered)
+        in_flight = 0 if beyond_limit else self._in_flight + len(self.streams.unanswered)
         return in_flight < self._in_flight_max and connection.is_writable and connection.closed_because is None
 
     def _is_owed(self, connection: Connection) -> bool:
@@ -335,6 +344,7 @@ class Channel(Listener):
         if final is not None or request.outcome.done():
             self._finish(request, final)
             return
+        self.outage.on_failure(self._loop.time(), self._loop.time())
         pause_s = max(backoff_s(request.retries, self._random), refusal.retry_after_s)
         self._watch_caller(request)
         request.timer = self._loop.call_later(pause_s, self._retry, request)
@@ -381,6 +391,7 @@ class Channel(Listener):
     def _on_timer(self) -> None:
         self._timer = None
         now_s = self._loop.time() + _TIMER_RESOLUTION_S
+        self._look_for_outage(now_s)
         connection = self.connection
         if connection is not None and self._is_owed(connection):
             connection.check_upload()
@@ -393,8 +404,18 @@ class Channel(Listener):
                 self._note_failure()
             self._finish(request, request.give_up(self._why_overdue(request)))
         self._waiting = deque(request for request in self._waiting if not request.outcome.done())
+        for request in [one for one in self._waiting if one.is_urgent]:  # Slow requests must not cost a lease.
+            self._waiting.remove(request)
+            self._send_or_wait(request, beyond_limit=True)
         self._pump()
         self._set_timer()
+
+    def _look_for_outage(self, now_s: float) -> None:
+        """Count it as a failure if there is no connection, or if a request has stayed open since the last timer."""
+        oldest = next(iter(self._open), 0)
+        if self.connection is None or (oldest and oldest == self._oldest):
+            self.outage.on_failure(now_s - self._silence_s / 2, now_s)
+        self._oldest = oldest
 
     def _why_overdue(self, request: Request) -> str:
         """Explain a timeout. A lost connection is named too, because it may have used up most of the time."""

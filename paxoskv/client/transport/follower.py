@@ -17,7 +17,7 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.background import BackgroundTasks
 from paxoskv.client.transport.channel import Channel
 from paxoskv.client.transport.connection import Connection
-from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS
+from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS, TOKENS
 from paxoskv.errors import BadRequest, PaxoskvError
 from paxoskv.net import protocol
 from paxoskv.untrusted import Fields
@@ -44,6 +44,7 @@ class LeaseFollower:
         self._loop = asyncio.get_running_loop()
         self._young: dict[int, tuple[float, OnCount]] = {}  # with the loop time from which each is followed
         self._followed: dict[int, OnCount] = {}
+        self._tokens: dict[int, int] = {}
         self._unasked: dict[int, None] = {}
         self._connection: Connection | None = None  # the one that has been asked about all other leases
         self._wake = asyncio.Event()
@@ -51,8 +52,12 @@ class LeaseFollower:
         self._task: asyncio.Task[None] | None = None
         channel.on_detached = self._ask_about
 
-    def follow(self, lease: int, on_count: OnCount) -> None:
-        """Call `on_count` soon, and again whenever the lease may have lost a key."""
+    def follow(self, lease: int, on_count: OnCount, token: int = 0) -> None:
+        """Call `on_count` soon, and again whenever the lease may have lost a key.
+
+        token: the revision at which the only key that matters was created. There is no call if the node finds that key.
+        """
+        self._tokens[lease] = token
         self._young[lease] = self._loop.time() + DELAY_S, on_count
         if self._timer is None:
             self._timer = self._loop.call_later(DELAY_S, self._on_timer)
@@ -60,6 +65,7 @@ class LeaseFollower:
     def unfollow(self, lease: int) -> None:
         """Make no more calls for a lease."""
         self._young.pop(lease, None)
+        self._tokens.pop(lease, None)
         self._unasked.pop(lease, None)
         if self._followed.pop(lease, None) and not self._followed:
             self._wake.set()
@@ -103,10 +109,13 @@ class LeaseFollower:
         channel = self._channel
         if not channel.features.supports(FOLLOW_AND_HOLDERS):
             raise BadRequest("the node cannot follow leases")
-        parse, leases = partial(self._counts, batch), struct.pack(f"<{len(batch)}Q", *batch)
-        request = channel.request(parse, self._loop.time() + _TIMEOUT_S, False, protocol.FOLLOW, leases)
-        for lease, count in zip(batch, await channel.perform(request), strict=True):
-            if on_count := self._followed.get(lease):
+        has_tokens = channel.features.supports(TOKENS)
+        tokens = [self._tokens[lease] if has_tokens else 0 for lease in batch]
+        fields = [struct.pack(f"<{len(batch)}Q", *numbers) for numbers in ([batch, tokens] if has_tokens else [batch])]
+        kind = protocol.FOLLOW_KEYS if has_tokens else protocol.FOLLOW
+        request = channel.request(partial(self._counts, batch), self._loop.time() + _TIMEOUT_S, False, kind, *fields)
+        for lease, token, count in zip(batch, tokens, await channel.perform(request), strict=True):
+            if (on_count := self._followed.get(lease)) and not (token and count):
                 on_count(count)
 
     def _counts(self, batch: list[int], answer: Fields) -> tuple[int, ...]:

@@ -32,6 +32,8 @@ _EARLY = 0.1
 _RETRY = 0.05
 _AGAIN_S = 0.2
 _BATCH_MAX = 1024
+_DELETED_KEYS = 3
+"""The position in the reply to a revocation."""
 
 log = logging.getLogger("paxoskv.client.keeper")  # the manual names it
 
@@ -140,6 +142,7 @@ class LeaseKeeper:
         self._writer = writer
         self._loop = asyncio.get_running_loop()
         self._kept: dict[KeptLease, None] = {}
+        self._ending: dict[KeptLease, None] = {}
         self._wake = asyncio.Event()
         self._wakes_s = math.inf
         self._timer: asyncio.TimerHandle | None = None
@@ -201,7 +204,7 @@ class LeaseKeeper:
 
     def give_back(self) -> None:
         """Close, and revoke the remaining leases, so that other clients need not wait for them to expire."""
-        left = list(self._kept)
+        left = [*self._kept, *self._ending]
         self.close()  # first, because holders must stop before their successors start
         for kept in left:
             self.revoke(kept.id, kept)
@@ -214,16 +217,34 @@ class LeaseKeeper:
         """
         return self._cleanups.begin(partial(self._revoke, lease, kept))
 
+    async def revoke_in_caller(self, kept: KeptLease, timeout_s: float) -> bool:
+        """Revoke a lease like `revoke`, but start a task only if the first attempt fails or is cancelled.
+
+        That saves three turns of the event loop, for which the next holder of a lock would wait.
+        """
+        deadline_s = self._loop.time() + timeout_s
+        self._ending[kept] = None
+        try:
+            await self._write_revoke(kept.id, kept, deadline_s)
+        except LeaseNotFound:
+            return self.is_closed  # Closing may have revoked it first.
+        except PaxoskvError:
+            await asyncio.wait([self.revoke(kept.id, kept)], timeout=deadline_s - self._loop.time())
+        except asyncio.CancelledError:
+            self.revoke(kept.id, kept)
+            raise
+        finally:
+            self._ending.pop(kept, None)
+        return True
+
     async def _revoke(self, lease: int, kept: KeptLease | None) -> bool:
         if kept is not None and kept.stage is Stage.ASKED:
             await self._outwait_grant()
         was_tried = False
         while not self._writer.is_closed:
             try:
-                deadline_s = self._loop.time() + FOREVER_S
-                _, (_, _, _, deleted, *_) = await self._writer.write(
-                    deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,)
-                )
+                await self._write_revoke(lease, kept, self._loop.time() + FOREVER_S)
+                break
             except LeaseNotFound:
                 return was_tried
             except OutcomeUnknown:
@@ -231,11 +252,12 @@ class LeaseKeeper:
                 await asyncio.sleep(_AGAIN_S)
             except PaxoskvError:  # not permitted, so the lease has to expire
                 break
-            else:
-                if kept is not None and kept.stage is Stage.HAS_KEY and not deleted:
-                    kept.stage = Stage.LOST_KEY
-                break
         return True
+
+    async def _write_revoke(self, lease: int, kept: KeptLease | None, deadline_s: float) -> None:
+        _, reply = await self._writer.write(deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,))
+        if kept is not None and kept.stage is Stage.HAS_KEY and not reply[_DELETED_KEYS]:
+            kept.stage = Stage.LOST_KEY
 
     async def _outwait_grant(self) -> None:
         """Make an empty write. It acknowledges the abandoned grant, so no late copy of that follows the revocation."""

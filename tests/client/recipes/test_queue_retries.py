@@ -47,10 +47,19 @@ async def test_without_options_a_failed_item_stays_first_and_counts_its_attempts
     assert await keys_of(kv) == [b"last"]
 
 
-@pytest.mark.parametrize("error", [ZeroDivisionError, asyncio.CancelledError])
-async def test_a_failed_item_waits_while_the_others_go_on(node, kv, other, error):
+@pytest.mark.parametrize("stop", [asyncio.CancelledError, KeyboardInterrupt, SystemExit, GeneratorExit])
+async def test_the_item_of_a_worker_that_is_stopped_returns_at_once(kv, stop):
+    queue = await filled(kv, "first", "second", retry_delay_s=600, max_attempts=2)
+    claim = queue.claim()
+    await claim.__aenter__()
+    await claim.__aexit__(stop, stop(), None)
+    async with queue.claim(0) as item:
+        assert (item.value, item.attempts) == (b"first", 2)
+
+
+async def test_a_failed_item_waits_while_the_others_go_on(node, kv, other):
     queue = await filled(kv, "bad", "good", retry_delay_s=600)
-    await fail(queue, error)
+    await fail(queue, ZeroDivisionError)
     plain = Queue(other, "name")
     assert await plain.get(0) == b"good"
     node.store.pass_time(599)

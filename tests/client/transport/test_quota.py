@@ -49,7 +49,7 @@ async def test_a_refused_retry_of_a_write_that_may_have_run_has_an_unknown_outco
 
 
 async def test_a_timed_wait_for_a_lock_names_the_quota(node):
-    node.always["grant"] = over_quota
+    node.always["acquire"] = over_quota
     async with client.connect(node.endpoint) as kv:
         with pytest.raises(QuotaExceeded):
             await Lock(kv, "job").acquire(timeout_s=0.01)

@@ -1,0 +1,59 @@
+"""A waiter costs the same in a line of any length, and still gets its turn in order."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+from paxoskv import Lock, RWLock, Semaphore, ops
+from paxoskv.client.recipes.waiters import waiters_now
+from paxoskv.kv import line_orders, lines
+
+WAITERS = 150
+
+
+@pytest.mark.parametrize(
+    ("make", "most"),
+    [
+        (lambda kv, _: Lock(kv.scoped("view/"), "name"), 1),
+        (lambda kv, _: Semaphore(kv, "name", 2), 2),
+        (lambda kv, at: RWLock(kv, "name").read() if at % 15 else RWLock(kv, "name").write(), 14),
+    ],
+)
+async def test_a_waiter_reads_few_keys_and_the_line_is_sorted_once(node, kv, monkeypatch, make, most):
+    inside, counts, sortings = set(), [], []
+    real = line_orders.SortedList
+    monkeypatch.setattr(line_orders, "SortedList", lambda keys: sortings.append(1) or real(keys))
+
+    async def visit(at):
+        async with make(kv, at):
+            inside.add(at)
+            counts.append(len(inside))
+            await asyncio.sleep(0.001)
+            inside.remove(at)
+
+    await asyncio.gather(*map(visit, range(WAITERS)))
+    assert (len(counts), max(counts), len(sortings)) == (WAITERS, most, 1)
+    assert node.told_keys < 20 * WAITERS
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    ("directory", "endings"),
+    [(b"n/.lock/", [b""]), (b"n/.rwlock/", [b".r"] * 20 + [b".w"]), (b"n/.semaphore/", [b".30"] * 20 + [b".12"])],
+)
+async def test_a_part_of_a_line_blocks_a_waiter_exactly_if_the_whole_does(kv, monkeypatch, directory, endings, seed):
+    monkeypatch.setattr(lines, "AHEAD_MAX", 3)
+    rng, line = Random(seed), {}
+    for _ in range(150):
+        key = b"%b%x%b" % (directory, rng.getrandbits(48), rng.choice(endings))
+        gone = rng.sample(list(line), rng.random() < 0.6 and bool(line))
+        line = {other: token for other, token in line.items() if other not in gone}
+        touched = [ops.put(other, "") for other in [*rng.sample(list(line), bool(line)), b"n/data", key]]
+        line[key] = (await kv.txn(then=[*map(ops.delete, gone), *touched])).revision
+        if rng.random() < 0.4:
+            waiter = rng.choice(list(line))
+            whole = [other for other in line if line[other] < line[waiter]]
+            *part, last = [entry.key for entry in (await waiters_now(kv, directory, token=line[waiter])).entries]
+            assert (last, part[-lines.NEAR_MAX - 1 :]) == (waiter, whole[-lines.NEAR_MAX - 1 :])
+            assert bool(lines.blockers(directory, part, waiter)) == bool(lines.blockers(directory, whole, waiter))
