@@ -137,6 +137,7 @@ MARKS: dict[str, str] = {
     "store is full": "a write is refused because the data has reached the quota (P60)",
     "store has room again": "a large value is accepted after such a refusal (P60)",
     "lock has waiters": "the reply to ACQUIRE lists earlier keys of the line (P27)",
+    "holder told": "a holder hears that its key is gone, although its lease has another one (P27)",
     "lock released": "one command writes a result and ends a lease (P27)",
     "client knows only former members": "it was cut off while they were replaced, and needs new addresses",
     "outcome unknown": "a client gives up a write that may have been applied",

@@ -16,7 +16,13 @@ PLAN = with_quota(Plan(seed=1, nodes=3, safety_s=2.5, programs=1, knobs={TICK: 0
 def test_the_store_fills_and_has_room_again():
     result = run_plan(PLAN)
     assert result.passed, result.violation
-    assert {"store is full", "store has room again", "lock has waiters", "lock released"} <= result.marks.keys()
+    assert {
+        "store is full",
+        "store has room again",
+        "lock has waiters",
+        "lock released",
+        "holder told",
+    } <= result.marks.keys()
 
 
 @pytest.mark.parametrize(("room_bytes", "complaint"), [(3_000, "has had room"), (10_000, "the store was full")])

@@ -1,6 +1,8 @@
-"""The two writes of a recipe: one joins a line under a new lease, and one ends that lease."""
+"""The two writes of a recipe, which join a line and leave it, and the notice that a holder's key is gone."""
 
 from __future__ import annotations
+
+import asyncio
 
 from paxoskv.client.transport.answers import reply_to
 from paxoskv.errors import BadRequest, Unavailable
@@ -12,6 +14,9 @@ _LINE = b"l/.lock/"
 _LEASES = range(1 << 52, (1 << 52) + 6)
 """Numbers such as recipes choose. They are few, so that a release often finds its lease."""
 _TTLS_MS = (100, 300, 1000, 1500)
+_NOTICE_READS = 40
+_NOTICE_PAUSE_S = 0.1
+"""A notice is overdue after so many reads with this pause, which outlast a timeout of the follower's request."""
 
 
 async def acquire(desk: Desk) -> None:
@@ -35,9 +40,38 @@ async def release(desk: Desk) -> None:
         desk.judge.marks.hit("lock released")
 
 
-async def _write(desk: Desk, deed: raw.Operation) -> Reply | None:
+async def unlock(desk: Desk) -> None:
+    """Delete a holder's key while its lease keeps another one. The holder must hear of that (P27)."""
+    lease = _LEASES.stop + desk.rng.getrandbits(48)
+    put = raw.put(_key_of(lease), desk.mark, lease)
+    if not (reply := await _write(desk, (commands.ACQUIRE, (), (put,), (), lease, 6000, (b"host", 1, 0), b""))):
+        return
+    notices: list[int | None] = []
+    follower = desk.client._state.follower
+    follower.follow(lease, notices.append, token=reply[1])
+    try:
+        await _read_after_pause(desk, desk.rng.choice((0, _NOTICE_PAUSE_S)))
+        value = desk.value()
+        if await _write(desk, raw.txn((), (raw.put(b"l/more", value, lease), raw.delete(_key_of(lease)))), value):
+            for _ in range(_NOTICE_READS):
+                await _read_after_pause(desk, _NOTICE_PAUSE_S)
+                if notices:
+                    desk.judge.marks.hit("holder told")
+                    return
+            desk.judge.complain(f"the holder with lease {lease} was not told that its key was deleted")
+    finally:
+        follower.unfollow(lease)
+
+
+async def _read_after_pause(desk: Desk, pause_s: float) -> None:
+    desk.open(desk.judge.ask("lease"))
+    await asyncio.sleep(pause_s)
+    await desk.client.sync()
+
+
+async def _write(desk: Desk, deed: raw.Operation, value: bytes = b"") -> Reply | None:
     """Return the reply, or None if the store has refused the write."""
-    op = desk.open(desk.judge.attempt("write", _LINE, desk.mark, deed))
+    op = desk.open(desk.judge.attempt("write", _LINE, value or desk.mark, deed))
     try:
         answer = await desk.settle(op, desk.client._write(reply_to(deed[0]), commands.write, deed))
     except BadRequest as error:
@@ -54,5 +88,5 @@ def _key_of(lease: int) -> bytes:
     return _LINE + b"%x" % lease
 
 
-WRITES: dict[Call, int] = {acquire: 3, release: 2}
+WRITES: dict[Call, int] = {acquire: 3, release: 2, unlock: 1}
 """Kinds of calls, and how often each comes among these."""
