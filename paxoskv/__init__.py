@@ -112,6 +112,7 @@ __all__ = [
     "Refused",
     "Registration",
     "RevokeResult",
+    "Scheduler",
     "Semaphore",
     "SessionExpired",
     "Settings",

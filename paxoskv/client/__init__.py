@@ -134,6 +134,7 @@ __all__ = [
     "RateLimiter",
     "Registration",
     "RevokeResult",
+    "Scheduler",
     "Semaphore",
     "Settings",
     "SortedResult",

@@ -20,7 +20,7 @@ has a real thread, and a call blocks only its own greenlet.
 
 Where to start reading: `client` (connecting), `opening` (when that happens), `store`, `recipes` and `mirrors` (one line
 per call), `facade` (wraps coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with
-its own node).
+its own node), `scheduler` and `jobs` (threads for their work).
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ from paxoskv.sync.recipes import (
     RWLock,
     Semaphore,
 )
+from paxoskv.sync.scheduler import Scheduler
 from paxoskv.sync.store import Lease, Lost, Store, Transaction, TypedStore, TypedWatch, Watch
 
 __all__ = [
@@ -61,6 +62,7 @@ __all__ = [
     "RWLock",
     "RateLimiter",
     "Registration",
+    "Scheduler",
     "Semaphore",
     "Settings",
     "Store",

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import sys
+import threading
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 from datetime import datetime, tzinfo
 from functools import partial
 from types import TracebackType
@@ -14,13 +14,15 @@ from typing import Generic, Self, TypeVar
 from paxoskv import client as aio
 from paxoskv.client.calls.base import Text
 from paxoskv.client.ops import Compare
+from paxoskv.client.recipes.attempts import Outcome, outcome_of
 from paxoskv.client.recipes.holders import Holders
 from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
-from paxoskv.client.recipes.periodic_job import function_of
-from paxoskv.client.recipes.work import Work, call_blocking, check_work, failure_of
+from paxoskv.client.recipes.periodic_job import function_of, has_run
+from paxoskv.client.recipes.timetable import STOP_S
+from paxoskv.client.recipes.work import Work, call_blocking, check_work
 from paxoskv.client.threads import RealLock
-from paxoskv.errors import LeaseLost
+from paxoskv.errors import OutcomeUnknown, PaxoskvError
 from paxoskv.sync.facade import (
     Attribute,
     Bound,
@@ -33,6 +35,7 @@ from paxoskv.sync.facade import (
     iterating,
     making,
 )
+from paxoskv.sync.jobs import KEPT, Kept, LentThread, stop_at_exit
 from paxoskv.sync.mirrors import Cache as Cache  # a released import path
 from paxoskv.sync.store import Lost, Store, asyncio_store
 from paxoskv.sync.thread import Acquisition, LoopThread, left
@@ -178,6 +181,9 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
         ttl_s: float = 10.0,
         value: Text = b"",
         timeout_s: float | None = None,
+        max_attempts: int | None = None,
+        retry_delay_s: float = 1.0,
+        time_limit_s: float | None = None,
     ) -> None:
         job = aio.PeriodicJob(
             asyncio_store(kv),
@@ -188,6 +194,9 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
             ttl_s=ttl_s,
             value=value,
             timeout_s=timeout_s,
+            max_attempts=max_attempts,
+            retry_delay_s=retry_delay_s,
+            time_limit_s=time_limit_s,
         )
         super().__init__(job, kv)
 
@@ -197,10 +206,8 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
     reset = blocking(aio.PeriodicJob.reset)
     period = Attribute[int](aio.PeriodicJob.period)
     due = Attribute[datetime](aio.PeriodicJob.due)
-    _is_done = blocking(aio.PeriodicJob._is_done)
-    _begin = blocking(aio.PeriodicJob._begin)
-    _fail = blocking(aio.PeriodicJob._fail)
-    _find_due = blocking(aio.PeriodicJob._find_due)
+    check = direct(aio.PeriodicJob.check)  # type: ignore[arg-type]  # It is called only for a job.
+    stop = blocking(aio.PeriodicJob.stop)
 
     def __enter__(self) -> Self:
         enter = partial(self._aio._enter_block, function_of(sys._getframe(1)))
@@ -213,45 +220,45 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
         self._running().call(self._aio.__aexit__(kind, error, traceback))
 
     def run(self, work: Work) -> bool:
-        """Run `work` unless it has run in this period. Return whether this call ran it.
+        """Run `work` unless it has run in this period or is paused. Return whether this call ran it.
 
         If another host is running it, wait, and take over if that host fails. Errors from `work` propagate, and the job
         then still counts as not done.
         Raises: LeaseLost after a long pause or disconnection, when another host may repeat the work; TimeoutError.
         """
         check_work(work, is_blocking=True)
-        wanted, was_done = self.period, False
-        if self._is_done(wanted):
-            return False
+        thread: LentThread[Outcome | None] = LentThread(self._aio._kv, work)
         try:
-            with Holding(self._aio, self):
-                period = self._begin(wanted)
-                if period is None:
-                    return False
-                try:
-                    call_blocking(work)
-                except Exception as error:
-                    with suppress(RuntimeError):  # the client was closed
-                        self._fail(failure_of(error))
-                    raise
-                self.finish(period)
-                was_done = True
-        except LeaseLost:  # a loss after the work has finished does not matter
-            if not was_done:
+            outcome = thread.serve(self._running(), partial(self._aio._run_once, thread.call))
+        except (RuntimeError, PaxoskvError):  # The work's own error says more than that of a closed client.
+            if thread.ending is None or thread.ending.error is None:
                 raise
-        return True
+            outcome = outcome_of(thread.ending, None)
+        return has_run(outcome)
 
     def run_forever(self, work: Work) -> None:
-        """Run `work` at the start of each period, until the client closes. See `paxoskv.PeriodicJob.run_forever`."""
+        """Run `work` in this thread at the start of each period. See `paxoskv.PeriodicJob.run_forever`.
+
+        An orderly exit of the process calls `stop`. Closing the client does not, and takes the lock from running work.
+        """
         check_work(work, is_blocking=True)
-        self._running().refuse_fork()
-        rounds = self._aio._rounds(time.monotonic)
-        while not rounds.is_over():
-            with rounds.round():
-                if rounds.may_try(self._find_due(rounds.began_s)):
-                    self.run(work)
-            for pause_s in rounds.pauses():
-                time.sleep(pause_s)
+        loop = self._running()
+        link = self._client_link()
+        thread: LentThread[BaseException | None] = LentThread(self._aio._kv, work)
+        timetable = self._aio._timetable_of(thread.call, worker=threading.current_thread())
+        stop_at_exit(timetable, Kept(loop, STOP_S))
+        try:
+            error = thread.serve(loop, timetable.run)
+        except (RuntimeError, OutcomeUnknown):
+            if link is None or not link.is_closed:
+                raise
+            error = None
+        finally:
+            del KEPT[timetable]
+        if error is None and thread.ending is not None and outcome_of(thread.ending, None).is_interrupt:
+            error = thread.ending.error  # A signal handler has closed the client, and then raised this.
+        if error is not None:
+            raise error
 
 
 class RateLimiter(Part[aio.RateLimiter]):

@@ -34,7 +34,7 @@ class Command(BaseCommand):
     requires_system_checks = []
 
     def handle(self, **options):
-        Report.objects.get_or_create(due=sys.modules["wsgi"].nightly.due)
+        Report.objects.get_or_create(due=sys.modules["wsgi"].jobs["nightly"].due)
 """
 """It takes the place of Django's `clearsessions`, which the manual calls."""
 
@@ -109,4 +109,7 @@ def test_a_job_that_uses_the_orm_runs_once_a_period(tmp_path, ports, kind, nodes
     log = (tmp_path / "log").read_text()
     assert "SynchronousOnlyOperation" not in log
     repeated = [run for run, following in pairwise(runs()) if following[0] <= run[0] and run[1] not in killed]
-    assert len(repeated) <= log.count(" failed, and is tried again"), (runs(), log)  # as after a pause of a worker
+    assert len(repeated) <= log.count(" is told to stop") + log.count(" failed, and is tried again"), (
+        runs(),
+        log,
+    )  # as after a pause of a worker

@@ -96,6 +96,11 @@ async def begin_work(kv: paxoskv.Store, stack: AsyncExitStack, tasks: asyncio.Ta
 
     tasks.create_task(paxoskv.PeriodicJob(kv, "running", PERIOD_S, ttl_s=TTL_S).run(hang))
     await has_begun.wait()
+    if hasattr(paxoskv, "Scheduler"):
+        scheduler = paxoskv.Scheduler(kv)
+        scheduler.job("scheduled", PERIOD_S, ttl_s=TTL_S)(succeed)
+        async with kv.watch("scheduled/") as records, scheduler:
+            await records.next()
 
     await paxoskv.Counter(kv, "counter").add(7)
     for cost in (1, 1, 3):

@@ -29,6 +29,7 @@ RECIPES = [
     "RWLock",
     "RateLimiter",
     "Registration",
+    "Scheduler",
     "Semaphore",
     "Settings",
 ]

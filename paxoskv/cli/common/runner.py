@@ -18,9 +18,9 @@ def perform(client: ClientOptions, work: Callable[[Client], Awaitable[Result]]) 
     return asyncio.run(connected(client, work))
 
 
-async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Result]]) -> Result:
+async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Result]], *, wait: bool = True) -> Result:
     """Run `work` with a connected client in the running loop. Raises: PaxoskvError."""
-    async with connect(client.endpoints, timeout_s=client.timeout_s, **client.access.arguments()) as kv:
+    async with connect(client.endpoints, timeout_s=client.timeout_s, wait=wait, **client.access.arguments()) as kv:
         return await work(kv)
 
 
@@ -36,9 +36,9 @@ def run_loop(work: Coroutine[Any, Any, Result]) -> Result:
         raise KeyboardInterrupt from None
 
 
-def take_signals_for_interrupt() -> None:
-    """Make `stop_signals` cancel the calling task, even if SIGINT is ignored, as in a shell's background job."""
-    task = asyncio.current_task()
+def take_signals_for_interrupt(task: asyncio.Task[Any] | None = None) -> None:
+    """Make `stop_signals` cancel a task, or the caller, even if SIGINT is ignored, as in a shell's background job."""
+    task = task or asyncio.current_task()
     assert task is not None, "called from a coroutine"
     for number in stop_signals():
         asyncio.get_running_loop().add_signal_handler(number, task.cancel)

@@ -1,12 +1,8 @@
-"""Periodic jobs on the command line: how `lock` runs one, their last runs for `locks`, and `rerun`."""
+"""Periodic jobs on the command line: their last runs for `locks`, and `rerun`."""
 
 from __future__ import annotations
 
-import asyncio
 import os
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
 
 import click
 
@@ -14,61 +10,11 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import blob_field, print_message, print_result
 from paxoskv.cli.common.runner import perform
-from paxoskv.client import Client, PeriodicJob, ops
+from paxoskv.client import Client, ops
 from paxoskv.client.recipes.job_records import Records
 from paxoskv.client.recipes.line import directory
 from paxoskv.errors import PermissionDenied
 from paxoskv.kv.job_runs import LAST, SCANNED_KEYS_MAX, JobRun, parse_run
-
-
-@dataclass
-class CommandJob:
-    """A job whose work is a command.
-
-    held: holds the job during a block. child: runs the command with more variables, and reports a stop signal.
-    """
-
-    job: PeriodicJob
-    held: Callable[[], AbstractAsyncContextManager[None]]
-    child: Callable[[Mapping[str, str], Callable[[], None]], Awaitable[int]]
-    _is_stopped: bool = False
-
-    async def run(self) -> int:
-        """Run the command unless this period is done, and return its exit code. Raises: LeaseLost, Failure."""
-        job, wanted = self.job, self.job.period
-        if await job.is_done(wanted):
-            return DONE
-        async with self.held():
-            period = await job._begin(wanted)
-            if period is None:
-                return DONE
-            try:
-                code = await self.child({"PAXOSKV_JOB_DUE": job.due.isoformat()}, self._stop)
-            except Failure as failure:
-                await job._fail(str(failure))
-                raise
-            await (job.finish(period) if code == DONE else job._fail(f"exit code {code}"))
-            return code
-
-    async def run_forever(self) -> int:
-        """Run the command in each period, until a signal arrives. If that ends a run, return its exit code."""
-        rounds, code = self.job._rounds(asyncio.get_running_loop().time), DONE
-        rounds.logs_tracebacks = False
-        while not rounds.is_over():
-            with rounds.round():
-                if rounds.may_try(await self.job._find_due(rounds.began_s)):
-                    code = NOT_MET  # until it is known
-                    code = await self.run()
-                    if code != DONE and not self._is_stopped:
-                        raise ChildProcessError(f"exit code {code}")
-            if self._is_stopped:
-                break
-            for pause_s in rounds.pauses():
-                await asyncio.sleep(pause_s)
-        return code
-
-    def _stop(self) -> None:
-        self._is_stopped = True
 
 
 async def last_runs(kv: Client, prefix: bytes) -> dict[bytes, JobRun]:

@@ -17,8 +17,8 @@ from paxoskv.cli.common.output import blob_field, format_value, optional_documen
 from paxoskv.cli.common.runner import connected, perform, run_loop
 from paxoskv.cli.data import rivals
 from paxoskv.cli.data.child import check_command, run_child
+from paxoskv.cli.data.command_job import CommandJob
 from paxoskv.cli.data.holders import describe_holders, show
-from paxoskv.cli.data.jobs import CommandJob
 from paxoskv.client import Client, Election, Lock, PeriodicJob
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import LONGEST_S
@@ -79,6 +79,19 @@ _who_option = click.option(
 @click.option("--cron", metavar="EXPR", help="Run CMD once from each time of a cron expression to the next.")
 @click.option("--timezone", metavar="ZONE", help="The zone of --cron, or of the days of --once-per (default: UTC).")
 @click.option("--forever", is_flag=True, help="Keep running, and run CMD at the start of each period.")
+@click.option(
+    "--max-attempts",
+    type=click.IntRange(1),
+    metavar="N",
+    help="With --forever, try CMD at most N times in each period, on all hosts together (default: no limit).",
+)
+@click.option(
+    "--time-limit",
+    "time_limit_s",
+    type=Seconds(0.1, LONGEST_S),
+    metavar="S",
+    help="End a job's CMD after S seconds. The run has then failed, and the exit code is 124.",
+)
 @click.argument("name")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="CMD...")
 @client_options()
@@ -132,21 +145,29 @@ def lock_command(
         holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=rivals.owner(name))
         return await _run(kv, client, holding, name, words, wait_s, forever)
 
-    return run_loop(connected(client, work))
+    return run_loop(connected(client, work, wait=not forever))
 
 
 def _check_schedule(
-    forever: bool, wait_s: float | None, period_s: float | None, cron: str | None, timezone: str | None
+    forever: bool,
+    wait_s: float | None,
+    period_s: float | None,
+    cron: str | None,
+    timezone: str | None,
+    max_attempts: int | None,
+    time_limit_s: float | None,
 ) -> None:
     """Check the options of a job before any node is asked. Raises: UsageError, BadRequest."""
     if period_s is not None and cron is not None:
         raise click.UsageError("Give only one of --once-per and --cron.")
     if forever and wait_s is not None:
         raise click.UsageError("--forever always waits for the host that runs CMD: omit --wait.")
+    if max_attempts is not None and not forever:
+        raise click.UsageError("--max-attempts needs --forever: without it, each command makes one attempt.")
     if period_s is not None or cron is not None:
         to_schedule(period_s, cron, timezone)
-    elif forever or timezone is not None:
-        raise click.UsageError("--forever and --timezone need --cron or --once-per.")
+    elif forever or timezone is not None or time_limit_s is not None:
+        raise click.UsageError("--time-limit, --forever and --timezone need --cron or --once-per.")
 
 
 def _lock(kv: Client, name: str, schedule: Mapping[str, Any], **more: Any) -> Lock | PeriodicJob:

@@ -14,7 +14,8 @@ Where to start reading: `line` (waiting under a lease), `waiters` (including etc
 timeouts), `holders` (sharing an object), `locks`, `listing`.
 The other recipes are `election` with `terms`, `barrier`, `counter`, `cache` with `mirror`, `settings`,
 `registration`, `partitioner`, `rate_limiter` with `periods`, `queue` with `free_items`, and `periodic_job` with
-`schedules`, `job_records`, `rounds` (keeping a schedule) and `work` (calling the user's function).
+`schedules`, `job_records`, `rounds` (what to do when), `attempts` (outcomes), `work` (calling the user's function),
+`timetable` (keeping schedules) and `scheduler`.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from paxoskv.client.recipes.periodic_job import PeriodicJob
 from paxoskv.client.recipes.queue import Claim, Item, Queue
 from paxoskv.client.recipes.rate_limiter import Hit, RateLimiter
 from paxoskv.client.recipes.registration import Registration
+from paxoskv.client.recipes.scheduler import Scheduler
 from paxoskv.client.recipes.settings import Settings
 from paxoskv.kv.job_runs import JobRun
 
@@ -49,6 +51,7 @@ __all__ = [
     "RWLock",
     "RateLimiter",
     "Registration",
+    "Scheduler",
     "Semaphore",
     "Settings",
 ]

@@ -1,14 +1,19 @@
 """What a job keeps under `NAME/.job.done/`, and whether a period is done by that.
 
-- `3600.0`: the number of the last period of that length that is done. Older clients know only this key.
+- `job`, `job 3600.0`: the job's record, as `paxoskv.kv.jobs` describes.
+
+Clients of all releases share the other keys, and so run each period once:
+
+- `3600.0`: the number of the last period of that length that is done.
 - `starts`: when the latest successful runs began, for each schedule.
 - `last`: the last run, as `paxoskv.kv.job_runs` describes.
-- `since SCHEDULE`: when `run_forever` first had this schedule. No earlier period counts as missed.
+- `since SCHEDULE`: when a client of 0.4.0 first had this schedule.
 - `again`: somebody has asked for another run.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -21,6 +26,7 @@ from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import InvalidValue
 from paxoskv.kv.job_runs import FOLDER, LAST, JobRun, parse_run
+from paxoskv.kv.jobs import AGAIN, RECORD, STARTS, JobRecord, parse_record, rerun
 from paxoskv.untrusted import shown
 
 T = TypeVar("T")
@@ -28,13 +34,12 @@ T = TypeVar("T")
 STARTS_KEPT = 60
 """A clock may step back by this many periods, and none of them runs again."""
 
-STARTS, AGAIN = "starts", "again"
-
 
 class Records:
     """The records of one job at one revision. entries: by their keys."""
 
-    def __init__(self, name: bytes, entries: dict[bytes, Entry]) -> None:
+    def __init__(self, name: bytes, entries: dict[bytes, Entry], revision: int = 0) -> None:
+        self.revision = revision
         self._name = name
         self._entries = entries
 
@@ -44,8 +49,8 @@ class Records:
     @classmethod
     async def read(cls, kv: Store, name: bytes) -> Records:
         """Read the records of the job with this name."""
-        entries, _ = await read_all(kv, interval(name + FOLDER, None, None))
-        return cls(name, {entry.key: entry for entry in entries})
+        entries, revision = await read_all(kv, interval(name + FOLDER, None, None))
+        return cls(name, {entry.key: entry for entry in entries}, revision)
 
     def key(self, record: str) -> bytes:
         """Return the key of a record."""
@@ -61,10 +66,41 @@ class Records:
         try:
             return None if entry is None else msgspec.json.decode(entry.value, type=kind)
         except (ValueError, RecursionError):
-            key = self.key(record)
-            error = InvalidValue(f"the key {shown(key.decode(errors='replace'))} is no record of a job: delete it")
-            error.key = key
-            raise error from None
+            raise _damaged(self.key(record)) from None
+
+    def job(self, schedule: Schedule) -> JobRecord | None:
+        """Return the job's record, if it exists. Raises: InvalidValue."""
+        entry = self.entry(_record_of(schedule))
+        if entry is None:
+            return None
+        if (record := parse_record(entry.value)) is None:
+            raise _damaged(entry.key)
+        return record
+
+    def created(self, schedule: Schedule) -> int:
+        """Return the revision at which the job's record was created, or 0."""
+        entry = self.entry(_record_of(schedule))
+        return 0 if entry is None else entry.created
+
+    async def store(
+        self, kv: Store, schedule: Schedule, record: JobRecord, more: Sequence[ops.Operation[Any]] = ()
+    ) -> bool:
+        """Write the job's record and more, unless the records have changed since they were read."""
+        own = _record_of(schedule)
+        unchanged = [ops.modified(self.key(one), "=", self._modified(one)) for one in (own, STARTS, AGAIN)]
+        writes = [ops.put(self.key(own), msgspec.json.encode(record)), *more]
+        return (await kv.txn(compare=unchanged, then=writes)).succeeded
+
+    def since_s(self, schedule: Schedule) -> float | None:
+        """Return when a client of 0.4.0 began to keep this schedule, unless another schedule has replaced it."""
+        last = self.last_run
+        is_replaced = last is not None and last.schedule != schedule.name and not isinstance(schedule, Fixed)
+        return None if is_replaced else self.value(f"since {schedule.name}", float)
+
+    @property
+    def request(self) -> int:
+        """The revision at which somebody has asked for another run, or 0."""
+        return self._modified(AGAIN)
 
     @property
     def last_run(self) -> JobRun | None:
@@ -108,10 +144,22 @@ class Records:
 
     def reopening(self, schedule: str | None) -> list[ops.Operation[Any]]:
         """Return the writes that let the present period run again. schedule: its name, or None for all."""
-        again = ops.put(self.key(AGAIN), "")
-        if schedule is None:
-            return [*(ops.delete(key) for key in self._entries if key != self.key(AGAIN)), again]
-        return [*(ops.delete(self.key(record)) for record in (schedule, STARTS)), again]
+        writes = rerun(self._name, {key: entry.value for key, entry in self._entries.items()}, schedule)
+        return [ops.delete(key) if value is None else ops.put(key, value) for key, value in writes.items()]
+
+    def _modified(self, record: str) -> int:
+        entry = self.entry(record)
+        return 0 if entry is None else entry.modified
 
     def _starts(self) -> dict[str, list[float]]:
         return self.value(STARTS, dict[str, list[float]]) or {}
+
+
+def _record_of(schedule: Schedule) -> str:
+    return f"{RECORD} {schedule.name}" if isinstance(schedule, Fixed) else RECORD
+
+
+def _damaged(key: bytes) -> InvalidValue:
+    error = InvalidValue(f"the key {shown(key.decode(errors='replace'))} is no record of a job: delete it")
+    error.key = key
+    return error

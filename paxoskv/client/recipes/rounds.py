@@ -1,92 +1,167 @@
-"""The timing of `PeriodicJob.run_forever` in both clients and the command line: when to look, and when to try again."""
+"""Decides from a job's records and the time what is to be done, and how an attempt changes the record. No I/O."""
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import NamedTuple
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
 
+from msgspec.structs import replace
+
+from paxoskv.client.arguments import to_int, to_seconds
 from paxoskv.client.recipes import periods
-from paxoskv.client.recipes.retry import RETRY_S
-from paxoskv.client.recipes.schedules import Schedule
-from paxoskv.client.recipes.work import UnusableWork
+from paxoskv.client.recipes.job_records import Records
+from paxoskv.client.recipes.schedules import Schedule, Span
+from paxoskv.errors import BadRequest
+from paxoskv.kv.job_runs import JobRun
+from paxoskv.kv.jobs import Attempt, JobRecord
 
-log = logging.getLogger(__name__)
-
-LOOK_S = 5.0
-"""The longest time between two looks at the store, which may hold a request for another run."""
-
-FIRST_S = 1.0
 LONGEST_S = 3600.0
-"""The first and the longest pause after a failed run. It doubles each time within a period."""
+"""The pause after a failure doubles up to this, unless the first one is longer."""
+
+VANISHED = "its runner died or lost the lock"
 
 
-class Due(NamedTuple):
-    """A run that is due. request: the revision at which somebody asked for it again, or 0."""
+@dataclass(frozen=True)
+class Limits:
+    """The arguments of `PeriodicJob` that bound its attempts. Raises: TypeError, BadRequest."""
 
-    period: int
-    request: int
+    max_attempts: int | None
+    retry_delay_s: float
+    time_limit_s: float | None
+
+    def __post_init__(self) -> None:
+        if self.max_attempts is not None and to_int("number of attempts", self.max_attempts) < 1:
+            raise BadRequest(f"max_attempts is {self.max_attempts}: it must be at least 1, or None for no limit")
+        if not 0 < to_seconds("delay for retries", self.retry_delay_s) <= periods.LONGEST_S:
+            raise BadRequest(f"retry_delay_s is {self.retry_delay_s}: it must be more than 0 and at most 180 days")
+        if self.time_limit_s is not None and not 0 < to_seconds("time limit", self.time_limit_s) <= periods.LONGEST_S:
+            raise BadRequest(f"time_limit_s is {self.time_limit_s}: it must be more than 0 and at most 180 days")
 
 
-class Rounds:
-    """The attempts of one replica. what: the job's name in the log. clock: the one by which the caller sleeps.
+class Caller(NamedTuple):
+    """Who asks what is to be done. began_s: since when it has had its schedule.
 
-    began_s: when this replica began to follow the schedule, in seconds since 1970.
+    wanted: the period in which `run` was called. That call ignores the pauses and the limit on attempts.
+    waited_s: how long it has known of the last failure. A pause ends by this too, so a wrong clock cannot prolong it.
     """
 
-    def __init__(
-        self, what: str, schedule: Schedule, is_closed: Callable[[], bool], clock: Callable[[], float]
-    ) -> None:
-        self.began_s = periods.now_s()
-        self.is_over = is_closed
-        self.logs_tracebacks = True
-        self._what = what
-        self._schedule = schedule
-        self._clock = clock
-        self._looked_at = schedule.at(self.began_s)
-        self._trying: Due | None = None
-        self._failed: Due | None = None
-        self._failure_s = self._retry_s = 0.0
-        self._problem = ""
+    schedule: Schedule
+    began_s: float
+    wanted: Span | None = None
+    waited_s: float = 0.0
 
-    @contextmanager
-    def round(self) -> Iterator[None]:
-        """Wrap one look and the run that may follow, and log their errors. Raises: TypeError for unusable work."""
-        self._looked_at, self._trying = self._schedule.at(periods.now_s()), None
-        try:
-            yield
-            self._problem = ""
-        except UnusableWork:
-            raise
-        except Exception as error:  # noqa: BLE001 - a schedule outlasts every failure
-            if not self.is_over():
-                self._on_error(error)
 
-    def may_try(self, due: Due | None) -> bool:
-        """Return whether to run now what is due."""
-        if due is not None and (due != self._failed or self._clock() >= self._retry_s):
-            self._trying = due
-        return self._trying is not None
+class Step(NamedTuple):
+    """What is to be done, and the record as it should be now.
 
-    def pauses(self) -> Iterator[float]:
-        """Yield short sleeps until the next look. Each reads the clocks again, which may step."""
-        until_s = self._clock() + (FIRST_S if self._problem else LOOK_S)
-        if self._retry_s > self._clock():
-            until_s = min(until_s, self._retry_s)
-        while not self.is_over():
-            left_s = min(until_s - self._clock(), self._looked_at.end_s - periods.now_s())
-            if left_s <= 0:
-                return
-            yield min(left_s, RETRY_S)
+    attempt: take the lock, and run the work. take over: an attempt has begun, and has failed if the lock can be taken.
+    store: write the record. wait: do nothing for `wait_s`, unless the records change.
+    """
 
-    def _on_error(self, error: Exception) -> None:
-        if self._trying is None:
-            if not self._problem:
-                log.warning("%s cannot run until the store can be read: %s", self._what, error)
-            self._problem = str(error) or type(error).__name__
-            return
-        self._failure_s = min(2 * self._failure_s, LONGEST_S) if self._trying == self._failed else FIRST_S
-        self._failed, self._retry_s = self._trying, self._clock() + self._failure_s
-        traceback = error if self.logs_tracebacks else None
-        log.error("%s failed, and is tried again in %g s: %s", self._what, self._failure_s, error, exc_info=traceback)
+    action: Literal["attempt", "take over", "store", "wait"]
+    record: JobRecord
+    wait_s: float = 0.0
+
+
+def decide(records: Records, caller: Caller, now_s: float) -> Step:
+    """Return what a caller has to do now. Raises: InvalidValue for a damaged record."""
+    schedule = caller.schedule
+    period = schedule.at(now_s)
+    stored = records.job(schedule)
+    wanted = () if caller.wanted is None else (caller.wanted, period)
+    is_done = any(records.is_done(schedule, span, now_s) for span in wanted)
+    if stored is not None and stored.attempt is not None:
+        return Step("wait" if is_done else "take over", stored)
+    record = _bring_up_to_date(records, _adopt(records, caller, now_s), caller, now_s)
+    if wanted:
+        return Step("wait" if is_done or record.is_paused else "attempt", record)
+    wait_s = period.end_s - now_s
+    if record.due_s <= now_s and not record.is_paused:
+        pause_s = min((record.retry_s or now_s) - now_s, (record.pause_s or 0.0) - caller.waited_s)
+        if pause_s <= 0:
+            return Step("attempt", record)
+        wait_s = min(wait_s, pause_s)
+    if stored is None:
+        return Step("store", record)
+    if stored.schedule == schedule.name:
+        return Step("store" if record.due_s > stored.due_s else "wait", record, wait_s)
+    # Replicas with two schedules must not overwrite each other. The older one waits until the newer one misses a run.
+    abandoned_s = stored.due_s + stored.grace_s / 2
+    is_abandoned = abandoned_s <= now_s < record.due_s and not record.is_paused
+    if caller.began_s > stored.since_s or is_abandoned:
+        return Step("store", record)
+    return Step("wait", record, min(wait_s, abandoned_s - now_s) if abandoned_s > now_s else wait_s)
+
+
+def _adopt(records: Records, caller: Caller, now_s: float) -> JobRecord:
+    """Return the record with the caller's schedule. A change keeps a run that is owed, and owes no new one."""
+    schedule = caller.schedule
+    period = schedule.at(now_s)
+    record = records.job(schedule)
+    if record is None:
+        since_s = records.since_s(schedule)
+        is_missed = since_s is not None and since_s <= period.start_s
+        return JobRecord(schedule.name, period.start_s if is_missed else period.end_s, since_s=caller.began_s)
+    if record.schedule == schedule.name:
+        return record
+    was_due = record.due_s <= caller.began_s or record.retry_s is not None
+    is_owed = was_due and not records.is_done(schedule, period._replace(start_s=record.due_s), now_s)
+    due_s = record.due_s if is_owed else period.end_s
+    return replace(record, schedule=schedule.name, due_s=due_s, since_s=caller.began_s)
+
+
+def _bring_up_to_date(records: Records, record: JobRecord, caller: Caller, now_s: float) -> JobRecord:
+    """Account for a new period, a request for another run, and the runs of earlier releases."""
+    schedule = caller.schedule
+    period = schedule.at(now_s)
+    horizon_s = schedule.after(period).end_s  # A later time comes from a wrong clock.
+    # A run that another schedule has owed may have become due within this period. Earlier runs do not count for it.
+    owed = period._replace(start_s=record.due_s) if period.start_s < record.due_s <= now_s else period
+    is_requested = records.request not in (0, record.request)
+    failure = record.last_failure
+    if is_requested or failure is None or not owed.start_s <= failure.started_s < horizon_s:
+        record = replace(record, attempts=0, retry_s=None, request=records.request)
+    due_s = record.due_s
+    if due_s > now_s and (is_requested or period.start_s >= caller.began_s or due_s > horizon_s):
+        due_s = period.start_s
+    if due_s <= now_s and records.is_done(schedule, owed, now_s):
+        due_s = period.end_s
+        record = replace(record, attempts=0, retry_s=None, has_failed=False)
+    elif record.attempts and record.retry_s is None:
+        due_s = period.end_s
+    if (last := records.last_run) and not last.error and last.schedule == schedule.name:
+        record = replace(record, last_success=last)
+    return replace(record, due_s=due_s, period_s=period.end_s - period.start_s)
+
+
+def begin(record: JobRecord, attempt: Attempt, limits: Limits) -> JobRecord:
+    """Return the record for the time of an attempt. It tells a successor what to do if the runner vanishes."""
+    assert record.attempt is None, "the previous attempt has been recorded"
+    attempts = record.attempts + 1
+    is_last = limits.max_attempts is not None and attempts >= limits.max_attempts
+    doubled_s = 2 * record.pause_s if record.attempts and record.pause_s else 0.0
+    pause_s = None if is_last else max(limits.retry_delay_s, min(doubled_s, LONGEST_S))
+    due_s = record.due_s if record.due_s <= attempt.run.started_s else attempt.run.due_s
+    return replace(record, attempt=attempt, attempts=attempts, pause_s=pause_s, retry_s=None, due_s=due_s)
+
+
+def fail(record: JobRecord, run: JobRun, now_s: float) -> JobRecord:
+    """Return the record after its attempt has failed."""
+    assert record.attempt is not None, "only an attempt that has begun can fail"
+    end_s = record.attempt.end_s
+    failed = replace(record, attempt=None, last_failure=run, has_failed=True)
+    if record.pause_s is None:
+        return replace(failed, due_s=end_s)
+    return replace(failed, retry_s=min(now_s + record.pause_s, end_s))
+
+
+def succeed(record: JobRecord, token: int, run: JobRun, period: Span) -> JobRecord:
+    """Return the record after a success. If that comes late, it leaves alone what others have begun since."""
+    if record.attempt is None or record.attempt.token != token:
+        latest = [one.due_s for one in (record.last_success, record.last_failure) if one]
+        if max(latest, default=0.0) >= period.end_s:
+            return record
+        if record.schedule != run.schedule or (record.attempt is not None and record.attempt.token > token):
+            return replace(record, last_success=run)
+    done = replace(record, attempt=None, attempts=0, pause_s=None, retry_s=None, has_failed=False)
+    return replace(done, last_success=run, due_s=period.end_s, period_s=period.end_s - period.start_s)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from typing import Any, NamedTuple
 
 from paxoskv.client import threads
 
@@ -18,6 +20,21 @@ Work = Callable[[], object]
 
 _NEEDS_LOOP = ("no running event loop", "There is no current event loop")
 """How asyncio's errors begin in a thread without a loop."""
+
+
+class Ending(NamedTuple):
+    """How work has ended. The error is a value, because SystemExit in a task would end the event loop.
+
+    was_cut_short: it was cancelled, and may have hidden that.
+    """
+
+    error: BaseException | None = None
+    is_on_main_thread: bool = False
+    was_cut_short: bool = False
+
+
+Call = Callable[[], Awaitable[Ending]]
+"""Calls the work of a job once. When it is cancelled, it stops the work if it can, and still returns the ending."""
 
 
 class UnusableWork(TypeError):
@@ -34,7 +51,7 @@ def check_work(work: object, *, is_blocking: bool = False) -> None:
         raise UnusableWork("the work contains `yield`, so calling it would run none of it")
 
 
-def failure_of(error: Exception) -> str:
+def failure_of(error: BaseException) -> str:
     """Describe the error of a run."""
     return f"{type(error).__name__}: {error}".removesuffix(": ")
 
@@ -48,6 +65,44 @@ def call_blocking(work: Work) -> None:
     if asyncio.isfuture(result) and not result.done() and not result.get_loop().is_running():
         raise UnusableWork("the work returned a future whose event loop does not run: await it under `asyncio.run`")
     _refuse_generator(result)
+
+
+def is_main_thread() -> bool:
+    """Whether signal handlers run in this thread."""
+    return threading.current_thread() is threading.main_thread()
+
+
+def followed_by(work: Work, after: Work | None) -> Work:
+    """Return work that calls `after` at its end. An error of `after` is logged, and does not change the outcome."""
+    if after is None:
+        return work
+
+    def clean_up() -> None:
+        try:
+            after()
+        except Exception:
+            log.exception("the scheduler's after_run failed")
+
+    def plain() -> object:
+        try:
+            return work()
+        finally:
+            clean_up()
+
+    async def awaited() -> None:
+        try:
+            await call_on_loop(work)
+        finally:
+            clean_up()
+
+    return awaited if inspect.iscoroutinefunction(work) else plain
+
+
+async def outwait(thread: asyncio.Future[Any], is_abandoned: Callable[[], object]) -> None:
+    """Wait for a thread through cancellations, because it cannot be stopped and must not outlast the lock."""
+    while not thread.done() and not is_abandoned():
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([thread])
 
 
 async def call_on_loop(work: Work) -> None:
@@ -70,11 +125,16 @@ class JobCall:
     """Calls a job's work once for the asyncio client, and awaits its result if possible.
 
     what, ttl_s: the job's name in messages, and the TTL of its lock. in_thread: a plain function gets a thread.
+    is_abandoned: whether a cancelled call should no longer wait for that thread.
     has_succeeded: a plain function has returned, even if the call was cancelled or the lock was lost meanwhile.
     """
 
-    def __init__(self, work: Work, what: str, ttl_s: float, *, in_thread: bool) -> None:
+    def __init__(
+        self, work: Work, what: str, ttl_s: float, *, in_thread: bool, is_abandoned: Callable[[], object] = bool
+    ) -> None:
         self.has_succeeded = False
+        self._thread_error: BaseException | None = None
+        self._is_abandoned = is_abandoned
         self._work = work
         self._what = what
         self._ttl_s = ttl_s
@@ -84,6 +144,18 @@ class JobCall:
         result = await self._call_in_thread() if self._in_thread else self._call_on_loop()
         self.has_succeeded = _is_finished(result)
         await _complete(result)
+
+    async def to_end(self) -> Ending:
+        """Call the work in a task of its own, and return its ending."""
+        error = None
+        try:
+            await self()
+        except BaseException as raised:  # noqa: BLE001 - `outcome_of` decides
+            error = raised
+        if self.has_succeeded or self._thread_error is not None:
+            return Ending(self._thread_error)
+        task = asyncio.current_task()
+        return Ending(error, is_main_thread(), was_cut_short=task is not None and task.cancelling() > 0)
 
     def _call_on_loop(self) -> object:
         began_s = time.monotonic()
@@ -105,10 +177,11 @@ class JobCall:
         try:
             await asyncio.wait([calling])
         except asyncio.CancelledError:
-            while not calling.done():  # a thread cannot be stopped, and must not outlast the lock
-                with suppress(asyncio.CancelledError):
-                    await asyncio.wait([calling])
-            if calling.exception() is None:
+            await outwait(calling, self._is_abandoned)
+            if not calling.done():
+                raise
+            self._thread_error = calling.exception()
+            if self._thread_error is None:
                 result = calling.result()
                 self.has_succeeded = _is_finished(result)
                 if inspect.iscoroutine(result):
@@ -117,6 +190,7 @@ class JobCall:
         error = calling.exception()
         if isinstance(error, RuntimeError) and str(error).startswith(_NEEDS_LOOP):
             raise UnusableWork("the work needs the event loop, but ran in a thread: leave out `in_thread`") from error
+        self._thread_error = error
         return calling.result()
 
 

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv import GuardFailed, InvalidValue, LeaseLost, NotHeld, PeriodicJob, client, sync
-from paxoskv.client.recipes import periods, rounds
+from paxoskv.client.recipes import periods
 from tests.client.fake import hold, serve
 from tests.support import Clock, eventually
 
@@ -310,7 +310,7 @@ class Replicas:
         await self.settle()
 
     async def settle(self):
-        await asyncio.sleep(rounds.LOOK_S + 1)
+        await asyncio.sleep(6)
 
     async def stop(self):
         while self._clients:
@@ -457,27 +457,17 @@ async def test_a_schedule_refuses_unusable_work_and_a_client_that_is_not_open(no
         await asyncio.wait_for(PeriodicJob(client.connect(node.endpoint), "name", 1e7).run_forever(nothing), 1)
 
 
-async def test_a_schedule_outlasts_a_cancelled_task_and_a_request_ends_its_pause(kv, monkeypatch):
+async def test_a_schedule_outlasts_a_cancelled_task_and_a_request_ends_its_pause(kv):
     async def work():
         calls.append(task := asyncio.Future())
         task.cancel()
         await task
 
-    monkeypatch.setattr(rounds, "FIRST_S", HOUR_S)
-    job, calls = PeriodicJob(kv, "name", 1e7), []
+    job, calls = PeriodicJob(kv, "name", 1e7, retry_delay_s=HOUR_S), []
     running = asyncio.create_task(job.run_forever(work))
     for requests in (1, 2):
         await job.reset()
-        await asyncio.sleep(2 * rounds.LOOK_S + 1)
+        await asyncio.sleep(11)
         assert len(calls) == requests
     assert running.cancel()
     await asyncio.wait([running])
-
-
-async def test_a_period_is_owed_from_the_first_replica_on_even_if_that_could_not_say_so(node, kv, clock):
-    early, late = (PeriodicJob(kv, "name", HOUR_S) for _ in range(2))
-    began_s = clock.now_s
-    clock.now_s += HOUR_S
-    assert await asyncio.gather(late._find_due(clock.now_s), early._find_due(began_s)) == [None, (late.period, 0)]
-    assert await early._find_due(began_s) == (late.period, 0)
-    assert (await kv.get("name/.job.done/since 3600.0")).entry.version == 1

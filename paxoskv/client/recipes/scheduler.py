@@ -1,0 +1,150 @@
+"""Keeps all jobs of a process."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Callable
+from contextlib import ExitStack
+from contextvars import Context
+from datetime import tzinfo
+from functools import partial
+from typing import Self, TypeVar
+
+from paxoskv.client import access
+from paxoskv.client.arguments import to_key, to_limit_s
+from paxoskv.client.calls.base import Text
+from paxoskv.client.recipes.line import to_store
+from paxoskv.client.recipes.periodic_job import PeriodicJob
+from paxoskv.client.recipes.timetable import STOP_S, Timed, Timetable
+from paxoskv.client.recipes.work import Call, Work, check_work, followed_by, is_main_thread
+from paxoskv.client.store import Store
+from paxoskv.errors import BadRequest
+from paxoskv.untrusted import shown
+
+WorkT = TypeVar("WorkT", bound=Work)
+
+
+class Scheduler:
+    """Runs each of its jobs once per period, on one of the replicas that have started it.
+
+        jobs = Scheduler(kv)
+
+        @jobs.job("nightly", cron="30 3 * * *")
+        async def report(): ...
+
+        async with jobs: ...
+
+    A plain function gets a thread for each run. `jobs["nightly"]` is the `PeriodicJob`, with `due`, `guard` and `lost`.
+    Stop it before the client closes or the event loop ends, because both cancel running work.
+
+    after_run: a plain function that is called after each run, in the same thread. It can close database connections.
+    stop_timeout_s: how long a stop waits for running work.
+    """
+
+    def __init__(self, kv: Store, *, after_run: Work | None = None, stop_timeout_s: float = STOP_S) -> None:
+        if after_run is not None:
+            check_work(after_run, is_blocking=True)
+        to_limit_s(stop_timeout_s)
+        self._kv = to_store(kv)
+        self._after_run = after_run
+        self._stop_timeout_s = stop_timeout_s
+        self._jobs: dict[bytes, PeriodicJob] = {}
+        self._timed: list[Timed] = []
+        self._timetable = Timetable(self._kv, [])
+        self._task: asyncio.Task[None] | None = None
+
+    def __getitem__(self, name: Text) -> PeriodicJob:
+        return self._jobs[to_key(name)]
+
+    def job(
+        self,
+        name: Text,
+        period_s: float | None = None,
+        *,
+        cron: str | None = None,
+        timezone: str | tzinfo | None = None,
+        ttl_s: float = 10.0,
+        max_attempts: int | None = 3,
+        retry_delay_s: float = 1.0,
+        time_limit_s: float | None = None,
+    ) -> Callable[[WorkT], WorkT]:
+        """Return a decorator that adds a function as a job, and leaves it unchanged. See `paxoskv.PeriodicJob`."""
+        if callable(name):
+            raise TypeError("a job needs a name and a schedule, as in @jobs.job('nightly', cron='30 3 * * *')")
+        job = PeriodicJob(
+            self._kv,
+            name,
+            period_s,
+            cron=cron,
+            timezone=timezone,
+            ttl_s=ttl_s,
+            max_attempts=max_attempts,
+            retry_delay_s=retry_delay_s,
+            time_limit_s=time_limit_s,
+        )
+
+        def add(work: WorkT) -> WorkT:
+            if self._is_started():
+                raise RuntimeError(f"the scheduler has started: add the job {shown(name)} before `start`")
+            if to_key(name) in self._jobs:
+                raise BadRequest(f"the scheduler already has a job {shown(name)}: give each job its own name")
+            self._timed.append(job._timed(self._call_of(job, work)))
+            self._jobs[to_key(name)] = job
+            return work
+
+        return add
+
+    async def start(self) -> None:
+        """Keep the schedules in the background. This waits for no node, and does nothing if it has started."""
+        access.check_loop(self._kv)
+        if not self._is_started():
+            self._timetable = Timetable(self._kv, self._timed)
+            # The jobs must not inherit the locks or the request of the code that happens to start them.
+            self._task = asyncio.create_task(_keep(self._timetable), name="paxoskv scheduler", context=Context())
+
+    async def stop(self, timeout_s: float | None = None) -> bool:
+        """Begin no further run, and wait until running work has ended and is recorded. Return whether it has.
+
+        timeout_s: by default `stop_timeout_s`. Work that still runs then is treated as at its time limit.
+        """
+        limit_s = to_limit_s(timeout_s)
+        return await self._timetable.stop(self._stop_timeout_s if limit_s is None else limit_s)
+
+    async def run_forever(self) -> None:
+        """Keep the schedules in the foreground until SIGTERM, a cancellation, `stop` or the client's end, and stop."""
+        loop = asyncio.get_running_loop()
+        async with self:
+            with ExitStack() as handlers:
+                if may_handle_sigterm():
+                    loop.add_signal_handler(signal.SIGTERM, self._timetable.begin_stop)
+                    handlers.callback(loop.remove_signal_handler, signal.SIGTERM)
+                await self._timetable.stopping.wait()
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if not self._timetable.is_cut_off:
+            await self.stop()
+
+    def _is_started(self) -> bool:
+        return self._task is not None and not self._timetable.stopping.is_set()
+
+    def _call_of(self, job: PeriodicJob, work: Work) -> Call:
+        check_work(work)
+        is_closed = partial(access.why_closed, self._kv)
+        return job._call_of(followed_by(work, self._after_run), in_thread=True, is_abandoned=is_closed)
+
+
+async def _keep(timetable: Timetable) -> None:
+    """Run a timetable. An interrupt that has hit a coroutine ends the event loop, as in any other task."""
+    error = await timetable.run()
+    if isinstance(error, KeyboardInterrupt | SystemExit):
+        raise error
+
+
+def may_handle_sigterm() -> bool:
+    """Whether this is the main thread of a program that has no handler of its own."""
+    return is_main_thread() and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL

@@ -1,0 +1,262 @@
+"""Keeps the schedules of jobs, for `Scheduler`, `run_forever` and `lock --forever`. An idle job is one watch."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import threading
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from random import Random
+from typing import NamedTuple
+
+from paxoskv.client import access
+from paxoskv.client.caller import BLOCKED
+from paxoskv.client.recipes import periods
+from paxoskv.client.recipes.attempts import Outcome
+from paxoskv.client.recipes.job_records import Records
+from paxoskv.client.recipes.line import described, directory, line_now, next_change
+from paxoskv.client.recipes.retry import cancel_all
+from paxoskv.client.recipes.rounds import Caller, Step, decide
+from paxoskv.client.recipes.schedules import Schedule
+from paxoskv.client.recipes.work import UnusableWork
+from paxoskv.client.store import Store
+from paxoskv.kv.job_runs import FOLDER
+
+log = logging.getLogger(__name__)
+
+STOP_S = 25.0
+"""How long a stop waits for running work. gunicorn and Kubernetes kill a process after 30 s."""
+LAST_WORDS_S = 1.0
+"""How long it then waits for work that it has told to stop."""
+
+TICK_S = 0.5
+"""How often the wall clock is read. Timers do not notice when it is set, or when the machine is suspended."""
+AGAIN_S = 1.0
+
+STAGGER_S = 0.25
+"""The replica that has succeeded last starts at once. The others wait up to this long, so that few take the lock."""
+STANDBY_S = 2.0
+"""After this time, one replica waits in the line behind a run, and is the next to hold the job."""
+
+_WITHIN: ContextVar[Timetable | None] = ContextVar("paxoskv_timetable", default=None)
+
+
+class Tried(NamedTuple):
+    """An attempt that has ended. pause_s: until the next one if it has failed, or None if it was the last."""
+
+    outcome: Outcome
+    pause_s: float | None
+
+
+Decide = Callable[[Records, float], Step]
+
+
+class Timed(NamedTuple):
+    """A job with its work. attempt: takes the lock, and does what is decided then. tell: tells the work to stop."""
+
+    name: bytes
+    schedule: Schedule
+    attempt: Callable[[Decide], Awaitable[Tried | None]]
+    tell: Callable[[Exception], None]
+
+
+class Timetable:
+    """Keeps jobs from `run` to `stop`. worker: the thread that is lent to their work, if any.
+
+    stopping: set when no further attempt will begin. is_cut_off: a stop has reached its limit.
+    """
+
+    def __init__(self, kv: Store, jobs: list[Timed], worker: threading.Thread | None = None) -> None:
+        self.stopping = asyncio.Event()
+        self.is_cut_off = False
+        self._kv = kv
+        self._worker = worker
+        self._followers = [_Follower(kv, job, self.stopping) for job in jobs]
+        self._tasks: dict[asyncio.Task[BaseException | None], _Follower] = {}
+
+    async def run(self) -> BaseException | None:
+        """Keep the jobs until they are stopped or the client closes. Return the error that has ended one, if any."""
+        access.check_loop(self._kv)
+        within = _WITHIN.set(self)
+        self._tasks = {asyncio.create_task(follower.follow()): follower for follower in self._followers}
+        _WITHIN.reset(within)
+        ticking = asyncio.create_task(self._tick())
+        pending = set(self._tasks)
+        error = None
+        try:
+            while pending:
+                done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    error = (None if task.cancelled() else task.result()) or error
+                if error is not None and not isinstance(error, UnusableWork):
+                    break
+            return error
+        finally:
+            self.stopping.set()
+            await cancel_all(ticking, *self._tasks)
+
+    def begin_stop(self) -> None:
+        """Begin no further attempt."""
+        if not self.stopping.is_set():
+            self.stopping.set()
+            for task, follower in self._tasks.items():
+                if not follower.is_busy:
+                    task.cancel()
+
+    async def stop(self, timeout_s: float) -> bool:
+        """Stop, and return whether all work has ended by itself. The work's own call cannot wait for that."""
+        self.begin_stop()
+        if not self._tasks:
+            return True
+        if _WITHIN.get() is not self and (self._worker is None or BLOCKED.get() is not self._worker):
+            await asyncio.wait(self._tasks, timeout=timeout_s)
+            for follower in self._followers:
+                if follower.is_busy:
+                    self.is_cut_off = True
+                    follower.job.tell(TimeoutError(f"the run was cut off {timeout_s:g} s after its schedule stopped"))
+            await asyncio.wait(self._tasks, timeout=LAST_WORDS_S)
+        return not self.is_cut_off and not any(follower.is_busy for follower in self._followers)
+
+    async def _tick(self) -> None:
+        while not access.why_closed(self._kv):
+            now_s = periods.now_s()
+            for follower in self._followers:
+                follower.on_tick(now_s)
+            await asyncio.sleep(TICK_S)
+        self.begin_stop()
+
+
+class _Follower:
+    """Follows the schedule of one job on one replica. is_busy: it holds the job."""
+
+    def __init__(self, kv: Store, job: Timed, stopping: asyncio.Event) -> None:
+        self.job = job
+        self.is_busy = False
+        self._stopping = stopping
+        self._kv = kv
+        self._line = directory(job.name, "job")
+        self._what = described(self._line)
+        self._random = Random()
+        self._began_s = periods.now_s()
+        self._created = 0
+        self._failure: object = None
+        self._failure_seen_s = 0.0
+        self._last: Outcome | None = None
+        self._hesitation: object = None
+        self._hesitates_until_s = 0.0
+        self._watching: asyncio.Task[None] | None = None
+        self._looked_s = 0.0
+        self._wakes_s = 0.0
+
+    async def follow(self) -> BaseException | None:
+        """Follow the schedule until it is stopped. Return the error of the work if that has ended it."""
+        has_problem = False
+        while not self._is_over():
+            try:
+                tried = await self._take_step()
+            except Exception as error:  # noqa: BLE001 - a schedule outlasts every failure
+                if self._is_over():
+                    break
+                if not has_problem:
+                    log.warning("%s cannot run until the store can be read and written: %s", self._what, error)
+                has_problem = True
+                await asyncio.sleep(AGAIN_S)
+                continue
+            has_problem = False
+            if tried is not None and tried.outcome.failure:
+                if tried.outcome.is_interrupt or isinstance(tried.outcome.error, UnusableWork):
+                    log.error("%s is no longer scheduled in this process: %s", self._what, tried.outcome.failure)
+                    return tried.outcome.error
+                self._log_failure(tried)
+        return None
+
+    def on_tick(self, now_s: float) -> None:
+        """End the wait if the wall clock has left the time for which it was decided."""
+        if self._watching is not None and not self._looked_s <= now_s < self._wakes_s:
+            self._watching.cancel()
+
+    def _is_over(self) -> bool:
+        return self._stopping.is_set() or bool(access.why_closed(self._kv))
+
+    async def _take_step(self) -> Tried | None:
+        records = await Records.read(self._kv, self.job.name)
+        step = self._decide(records, periods.now_s())
+        if step.action == "store":
+            await records.store(self._kv, self.job.schedule, step.record)
+        elif step.action == "wait":
+            await self._watch(self.job.name + FOLDER, records.revision, step.wait_s)
+        elif await self._has_hesitated(step):
+            try:
+                tried = await self.job.attempt(self._decide_as_holder)
+            finally:
+                self.is_busy = False
+                self._hesitation = None
+            self._last = None if tried is None else tried.outcome
+            return tried
+        return None
+
+    def _decide_as_holder(self, records: Records, now_s: float) -> Step:
+        self.is_busy = True
+        step = self._decide(records, now_s)
+        return step._replace(action="wait") if self._is_over() else step
+
+    def _decide(self, records: Records, now_s: float) -> Step:
+        schedule = self.job.schedule
+        clock_s = asyncio.get_running_loop().time()
+        created = records.created(schedule)
+        if self._created not in (0, created):  # The job was forgotten, so it is new again.
+            self._began_s = now_s
+        self._created = created
+        record = records.job(schedule)
+        if record is not None and (record.attempts, record.last_failure) != self._failure:
+            self._failure = record.attempts, record.last_failure
+            self._failure_seen_s = clock_s
+        self._looked_s = now_s
+        return decide(records, Caller(schedule, self._began_s, waited_s=clock_s - self._failure_seen_s), now_s)
+
+    async def _has_hesitated(self, step: Step) -> bool:
+        """Return True if it is time to ask for the lock. Otherwise wait a little, so that another replica can."""
+        line = await line_now(self._kv, self._line)
+        clock_s = asyncio.get_running_loop().time()
+        has_standby = step.action == "take over" and len(line.entries) > 1
+        situation = step.record, bool(line.entries), has_standby
+        if situation != self._hesitation:
+            self._hesitation = situation
+            if line.entries:
+                self._last = None
+                delay_s = math.inf if has_standby else STANDBY_S + self._random.random()
+            else:
+                # After a failure the others go first, because this host may be the cause.
+                share = self._random.uniform(0.3, 1.0) if self._last is None else float(bool(self._last.failure))
+                delay_s = share * min(STAGGER_S, step.record.period_s / 4)
+            self._hesitates_until_s = clock_s + delay_s
+        left_s = self._hesitates_until_s - clock_s
+        if left_s > 0:
+            await (self._watch(self._line, line.revision, left_s) if line.entries else asyncio.sleep(left_s))
+        return left_s <= 0
+
+    async def _watch(self, folder: bytes, revision: int, wait_s: float) -> None:
+        """Wait for a change in a folder, but no longer than `wait_s`."""
+        self._wakes_s = self._looked_s + wait_s
+        self._watching = watching = asyncio.create_task(next_change(self._kv, folder, revision))
+        try:
+            await asyncio.wait([watching], timeout=min(wait_s, periods.LONGEST_S))
+            if watching.done() and not watching.cancelled():
+                watching.result()
+        finally:
+            self._watching = None
+            await cancel_all(watching)
+
+    def _log_failure(self, tried: Tried) -> None:
+        failure, error, _ = tried.outcome
+        traceback = error if error is not None and error.__traceback__ else None
+        if self._is_over():
+            if traceback is not None:  # A command has its exit code, and work that was cut off has been logged.
+                log.error("%s failed: %s", self._what, failure, exc_info=traceback)
+        elif tried.pause_s is None:
+            log.error("%s failed, and has no attempt left in this period: %s", self._what, failure, exc_info=traceback)
+        else:
+            message = "%s failed, and is tried again in %g s: %s"
+            log.error(message, self._what, tried.pause_s, failure, exc_info=traceback)

@@ -1,0 +1,133 @@
+"""Calls the blocking work of jobs, and lets it end when the process exits. The event loop decides everything else."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import threading
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import partial
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from paxoskv.client import Store, access
+from paxoskv.client.caller import acting_holder
+from paxoskv.client.recipes.timetable import Timetable
+from paxoskv.client.recipes.work import Ending, Work, call_blocking, is_main_thread, outwait
+from paxoskv.errors import OutcomeUnknown
+from paxoskv.sync.thread import Link, LoopThread
+
+T = TypeVar("T")
+
+
+def ending_of(work: Work) -> Ending:
+    """Call blocking work in this thread."""
+    try:
+        call_blocking(work)
+    except BaseException as error:  # noqa: BLE001 - `outcome_of` decides
+        return Ending(error, is_main_thread())
+    return Ending()
+
+
+async def wait_for_ending(kv: Store, ending: asyncio.Future[Ending]) -> Ending:
+    """Wait for work in another thread. Give up once the client is closed, because its loop has to end."""
+    await outwait(ending, partial(access.why_closed, kv))
+    return ending.result() if ending.done() else Ending(asyncio.CancelledError(), was_cut_short=True)
+
+
+class LentThread(Generic[T]):
+    """Lets a coroutine on the loop call work in the thread that waits for it, which has the work's connections."""
+
+    _task: asyncio.Task[T] | None = None
+
+    def __init__(self, kv: Store, work: Work) -> None:
+        self.ending: Ending | None = None
+        self._kv = kv
+        self._work = work
+        self._needed = asyncio.Event()
+        self._answer: asyncio.Future[Ending] | None = None
+        self._is_withdrawn = False
+
+    def serve(self, loop: LoopThread, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Run `main` on the loop, and call the work whenever it asks. An interrupt cancels it."""
+        acting_holder(threading.current_thread())
+        try:
+            while loop.call(self._exchange(main)):
+                self.ending = ending_of(self._work)
+        except BaseException:
+            with suppress(RuntimeError, OutcomeUnknown):  # The loop has ended, and `main` with it.
+                loop.call(self._withdraw())
+            raise
+        assert self._task is not None, "the first exchange has started it"
+        return self._task.result()
+
+    async def call(self) -> Ending:
+        """Have the work called once."""
+        self.ending = None
+        self._answer = asyncio.get_running_loop().create_future()
+        self._needed.set()
+        if self._is_withdrawn:
+            self._deliver()
+        return await wait_for_ending(self._kv, self._answer)
+
+    async def _exchange(self, main: Callable[[], Coroutine[Any, Any, T]]) -> bool:
+        """Hand over the last ending, and return whether the work is to be called again."""
+        if self._task is None:
+            self._task = asyncio.create_task(main())
+            self._task.add_done_callback(self._on_done)
+        self._deliver()
+        await self._needed.wait()
+        if self._task.done():
+            return False
+        self._needed.clear()
+        return True
+
+    def _on_done(self, task: asyncio.Task[T]) -> None:
+        self._needed.set()
+        if not task.cancelled():
+            task.exception()  # The thread raises it, unless it has an error of its own.
+
+    def _deliver(self) -> None:
+        if self._answer is not None and not self._answer.done():
+            self._answer.set_result(self.ending or Ending(asyncio.CancelledError(), was_cut_short=True))
+
+    async def _withdraw(self) -> None:
+        self._is_withdrawn = True
+        self._deliver()
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+
+class Kept(NamedTuple):
+    """Where a timetable runs, and how long its stop waits. link: the connection whose closing stops it, if any."""
+
+    loop: LoopThread
+    timeout_s: float
+    link: Link | None = None
+
+
+KEPT: dict[Timetable, Kept] = {}
+
+
+def stop_at_exit(timetable: Timetable, kept: Kept) -> None:
+    """Stop a timetable before the exit handlers that exist by now, which may close what its work needs."""
+    KEPT[timetable] = kept
+    atexit.unregister(stop_jobs)
+    atexit.register(stop_jobs)
+
+
+def stop_jobs(link: Link | None = None) -> None:
+    """Stop the schedulers of a connection, or all schedules of this process, and wait for their work."""
+    ours = {
+        timetable: kept
+        for timetable, kept in KEPT.copy().items()
+        if (link is None or link is kept.link) and not timetable.is_cut_off
+    }
+
+    async def stop_on(loop: LoopThread) -> None:
+        await asyncio.gather(*(one.stop(kept.timeout_s) for one, kept in ours.items() if kept.loop is loop))
+
+    for loop in {kept.loop for kept in ours.values()}:
+        with suppress(RuntimeError, OutcomeUnknown):  # The loop has ended, or belongs to the parent process.
+            loop.call(stop_on(loop))

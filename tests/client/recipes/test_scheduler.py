@@ -1,0 +1,282 @@
+"""Schedulers share one record of each job. They bound its attempts, stop in good order, and cost little."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+import threading
+from contextlib import AsyncExitStack, nullcontext, suppress
+from functools import partial
+from itertools import pairwise
+
+import pytest
+
+from paxoskv import BadRequest, GuardFailed, LeaseLost, PeriodicJob, client, sync
+from paxoskv.client import Scheduler
+from paxoskv.client.recipes import periods
+from paxoskv.client.recipes.rounds import VANISHED
+from paxoskv.kv import jobs
+from tests.support import eventually
+from tests.virtual_time import in_thread
+
+PATIENCE_S = 30.0
+YEARLY = {"cron": "@yearly"}
+
+
+@pytest.fixture
+async def replica(node):
+    """Starts a scheduler with one job and a client of its own."""
+    async with AsyncExitStack() as stack:
+
+        async def start(work, **options):
+            kv = await stack.enter_async_context(client.connect(node.endpoint))
+            scheduler = Scheduler(kv, stop_timeout_s=0)
+            assert scheduler.job("name", **YEARLY | options)(work) is work
+            return await stack.enter_async_context(scheduler)
+
+        yield start
+
+
+@pytest.fixture
+async def due(kv):
+    """A job whose present period is due."""
+    job = PeriodicJob(kv, "name", **YEARLY)
+    await job.reset()
+    return job
+
+
+async def record_of(kv):
+    return jobs.parse_record((await kv.get("name/.job.done/job")).value)
+
+
+async def state_of(kv):
+    tokens = [entry.created async for entry in kv.scan("name/.job/")]
+    return (await record_of(kv)).state(min(tokens, default=None), periods.now_s())
+
+
+async def change(kv, transition):
+    values = {entry.key: entry.value async for entry in kv.scan("name/.job.done/")}
+    writes = transition(values).items()
+    await kv.txn(then=[client.ops.delete(key) if new is None else client.ops.put(key, new) for key, new in writes])
+
+
+async def test_replicas_share_three_attempts_and_their_pauses_until_a_person_asks_again(kv, replica, due, caplog):
+    async def work():
+        times_s.append(periods.now_s())
+        raise KeyError
+
+    times_s = []
+    for _ in range(5):
+        await replica(work, retry_delay_s=4)
+    await asyncio.sleep(60)
+    assert [int(later - earlier) for earlier, later in pairwise(times_s)] == [4, 8]
+    assert caplog.messages == [
+        "the job 'name' failed, and is tried again in 4 s: KeyError",
+        "the job 'name' failed, and is tried again in 8 s: KeyError",
+        "the job 'name' failed, and has no attempt left in this period: KeyError",
+    ]
+    assert all(record.exc_info for record in caplog.records)
+    await due.reset()
+    await asyncio.sleep(60)
+    assert (len(times_s), await state_of(kv)) == (6, "failed")
+    assert (await due.run(list), await state_of(kv)) == (True, "waiting")
+
+
+@pytest.mark.parametrize(("work_s", "locks"), [(0.01, 1), (10, 2)])
+async def test_a_run_takes_few_writes_and_an_idle_job_asks_nothing(node, replica, work_s, locks):
+    def counts():
+        return [len(node.received(name)) for name in ("acquire", "txn", "revoke", "range")]
+
+    for _ in range(16):
+        await replica(partial(asyncio.sleep, work_s), cron="* * * * *")
+    await asyncio.sleep(80 - periods.now_s() % 60)
+    before = counts()
+    await asyncio.sleep(30)
+    assert counts() == before
+    await asyncio.sleep(30)
+    assert [now - then for now, then in zip(counts(), before, strict=True)][:3] == [locks, 2, locks]
+
+
+async def test_an_attempt_whose_runner_has_vanished_counts_as_failed(kv, replica, due, caplog):
+    first = await replica(asyncio.Event().wait, max_attempts=1)
+    await asyncio.sleep(1)
+    assert await state_of(kv) == "running"
+    await first._kv.close()
+    assert await state_of(kv) == "failed"
+    await replica(list)
+    await asyncio.sleep(10)
+    assert ((await due.last_run()).error, caplog.text.count(VANISHED)) == (VANISHED, 1)
+
+
+@pytest.mark.parametrize("limit_s", [9, 2])
+async def test_a_stop_lets_work_end_up_to_its_limit(replica, due, limit_s):
+    scheduler = await replica(partial(asyncio.sleep, 5))
+    await asyncio.sleep(1)
+    assert await scheduler.stop(limit_s) == (limit_s == 9)
+    error = "" if limit_s == 9 else "TimeoutError: the run was cut off 2 s after its schedule stopped"
+    assert ((await due.last_run()).error, await due.contenders()) == (error, [])
+    await due.reset()
+    await asyncio.sleep(10)
+    assert not await due.is_done(due.period)
+    await scheduler.start()
+    await asyncio.sleep(10)
+    assert await due.is_done(due.period)
+
+
+async def test_a_scheduler_in_the_foreground_lets_work_end_when_it_is_cancelled(kv, due):
+    cleaned = []
+    scheduler = Scheduler(kv, after_run=lambda: cleaned.append(1) or 1 / 0)
+    scheduler.job("name", **YEARLY)(partial(asyncio.sleep, 5))
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(scheduler.run_forever(), 1)
+    assert (await due.is_done(due.period), cleaned) == (True, [1])
+
+
+async def test_a_coroutine_that_hides_its_cancellation_at_the_time_limit_has_failed(replica, due):
+    async def work():
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(100)
+
+    await replica(work, time_limit_s=3)
+    await asyncio.sleep(4)
+    assert (await due.last_run()).error == "TimeoutError: the run has reached its time limit of 3 s"
+
+
+async def test_a_thread_beyond_its_time_limit_is_hung_and_keeps_the_job(node, kv, replica, due):
+    beside = []
+    blocking = await asyncio.to_thread(sync.connect(node.endpoint).open)
+    scheduler = sync.Scheduler(blocking)
+    scheduler.job("name", **YEARLY, time_limit_s=2)(lambda: blocking._running().call(asyncio.sleep(20)))
+    await asyncio.to_thread(scheduler.start)
+    await asyncio.sleep(1)
+    await replica(lambda: beside.append(1))
+    await asyncio.sleep(10)
+    assert await state_of(kv) == "hung"
+    await asyncio.to_thread(blocking.close)
+    await asyncio.sleep(10)
+    assert (await state_of(kv), beside) == ("waiting", [])
+
+
+def check_quietly(job):
+    with suppress(LeaseLost):
+        job.check()
+
+
+LOOKS = {
+    "nothing": (lambda job: None, None),
+    "the event, unread": (lambda job: job.lost, None),
+    "is_set": (lambda job: job.lost.is_set(), LeaseLost),
+    "wait": (lambda job: job.lost.wait(5), LeaseLost),
+    "is_lost": (lambda job: job.is_lost, LeaseLost),
+    "is_held": (lambda job: job.is_held, LeaseLost),
+    "left_s": (lambda job: job.left_s, LeaseLost),
+    "check": (check_quietly, LeaseLost),
+    "guard": (lambda job: job.guard, GuardFailed),
+}
+
+
+@pytest.mark.parametrize(("look", "error"), LOOKS.values(), ids=LOOKS)
+@in_thread
+def test_work_that_outlasts_its_lock_is_done_unless_it_may_have_stopped_early(node, look, error):
+    def work():
+        assert not job.is_lost
+        assert not job.lost.wait(1)
+        kv.delete(job.key)
+        kv._running().call(asyncio.sleep(2))
+        look(job)
+
+    with sync.connect(node.endpoint) as kv:
+        job = sync.PeriodicJob(kv, "name", **YEARLY)
+        with pytest.raises(error) if error else nullcontext():
+            assert job.run(work)
+        assert job.is_done(job.period) == (error is None)
+
+
+async def test_a_runner_keeps_a_lease_that_has_outlasted_an_outage(node, due):
+    blocking = await asyncio.to_thread(sync.connect(node.endpoint).open)
+    job = sync.PeriodicJob(blocking, "name", **YEARLY)
+    running = asyncio.create_task(asyncio.to_thread(job.run, lambda: blocking._running().call(asyncio.sleep(60))))
+    await asyncio.sleep(1)
+    await node.stop()
+    await asyncio.sleep(15)
+    await node.start()
+    for _ in range(30):
+        await asyncio.sleep(1)
+        node.store.pass_time(1)
+    assert (len(await due.contenders()), await running) == (1, True)
+    await asyncio.to_thread(blocking.close)
+
+
+@in_thread
+def test_run_forever_calls_the_work_in_its_own_thread_and_outlasts_an_exit(node):
+    def work():
+        threads.append(threading.current_thread())
+        if len(threads) == 5:
+            assert not job.stop()
+        sys.exit(len(threads) < 5)
+
+    threads = []
+    with sync.connect(node.endpoint) as kv:
+        job = sync.PeriodicJob(kv, "name", **YEARLY)
+        for _ in range(2):
+            job.reset()
+            job.run_forever(work)
+        assert (threads, job.last_run().error) == ([threading.current_thread()] * 5, "")
+
+
+async def test_an_exit_on_the_main_thread_ends_the_schedule_and_is_logged(kv, due, caplog):
+    with pytest.raises(SystemExit):
+        await due.run_forever(sys.exit)
+    assert caplog.record_tuples[0][1:] == (
+        logging.ERROR,
+        "the job 'name' is no longer scheduled in this process: interrupted by SystemExit",
+    )
+    assert (await state_of(kv), await due.contenders()) == ("failed", [])
+
+
+async def test_a_paused_job_makes_up_one_run_and_a_forgotten_one_is_new(kv, replica):
+    runs = []
+    for _ in range(2):
+        scheduler = await replica(lambda: runs.append(1), cron="* * * * *")
+    await asyncio.sleep(1)
+    await change(kv, partial(jobs.set_paused, is_paused=True))
+    await asyncio.sleep(180)
+    assert (runs, await scheduler["name"].run(list), await state_of(kv)) == ([], False, "paused")
+    await change(kv, partial(jobs.set_paused, is_paused=False))
+    await eventually(lambda: runs, PATIENCE_S)
+    await asyncio.sleep(1)
+    await change(kv, jobs.forget)
+    await asyncio.sleep(5)
+    assert (runs, (await record_of(kv)).last_success, await state_of(kv)) == ([1], None, "waiting")
+
+
+async def test_the_newest_schedule_is_shown_until_its_replica_misses_a_run(node, kv, replica):
+    runs = []
+    await replica(lambda: runs.append("old"))
+    await asyncio.sleep(1)
+    new = await replica(lambda: runs.append("new"), cron="* * * * *")
+    await asyncio.sleep(120)
+    assert ((await record_of(kv)).schedule, len(node.received("txn"))) == ("* * * * * UTC", 6)
+    await new.stop()
+    await asyncio.sleep(120)
+    assert ((await record_of(kv)).schedule, await state_of(kv), runs) == ("0 0 1 1 * UTC", "waiting", ["new"] * 2)
+
+
+@pytest.mark.parametrize("wrong", [0, -1, float("nan"), float("inf"), "3"])
+@pytest.mark.parametrize("option", ["max_attempts", "retry_delay_s", "time_limit_s"])
+async def test_a_wrong_limit_is_refused(kv, option, wrong):
+    with pytest.raises((BadRequest, TypeError), match="must be"):
+        Scheduler(kv).job("name", 60, **{option: wrong})
+
+
+async def test_a_job_that_would_never_run_is_refused(kv):
+    scheduler = Scheduler(kv)
+    scheduler.job("name", 60)(list)
+    with pytest.raises(TypeError, match="needs a name and a schedule"):
+        scheduler.job(list)
+    with pytest.raises(BadRequest, match="already has a job"):
+        scheduler.job("name", 30)(list)
+    async with scheduler:
+        with pytest.raises(RuntimeError, match="before `start`"):
+            scheduler.job("late", 60)(list)
