@@ -51,7 +51,7 @@ async def bystander(endpoints: Sequence[str]) -> AsyncIterator[None]:
 async def _run(endpoints: Sequence[str]) -> None:
     """Write, read and watch the key until standard input has data or ends."""
     async with connect(endpoints, timeout_s=ANSWER_S) as kv, Lock(kv, KEY) as lock, kv.watch(KEY) as watch:
-        print("ready", flush=True)
+        print("ready", flush=True)  # noqa: T201 - the verifier waits for it
         events = aiter(watch)
         is_last = False
         while not is_last:
