@@ -4,6 +4,7 @@
     paxoskv_module_cluster    one for all tests of a module
     paxoskv_session_cluster   one for all tests of a session, or of a worker of pytest-xdist
     paxoskv_node              one node inside the test's process, for one test
+    paxoskv_redirect          that node, with all of the application's clients pointed at it
 
 The fixtures are for blocking tests. Their attribute `aio` offers the same for asyncio tests, with any asyncio plugin. A
 shared cluster stays as the previous test left it, and `restore` repairs it. To choose the number of nodes or their
@@ -108,6 +109,15 @@ def paxoskv_node(paxoskv_settings: Mapping[str, object]) -> Iterator[Node]:
 
     with testing.node(settings=paxoskv_settings) as node:
         yield node
+
+
+@pytest.fixture
+def paxoskv_redirect(paxoskv_node: Node) -> Iterator[Node]:
+    """`paxoskv_node`, with all of the application's clients pointed at it: see `paxoskv.testing.redirect`."""
+    from paxoskv import testing
+
+    with testing.redirect(paxoskv_node):
+        yield paxoskv_node
 
 
 def _cluster(nodes: int, settings: Mapping[str, object]) -> Iterator[Cluster]:

@@ -53,7 +53,7 @@ MAY_IMPORT = {
     | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "sync", "testbed"}
     | {"etcd", "grpc", "ops"},
     "proof": set(),
-    "testing": {"", "client", "errors", "node", "sync", "launcher", "testbed"},
+    "testing": {"", "client", "environment", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},
     "": {"client", "embedded", "errors", "sync", "testing", "version"},  # paxoskv/__init__.py itself
     "__main__": {"cli", "garbage"},

@@ -8,6 +8,7 @@ from functools import partial
 from ssl import SSLContext
 from typing import TYPE_CHECKING
 
+from paxoskv.client.client import REDIRECTIONS
 from paxoskv.sync.client import Client
 from paxoskv.sync.thread import Link
 
@@ -62,6 +63,8 @@ class EmbeddedClient(Client):
     _aio: aio.EmbeddedClient
 
     def _connect(self, *, may_wait: bool) -> Link:
+        if REDIRECTIONS:
+            return super()._connect(may_wait=may_wait)
         self._aio._leave_to_parent()
         attachment = self._aio._attach()  # not on the loop's thread: see `Attachment`
         try:
@@ -82,6 +85,6 @@ class EmbeddedClient(Client):
 
         This returns within a second, and is False unless the client is open. The log says why it is False.
         """
-        if self._blocks or self._outlasts_blocks:  # A forked child of an open client has yet to connect.
+        if self._blocks or self._outlasts_blocks or REDIRECTIONS:  # A forked child or a test has yet to connect.
             self._open_for_use()
         return self._is_ours() and self._running().call(self._aio.ready())

@@ -80,6 +80,13 @@ class OpensOnUse(ABC):
             with self._turn(shares_failure=False):
                 self._end()
 
+    def _revive(self, *, outlasts_blocks: bool) -> None:
+        """Let a closed object open at its next use."""
+        self._link = None
+        self._blocks = 0
+        self._outlasts_blocks = outlasts_blocks
+        self._is_closed = False
+
     def _is_ours(self) -> bool:
         """Whether it is connected, in this process."""
         link = self._link

@@ -17,12 +17,14 @@ in any event loop. `paxoskv.pytest_plugin` offers them as fixtures.
 Both use only free ports, and write and sync their journals as in production. They leave no process or directory behind.
 On Linux this holds even if the tests are killed, except for the directory of an in-process node.
 
-Where to start reading: `faces` (the public API), `engine` (a cluster), `single` (a node).
+Where to start reading: `faces` (the public API), `engine` (a cluster), `single` (a node), `redirection` (points an
+application's clients at them).
 """
 
 from __future__ import annotations
 
 from paxoskv.testing.engine import CannotSlowDisk
 from paxoskv.testing.faces import AsyncCluster, AsyncNode, Cluster, Node, cluster, node
+from paxoskv.testing.redirection import redirect
 
-__all__ = ["AsyncCluster", "AsyncNode", "CannotSlowDisk", "Cluster", "Node", "cluster", "node"]
+__all__ = ["AsyncCluster", "AsyncNode", "CannotSlowDisk", "Cluster", "Node", "cluster", "node", "redirect"]

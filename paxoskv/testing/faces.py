@@ -18,6 +18,8 @@ from paxoskv.testing.single import NodeEngine
 B = TypeVar("B")
 C = TypeVar("C")
 
+RUNNING: set[Engine] = set()
+
 
 def cluster(
     nodes: int = 3, *, settings: Mapping[str, object] | None = None, directory: Path | None = None
@@ -120,7 +122,7 @@ class _Node(Facade[NodeEngine]):
     @property
     def endpoints(self) -> str:
         """The client endpoint, for `paxoskv.connect`."""
-        return self._aio.endpoint
+        return self._aio.endpoints
 
 
 class AsyncNode(_Node):
@@ -150,6 +152,10 @@ class Node(_Node):
 
 class Engine(Protocol):
     """A cluster or node that runs on its own event loop. Each method is called once."""
+
+    @property
+    def endpoints(self) -> str:
+        """The client endpoints."""
 
     async def open(self) -> None:
         """Start. If this fails, nothing is left behind."""
@@ -181,12 +187,14 @@ class EngineContext(Generic[B, C]):
         except BaseException:
             thread.stop()
             raise
+        RUNNING.add(self._engine)
         return self._blocking(thread)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         thread = self._running()
+        RUNNING.discard(self._engine)
         if thread.is_inherited:  # a forked child leaves its parent's nodes alone
             return
         try:
@@ -201,12 +209,14 @@ class EngineContext(Generic[B, C]):
         except BaseException:
             await _stopped(thread)
             raise
+        RUNNING.add(self._engine)
         return self._aio(thread)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         thread = self._running()
+        RUNNING.discard(self._engine)
         if thread.is_inherited:
             return
         try:

@@ -40,14 +40,14 @@ class NodeEngine:
         self._directory: Path
         self._stop = asyncio.Event()
         self._serving: asyncio.Task[None]
-        self.endpoint = ""
+        self.endpoints = ""
 
     async def open(self) -> None:
         """Start the node and wait until it leads. Raises: NodeFailure, ConfigError, TimeoutError."""
         self._directory = Path(tempfile.mkdtemp(prefix="paxoskv-"))
         try:
             config = self._config()
-            self.endpoint = config.listen_client
+            self.endpoints = config.listen_client
             self._serving = asyncio.create_task(serve(config, self._stop), name="node")
             try:
                 async with asyncio.timeout(PATIENCE_S):
@@ -69,7 +69,7 @@ class NodeEngine:
 
     async def status(self) -> dict[str, Any]:
         """Return the node's status, as `paxoskv.node_status` does."""
-        return await node_status(self.endpoint, timeout_s=PATIENCE_S)
+        return await node_status(self.endpoints, timeout_s=PATIENCE_S)
 
     def _config(self) -> NodeConfig:
         client, peer = (f"{LOOPBACK}:{self._ports.take()}" for _ in range(2))
@@ -92,7 +92,7 @@ class NodeEngine:
     async def _leads(self) -> bool:
         if self._serving.done():
             self._serving.result()
-        status = await try_status(self.endpoint)
+        status = await try_status(self.endpoints)
         return status is not None and status["role"] == "leader"
 
     async def _end(self) -> None:

@@ -1,0 +1,96 @@
+"""Points an application's clients at a test node."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from weakref import WeakKeyDictionary
+
+from paxoskv import sync
+from paxoskv.client.arguments import Endpoint, parse_endpoints
+from paxoskv.client.client import OPENED, REDIRECTIONS, Client
+from paxoskv.client.recipes.rate_limiter import _WINDOWS
+from paxoskv.client.transport.login import PLAIN, Security
+from paxoskv.environment.defaults import ENDPOINTS_VARIABLE
+from paxoskv.launcher.ports import LOOPBACK
+from paxoskv.sync.client import _OPEN
+from paxoskv.testing.faces import RUNNING, AsyncCluster, AsyncNode, Cluster, Node, node
+
+_WAS_OPEN: WeakKeyDictionary[sync.Client, bool] = WeakKeyDictionary()
+"""The blocking clients that are closed between two tests, so that a forgotten thread cannot reach the real cluster."""
+
+
+@contextmanager
+def redirect(to: Node | AsyncNode | Cluster | AsyncCluster | None = None) -> Iterator[None]:
+    """Point every client of this process at a new, empty node, or at the node or cluster `to`.
+
+        def setUp(self):
+            self.enterContext(paxoskv.testing.redirect())
+
+    This includes clients that exist already, that name their endpoints, or that `serve` has created. They use no TLS
+    and no login, and start no node. Only clients of `paxoskv.testing`'s own nodes are left alone. A subprocess gets
+    PAXOSKV_ENDPOINTS.
+
+    Blocking clients disconnect at the start, which ends their locks, caches and schedulers. They and their settings
+    open at the next use. After the block, they are closed until `open`, `with` or the next `redirect`.
+    Raises: RuntimeError if an asyncio client is open, because only its own event loop could move it.
+    """
+    if not isinstance(to, Node | AsyncNode | Cluster | AsyncCluster | None):
+        raise TypeError(f"redirect takes a node or a cluster of paxoskv.testing, not {type(to).__name__}")
+    with ExitStack() as stack:
+        endpoints = (to or stack.enter_context(node())).endpoints
+        stack.callback(_revive_clients)
+        _close_clients()
+        if stuck := [client for client in OPENED if client._is_open_here() and _is_of_application(client)]:
+            raise RuntimeError(f"{stuck[0]!r} is open, and would keep its cluster: open it after `redirect`")
+        stack.callback(_set_variable, os.environ.get(ENDPOINTS_VARIABLE))
+        # The other spelling tells a client that reads the variable from one that a test has made for this node.
+        _set_variable(endpoints.replace(LOOPBACK, "localhost"))
+        REDIRECTIONS.append(partial(_point, parse_endpoints(endpoints), stack.enter_context(ExitStack())))
+        stack.callback(REDIRECTIONS.pop)
+        stack.callback(_close_clients)
+        _revive_clients()
+        yield
+
+
+def _is_of_application(client: Client) -> bool:
+    ours = {endpoint for engine in RUNNING for endpoint in parse_endpoints(engine.endpoints)}
+    return client._is_redirected or ours.isdisjoint(client._endpoints)
+
+
+def _point(endpoints: tuple[Endpoint, ...], undo: ExitStack, client: Client) -> None:
+    """Give a client that is about to connect the test's endpoints."""
+    if _is_of_application(client):
+        undo.callback(_configure, client, client._endpoints, client._state.security, client._is_redirected)
+        _configure(client, endpoints, PLAIN, is_redirected=True)
+
+
+def _configure(client: Client, endpoints: tuple[Endpoint, ...], security: Security, is_redirected: bool) -> None:
+    client._endpoints = endpoints
+    client._state.security = security
+    client._is_redirected = is_redirected
+    for window in list(_WINDOWS.get(client._state, {}).values()):
+        window.move(0)  # A rate limiter remembers the refusals of the previous node.
+
+
+def _close_clients() -> None:
+    for client in list(_OPEN._clients):
+        if client._aio._is_redirected or (client._is_ours() and _is_of_application(client._aio)):
+            _WAS_OPEN[client] = client._is_ours()
+        if client in _WAS_OPEN:
+            client.close()
+
+
+def _revive_clients() -> None:
+    if REDIRECTIONS:
+        for client, was_open in list(_WAS_OPEN.items()):
+            client._revive(outlasts_blocks=was_open)
+
+
+def _set_variable(endpoints: str | None) -> None:
+    if endpoints is None:
+        os.environ.pop(ENDPOINTS_VARIABLE, None)
+    else:
+        os.environ[ENDPOINTS_VARIABLE] = endpoints
