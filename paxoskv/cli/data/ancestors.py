@@ -25,8 +25,10 @@ def _parent_of(pid: int) -> int:
     """Return the parent of a process, or 0 if it has none or is hidden."""
     try:
         if sys.platform == "linux":
-            return int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
-        return int(subprocess.check_output(["ps", "-o", "ppid=", "-p", str(pid)]))
+            parent = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1]
+        else:
+            parent = subprocess.check_output(["ps", "-o", "ppid=", "-p", str(pid)])
+        return int(parent)
     except (OSError, subprocess.CalledProcessError):
         return 0
 

@@ -174,6 +174,27 @@ async def test_settings_begin_with_the_copy_of_a_node_without_a_quorum(kv, monke
     await settings.close()
 
 
+async def test_the_copy_is_read_within_the_timeout_and_not_after_it(kv, monkeypatch):
+    async def fail_after_the_copy(_, **arguments):
+        if arguments["consistency"] == "stale":
+            is_asked.set()
+            return await read(**arguments)
+        await is_asked.wait()
+        raise Unavailable("no quorum")
+
+    await kv.put("config/low", "2")
+    read, is_asked, hurried = kv.range, asyncio.Event(), kv.with_timeout(0.1)
+    monkeypatch.setattr(type(hurried), "range", fail_after_the_copy)
+    async with Settings(hurried, "config/", Plain) as settings:
+        assert settings.current == Plain(low=2)
+
+
+async def test_a_change_that_equality_overlooks_arrives(kv):
+    async with Settings(kv, "config/", dataclasses.make_dataclass("One", [("x", int | bool, 1)])) as settings:
+        await kv.put("config/x", "true")
+        assert (await settings.refreshed()).x is True
+
+
 async def test_a_required_field_can_begin_with_defaults_only_while_a_node_answers(kv, node):
     kind = dataclasses.make_dataclass("Needy", [("url", str)])
     assert await Settings(kv, "config/", kind).update(url="here") == kind("here")

@@ -97,6 +97,7 @@ VALUES = [
     (bytes, b"\xff1", b"\xff1"),
     (Colour, b"red\n", Colour.RED),
     (Path, b"2024", Path("2024")),
+    (Path | None, b"/srv\r\n", Path("/srv")),
     (date, b"2030-01-02", date(2030, 1, 2)),
     (time, b"09:30", time(9, 30)),
     (timedelta, b"90", timedelta(seconds=90)),

@@ -4,6 +4,7 @@
 
 - `changes` decides which stored values are in use, and which are held back.
 - `fields` builds the object from keys and values, with `plain` for dataclasses and structs, and `models` for pydantic.
+- `defaults` copies defaults, and `layout` has the rules for keys that all writers share.
 - `texts` converts between stored text and JSON values, and `scalars` knows how people type numbers and times.
 - `shapes` describes a type in the same way for all kinds of class.
 """

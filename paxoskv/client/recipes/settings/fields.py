@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from functools import cache, partial
 from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 from paxoskv.client.codecs import name_of
-from paxoskv.client.recipes.settings import models, plain, texts
+from paxoskv.client.recipes.settings import layout, models, plain, texts
+from paxoskv.client.recipes.settings.defaults import fresh
 from paxoskv.client.recipes.settings.shapes import MISSING, Default, Folder, Path, Problem, Rejected, Shape
 from paxoskv.untrusted import prose, shown
 
@@ -38,14 +40,28 @@ class Invalid(Exception):
 
 
 class Place(NamedTuple):
-    """What a key sets. path: the names that lead to it. shapes: the types along that way, the class first."""
+    """What a key sets. path: the names that lead to it. shapes: the types along that way, the class first.
+
+    is_exact: it is a field of a whole file, and so JSON.
+    """
 
     path: tuple[str, ...]
     shapes: tuple[Shape, ...]
+    is_exact: bool = False
 
     def parse(self, raw: bytes) -> Any:
         """Return the JSON value of the key. Raises: ValueError."""
-        return texts.parse(self.shapes[-1], raw, is_in_folder=len(self.path) > 1)
+        if not self.path:  # a whole file that could not be split
+            raise ValueError("Expected a JSON object")
+        return texts.parse(self.shapes[-1], raw, is_in_folder=len(self.path) > 1, is_exact=self.is_exact)
+
+    def may_be_split(self, raw: bytes) -> bool:
+        """Whether a number may be text for a validator that makes a list, as `17` is beside `17,23`."""
+        shape = self.shapes[-1]
+        if shape.is_pydantic and not self.is_exact and any(member.collection for member in shape.members):
+            with suppress(ValueError):
+                return raw.isascii() and isinstance(self.parse(raw), int | float)
+        return False
 
 
 class Fields(Generic[T]):
@@ -67,13 +83,16 @@ class Fields(Generic[T]):
 
     def place(self, key: str) -> Place | None:
         """Return what a key sets, or None if it names no field."""
-        path, shapes, rest = list[str](), [self._shape], key
+        if key == layout.WHOLE:
+            return Place((), (self._shape,))
+        is_exact = key.startswith(layout.IN_WHOLE)
+        path, shapes, rest = list[str](), [self._shape], key.removeprefix(layout.IN_WHOLE)
         while len(path) < DEPTH_MAX:
             shape, (name, slash, deeper) = shapes[-1], rest.partition("/")
             child = shape.child(name) if path else shape.named.get(name)
             if not slash or child is None or not child.is_folder or rest in shape.named:
                 last = shape.child(rest) if path else shape.named.get(rest)  # a name may contain slashes
-                return None if last is None or not rest else Place((*path, rest), (*shapes, last))
+                return None if last is None or not rest else Place((*path, rest), (*shapes, last), is_exact)
             path.append(name)
             shapes.append(child)
             rest = deeper
@@ -81,11 +100,22 @@ class Fields(Generic[T]):
 
     def build(self, values: Mapping[str, bytes]) -> T:
         """Return the object with these values, and defaults for the other fields. Raises: Invalid."""
-        places = {key: place for key in sorted(values) if (place := self.place(key))}
-        tree, faults = Folder(), list[Fault]()
-        for key, place in places.items():  # a whole object sorts before the keys in its folder
+        found = [(key, place) for key in sorted(values) if (place := self.place(key))]
+        # A later key overrides an earlier one. The tag of a union comes before the folders beside it.
+        places = dict(sorted(found, key=lambda item: (not item[1].is_exact, len(item[1].path))))
+        try:
+            return self._build(places, values, as_text=())
+        except Invalid:
+            if not (numbers := {key for key, place in places.items() if place.may_be_split(values[key])}):
+                raise
+        return self._build(places, values, as_text=numbers)
+
+    def _build(self, places: Mapping[str, Place], values: Mapping[str, bytes], as_text: Collection[str]) -> T:
+        tree, faults, environment = Folder(), list[Fault](), cache(models.read_environment)
+        for key, place in places.items():
             try:
-                self._insert(tree, place, place.parse(values[key]))
+                value = values[key].decode().strip() if key in as_text else place.parse(values[key])
+                self._insert(tree, place, value, environment)
             except ValueError as error:
                 faults.append(Fault(key, prose(str(error))))
             except Exception as error:  # noqa: BLE001 - a program's `default_factory` may raise anything
@@ -93,34 +123,45 @@ class Fields(Generic[T]):
         if faults:
             raise Invalid(*faults)
         try:
-            built: T = self._model.build(tree) if self._shape.is_model else self._builder.build(self._shape, tree)
+            if self._shape.is_model:
+                built: T = self._model.build(tree, partial(environment, self._shape))
+            else:
+                built = self._builder.build(self._shape, tree)
         except Rejected as rejected:
             keys: dict[Path, str] = {place.path: key for key, place in places.items()}
             folders = {path[:end] for path in keys for end in range(len(path))}
             raise Invalid(*(_fault(one, keys, folders) for one in rejected.problems)) from rejected.__cause__
         except RecursionError:
             raise Invalid(Fault(None, "a value is nested too deeply")) from None
+        except Exception as error:  # of a `default_factory`, or of a source of the environment
+            raise Invalid(Fault(None, prose(f"{type(error).__name__}: {error}"))) from error
         return built
 
-    def _insert(self, tree: Folder, place: Place, value: Any) -> None:
+    def _insert(self, tree: Folder, place: Place, value: Any, environment: Callable[[Shape], dict[str, Any]]) -> None:
+        """Set one part. The folders on the way begin with their value in the environment, or else their default."""
+        outside: Any = MISSING
         for at, name in enumerate(place.path[:-1]):
+            members = place.shapes[at].members_for(tree)
+            owner = next((member for member in members if member.field(name)), members[0])
+            given = environment(owner) | (outside if isinstance(outside, dict) else {})
+            outside = next((given[alias] for alias in _names(owner, name) if alias in given), MISSING)
             inner = tree.get(name, MISSING)
             if not isinstance(inner, Folder):
                 if inner is MISSING:
-                    inner = Default(self._default(place.shapes[at], place.path[:at], name))
+                    inner = Default(self._default(owner, place.path[:at], name) if outside is MISSING else outside)
                 if isinstance(inner, Default):
-                    inner = _parts(place.shapes[at + 1], inner.value)
-                inner = Folder(inner if isinstance(inner, dict) else {})
+                    inner = _to_folder(place.shapes[at + 1], inner.value)
+                else:
+                    inner = Folder(inner if isinstance(inner, dict) else {})
                 _set(tree, place.shapes[at], name, inner)
             tree = inner
         _set(tree, place.shapes[-2], place.path[-1], value)
 
-    def _default(self, shape: Shape, path: Path, name: str) -> Any:
-        for member in shape.members:
-            if field := member.field(name):
-                is_kept_by_model = shape is self._shape and shape.is_model and field.factory is not None
-                return self._model.default(field) if is_kept_by_model else self._builder.default(field, path)
-        return MISSING
+    def _default(self, owner: Shape, path: Path, name: str) -> Any:
+        if (field := owner.field(name)) is None:
+            return MISSING
+        is_kept_by_model = owner is self._shape and owner.is_model and field.factory is not None
+        return self._model.default(field) if is_kept_by_model else self._builder.default(field, path)
 
     # Names that have no effect
 
@@ -130,7 +171,7 @@ class Fields(Generic[T]):
         if place is None:
             is_marker = not raw and key[-1:] in "/"  # Consul stores its folders as empty keys
             return [] if is_marker else [f"is ignored: {self.kind.__name__} has no such field"]
-        for alias in self._aliases(place):
+        for alias in self._aliases(place) if place.path and not place.is_exact else ():
             if alias == key:
                 break
             if alias in keys:
@@ -172,15 +213,14 @@ class Fields(Generic[T]):
             field = next((field for field in self._shape.fields or () if field.attribute == name), None)
             key = name if field is None else "/".join(texts.written_path(field.paths))
             place = self.place(key)
-            if place is None:
+            if place is None or key.startswith(layout.WHOLE):
                 raise TypeError(f"{self.kind.__name__} has no field {shown(name)}")
             try:
                 writes[key] = texts.spell(place.shapes[-1], value, is_in_folder=len(place.path) > 1)
             except (ValueError, TypeError, RecursionError) as error:
                 raise Invalid(Fault(key, prose(str(error)))) from None
             covered |= {key, *self._aliases(place)}
-        folders = tuple(f"{key}/" for key in covered)
-        overriding = [key for key in stored if (key in covered or key.startswith(folders)) and self.place(key)]
+        overriding = filter(self.place, layout.find_overriding(covered, stored))
         return dict.fromkeys(overriding) | writes
 
     def check_read_back(self, values: Mapping[str, Any], settings: T) -> None:
@@ -194,6 +234,12 @@ class Fields(Generic[T]):
                     raise Invalid(Fault("/".join(texts.written_path(field.paths)), message))
 
 
+def _names(owner: Shape, name: str) -> list[Any]:
+    """Return all names of the field that has this one."""
+    field = owner.field(name)
+    return [name] if field is None else [path[0] for path in field.paths if len(path) == 1]
+
+
 def _set(folder: Folder, shape: Shape, name: str, value: Any) -> None:
     """Set a name, in place of the default of its field under any alias."""
     for member in shape.members:
@@ -201,6 +247,14 @@ def _set(folder: Folder, shape: Shape, name: str, value: Any) -> None:
             if isinstance(folder.get(alias), Default):
                 del folder[alias]
     folder[name] = value
+
+
+def _to_folder(shape: Shape, default: Any) -> Folder:
+    folder = Folder(_parts(shape, default))
+    classes = [member.bare for member in shape.members if member.fields is not None]
+    if len(classes) > 1 and type(default) in classes:
+        folder.kind = type(default)
+    return folder
 
 
 def _parts(shape: Shape, default: Any) -> dict[Any, Any]:
@@ -218,7 +272,24 @@ def _parts(shape: Shape, default: Any) -> dict[Any, Any]:
         is_needed = given is None or field.attribute in given or field.factory is not None
         if (is_needed or Shape(field.annotation).origin is Literal) and len(field.paths[0]) == 1:
             parts[field.paths[0][0]] = Default(getattr(default, field.attribute))
-    return own.tag | parts
+    return own.tag | (_without_derived(own, parts, default) if own.fields and own.has_checks else parts)
+
+
+def _without_derived(own: Shape, parts: dict[Any, Any], default: Any) -> dict[Any, Any]:
+    """Leave out the parts that the checks of a class make by themselves, so that they follow the keys."""
+
+    def rebuild(names: Collection[str]) -> Any:
+        with suppress(Rejected):
+            return plain.Builder().build(own, Folder({name: fresh(parts[name]) for name in names}))
+
+    fields = {name: field for name in parts if (field := own.field(name))}
+    optional = [name for name, field in fields.items() if field.default is not MISSING or field.factory is not None]
+    needed = [name for name in parts if name not in optional or name in own.tags]
+    for name in optional:
+        attribute = fields[name].attribute
+        if (getattr(rebuild(needed), attribute, MISSING) == getattr(default, attribute)) is not True:
+            needed.append(name)
+    return {name: parts[name] for name in needed} if rebuild(needed) == default else parts
 
 
 def _fault(problem: Problem, keys: Mapping[Path, str], folders: Collection[Path]) -> Fault:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import copy
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import suppress
 from typing import Annotated, Any
 from weakref import WeakKeyDictionary
 
 import msgspec
 
+from paxoskv.client.recipes.settings.defaults import fresh
 from paxoskv.client.recipes.settings.shapes import (
     Default,
     Field,
@@ -17,10 +18,12 @@ from paxoskv.client.recipes.settings.shapes import (
     Problem,
     Rejected,
     Shape,
+    pydantic_config,
     pydantic_fields,
 )
 
 _PROBES: WeakKeyDictionary[Shape, Any] = WeakKeyDictionary()
+_READERS: WeakKeyDictionary[Shape, Any] = WeakKeyDictionary()
 _OBJECTS_ONLY = ("is-instance", "is-subclass", "callable")
 
 
@@ -46,18 +49,55 @@ def build(shape: Shape, value: Any, path: Path = ()) -> Any:
     """Return the object for a JSON value or a folder. Raises: Rejected."""
     import pydantic
 
+    inputs = _inputs(shape, value, path)
+    is_called = _has_sources(shape) and not path and isinstance(value, Folder)
     try:
-        return _probe(shape).validate_python([_inputs(value)], strict=False)[0]
+        if is_called:  # an adapter would run the checks of such a class twice
+            return shape.bare(**inputs)
+        return _probe(shape).validate_python([inputs], strict=False)[0]
     except pydantic.ValidationError as error:
-        raise Rejected(*(Problem((*path, *one["loc"][1:]), one["msg"]) for one in error.errors())) from None
+        first = 0 if is_called else 1
+        raise Rejected(*(Problem((*path, *one["loc"][first:]), one["msg"]) for one in error.errors())) from None
     except Exception as error:  # the program's own checks may raise anything
         raise Rejected(Problem(path, f"{type(error).__name__}: {error}")) from error
 
 
-def _inputs(value: Any) -> Any:
-    if isinstance(value, Folder):
-        return {name: _inputs(part) for name, part in value.items()}
-    return value.value if isinstance(value, Default) else value
+def _inputs(shape: Shape | None, value: Any, path: Path) -> Any:
+    if not isinstance(value, Folder):
+        return value.value if isinstance(value, Default) else value
+    if shape is not None and value.kind is not None:
+        member, *others = shape.members_for(value)
+        if not others and not member.tags:  # pydantic would take the first class that fits
+            return build(member, Folder(value), path)
+    return {name: _inputs(shape and shape.child(name), part, (*path, name)) for name, part in value.items()}
+
+
+def _has_sources(shape: Shape) -> bool:
+    return hasattr(shape.bare, "settings_customise_sources")
+
+
+class _Inputs(Exception):
+    """Ends the construction of a model with the values that were about to be validated."""
+
+
+def read_environment(shape: Shape) -> dict[str, Any]:
+    """Return what a class of pydantic-settings reads from its environment, files and other sources, unvalidated."""
+    if not _has_sources(shape):
+        return {}
+    import pydantic
+
+    def stop(cls: type, values: Any, handler: Any) -> Any:
+        raise _Inputs(values)
+
+    if shape not in _READERS:  # the sources have no public interface, but the last validator of a class runs first
+        checks: Any = {"stop_at_inputs": pydantic.model_validator(mode="wrap")(stop)}
+        _READERS[shape] = pydantic.create_model(shape.bare.__name__, __base__=shape.bare, __validators__=checks)
+    try:
+        with suppress(TypeError, LookupError):  # a constructor of the program's own may need the keys
+            _READERS[shape]()
+    except _Inputs as inputs:
+        return dict(inputs.args[0])
+    return {}
 
 
 def is_readable(shape: Shape) -> bool:
@@ -76,8 +116,7 @@ def has_validators(shape: Shape, field: Field) -> bool:
     """Whether code of the program sees the input of a model's field."""
     decorators = shape.bare.__pydantic_decorators__
     return (
-        any(one.info.mode != "after" for one in decorators.model_validators.values())
-        or any(one.info.mode == "before" for one in decorators.root_validators.values())
+        _sees_inputs(shape)
         or any(
             {field.attribute, "*"} & set(one.info.fields)
             for one in (*decorators.field_validators.values(), *decorators.validators.values())
@@ -86,11 +125,18 @@ def has_validators(shape: Shape, field: Field) -> bool:
     )
 
 
-class Model:
-    """Builds the model of the settings, and keeps the first result of each `default_factory`.
+def _sees_inputs(shape: Shape) -> bool:
+    decorators = shape.bare.__pydantic_decorators__
+    checks = (*decorators.model_validators.values(), *decorators.root_validators.values())
+    return any(one.info.mode != "after" for one in checks)
 
-    pydantic takes no defaults from outside, so a result is passed as input. If validators would see or refuse that
-    input, the factory runs again, and its result is replaced.
+
+class Model:
+    """Builds the model of the settings. A `default_factory` such as `uuid4` keeps its first, untouched result.
+
+    pydantic takes no defaults from outside, so a copy of that result is passed as input, or replaces the new result if
+    validators would see or refuse that input. The checks of a class could notice either. So for a class with checks,
+    pydantic runs the factory itself as long as that gives the same result.
     """
 
     def __init__(self, shape: Shape) -> None:
@@ -99,45 +145,44 @@ class Model:
         self._inputs: set[str] = set()
 
     def default(self, field: Field) -> Any:
-        """Return the result of a field's factory."""
+        """Return a copy of the first result of a field's factory."""
         assert field.factory is not None, "the caller has looked"
         if field.attribute not in self._made:
-            self._keep(field, field.factory())
-        return self._made[field.attribute]
-
-    def build(self, values: Folder) -> Any:
-        """Return the model. Raises: Rejected."""
-        absent = [
-            field
-            for field in self._shape.fields or ()
-            if field.factory is not None and all(path[0] not in values for path in field.paths)
-        ]
-        passed = {one.paths[0][0]: self._copy(one) for one in absent if one.attribute in self._inputs}
-        model = build(self._shape, Folder(values | passed))
-        given: set[str] = getattr(model, "__pydantic_fields_set__", set())
-        for field in absent:
-            if field.attribute in self._inputs:
-                given.discard(field.attribute)
-            elif field.attribute in given:  # by a validator, or by the environment
-                continue
-            elif field.attribute in self._made:
-                object.__setattr__(model, field.attribute, self._copy(field))
-            else:
-                self._keep(field, fresh(getattr(model, field.attribute)))
-        return model
-
-    def _copy(self, field: Field) -> Any:
+            self._made[field.attribute] = value = fresh(field.factory())
+            if self._can_pass(field, value):
+                self._inputs.add(field.attribute)
         return fresh(self._made[field.attribute])
 
-    def _keep(self, field: Field, value: Any) -> None:
-        self._made[field.attribute] = value
-        if len(field.paths[0]) == 1 and not has_validators(self._shape, field):
-            constraints = pydantic_fields(self._shape.bare)[field.attribute].metadata
-            with suppress(Rejected):
-                if build(Shape(Annotated[field.annotation, None, *constraints], True), value) == value:
-                    self._inputs.add(field.attribute)
+    def build(self, values: Folder, environment: Callable[[], Mapping[Any, Any]]) -> Any:
+        """Return the model. Raises: Rejected; whatever a factory raises."""
+        has_checks, passed, kept = self._shape.has_checks, Folder(values), {}
+        for field in self._shape.fields or ():
+            if field.factory is None or any(name in values or name in environment() for name, *_ in field.paths):
+                continue
+            default = self.default(field)
+            if not has_checks or (field.factory() == default) is not True:
+                kept[field.attribute] = default
+                if field.attribute in self._inputs:
+                    passed[field.paths[0][0]] = default
+        model = build(self._shape, passed)
+        given: set[str] = getattr(model, "__pydantic_fields_set__", set())
+        for name, default in kept.items():
+            may_be_changed = has_checks and not isinstance(default, Hashable)
+            if name in self._inputs:
+                given.discard(name)
+            elif name not in given and not may_be_changed and type(getattr(model, name)) is type(default):
+                object.__setattr__(model, name, default)
+        return model
 
-
-def fresh(default: Any) -> Any:
-    """Copy a list, a set or a dict, so that a check that adds to it does not change the default."""
-    return copy.copy(default) if isinstance(default, list | set | dict) else default
+    def _can_pass(self, field: Field, value: Any) -> bool:
+        """Whether a field treats a value as input as it does as its default."""
+        own = pydantic_fields(self._shape.bare)[field.attribute]
+        if len(field.paths[0]) > 1 or _sees_inputs(self._shape):
+            return False
+        by_default = pydantic_config(self._shape.bare).get("validate_default")
+        if by_default if own.validate_default is None else own.validate_default:
+            return True
+        with suppress(Rejected):
+            shape = Shape(Annotated[field.annotation, None, *own.metadata], True)
+            return not has_validators(self._shape, field) and (build(shape, fresh(value)) == value) is True
+        return False

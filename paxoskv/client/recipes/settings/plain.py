@@ -12,6 +12,7 @@ from typing import Annotated, Any
 import msgspec
 
 from paxoskv.client.recipes.settings import models
+from paxoskv.client.recipes.settings.defaults import fresh
 from paxoskv.client.recipes.settings.scalars import FROM_TEXT, converted, respelled
 from paxoskv.client.recipes.settings.shapes import MISSING, Default, Field, Folder, Path, Problem, Rejected, Shape
 
@@ -45,11 +46,11 @@ class Builder:
     def default(self, field: Field, path: Path) -> Any:
         """Return the default of a field of the object at `path`, or MISSING."""
         if field.factory is None:
-            return field.default
+            return fresh(field.default)
         place = (*path, field.attribute), field.factory
         if place not in self._made:
             self._made[place] = field.factory()
-        return models.fresh(self._made[place])
+        return fresh(self._made[place])
 
     def build(self, shape: Shape, value: Any, path: Path = ()) -> Any:
         """Return the object for a JSON value or a folder. Raises: Rejected."""
@@ -89,7 +90,8 @@ class Builder:
             with suppress(ValueError, TypeError):  # msgspec refuses unions such as `Path | str`
                 return converted(value, shape.annotation)
         failures = []
-        for member in sorted(shape.members, key=lambda member: member.bare is not type(value)):
+        members = shape.members_for(value) if isinstance(value, Folder) else shape.members
+        for member in sorted(members, key=lambda member: member.bare is not type(value)):
             try:
                 return self.build(member, value, path)
             except Rejected as rejected:

@@ -8,7 +8,7 @@ from collections import abc
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from types import NoneType, UnionType
-from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -48,7 +48,12 @@ class Default(NamedTuple):
 
 
 class Folder(dict[Any, Any]):
-    """The values in a folder of keys, by name. Some may be a `Default`."""
+    """The values in a folder of keys, by name. Some may be a `Default`.
+
+    kind: the class of the default that they change, if a union could take them for another class.
+    """
+
+    kind: type | None = None
 
 
 class Field(NamedTuple):
@@ -132,6 +137,27 @@ class Shape:
                     named[str(name)] = self._of(field.annotation)
         return {name: self._around(fields) for name, fields in deeper.items()} | named
 
+    @cached_property
+    def tags(self) -> dict[str, tuple[Any, ...]]:
+        """The names that tell a class from others in a union, with their possible values."""
+        literals = {name: get_args(one.bare) for name, one in self.named.items() if one.origin is Literal}
+        return literals | {name: (tag,) for name, tag in self.tag.items()}
+
+    def members_for(self, folder: Folder) -> list[Shape]:
+        """Return the members of a union that a folder may stand for, by its tags and by the default that it changes."""
+        values = {name: part.value if isinstance(part, Default) else part for name, part in folder.items()}
+        tagged = [one for one in self.members if all(values.get(name, of[0]) in of for name, of in one.tags.items())]
+        own = [one for one in tagged if one.bare is folder.kind and values.keys() <= one.named.keys()]
+        return own or (tagged if any(one.is_folder for one in tagged) else self.members)
+
+    @property
+    def has_checks(self) -> bool:
+        """Whether code of a class sees each finished object, and may change it."""
+        decorators = getattr(self.bare, "__pydantic_decorators__", None)
+        hooks = ("__post_init__", "__pydantic_post_init__", "__pydantic_custom_init__")
+        has_hook = any(getattr(self.bare, hook, None) for hook in hooks)
+        return has_hook or bool(decorators and (decorators.model_validators or decorators.root_validators))
+
     def field(self, name: str) -> Field | None:
         """Return the field of a class that is read under this name."""
         return next((field for field in self.fields or () if (name,) in field.paths), None)
@@ -156,7 +182,7 @@ class Shape:
             return self.arguments[1]
         if self.is_model and self.fields is None:
             return self._of(self.bare.model_fields["root"].annotation).child(name)
-        if name not in self.named and self.is_model and _config(self.bare).get("extra") == "allow":
+        if name not in self.named and self.is_model and pydantic_config(self.bare).get("extra") == "allow":
             return self._of(Any)
         return self.named.get(name)
 
@@ -214,7 +240,7 @@ def _struct_fields(kind: Any) -> Iterator[Field]:
 
 
 def _model_fields(kind: Any) -> Iterator[Field]:
-    config = _config(kind)
+    config = pydantic_config(kind)
     by_name = config.get("populate_by_name") or config.get("validate_by_name")
     for name, one in pydantic_fields(kind).items():
         alias = one.validation_alias if config.get("validate_by_alias", True) else None
@@ -231,5 +257,6 @@ def pydantic_fields(kind: Any) -> dict[str, Any]:
     return getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", {})
 
 
-def _config(kind: Any) -> Any:
+def pydantic_config(kind: Any) -> Any:
+    """Return the configuration of a model or a dataclass."""
     return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})

@@ -31,16 +31,21 @@ _EXACT = b"@json "
 _FLAGS = {re.ASCII: "a", re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VERBOSE: "x"}
 
 
-def parse(shape: Shape, raw: bytes, *, is_in_folder: bool = False) -> Any:
-    """Return the text, the bytes or the JSON value that a key holds. Raises: ValueError."""
+def parse(shape: Shape, raw: bytes, *, is_in_folder: bool = False, is_exact: bool = False) -> Any:
+    """Return the text, the bytes or the JSON value that a key holds. is_exact: it is JSON. Raises: ValueError."""
     kinds = [member.bare for member in shape.members]
     is_binary = bytes in kinds and all(kind in (bytes, NoneType) for kind in kinds) and not shape.constraints
     is_open = len(kinds) > 1 or shape.is_any
-    if is_open and raw.startswith(_EXACT) and (value := _json(raw.removeprefix(_EXACT))) is not MISSING:
+    value = _json(raw.removeprefix(_EXACT)) if is_open and raw.startswith(_EXACT) else MISSING
+    if is_exact:
+        value = json.loads(raw)  # which also reads the infinity of TOML
+    if value is not MISSING:
         return value.encode() if is_binary and isinstance(value, str) else value
     if is_binary:
         return None if is_open and raw == b"null" else raw
     text = _text(raw)
+    if text.endswith("\n") and all(kind is NoneType or hasattr(kind, "__fspath__") for kind in kinds):
+        text = text.removeprefix("\ufeff").rstrip("\r\n")  # a path accepts any text, but no line end is meant
     if _accepts(shape, text):
         value = _json(text) if is_open else MISSING
         is_json = value is not MISSING and ((is_in_folder and shape.is_any) or _has_member_for(shape, value))
