@@ -171,6 +171,8 @@ class _Reader:
             is_etcd = "header" in document or "kvs" in document
             name = "kvs" if is_etcd else "entries"
             entries = document.get(name, [] if is_etcd else None)
+            if entries == [] and not (self._format or self._remarks.entries or _is_empty_export(document, name)):
+                raise BadLine(number, "has no keys, and fields that no export has")
             if isinstance(entries, list):
                 self._remarks.note_list(document, name, number)
                 formats = {ETCD} if is_etcd else set()
@@ -219,6 +221,13 @@ class _Reader:
         self._remarks.entries += 1
         self._remarks.note_unused(import_formats.unused_fields(document, writer))
         return line
+
+
+def _is_empty_export(document: Mapping[str, Any], name: str) -> bool:
+    """Whether a document has only what an export has beside its list `name`. Settings can have a "header" too."""
+    header = document.get("header", {})
+    is_etcds = isinstance(header, dict) and header.keys() <= {"cluster_id", "member_id", "revision", "raft_term"}
+    return is_etcds and document.keys() <= {name, *_OF_LISTS}
 
 
 def _line(entry: Mapping[str, Any], number: int, which: str) -> Line:

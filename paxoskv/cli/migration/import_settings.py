@@ -1,9 +1,10 @@
-"""Imports a JSON or TOML file of settings in one revision. An object or a table becomes a folder."""
+"""Imports a JSON or TOML file of settings in one revision. A table becomes a folder, or the file stays whole."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import tomllib
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -13,13 +14,27 @@ from typing import Any, BinaryIO, Final, NamedTuple
 
 from paxoskv.cli.migration.import_parser import WrongFile
 from paxoskv.client import Store, ops
-from paxoskv.errors import TooLarge
-from paxoskv.textfiles import json_hint, quotes_hint, to_utf8, unique_fields
+from paxoskv.client.arguments import interval
+from paxoskv.client.calls.watches import read_all
+from paxoskv.client.recipes.settings import layout
+from paxoskv.client.results import Entry
+from paxoskv.client.typed import is_data
+from paxoskv.errors import PermissionDenied, TooLarge
+from paxoskv.kv.limits import ITEMS_MAX
+from paxoskv.textfiles import NotText, json_hint, quotes_hint, to_utf8, unique_fields
+from paxoskv.untrusted import shown
 
 FORMAT: Final = "settings"
 BYTES_MAX = 4 << 20
 
+_NAMED_MAX = 200
 _OF_EXPORTS = frozenset({"key", "key_base64", "value", "value_base64", "entries", "kvs", "header", "error"})
+_OTHER_FORMATS = {
+    "YAML": (r"\.ya?ml\b", r"---|- |[\w.-]+:(\s|$)"),
+    "INI": (r"\.(ini|cfg)\b", r";|\[[A-Za-z][\w .:-]*\]$"),
+    "a .env file": (r"\.env\b", r"(export +)?\w+=|export "),
+}
+"""The patterns of their file names, and of their first lines."""
 
 
 class Imported(NamedTuple):
@@ -27,6 +42,26 @@ class Imported(NamedTuple):
 
     counts: Counter[str]
     kept: list[bytes]
+    warnings: list[str]
+
+
+class SettingsFile(dict[bytes, bytes]):
+    """A file with a key for each value. whole: the keys that it counts as when it is stored whole."""
+
+    def __init__(self, document: Mapping[str, Any]) -> None:
+        self._values = unique_fields(list(_keys(document, "")))
+        if "" in self._values or any(name.startswith(layout.WHOLE) for name in document):
+            raise ValueError(f"a name is empty, or begins with {layout.WHOLE}")
+        super().__init__({name.encode(): _to_text(value) for name, value in self._values.items()})
+        self.whole = {(layout.IN_WHOLE + name).encode(): layout.encode(value) for name, value in document.items()}
+
+    def describe_ambiguous(self) -> Iterator[str]:
+        """Name the values that are stored like a value of another type."""
+        texts = [name for name, value in self._values.items() if isinstance(value, str) and _looks_like_json(value)]
+        others = [name for name, value in self._values.items() if not isinstance(value, str | date | time)]
+        for names, effect in (texts, "read these texts as JSON"), (others, "read these values as text"):
+            if names:
+                yield f"a field may {effect}, if it takes both: {_listed(names)}. --whole keeps their types"
 
 
 def is_settings(path: str) -> bool:
@@ -40,7 +75,28 @@ def is_settings(path: str) -> bool:
     return False
 
 
-def read_settings(file: BinaryIO) -> dict[bytes, bytes]:
+def advise(path: str) -> str:
+    """Say what to do with a file that is no export, and may hold settings."""
+    text = ""
+    if path != "-" and os.path.isfile(path):
+        with suppress(OSError, NotText), open(path, "rb") as file:
+            text = to_utf8(file.read(BYTES_MAX)).decode()
+    usual = "For settings in JSON or TOML, use --format settings. Convert YAML, INI and .env files first"
+    return _name_format(path, text) or usual
+
+
+def _name_format(path: str, text: str) -> str | None:
+    """Say which format a file has, if it is one that people keep settings in and that cannot be imported."""
+    first = next((line for line in map(str.strip, text.splitlines()) if line and not line.startswith("#")), "")
+    found = [name for name, (ending, _) in _OTHER_FORMATS.items() if re.search(ending, os.path.basename(path).lower())]
+    try:
+        tomllib.loads(text)
+    except (ValueError, RecursionError):
+        found += [name for name, (_, line) in _OTHER_FORMATS.items() if re.match(line, first) and ".toml" not in path]
+    return f"This looks like {found[0]}: convert it to JSON or TOML, which --format settings reads" if found else None
+
+
+def read_settings(file: BinaryIO, path: str = "") -> SettingsFile:
     """Return the keys and values of a file. Raises: WrongFile, NotText."""
     data = file.read(BYTES_MAX + 1)
     if len(data) > BYTES_MAX:
@@ -48,39 +104,116 @@ def read_settings(file: BinaryIO) -> dict[bytes, bytes]:
     text = to_utf8(data).decode()
     is_json = text.lstrip().startswith("{")
     try:
-        document = json.loads(text, object_pairs_hook=unique_fields) if is_json else tomllib.loads(text)
-        values = unique_fields(list(_keys(document, "")))
-        if "" in values:
-            raise ValueError("a name is empty")
-        return {key.encode(): value.encode() for key, value in values.items()}
+        return SettingsFile(json.loads(text, object_pairs_hook=unique_fields) if is_json else tomllib.loads(text))
     except (ValueError, RecursionError) as error:
         hint = json_hint(error) if isinstance(error, json.JSONDecodeError) else quotes_hint(text)
+        if other := _name_format(path, text):
+            hint += f". {other}"
         raise WrongFile(f"invalid {'JSON' if is_json else 'TOML'}: {error}{hint}") from None
 
 
-def _keys(document: Mapping[str, Any], folder: str) -> Iterator[tuple[str, str]]:
+def _keys(document: Mapping[str, Any], folder: str) -> Iterator[tuple[str, Any]]:
     """Yield a key for each value. An object stays whole if it is empty, or has a name that no key can have."""
     for name, value in document.items():
         if isinstance(value, dict) and value and all(inner and "/" not in inner for inner in value):
             yield from _keys(value, f"{folder}{name}/")
-        elif isinstance(value, str | date | time):
-            yield folder + name, value if isinstance(value, str) else value.isoformat()
         else:
-            yield folder + name, json.dumps(value, ensure_ascii=False, default=lambda moment: moment.isoformat())
+            yield folder + name, value
 
 
-async def write_settings(kv: Store, values: Mapping[bytes, bytes], overwrite: bool) -> Imported:
+def _to_text(value: Any) -> bytes:
+    if isinstance(value, date | time):
+        value = value.isoformat()
+    return value.encode() if isinstance(value, str) else layout.encode(value)
+
+
+def _looks_like_json(text: str) -> bool:
+    with suppress(ValueError, RecursionError):
+        return text.startswith("@json ") or not isinstance(json.loads(text), str)
+    return False
+
+
+def _listed(names: list[str]) -> str:
+    return ", ".join(map(shown, names[:_NAMED_MAX])) + ", ..." * (len(names) > _NAMED_MAX)
+
+
+async def store_file(kv: Store, file: SettingsFile, prefix: bytes, *, is_whole: bool, **rules: bool) -> Imported:
+    """Store a file. One that is too large for a key per value stays whole, unless some of those keys exist."""
+    try:
+        imported = await write_settings(kv, file.whole if is_whole else file, prefix=prefix, **rules)
+        imported.warnings.extend(() if is_whole else file.describe_ambiguous())
+    except WrongFile as error:
+        if is_whole:
+            raise
+        if not prefix or (await kv.get_many([prefix + key for key in file])).entries:
+            raise WrongFile(f"{error}: use --whole, or split the file") from None
+        imported = await write_settings(kv, file.whole, prefix=prefix, **rules)
+        imported.warnings.append(f"{error}, so the file is in the key {layout.WHOLE}, as with --whole")
+    return imported
+
+
+async def write_settings(
+    kv: Store, values: Mapping[bytes, bytes], overwrite: bool, prefix: bytes = b"", delete: bool = False
+) -> Imported:
     """Write the keys that differ, in one transaction. Raises: WrongFile if they are too many for one."""
+    wanted = {key.decode(): value for key, value in values.items()}
+    is_whole = any(name.startswith(layout.IN_WHOLE) for name in wanted)
     while True:
-        found = (await kv.get_many(values)).entries
-        differing = [key for key, entry in found.items() if entry.value != values[key]]
-        written = [key for key in values if key not in found] + (differing if overwrite else [])
-        unchanged = [ops.modified(key, "=", found[key].modified if key in found else 0) for key in written]
+        entries, revision = await _read(kv, prefix, list(values), needs_all=delete or is_whole)
+        own = [
+            entry for entry in entries if entry.key[len(prefix) :] in values or is_data(kv, prefix, entry.key, entry)
+        ]
+        stored = {layout.to_name(prefix, entry.key): entry.value for entry in own}
+        if is_whole and (stray := [name for name in stored if name.startswith(layout.IN_WHOLE)]):
+            raise WrongFile(f"the keys {_listed(stray)} hide fields of the stored file: delete them first")
+        if is_whole and layout.WHOLE in stored:
+            stored |= layout.split(layout.WHOLE, stored.pop(layout.WHOLE))
+        writes, imported = _plan(wanted, stored, is_whole=is_whole, overwrite=overwrite, delete=delete)
+        if delete or is_whole or None in writes.values():
+            unchanged = [ops.modified(interval(prefix, None, None), "<", revision + 1)]
+        else:
+            modified = {entry.key: entry.modified for entry in entries}
+            keys = [layout.to_key(prefix, name) for name in writes]
+            unchanged = [ops.modified(key, "=", modified.get(key, 0)) for key in keys]
+        operations = layout.to_operations(prefix, writes, entries)
+        if len(operations) > ITEMS_MAX:  # no node would decode the request
+            raise WrongFile(f"{len(wanted)} values do not fit in one revision")
         try:
-            if written and not await kv.txn(compare=unchanged, then=[ops.put(key, values[key]) for key in written]):
-                continue
+            if not writes or await kv.txn(compare=unchanged, then=operations):
+                return imported._replace(kept=[prefix + key for key in imported.kept])
         except TooLarge as error:
-            raise WrongFile(f"{len(written)} keys do not fit in one revision ({error}): split the file") from None
-        counts = Counter(created=len(values) - len(found), unchanged=len(found) - len(differing))
-        counts["overwritten" if overwrite else "kept"] = len(differing)
-        return Imported(counts, [] if overwrite else differing)
+            raise WrongFile(f"{len(wanted)} values do not fit in one revision ({error})") from None
+
+
+async def _read(kv: Store, prefix: bytes, keys: list[bytes], needs_all: bool) -> tuple[list[Entry], int]:
+    """Read the keys under the prefix. Without a prefix, the store's other keys are no settings."""
+    try:
+        if prefix:
+            return await read_all(kv, interval(prefix, None, None))
+    except PermissionDenied:  # a role may cover only the file's keys
+        if needs_all:
+            raise
+    found = await kv.get_many([prefix + key for key in keys])
+    return list(found.entries.values()), found.revision
+
+
+def _plan(
+    wanted: Mapping[str, bytes], stored: Mapping[str, bytes], *, is_whole: bool, overwrite: bool, delete: bool
+) -> tuple[dict[str, bytes | None], Imported]:
+    """Return the writes, and what to report. The keys have no prefix."""
+    created = [name for name in wanted if name not in stored]
+    differing = [name for name in wanted if name in stored and stored[name] != wanted[name]]
+    others = [name for name in stored if name not in wanted]
+    overriding = layout.find_overriding({name.removeprefix(layout.IN_WHOLE) for name in wanted}, others)
+    kept = [] if overwrite else differing + overriding * is_whole
+    deleted = sorted(set(others if delete else overriding * overwrite) - set(kept))
+    left = sorted(set(others) - {*deleted, *kept})
+    writes = dict.fromkeys(deleted) | {name: wanted[name] for name in created + differing * overwrite}
+    if is_whole:
+        writes = layout.join(stored, writes)
+    counts = Counter(created=len(created), unchanged=len(wanted) - len(created) - len(differing))
+    counts.update(overwritten=len(differing) * overwrite, kept=len(kept), deleted=len(deleted))
+    warnings = [f"these keys are not in the file, and stay in force: {_listed(left)}; see --delete"] if left else []
+    if deleted and not delete:
+        warnings.append(f"these keys would override the file, and were deleted: {_listed(deleted)}")
+    return writes, Imported(counts, [layout.to_key(b"", name) for name in kept], warnings)

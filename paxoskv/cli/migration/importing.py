@@ -26,6 +26,7 @@ from paxoskv.cli.migration.import_formats import MARKS
 from paxoskv.cli.migration.import_parser import BadLine, Line, Remarks, WrongFile, read_entries
 from paxoskv.client import Store, TxnResult, ops
 from paxoskv.client.ops import Operation
+from paxoskv.client.recipes.settings import layout
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.textfiles import NotText
 
@@ -66,10 +67,11 @@ class Rules(NamedTuple):
     type=click.Choice([*MARKS, import_settings.FORMAT]),
     help="Source of the file: `consul kv export`, `etcdctl -w json`, paxoskv or settings (default: detected).",
 )
+@click.option("--whole", is_flag=True, help="Store a file of settings in one key, @json, which keeps its types.")
 @click.option("--from-line", type=click.IntRange(min=1), default=1, metavar="N", help="Skip the lines before N.")
 @click.option("--from-etcd", metavar="HOST:PORT,...", help="Copy a running etcd instead, and follow it until Ctrl-C.")
 @click.option("--once", is_flag=True, help="With --from-etcd: stop after the copy.")
-@click.option("--delete", is_flag=True, help="With --from-etcd: delete the keys that etcd does not have.")
+@click.option("--delete", is_flag=True, help="Delete the keys that etcd or the file of settings does not have.")
 @click.option("--keep-revision", is_flag=True, help="With --from-etcd: do not raise the revision above etcd's.")
 @click.option("--etcd-ca", type=_PEM, help="The authority of etcd's certificates.")
 @click.option("--etcd-cert", type=_PEM, help="Our certificate for etcd.")
@@ -86,12 +88,15 @@ def import_command(
     prefix: str,
     format: str | None,
     from_line: int,
+    whole: bool,
     **etcd: Any,
 ) -> int:
     """Import keys from the output of `export` or `range -o json`. A FILE of - is standard input.
 
     Exports from Consul, etcd and Redis work too: see `paxoskv docs export`. Keys get new revisions and versions. Any
     other field that is not imported is reported. A JSON or TOML file of settings is written in one revision.
+    Without --whole, each value gets a key, and --overwrite deletes the keys in that key's folder. A new file with too
+    many values for that is stored whole. `Settings` reads a whole file since 0.5.0.
 
     You can repeat the command after any failure, and no key is written twice. Without --overwrite, a key with a
     different value is left unchanged and the exit code is 1. Keys in FILE that had a lease become permanent, and so do
@@ -100,38 +105,49 @@ def import_command(
     \b
       paxoskv import monday.jsonl
       paxoskv export a/ | paxoskv import - --strip-prefix a/ --prefix b/
-      paxoskv import settings.toml --prefix web/ --overwrite
+      paxoskv import settings.toml --prefix web/ --whole --overwrite --delete
       paxoskv import --from-etcd 10.0.0.1:2379,10.0.0.2:2379
     """
     if (path is None) == (etcd["from_etcd"] is None):
         raise click.UsageError("Give either FILE or --from-etcd.")
+    if whole and (path is None or format not in (None, import_settings.FORMAT)):
+        raise click.UsageError("--whole needs a FILE of settings.")
     if path is None:
         if keep_ttl or skip_leased or strip_prefix or format or from_line > 1:
             raise click.UsageError("--keep-ttl, --skip-leased, --strip-prefix, --format and --from-line need a FILE.")
         return import_from_etcd(client, EtcdOptions(**etcd), os.fsencode(prefix), overwrite)
+    delete = etcd.pop("delete")
     if any(etcd.values()):
-        raise click.UsageError("--once, --delete, --keep-revision and the --etcd options need --from-etcd.")
+        raise click.UsageError("--once, --keep-revision and the --etcd options need --from-etcd.")
     rules = Rules(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line, keep_ttl)
-    if format == import_settings.FORMAT or (format is None and import_settings.is_settings(path)):
-        return _import_settings(client, path, rules)
+    if whole or format == import_settings.FORMAT or (format is None and import_settings.is_settings(path)):
+        return _import_settings(client, path, rules, is_whole=whole, delete=delete)
+    if delete:
+        raise click.UsageError("To use --delete, you need --from-etcd or a file of settings: see --format.")
     return _import_file(client, path, format, rules)
 
 
-def _import_settings(client: ClientOptions, path: str, rules: Rules) -> int:
+def _import_settings(client: ClientOptions, path: str, rules: Rules, *, is_whole: bool, delete: bool) -> int:
     if rules.keep_ttl or rules.skip_leased or rules.strip or rules.from_line > 1:
         raise click.UsageError("--keep-ttl, --skip-leased, --strip-prefix and --from-line do not apply to settings.")
-    prefix = rules.add + b"/" * rules.add.decode(errors="replace")[-1:].isalnum()  # as `Settings` reads a prefix
+    prefix = layout.to_folder(rules.add)
+    if (is_whole or delete) and not prefix:
+        raise click.UsageError("--whole and --delete need the --prefix of the settings.")
 
-    async def run(kv: Store) -> _Import:
+    async def run(kv: Store) -> tuple[_Import, list[str]]:
         work = _Import(kv, rules, ProgressLine())
-        work.counts, kept = await import_settings.write_settings(kv, values, rules.overwrite)
+        work.counts, kept, warnings = await import_settings.store_file(
+            kv, file, prefix, is_whole=is_whole, overwrite=rules.overwrite, delete=delete
+        )
         work.kept = kept[:KEPT_SHOWN]
-        return work
+        return work, warnings
 
     with ExitStack() as stack:
         try:
-            values = {prefix + key: value for key, value in import_settings.read_settings(_opened(path, stack)).items()}
-            return _print(client, perform(client, run), [])
+            file = import_settings.read_settings(_opened(path, stack), path)
+            if delete and not file:  # as when the program before a pipe has failed
+                raise WrongFile("it is empty. To delete all settings, use `paxoskv delete PREFIX --prefix`")
+            return _print(client, *perform(client, run))
         except (WrongFile, NotText) as error:
             raise Failure(USAGE, "wrong_file", f"{path} cannot be imported: {error}") from None
 
@@ -150,7 +166,9 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Ru
         try:
             perform(client, run)
         except (NotText, BadLine) as error:
-            raise Failure(USAGE, "bad_line", f"{error}. {work.how_to_resume() if work else ''}") from None
+            may_be_settings = not (format or remarks.entries or "--format" in str(error))
+            advice = f"{import_settings.advise(path)}. " if may_be_settings else ""
+            raise Failure(USAGE, "bad_line", f"{error}. {advice}{work.how_to_resume() if work else ''}") from None
         except WrongFile as error:
             raise Failure(USAGE, "wrong_file", f"{path} cannot be imported: {error}") from None
         except BaseException:
@@ -177,6 +195,8 @@ def _opened(path: str, stack: ExitStack) -> BinaryIO:
 
 def _print(client: ClientOptions, work: _Import, warnings: list[str]) -> int:
     counts = {name: work.counts[name] for name in ("created", "unchanged", "overwritten", "kept", *_LOST)}
+    if work.counts["deleted"]:
+        counts["deleted"] = work.counts["deleted"]
     if client.as_json:
         print_document({**counts, "warnings": warnings} if warnings else counts)
     else:
