@@ -107,6 +107,8 @@ def read_settings(file: BinaryIO, path: str = "") -> SettingsFile:
         return SettingsFile(json.loads(text, object_pairs_hook=unique_fields) if is_json else tomllib.loads(text))
     except (ValueError, RecursionError) as error:
         hint = json_hint(error) if isinstance(error, json.JSONDecodeError) else quotes_hint(text)
+        if text.lstrip().startswith(("//", "/*", "```")):
+            hint += ": remove the comment or the code fence at its start"
         if other := _name_format(path, text):
             hint += f". {other}"
         raise WrongFile(f"invalid {'JSON' if is_json else 'TOML'}: {error}{hint}") from None
