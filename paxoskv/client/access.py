@@ -68,3 +68,10 @@ def prefix(kv: Calls) -> bytes:
 def read(kv: Calls, parse: Parse, kind: int, *fields: object) -> Awaitable[Any]:
     """Send a read of `paxoskv.net.protocol` that has no public call."""
     return kv._read(parse, kind, *fields)
+
+
+def stop_before_closing(kv: Calls, task: asyncio.Task[None], stop: Callable[[], Awaitable[None]]) -> None:
+    """While a task runs, let the client's `close` await `stop` first."""
+    stops = kv._state.stops
+    stops.append(stop)
+    task.add_done_callback(lambda _: stops.remove(stop))

@@ -23,7 +23,7 @@ from paxoskv.client import Client, Election, Lock, PeriodicJob
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import LONGEST_S
 from paxoskv.client.recipes.schedules import to_schedule
-from paxoskv.errors import LeaseLost, NoAnswer, PaxoskvError
+from paxoskv.errors import LeaseLost, NoAnswer, PaxoskvError, Unavailable
 
 LONG_WAIT_S = 5.0
 """A command that has waited this long says for whom."""
@@ -145,6 +145,9 @@ def lock_command(
         holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=rivals.owner(name))
         return await _run(kv, client, holding, name, words, wait_s, forever)
 
+    if forever:  # A refused login ends the command, but a store that is down does not.
+        with suppress(Unavailable):
+            return run_loop(connected(client, work))
     return run_loop(connected(client, work, wait=not forever))
 
 

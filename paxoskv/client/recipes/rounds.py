@@ -84,7 +84,8 @@ def decide(records: Records, caller: Caller, now_s: float) -> Step:
     if stored is None:
         return Step("store", record)
     if stored.schedule == schedule.name:
-        return Step("store" if record.due_s > stored.due_s else "wait", record, wait_s)
+        has_moved_on = record.due_s > stored.due_s or record.has_failed != stored.has_failed
+        return Step("store" if has_moved_on else "wait", record, wait_s)
     # Replicas with two schedules must not overwrite each other. The older one waits until the newer one misses a run.
     abandoned_s = stored.due_s + stored.grace_s / 2
     is_abandoned = abandoned_s <= now_s < record.due_s and not record.is_paused
@@ -124,7 +125,9 @@ def _bring_up_to_date(records: Records, record: JobRecord, caller: Caller, now_s
     due_s = record.due_s
     if due_s > now_s and (is_requested or period.start_s >= caller.began_s or due_s > horizon_s):
         due_s = period.start_s
-    if due_s <= now_s and records.is_done(schedule, owed, now_s):
+    if due_s > now_s and record.attempts and failure is not None:  # Only a later success ends a failure.
+        owed = period._replace(start_s=failure.started_s)
+    if (due_s <= now_s or record.attempts) and records.is_done(schedule, owed, now_s):
         due_s = period.end_s
         record = replace(record, attempts=0, retry_s=None, has_failed=False)
     elif record.attempts and record.retry_s is None:

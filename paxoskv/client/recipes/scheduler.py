@@ -8,7 +8,6 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from contextvars import Context
 from datetime import tzinfo
-from functools import partial
 from typing import Self, TypeVar
 
 from paxoskv.client import access
@@ -36,7 +35,7 @@ class Scheduler:
         async with jobs: ...
 
     A plain function gets a thread for each run. `jobs["nightly"]` is the `PeriodicJob`, with `due`, `guard` and `lost`.
-    Stop it before the client closes or the event loop ends, because both cancel running work.
+    Closing the client calls `stop`. An event loop that ends without either cancels running work.
 
     after_run: a plain function that is called after each run, in the same thread. It can close database connections.
     stop_timeout_s: how long a stop waits for running work.
@@ -102,6 +101,7 @@ class Scheduler:
             self._timetable = Timetable(self._kv, self._timed)
             # The jobs must not inherit the locks or the request of the code that happens to start them.
             self._task = asyncio.create_task(_keep(self._timetable), name="paxoskv scheduler", context=Context())
+            access.stop_before_closing(self._kv, self._task, self.__aexit__)
 
     async def stop(self, timeout_s: float | None = None) -> bool:
         """Begin no further run, and wait until running work has ended and is recorded. Return whether it has.
@@ -134,8 +134,11 @@ class Scheduler:
 
     def _call_of(self, job: PeriodicJob, work: Work) -> Call:
         check_work(work)
-        is_closed = partial(access.why_closed, self._kv)
-        return job._call_of(followed_by(work, self._after_run), in_thread=True, is_abandoned=is_closed)
+        return job._call_of(followed_by(work, self._after_run), in_thread=True, is_abandoned=self._is_ending)
+
+    def _is_ending(self) -> bool:
+        """Whether the client or the event loop ends, which a hung thread must not prevent."""
+        return bool(access.why_closed(self._kv) or (self._task is not None and self._task.cancelling()))
 
 
 async def _keep(timetable: Timetable) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
@@ -91,7 +91,7 @@ class ClientState:
 
     channel: sends and retries. writer: exactly once. keepalive: opens and closes watches. keeper: keeps leases alive.
     follower: notices when they lose keys. cleanups: releases leases and queue items.
-    security: the TLS context and the login.
+    security: the TLS context and the login. stops: what `close` awaits first, while the client still works.
     life: a generator that closes all of them when it is closed, which also happens when it is garbage collected.
     """
 
@@ -106,6 +106,7 @@ class ClientState:
         "life",
         "loop",
         "security",
+        "stops",
         "writer",
     )
 
@@ -115,6 +116,7 @@ class ClientState:
     keeper: LeaseKeeper
     follower: LeaseFollower
     cleanups: Cleanups
+    stops: list[Callable[[], Awaitable[None]]]
 
     def __init__(self) -> None:
         self.loop: asyncio.AbstractEventLoop | None = None
@@ -135,6 +137,7 @@ class ClientState:
         """Bind the client to this event loop and this process."""
         self.loop, self._pid = loop, os.getpid()
         self.life = None
+        self.stops = []
 
     def refuse_fork(self) -> None:
         """Refuse use in a forked child, where leases and caches are no longer updated.

@@ -72,3 +72,19 @@ async def test_every_ending_is_recorded_and_passed_on(shell, spawn, caller, sour
         record = parse_record((await kv.get("name/.job.done/job")).value)
         assert (run.error, await job.is_done(job.period), record.attempt) == (failure, not failure, None)
         assert (record.last_failure, record.last_success) == ((run, None) if failure else (None, run))
+
+
+async def test_a_schedule_waits_for_a_store_that_is_down_and_limits_its_attempts(shell, spawn):
+    async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
+        await paxoskv.PeriodicJob(kv, "name", cron="@yearly").reset()
+    for node in shell.nodes:
+        await node.stop()
+    options = "--timeout", "1", "--cron", "@yearly", "--forever", "--max-attempts", "1"
+    command = await spawn("lock", *options, "name", "false")
+    async with asyncio.timeout(PATIENCE_S):
+        await command.stderr.readuntil(b"cannot run until")
+        for node in shell.nodes:
+            await node.start()
+        await command.stderr.readuntil(b"has no attempt left in this period: exit code 1")
+    command.terminate()
+    assert (await ending(command))[0] == 130

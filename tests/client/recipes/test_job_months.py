@@ -74,7 +74,7 @@ class World:
         scheduler = self.replicas.pop(kv)
         if is_orderly:
             assert await scheduler.stop()
-        await kv.close()
+        await kv._parts.close()  # This does not wait for the work.
 
     async def begin(self, job):
         record = await self.record()

@@ -102,7 +102,7 @@ async def test_an_attempt_whose_runner_has_vanished_counts_as_failed(kv, replica
     first = await replica(asyncio.Event().wait, max_attempts=1)
     await asyncio.sleep(1)
     assert await state_of(kv) == "running"
-    await first._kv.close()
+    await first._kv._parts.close()
     assert await state_of(kv) == "failed"
     await replica(list)
     await asyncio.sleep(10)
@@ -131,6 +131,15 @@ async def test_a_scheduler_in_the_foreground_lets_work_end_when_it_is_cancelled(
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(scheduler.run_forever(), 1)
     assert (await due.is_done(due.period), cleaned) == (True, [1])
+
+
+async def test_closing_the_client_lets_work_end(other, due):
+    scheduler = Scheduler(other)
+    scheduler.job("name", **YEARLY)(partial(asyncio.sleep, 5))
+    await scheduler.start()
+    await asyncio.sleep(1)
+    await other.close()
+    assert await due.is_done(due.period)
 
 
 async def test_a_coroutine_that_hides_its_cancellation_at_the_time_limit_has_failed(replica, due):
