@@ -54,6 +54,10 @@ class Outbox:
         for work in (self._sender, self._timer):
             if work is not None:
                 work.cancel()
+        self._sender = None  # a cancelled task refers to its response
+        for response in self.queue:
+            if isinstance(response, SharedParts):
+                response.encodings = ()
         self.queue.clear()
         for encoding in list(self._used.elements()):
             self.release(encoding)

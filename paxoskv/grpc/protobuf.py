@@ -129,6 +129,11 @@ class Parts:
         self.held_bytes -= _held_bytes(part)
         return part.encode() if isinstance(part, Deferred) else part
 
+    def discard(self) -> None:
+        """Free the rest, which nobody will read. A cancelled task refers to it until the garbage collector runs."""
+        self._left.clear()
+        self.held_bytes = 0
+
 
 def _held_bytes(part: Part) -> int:
     return part.held_bytes if isinstance(part, Deferred) else len(part)

@@ -363,6 +363,7 @@ class ServerCall(http2.Stream):
                 self._send_part(part)
                 await peer.server.budget.reserve(len(part) * SENT_BYTE_S)
         finally:
+            parts.discard()
             peer.sending.remove(parts)
             peer.count_blocked(0)
 

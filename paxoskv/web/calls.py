@@ -123,6 +123,8 @@ class HttpCall:
 
     def cancel(self) -> None:
         """The request is over."""
+        for parts in self._sending:
+            parts.discard()
         if self._counted_bytes:
             self._queued_bytes, self._sending = 0, []
             self._count()

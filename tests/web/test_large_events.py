@@ -1,7 +1,9 @@
 """Large events on every port: they share their encoding, and wait for room in the node's budget (H5, P33)."""
 
 import asyncio
+import gc
 import json
+import tracemalloc
 import weakref
 from contextlib import AsyncExitStack
 
@@ -226,3 +228,19 @@ async def test_a_watcher_that_does_not_read_gives_up_its_memory_when_another_wai
     await node.kv.put(b"d/k", b"v")
     assert await watcher(1) == [(b"d/k", bytes(1_400_000))]
     assert "client disconnected: too many answers wait to be read" in caplog.messages
+
+
+@pytest.mark.parametrize("port", ["grpc", "json"])
+async def test_a_watcher_that_leaves_within_a_response_frees_it_without_the_garbage_collector(node, monkeypatch, port):
+    """The budget gives its room to the next response at once."""
+    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 64 << 20)
+    for _ in range(8):
+        await node.kv.put(b"d/k", bytes(1_400_000))
+    gc.disable()
+    node.stack.callback(gc.enable)
+    tracemalloc.start()
+    node.stack.callback(tracemalloc.stop)
+    async with AsyncExitStack() as node.stack:
+        await getattr(node, f"stalled_{port}")()
+        await eventually(lambda: node.peak_bytes > BUDGET_BYTES and node.backlog.size_bytes, 30)
+    await eventually(lambda: tracemalloc.get_traced_memory()[0] < 5_000_000, 20, "that the response is freed")
