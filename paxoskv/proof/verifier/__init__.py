@@ -13,7 +13,7 @@ Where to start reading: `run` (the steps of a run).
 
 - Faults: `faults` (the kinds), `nemesis` (timing), `stage` (their targets, and the status of the nodes).
 - Recording: `workload` (clients), `watch_recorder` (watches).
-- Through etcd's API: `etcd_workload`. Through every port, for the fault of memory: `large_answers`.
+- Through etcd's API: `etcd_workload`. Through every port, for the fault of memory: `large_answers`, `bystander`.
 - Leases and TTLs: `expiry_workload` (clients), `expiries` (their judge).
 - Locks, elections and queues: `recipes`, `recipe_worker`.
 - Results: `verdict`, `report`.

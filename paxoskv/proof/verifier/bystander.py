@@ -22,7 +22,7 @@ ANSWER_S = 15.0
 EVENT_S = 45.0
 """An event follows the earlier ones of all watches, which a busy machine is slow to encode. A slow watcher keeps its
 memory for longer still."""
-_PAUSE_S = 0.1
+_PAUSE_S = 0.5
 
 
 class Suffered(Exception):

@@ -1,4 +1,7 @@
-"""Clients that ask every port of every node for large answers and events. They check nothing: no node may end."""
+"""Clients that ask every port of every node for large answers and events. They check nothing: no node may end.
+
+Huge responses are not decoded, which would stop the other clients of this process for seconds.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,9 @@ from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
 from paxoskv.launcher.ports import LOOPBACK
-from paxoskv.net.protocol import prefix_end
+from paxoskv.net import protocol
+from paxoskv.net.frames import frame
+from paxoskv.node.settings import parse_address
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.fillers import PREFIX
 
@@ -29,7 +34,7 @@ WATCHERS = 2
 SLOW_BYTES_PER_S = 500_000
 _DECODED_BYTES_MAX = 4096
 _PAUSE_S = 1.0
-_END = prefix_end(PREFIX)
+_END = protocol.prefix_end(PREFIX)
 _FAILURES = (PaxoskvError, RpcError, OSError, aiohttp.ClientError)
 
 
@@ -87,13 +92,12 @@ async def _scan(endpoint: str) -> None:
 
 
 async def _watch(endpoint: str, revision: int) -> None:
-    async with connect(endpoint) as kv, kv.watch(prefix=PREFIX, revision=revision, previous=True) as watch:
-        async for _ in watch:
-            pass
+    hello = protocol.encode(protocol.MAGIC, protocol.PROTOCOL)
+    watch = protocol.encode(protocol.WATCH, 1, PREFIX, _END, revision, protocol.PREVIOUS)
+    await _drain(parse_address(endpoint).port, frame(hello) + frame(watch))
 
 
 async def _grpc(port: int, method: Method[Any, Any], request: Any) -> None:
-    """Make a call. Large responses are not decoded, which would stop the other clients of this process for seconds."""
     async with await dial(LOOPBACK, port) as channel:
         if not method.has_responses:
             await channel.unary(method.path, encode(request))
@@ -122,9 +126,13 @@ def _path(method: Method[Any, Any]) -> str:
 
 
 async def _http(port: int, target: bytes, body: bytes, byte_s: float = 0) -> None:
+    headers = b"Host: localhost\r\nConnection: close\r\nContent-Length: %d" % len(body)
+    await _drain(port, b"%b HTTP/1.1\r\n%b\r\n\r\n%b" % (target, headers, body), byte_s)
+
+
+async def _drain(port: int, request: bytes, byte_s: float = 0) -> None:
     reader, writer = await asyncio.open_connection(LOOPBACK, port)
     with closing(writer):
-        headers = b"Host: localhost\r\nConnection: close\r\nContent-Length: %d" % len(body)
-        writer.write(b"%b HTTP/1.1\r\n%b\r\n\r\n%b" % (target, headers, body))
+        writer.write(request)
         while data := await reader.read(1 << 20):  # noqa: ASYNC110 - the pause sets the rate
             await asyncio.sleep(len(data) * byte_s)

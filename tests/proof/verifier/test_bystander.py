@@ -1,9 +1,12 @@
-"""The bystander of the memory fault reports harm, and nothing else."""
+"""The clients of the memory fault: the bystander reports harm, and the watchers beside it are served."""
 
 import pytest
 
 from paxoskv import connect
+from paxoskv.proof.verifier import large_answers
 from paxoskv.proof.verifier.bystander import KEY, VALUE, Suffered, bystander
+from paxoskv.proof.verifier.faults.base import in_background
+from tests.support import eventually
 from tests.web.nodes import config_in, running
 
 
@@ -16,3 +19,14 @@ async def test_the_bystander_passes_until_its_lock_is_taken_away(tmp_path, ports
         with pytest.raises(Suffered, match=r"exited with 1: .*(GuardFailed|LeaseLost)"):
             async with bystander([config.listen_client]):
                 await kv.delete_range(f"{KEY}/")
+
+
+async def test_the_watcher_that_decodes_nothing_has_a_watch(tmp_path, ports):
+    async def is_watching():
+        return (await kv.status())["watches"] == 1
+
+    config = config_in(tmp_path, ports)
+    async with running(config), connect(config.listen_client, timeout_s=60) as kv:
+        revision = (await kv.put(KEY, VALUE)).revision
+        async with in_background(large_answers._watch(config.listen_client, revision + 1)):
+            await eventually(is_watching)
