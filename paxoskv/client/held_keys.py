@@ -9,7 +9,7 @@ from contextlib import suppress
 from paxoskv.client.lease import Lease
 from paxoskv.client.store import Store
 from paxoskv.client.transport.keeper import RENEWALS_PER_TTL
-from paxoskv.errors import Compacted, LeaseNotFound, PaxoskvError, PermissionDenied
+from paxoskv.errors import Compacted, LeaseNotFound, LoginFailed, PaxoskvError, PermissionDenied
 
 WATCHES_MAX = 5_000
 """A client with this many watches polls instead. That leaves the program half of a connection's default limit."""
@@ -77,6 +77,8 @@ class HeldKeys:
             if may_read and may_watch(self._kv):
                 try:
                     return await self._watch()
+                except LoginFailed:  # The client can neither renew the lease nor hear of a deletion.
+                    return None
                 except Compacted:
                     pause_s = _AGAIN_S
                 except PaxoskvError as error:  # such as a node without room for another watch

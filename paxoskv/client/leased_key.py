@@ -66,7 +66,7 @@ class LeasedKey:
     def why_lost(self) -> str:
         """The reason for messages, once the key is lost."""
         if self.lease._entered().stage is Stage.LOST_KEY:
-            return "its key was deleted, or its lease was revoked"
+            return "its key was deleted, or its lease was revoked, or its user lost access"
         return f"its {self._ttl_s:g} s lease expired or was revoked"
 
     async def put(self, key_of: Callable[[int], bytes], value: bytes, line: bytes = b"") -> list[bytes] | None:

@@ -18,7 +18,7 @@ from paxoskv.client.transport.background import BackgroundTasks
 from paxoskv.client.transport.channel import Channel
 from paxoskv.client.transport.connection import Connection
 from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS, TOKENS
-from paxoskv.errors import BadRequest, PaxoskvError
+from paxoskv.errors import BadRequest, LoginFailed, PaxoskvError
 from paxoskv.net import protocol
 from paxoskv.untrusted import Fields
 
@@ -32,7 +32,7 @@ _TIMEOUT_S = 3.0
 _RETRY_S = 0.2
 
 OnCount = Callable[[int | None], None]
-"""Receives the number of a lease's keys. None is the last call, and means that the node is too old to tell."""
+"""Receives the number of a lease's keys. None is the last call: the node is too old, or refuses the login."""
 
 
 class LeaseFollower:
@@ -92,7 +92,7 @@ class LeaseFollower:
                 del self._unasked[lease]
             try:
                 await self._ask(batch)
-            except BadRequest:
+            except (BadRequest, LoginFailed):
                 self._give_up()
             except PaxoskvError:  # an outage that lasts ends the leases
                 for lease in batch:
