@@ -32,9 +32,13 @@ def serve(
     password: str | None = None,
     **settings: object,
 ) -> EmbeddedClient:
-    """Return a blocking client with a node of its own in `directory`, for use in `with`.
+    """Return a blocking client with a node of its own in `directory`. Call `open` when a worker starts.
 
-    The arguments and errors are those of `paxoskv.serve`.
+    me: this replica's peer address, "host:port". members: those of all replicas. secret: gives them TLS.
+    initial_cluster_state: with "existing", empty directories never found a cluster. require_node: with False, the
+    client uses other replicas while its node cannot start. finish_upgrade: finish one when all members are upgraded.
+    `timeout_s`, `max_in_flight`, `ssl`, `user` and `password` are as in `connect`. settings: those of the node.
+    See `paxoskv.serve` for details and errors.
     """
     from paxoskv.embedded import client as aio  # programs that only connect do not load the node's settings
 

@@ -21,7 +21,10 @@ T = TypeVar("T")
 
 
 class Cache(Bound[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[EntryT, EventT]):
-    """A dict that is kept fresh by a watch: `paxoskv.Cache`, blocking."""
+    """A local copy of all keys with `prefix`, which a watch keeps current inside a `with` block.
+
+    begin_empty: during an outage, begin without keys instead of raising Unavailable.
+    """
 
     @overload
     def __init__(
@@ -42,6 +45,7 @@ class Cache(Bound[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entr
     __enter__ = entering(aio.Cache.__aenter__)
     __exit__ = blocking(aio.Cache[Any, Any].__aexit__)
     revision = Attribute[int](aio.Cache.revision)
+    """The revision that the cache shows."""
 
     def changes(self) -> Iterator[EventT]:
         """Return an iterator over all changes after this call. See `paxoskv.Cache.changes`."""
@@ -92,7 +96,11 @@ class Cache(Bound[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entr
 
 
 class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
-    """A program's settings as a typed object that is always current: `paxoskv.Settings`, blocking."""
+    """A program's settings, which are loaded at the first use and then kept current. See `paxoskv.Settings`.
+
+    kind: a dataclass, a msgspec struct or a pydantic model. prefix: the folder that has one key for each field.
+    begin_with_defaults: if no node answers at the start, use the defaults meanwhile instead of raising Unavailable.
+    """
 
     def __init__(self, kv: Store, prefix: Text, kind: type[T], *, begin_with_defaults: bool = False) -> None:
         self._create = partial(aio.Settings, asyncio_store(kv), prefix, kind, begin_with_defaults=begin_with_defaults)
@@ -106,7 +114,9 @@ class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
         return self._loaded().current
 
     error = Attribute[PaxoskvError | None](aio.Settings.error)
+    """Why `current` differs from what is stored: InvalidValue, a refusal, or Unavailable at the start."""
     revision = Attribute[int](aio.Settings.revision)
+    """The revision up to which changes have arrived."""
 
     def open(self) -> Self:
         """Load the settings, and keep them current until `close` or the client's end. An alternative to `with`."""

@@ -61,11 +61,17 @@ class Holding(Bound[H_co], Generic[H_co]):
     contenders = blocking(AioHolding.contenders)
     check = direct(AioHolding.check)
     token = Attribute[int](AioHolding.token, is_live=True)
+    """The fencing token. It increases with each holder, so other systems can reject a stale one (P27)."""
     key = Attribute[bytes](AioHolding.key, is_live=True)
+    """The holder's key. It exists, with the creation revision `token`, for as long as this is held."""
     guard = Attribute[Compare](AioHolding.guard, is_live=True)
+    """A comparison for transactions and `guarded`. It is true while the store considers this held."""
     is_held = Attribute[bool](AioHolding.is_held, is_live=True)
+    """Whether it is held. This is False while waiting, and once it may have been lost."""
     is_lost = Attribute[bool](AioHolding.is_lost, is_live=True)
+    """Whether it may have been lost, or is still being waited for. This is accurate even right after a pause."""
     left_s = Attribute[float](AioHolding.left_s, is_live=True)
+    """Seconds until it can expire, even if no node is reachable. 0 once it is lost."""
 
     @property
     def lost(self) -> Lost:
@@ -87,7 +93,11 @@ class Holding(Bound[H_co], Generic[H_co]):
 
 
 class Lock(Holding[aio.Lock]):
-    """Mutual exclusion: `paxoskv.Lock`, blocking."""
+    """A lock among all programs that use the same `name`. Writes with its `guard` fail once it is lost.
+
+    ttl_s: how long it stays held after its holder has died or was cut off. value: shown by `holder` and `contenders`.
+    timeout_s: how long a `with` block waits before it raises TimeoutError. By default there is no limit.
+    """
 
     def __init__(
         self, kv: Store, name: Text, *, ttl_s: float = 10.0, value: Text = b"", timeout_s: float | None = None
@@ -98,7 +108,7 @@ class Lock(Holding[aio.Lock]):
 
 
 class Semaphore(Holding[aio.Semaphore]):
-    """A lock that allows up to `limit` holders: `paxoskv.Semaphore`, blocking."""
+    """A lock of this `name` for up to `limit` holders. `ttl_s`, `value` and `timeout_s` are as for a `Lock`."""
 
     def __init__(
         self,
@@ -116,7 +126,7 @@ class Semaphore(Holding[aio.Semaphore]):
 
 
 class RWLock(Part[aio.RWLock]):
-    """A lock for many readers or one writer: `paxoskv.RWLock`, blocking."""
+    """A lock of this `name` for many readers or one writer. `ttl_s` and `timeout_s` are as for a `Lock`."""
 
     def __init__(self, kv: Store, name: Text, *, ttl_s: float = 10.0, timeout_s: float | None = None) -> None:
         super().__init__(aio.RWLock(asyncio_store(kv), name, ttl_s=ttl_s, timeout_s=timeout_s), kv)
@@ -126,7 +136,11 @@ class RWLock(Part[aio.RWLock]):
 
 
 class Election(Holding[aio.Election]):
-    """Elects a leader among candidates: `paxoskv.Election`, blocking."""
+    """Elects a leader among the candidates that use the same `name`. Entering waits to lead, and leaving resigns.
+
+    value: identifies the leader to observers. ttl_s: how long a leader that has died keeps the others waiting.
+    timeout_s: how long a `with` block waits before it raises TimeoutError. By default there is no limit.
+    """
 
     def __init__(
         self, kv: Store, name: Text, *, value: Text = b"", ttl_s: float = 10.0, timeout_s: float | None = None
@@ -168,7 +182,13 @@ class Election(Holding[aio.Election]):
 
 
 class PeriodicJob(Holding[aio.PeriodicJob]):
-    """Runs a job once per period, however many hosts try to: `paxoskv.PeriodicJob`, blocking."""
+    """Runs the job of this `name` once per period, however many hosts try to. A `Scheduler` keeps several.
+
+    cron: a period lasts from one of its times to the next. period_s: instead of `cron`, periods of this length.
+    timezone: that of `cron`, by default UTC. `ttl_s`, `value` and `timeout_s` are for the `Lock` that a run holds.
+    max_attempts: a schedule's limit for each period. retry_delay_s: its first pause after a failure, which doubles.
+    time_limit_s: after this long, `lost` tells the work to stop, and the job is reported as hung.
+    """
 
     def __init__(
         self,
@@ -205,7 +225,9 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
     last_run = blocking(aio.PeriodicJob.last_run)
     reset = blocking(aio.PeriodicJob.reset)
     period = Attribute[int](aio.PeriodicJob.period)
+    """The number of the current period."""
     due = Attribute[datetime](aio.PeriodicJob.due)
+    """The start of the period that is being run, or else of the current one. A repeated run has the same."""
     check = direct(aio.PeriodicJob.check)  # type: ignore[arg-type]  # It is called only for a job.
     stop = blocking(aio.PeriodicJob.stop)
 
@@ -262,7 +284,7 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
 
 
 class RateLimiter(Part[aio.RateLimiter]):
-    """Allows `limit` hits per key and period, across all hosts: `paxoskv.RateLimiter`, blocking."""
+    """Allows `limit` hits per key in each window of `period_s`, across all hosts that use the same `name`."""
 
     def __init__(self, kv: Store, name: Text, limit: int, period_s: float) -> None:
         super().__init__(aio.RateLimiter(asyncio_store(kv), name, limit, period_s), kv)
@@ -272,7 +294,10 @@ class RateLimiter(Part[aio.RateLimiter]):
 
 
 class Barrier(Bound[aio.Barrier]):
-    """Waits until all parties have arrived: `paxoskv.Barrier`, blocking."""
+    """Its block begins when `parties` programs with the same `name` have entered, and ends when all have left.
+
+    ttl_s: after this long, a party that has died counts as having left. timeout_s: limits each of the two waits.
+    """
 
     def __init__(
         self, kv: Store, name: Text, parties: int, *, ttl_s: float = 10.0, timeout_s: float | None = None
@@ -286,7 +311,10 @@ class Barrier(Bound[aio.Barrier]):
 
 
 class Partitioner(Bound[aio.Partitioner[NameT]], Generic[NameT]):
-    """Divides parts of a job evenly among all members: `paxoskv.Partitioner`, blocking."""
+    """Divides `parts` evenly among all members with the same `name`. Each part has at most one owner.
+
+    ttl_s: after this long, the parts of a member that has died go to the others.
+    """
 
     def __init__(self, kv: Store, name: Text, parts: Iterable[NameT], *, ttl_s: float = 10.0) -> None:
         super().__init__(aio.Partitioner(asyncio_store(kv), name, parts, ttl_s=ttl_s), kv)
@@ -297,10 +325,15 @@ class Partitioner(Bound[aio.Partitioner[NameT]], Generic[NameT]):
     changed = blocking(aio.Partitioner[NameT].changed)
     guard = direct(aio.Partitioner[NameT].guard)
     is_lost = Attribute[bool](aio.Partitioner.is_lost, is_live=True)
+    """Whether the share, or a part of it, may have been lost to other members. `share` then returns a new one."""
 
 
 class Queue(Part[aio.Queue]):
-    """A first-in, first-out queue that delivers each item once: `paxoskv.Queue`, blocking."""
+    """The first-in, first-out queue of this `name`. Each item goes to one consumer.
+
+    ttl_s: after this long, the item of a consumer that has died returns. retry_delay_s: how long an item waits after
+    its block has raised an exception. max_attempts: after this many claims without success, an item is parked.
+    """
 
     def __init__(
         self,
@@ -334,7 +367,9 @@ class Claim(Bound[aio.Claim]):
     __exit__ = blocking(aio.Claim.__aexit__)
     finish = gathering(aio.Claim.finish)
     guard = Attribute[Compare](aio.Claim.guard, is_live=True)
+    """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
     is_lost = Attribute[bool](aio.Claim.is_lost, is_live=True)
+    """Whether the claim may have been lost. This is accurate even right after a pause."""
 
     @property
     def lost(self) -> Lost:
@@ -343,7 +378,7 @@ class Claim(Bound[aio.Claim]):
 
 
 class Counter(Part[aio.Counter]):
-    """A 64-bit counter for concurrent use: `paxoskv.Counter`, blocking."""
+    """The 64-bit counter of this `name`. No change is lost, and none is applied twice."""
 
     def __init__(self, kv: Store, name: Text) -> None:
         super().__init__(aio.Counter(asyncio_store(kv), name), kv)
@@ -354,7 +389,7 @@ class Counter(Part[aio.Counter]):
 
 
 class Registration(Bound[aio.Registration]):
-    """Lists a service while the block runs: `paxoskv.Registration`, blocking."""
+    """Lists `value` under `name` while the block runs. A service that has died disappears after `ttl_s`."""
 
     def __init__(self, kv: Store, name: Text, value: Text, *, ttl_s: float = 10.0) -> None:
         super().__init__(aio.Registration(asyncio_store(kv), name, value, ttl_s=ttl_s), kv)
@@ -362,6 +397,7 @@ class Registration(Bound[aio.Registration]):
     __enter__ = entering(aio.Registration.__aenter__)
     __exit__ = blocking(aio.Registration.__aexit__)
     key = Attribute[bytes](aio.Registration.key)
+    """The key under which it is listed."""
 
     @staticmethod
     def members(kv: Store, name: Text) -> list[aio.Entry]:

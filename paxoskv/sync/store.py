@@ -69,10 +69,15 @@ class Lease(Bound[aio.Lease]):
     detach = blocking(aio.Lease.detach)
     check = direct(aio.Lease.check)
     is_entered = Attribute[bool](aio.Lease.is_entered)
+    """Whether it was granted."""
     id = Attribute[int](aio.Lease.id, is_live=True)
+    """The number of the lease."""
     ttl_s = Attribute[float](aio.Lease.ttl_s, is_live=True)
+    """How long it lives without a renewal."""
     is_lost = Attribute[bool](aio.Lease.is_lost, is_live=True)
+    """Whether the lease has ended, or may have. This is accurate even right after a pause."""
     left_s = Attribute[float](aio.Lease.left_s, is_live=True)
+    """Seconds for which the lease is guaranteed to live, even if all renewals fail. 0 once it is lost."""
 
     @property
     def lost(self) -> Lost:
@@ -92,6 +97,7 @@ class Watch(Bound[aio.Watch]):
     _batches = iterating(aio.Watch.batches)
     next = blocking(aio.Watch.next)
     revision = Attribute[int](aio.Watch.revision)
+    """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
 
     def __iter__(self) -> Iterator[aio.Event]:
         """Yield every change."""
@@ -135,6 +141,12 @@ class TypedWatch(Bound[aio.TypedWatch[T]], Generic[T]):
 
     aclose = close
     revision = Attribute[int](aio.TypedWatch.revision)
+    """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
+
+
+def _typed_watch(watch: aio.TypedWatch[T], whole: Facade[Any]) -> TypedWatch[T]:
+    """Wrap a watch. With the class in place of this function, pyright loses the type of the values."""
+    return TypedWatch(watch, whole)
 
 
 class TypedStore(Local[aio.TypedStore[T]], Generic[T]):
@@ -151,8 +163,8 @@ class TypedStore(Local[aio.TypedStore[T]], Generic[T]):
     cas = here(aio.TypedStore[T].cas)
     get_many = here(aio.TypedStore[T].get_many)
     put_many = here(aio.TypedStore[T].put_many)
-    watch = making(aio.TypedStore[T].watch, TypedWatch[T])
-    watch_key = making(aio.TypedStore[T].watch_key, TypedWatch[T])
+    watch = making(aio.TypedStore[T].watch, _typed_watch)
+    watch_key = making(aio.TypedStore[T].watch_key, _typed_watch)
     put = here(aio.TypedStore[T].put)
     delete = here(aio.TypedStore[T].delete)
     update = here(aio.TypedStore[T].update)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 import threading
 from collections.abc import Iterator
 from typing import Any, assert_type
@@ -11,7 +12,7 @@ import pytest
 
 import paxoskv
 from paxoskv import client as aio, sync
-from paxoskv.sync.facade import without_asyncio
+from paxoskv.sync.facade import Attribute, without_asyncio
 from tests.client.fake import FakeNode
 from tests.support import PortLease
 
@@ -56,7 +57,7 @@ def test_the_blocking_client_has_exactly_the_names_of_the_asyncio_client() -> No
 def test_every_call_has_the_arguments_and_the_text_of_the_asyncio_one(name: str) -> None:
     ours, theirs = getattr(sync.Client, name), getattr(aio.Client, name)
     assert parameters(ours) == parameters(theirs)
-    assert ours.__doc__ == without_asyncio(theirs.__doc__)
+    assert (ours.__doc__ == without_asyncio(theirs.__doc__)) == ("aclosing" not in theirs.__doc__)
     assert not inspect.iscoroutinefunction(ours)
 
 
@@ -85,6 +86,20 @@ def test_recipes_are_made_with_the_same_arguments(name: str) -> None:
 @pytest.mark.parametrize("name", ["connect", "node_status"])
 def test_blocking_connect_functions_have_the_arguments_of_the_asyncio_ones(name: str) -> None:
     assert parameters(getattr(sync, name)) == parameters(getattr(aio, name))
+
+
+@pytest.mark.parametrize("name", sorted({"connect", "serve", "Scheduler", *RECIPES} - {"Claim"}))
+def test_help_explains_every_argument(name: str) -> None:
+    thing = getattr(sync, name)
+    assert set(inspect.signature(thing).parameters) - {"kv"} <= set(re.findall(r"(\w+)[`:]", thing.__doc__))
+
+
+@pytest.mark.parametrize("name", PARTS + RECIPES)
+def test_the_source_has_the_text_of_each_property_for_editors(name: str) -> None:
+    for kind in getattr(sync, name).__mro__:
+        for member in vars(kind).values():
+            if isinstance(member, Attribute):
+                assert f'"""{member.__doc__.splitlines()[0]}"""' in inspect.getsource(kind)
 
 
 def test_the_module_offers_what_it_should() -> None:
