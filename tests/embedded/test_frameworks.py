@@ -36,19 +36,12 @@ from store import kv
 application = flask.Flask(__name__)
 application.get("/")(lambda: f"{kv.with_timeout(90).incr('visits').value} {os.getpid()}")
 """
-DJANGO = """
-import os
-from django.conf import settings
-from django.core.wsgi import get_wsgi_application
-from django.http import HttpResponse
-from django.urls import path
-from store import kv
-settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"])
-urlpatterns = [path("", lambda request: HttpResponse(f"{kv.with_timeout(90).incr('visits').value} {os.getpid()}"))]
-application = get_wsgi_application()
-"""
+OPEN = "from store import client\nclient.open()\n"
+HOOK = "from store import client\ndef post_worker_init(worker):\n    client.open()\n"
 CELERY = """
 import celery
+from celery import signals
+from store import client, kv
 app = celery.Celery(broker="memory://")
 app.conf.worker_proc_alive_timeout = 90
 
@@ -127,46 +120,38 @@ def has_one_node_before_any_request_and_through_a_reload(server: Server) -> None
     server.stop()
 
 
-@pytest.mark.parametrize(
-    ("application", "flags"),
-    [
-        pytest.param(FLASK, [], id="flask", marks=pytest.mark.long),
-        pytest.param(FLASK, ["-k", "gevent"], id="gevent"),
-        pytest.param(DJANGO, ["--workers", "2", "--threads", "2"], id="django", marks=pytest.mark.long),
-    ],
-)
-def test_gunicorn(server: Server, application: str, flags: list[str]) -> None:
-    server.start(application + recipe("kv.open()"), *server.gunicorn(*flags))
-    has_one_node_before_any_request_and_through_a_reload(server)
-
-
 @pytest.mark.long
-def test_gunicorn_with_preload(server: Server) -> None:
-    (server.root / "gunicorn.conf.py").write_text(recipe("post_worker_init"))
+@pytest.mark.parametrize("opener", ["master", "worker"])
+def test_gunicorn_with_preload(server: Server, opener: str) -> None:
+    (server.root / "gunicorn.conf.py").write_text(OPEN if opener == "master" else HOOK)
     server.start(FLASK, *server.gunicorn("--preload", "--workers", "2"))
     has_one_node_before_any_request_and_through_a_reload(server)
 
 
-def test_a_client_of_a_separate_cluster_is_opened_after_the_fork(server: Server, monkeypatch) -> None:
-    (server.root / "store.py").write_text(recipe("sync.connect("))
-    (server.root / "gunicorn.conf.py").write_text(recipe("post_worker_init"))
-    with testing.node() as node:
+@pytest.mark.parametrize("kind", ["gevent", pytest.param("celery", marks=pytest.mark.long)])
+def test_workers_use_a_client_that_their_master_has_used(server: Server, monkeypatch, kind: str) -> None:
+    (server.root / "store.py").write_text("import paxoskv\nkv = client = paxoskv.sync.connect(timeout_s=90)\nkv.sync()")
+    with testing.node() as node, node.client(timeout_s=PATIENCE_S) as kv:
         monkeypatch.setenv("PAXOSKV_ENDPOINTS", node.endpoints)
-        server.start(FLASK, *server.gunicorn("--preload"))
-        assert server.visit() != server.process.pid
+        if kind == "celery":
+            server.start(CELERY, sys.executable, "-m", "celery", "-A", "web", "worker", "--concurrency", "1")
+        else:
+            server.start(FLASK, *server.gunicorn("--preload", "-k", kind))
+            assert server.visit() != server.process.pid
+        wait_for(lambda: kv.get("visits"), PATIENCE_S)
         server.stop()
 
 
 @pytest.mark.long
 @needs_uwsgi
 def test_uwsgi(server: Server) -> None:
-    server.start(FLASK + recipe("kv.open()"), *server.uwsgi("--lazy-apps", "--enable-threads"))
+    server.start(FLASK + OPEN, *server.uwsgi("--lazy-apps", "--enable-threads"))
     has_one_node_before_any_request_and_through_a_reload(server)
 
 
 @needs_uwsgi
 def test_the_master_of_uwsgi_refuses_to_open_a_client_that_its_workers_could_not_use(server: Server) -> None:
-    server.start(FLASK + recipe("kv.open()"), *server.uwsgi())
+    server.start(FLASK + OPEN, *server.uwsgi())
     assert server.process.wait(PATIENCE_S) != 0
     assert "--lazy-apps" in (server.root / "log").read_text().rpartition("ConfigError")[2]
     assert not (server.root / "data").exists()
@@ -181,7 +166,7 @@ def test_celery(server: Server, pool: str) -> None:
     server.start(lines + CELERY, sys.executable, *flags.split())
     node = server.node()
     with paxoskv.sync.connect(port_of(server.member, -100), timeout_s=PATIENCE_S) as kv:
-        wait_for(lambda: kv.get("visits"), PATIENCE_S)
+        wait_for(lambda: kv.get("shop/visits"), PATIENCE_S)
     assert server.node() == node
     server.stop()
 

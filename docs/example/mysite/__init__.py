@@ -1,0 +1,1 @@
+"""The project, as `django-admin startproject` lays it out."""

@@ -1,0 +1,1 @@
+"""A shop that takes orders, ships them and reports on them."""
