@@ -14,6 +14,7 @@ from paxoskv import client as aio
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.calls.base import LeaseLike, Text
 from paxoskv.client.calls.keys import Items
+from paxoskv.client.events import Event
 from paxoskv.client.ops import Compare
 from paxoskv.client.transaction import pause_s
 from paxoskv.errors import Compacted
@@ -144,11 +145,6 @@ class TypedWatch(Bound[aio.TypedWatch[T]], Generic[T]):
     """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
 
 
-def _typed_watch(watch: aio.TypedWatch[T], whole: Facade[Any]) -> TypedWatch[T]:
-    """Wrap a watch. With the class in place of this function, pyright loses the type of the values."""
-    return TypedWatch(watch, whole)
-
-
 class TypedStore(Local[aio.TypedStore[T]], Generic[T]):
     """A view whose values are Python values: `paxoskv.TypedStore`, blocking."""
 
@@ -163,8 +159,6 @@ class TypedStore(Local[aio.TypedStore[T]], Generic[T]):
     cas = here(aio.TypedStore[T].cas)
     get_many = here(aio.TypedStore[T].get_many)
     put_many = here(aio.TypedStore[T].put_many)
-    watch = making(aio.TypedStore[T].watch, _typed_watch)
-    watch_key = making(aio.TypedStore[T].watch_key, _typed_watch)
     put = here(aio.TypedStore[T].put)
     delete = here(aio.TypedStore[T].delete)
     update = here(aio.TypedStore[T].update)
@@ -176,6 +170,23 @@ class TypedStore(Local[aio.TypedStore[T]], Generic[T]):
         """
         entries = flattened(self._running(), self._aio._pages(prefix))
         return ((entry.key, self._aio._decoded(entry)) for entry in entries)
+
+    def watch(
+        self,
+        prefix: Text | None = None,
+        *,
+        revision: int | None = None,
+        after: Event | None = None,
+        previous: bool = False,
+    ) -> TypedWatch[T]:
+        """Return a watch of the keys that begin with `prefix`. The arguments are those of the client's `watch`."""
+        return TypedWatch(self._aio.watch(prefix, revision=revision, after=after, previous=previous), self)
+
+    def watch_key(
+        self, key: Text, *, revision: int | None = None, after: Event | None = None, previous: bool = False
+    ) -> TypedWatch[T]:
+        """Return a watch of exactly one key. The other arguments are those of `watch`."""
+        return TypedWatch(self._aio.watch_key(key, revision=revision, after=after, previous=previous), self)
 
     def observe(self, key: Text) -> Iterator[T | None]:
         """Yield the value of `key` and then every change to it, with None while it does not exist."""

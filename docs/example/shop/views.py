@@ -25,7 +25,10 @@ def order(request, customer):
 
 
 def place_order(kv, customer):
-    """Count an order and queue it. The caller's lock keeps two requests from passing the limit together."""
+    """Count an order and queue it. The caller's lock keeps two requests from passing the limit together.
+
+    An outage between the two writes counts an order that is not queued.
+    """
     if int(kv.get(f"ordered/{customer}").value or 0) >= config.current.orders_max:
         return HttpResponse("too many orders", status=403)
     kv.incr(f"ordered/{customer}")
