@@ -142,6 +142,13 @@ async def test_closing_the_client_lets_work_end(other, due):
     assert await due.is_done(due.period)
 
 
+async def test_a_success_that_cannot_be_recorded_is_logged(node, replica, due, caplog):
+    scheduler = await replica(node.stop)
+    await asyncio.sleep(1)
+    await scheduler._kv.close()
+    await eventually(lambda: "has succeeded, but runs again" in caplog.text, PATIENCE_S)
+
+
 async def test_a_coroutine_that_hides_its_cancellation_at_the_time_limit_has_failed(replica, due):
     async def work():
         with suppress(asyncio.CancelledError):
