@@ -149,6 +149,18 @@ async def test_a_success_that_cannot_be_recorded_is_logged(node, replica, due, c
     await eventually(lambda: "has succeeded, but runs again" in caplog.text, PATIENCE_S)
 
 
+async def test_a_job_that_hangs_or_cannot_run_leaves_the_others_alone(kv, caplog):
+    runs = []
+    scheduler = Scheduler(kv, stop_timeout_s=0)
+    scheduler.job("hangs", 10)(asyncio.Event().wait)
+    scheduler.job("unusable", 10)(lambda: (run for run in runs))
+    scheduler.job("good", 10)(lambda: runs.append(scheduler["good"].due))
+    async with scheduler:
+        await asyncio.sleep(35)
+    assert [(later - earlier).seconds for earlier, later in pairwise(runs)] == [10, 10]
+    assert caplog.text.count("the job 'unusable' is no longer scheduled") == 1
+
+
 async def test_a_coroutine_that_hides_its_cancellation_at_the_time_limit_has_failed(replica, due):
     async def work():
         with suppress(asyncio.CancelledError):
