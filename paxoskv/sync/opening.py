@@ -45,6 +45,9 @@ class OpensOnUse(ABC):
     def _disconnect(self, link: Link) -> None:
         """Undo `_connect`."""
 
+    def _finish_work(self) -> None:  # noqa: B027 - only a client has such work
+        """Wait for work that closing must not cut short. This holds no turn, because the work may need one."""
+
     def __enter__(self) -> Self:
         with self._turn():
             self._ensure_link(may_wait=True)
@@ -54,11 +57,18 @@ class OpensOnUse(ABC):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        with self._turn(shares_failure=False):
-            if self._blocks > 1 or (self._blocks and self._outlasts_blocks):
-                self._blocks -= 1
-            else:
-                self._end()
+        try:
+            if not self._outlasts_this_block():
+                self._finish_work()
+        finally:
+            with self._turn(shares_failure=False):
+                if self._outlasts_this_block():
+                    self._blocks -= 1
+                else:
+                    self._end()
+
+    def _outlasts_this_block(self) -> bool:
+        return self._blocks > (0 if self._outlasts_blocks else 1)
 
     def _open(self) -> Self:
         with self._turn():
@@ -76,7 +86,11 @@ class OpensOnUse(ABC):
                 self._outlasts_blocks |= not self._blocks
 
     def _close(self) -> None:
-        if self._turn_by_pid.get(os.getpid()) not in _TURNS.get():  # A signal handler cannot wait for its own thread.
+        if self._turn_by_pid.get(os.getpid()) in _TURNS.get():  # A signal handler cannot wait for its own thread.
+            return
+        try:
+            self._finish_work()
+        finally:
             with self._turn(shares_failure=False):
                 self._end()
 

@@ -119,3 +119,22 @@ def test_a_signal_handler_does_not_wait_for_the_opening_that_it_interrupts(node,
 def test_an_unused_client_can_be_sent_to_another_process(new):
     with closing(pickle.loads(pickle.dumps(new))) as copy:  # noqa: S301 - our own bytes
         assert copy.incr("n").value == 1
+
+
+@pytest.mark.parametrize("end", [sync.Client.close, lambda kv: kv.__exit__(None, None, None)], ids=["close", "exit"])
+def test_a_job_can_enter_the_client_whose_closing_waits_for_it(new, end):
+    jobs, began, counts = sync.Scheduler(new.__enter__()), threading.Event(), []
+
+    @jobs.job("often", period_s=1)
+    def work():
+        began.set()
+        await_true(jobs._aio._timetable.stopping.is_set)
+        with new:
+            counts.append(new.incr("n").value)
+
+    jobs.start()
+    assert began.wait(60)
+    end(new)
+    assert counts == [1]
+    with pytest.raises(RuntimeError, match="is closed"):
+        new.get("n")
