@@ -67,7 +67,7 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
         greet()
 
     extra_ports: list[ExtraPort] = [
-        partial(_following, workers, on_serving),
+        partial(_following, workers, on_serving, asked_quota_bytes=config.quota_bytes),
         partial(withdrawal.looking_out, options, me),
     ]
     if config.http_address is not None:
@@ -130,7 +130,11 @@ def _check_members(node: NodeApi, number: int, options: Options) -> None:
 
 @asynccontextmanager
 async def _following(
-    workers: Workers, on_serving: Callable[[NodeApi], None], config: NodeConfig, credentials: Credentials | None
+    workers: Workers,
+    on_serving: Callable[[NodeApi], None],
+    config: NodeConfig,
+    credentials: Credentials | None,
+    asked_quota_bytes: int = 0,
 ) -> AsyncIterator[Callable[[NodeApi], None]]:
     """Connect the node to its workers. Given the first two arguments, this is an `ExtraPort` without a port."""
     loop, monitors = asyncio.get_running_loop(), Supervisor()
@@ -155,7 +159,7 @@ async def _following(
 
     def monitor(node: NodeApi) -> None:
         monitors.inform(partial(upgrading.attend, node, workers), "open upgrade")
-        monitors.inform(partial(shared_memory.watch, node, workers), "memory of the application")
+        monitors.inform(partial(shared_memory.watch, node, workers, asked_quota_bytes), "memory of the application")
 
     def follow(node: NodeApi) -> None:
         workers.may_stop = partial(may_stop, node)

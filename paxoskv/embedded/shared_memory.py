@@ -25,8 +25,11 @@ _WORSE = 1.25
 """The warning is repeated when the application has grown by this factor."""
 
 
-async def watch(node: NodeApi, workers: Workers) -> None:
-    """Measure the application until cancelled."""
+async def watch(node: NodeApi, workers: Workers, asked_bytes: int = 0) -> None:
+    """Measure the application until cancelled.
+
+    asked_bytes: the quota that it has passed to `serve`. If the node has had to lower that, it is told what would fit.
+    """
     pause_s, warned_bytes = CHECK_S_MIN, 0
     while True:
         await asyncio.sleep(pause_s)
@@ -36,7 +39,9 @@ async def watch(node: NodeApi, workers: Workers) -> None:
             continue
         limits = await asyncio.to_thread(memory.limits)
         report = node.report()
-        if text := warning(limits, report["quota_bytes"], application_bytes, report["quota_is_set"]):
+        is_lowered = asked_bytes > memory.Gauge(limits).safe_quota_bytes == report["quota_bytes"]
+        quota_bytes = asked_bytes if is_lowered else report["quota_bytes"]
+        if text := warning(limits, quota_bytes, application_bytes, report["quota_is_set"]):
             warned_bytes = application_bytes
             log.warning(text)
 
