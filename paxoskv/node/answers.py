@@ -16,7 +16,6 @@ from paxoskv.net import protocol
 from paxoskv.untrusted import shown
 
 RETRY_AFTER_MS = 20
-RENEWAL_BYTES = 1 << 20
 
 T = TypeVar("T")
 
@@ -71,9 +70,9 @@ class Refusal(Exception):
         return Refusal(protocol.FUTURE_REVISION, str(error), detail=error.current)
 
 
-def may_exceed(op: int, excess_bytes: int) -> bool:
-    """Whether a command may exceed the node's limit on bytes in flight. Other writes must not cost a lock."""
-    return op == KEEP_ALIVE and excess_bytes <= RENEWAL_BYTES
+def bytes_allowed(op: int, bytes_max: int) -> int:
+    """Return the limit on bytes in flight for a command. Renewals get more, or other writes could cost a lock."""
+    return bytes_max + bytes_max // 8 if op == KEEP_ALIVE else bytes_max
 
 
 def _keys(start: bytes, end: bytes) -> str:

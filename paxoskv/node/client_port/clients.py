@@ -35,9 +35,6 @@ WRITE_BYTES_MAX = 16 << 20
 PAUSE_BYTES = 1 << 20
 """While more bytes of answers wait for a client, its reads are held back and its connection is not read (H5)."""
 
-RENEWALS_MAX = 1024
-"""A connection that has reached its limit on requests may still have this many renewals in flight."""
-
 ENDPOINTS_SENT_MAX = 12
 """This many endpoints of any length fit into the first frame that a client accepts."""
 
@@ -262,7 +259,7 @@ class ClientStream(FrameStream):
     def _may_exceed(self, request: Request) -> bool:
         """A cancel only frees resources. Renewals have room of their own, or other requests could cost a lock."""
         if request[0] == protocol.WRITE and is_renewal(request[-1]):
-            return self._in_flight <= self._clients.requests_max + RENEWALS_MAX
+            return self._in_flight <= 2 * self._clients.requests_max
         return bool(request[0] == protocol.CANCEL)
 
 

@@ -9,7 +9,7 @@ from functools import partial
 from msgspec import Struct
 
 from paxoskv.net import protocol
-from paxoskv.node.answers import Waiter, may_exceed
+from paxoskv.node.answers import Waiter, bytes_allowed
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.peers.mesh import Disconnected, Mesh
@@ -53,8 +53,8 @@ class Forwards:
 
     def submit(self, leader: int, command: bytes, waiter: Waiter, op: int = 0) -> None:
         """Forward a valid command. op: its kind."""
-        excess_bytes = self.bytes_in_flight + len(command) - self._bytes_max
-        if excess_bytes > 0 and not may_exceed(op, excess_bytes):
+        total_bytes = self.bytes_in_flight + len(command)
+        if total_bytes > self._bytes_max and total_bytes > bytes_allowed(op, self._bytes_max):
             waiter.fail(protocol.OVERLOADED, f"more than {self._bytes_max} bytes are in flight on this node")
             return
         self._number += 1

@@ -313,12 +313,15 @@ def excesses(node: SimulatedNode) -> Iterator[str]:
     if leader is not None and len(leader._in_flight) > config.window:
         yield f"{len(leader._in_flight)} slots in flight, the window is {config.window}"
     service = server.service
+    # Renewals may exceed both limits.
+    bytes_max = config.bytes_in_flight_max * 9 // 8
+    requests_max = 2 * config.requests_in_flight_max
     for name, holder in (("proposals", service.proposals), ("forwards", service.forwards)):
-        if holder.bytes_in_flight > config.bytes_in_flight_max:
-            yield f"{holder.bytes_in_flight} bytes of {name} in flight, {config.bytes_in_flight_max} are allowed"
+        if holder.bytes_in_flight > bytes_max:
+            yield f"{holder.bytes_in_flight} bytes of {name} in flight, {bytes_max} are allowed"
     for stream in server._clients._streams:
-        if stream._in_flight > config.requests_in_flight_max + _ANSWERED_LATER:
-            yield f"{stream._in_flight} requests of one connection, {config.requests_in_flight_max} are allowed"
+        if stream._in_flight > requests_max + _ANSWERED_LATER:
+            yield f"{stream._in_flight} requests of one connection, {requests_max} are allowed"
 
 
 _ANSWERED_LATER = 1

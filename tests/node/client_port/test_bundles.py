@@ -62,14 +62,16 @@ async def test_each_request_of_a_bundle_counts_against_the_limit(client):
     assert statuses == [protocol.OK] * REQUESTS_MAX + [protocol.OVERLOADED] * 2
 
 
-async def test_some_renewals_pass_the_limits_of_the_connection_and_of_the_node(port, client, monkeypatch):
-    monkeypatch.setattr("paxoskv.node.client_port.clients.RENEWALS_MAX", 2)
-    port.service.proposals._bytes_max = 0
-    writes = [commands.open_session(), b"", 7, *[commands.keep_alive([1])] * 3]
+async def test_some_renewals_pass_the_limits_of_the_connection_and_of_the_node(port, client):
+    renewal = commands.keep_alive([1])
+    port.clients.requests_max = 2
+    port.service.proposals._bytes_max = 2 * len(renewal) - 1
+    writes = [commands.open_session(), b"", 7, *[renewal] * 3]
     beyond = [(protocol.WRITE, 1000 + at, command) for at, command in enumerate(writes)]
-    answers = await answers_to(client, *map(get, range(1, REQUESTS_MAX + 1)), *beyond)
-    statuses = [status for _, status, *_ in answers[REQUESTS_MAX:]]
+    answers = await answers_to(client, get(1), get(2), *beyond)
+    statuses = [status for _, status, *_ in answers[2:]]
     assert statuses == [protocol.OVERLOADED] * 3 + [protocol.OK] * 2 + [protocol.OVERLOADED]
+    assert "requests on one connection" in answers[-1][2]
 
 
 @pytest.mark.parametrize("rest", [[7], [b"\4\2"], [()], [(get(2), get(3))], [get(0)], [get(2)] * protocol.BUNDLE_MAX])

@@ -8,7 +8,6 @@ import pytest
 
 from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.net import protocol
-from paxoskv.node.answers import RENEWAL_BYTES
 from paxoskv.node.keys.forwards import TIMEOUT_S, Forwards
 from paxoskv.node.peers.mesh import Disconnected
 from paxoskv.node.peers.messages import Forwarded
@@ -140,5 +139,5 @@ def test_renewals_have_bounded_room_beyond_the_bytes_of_other_writes() -> None:
     harness = ForwardsHarness(bytes_max=10)
     harness.submit(2, 71, bytes(10))
     for number in (72, 73):
-        harness.forwards.submit(2, bytes(RENEWAL_BYTES), harness.answers.waiter(number), KEEP_ALIVE)
+        harness.forwards.submit(2, bytes(1), harness.answers.waiter(number), KEEP_ALIVE)
     assert (len(harness.sent), harness.answers.statuses) == (2, {73: protocol.OVERLOADED})
