@@ -174,10 +174,10 @@ class Place(LeasedKey):
 
     async def _outwait_one(self, keys: Sequence[bytes]) -> None:
         """Wait until one of these keys is deleted."""
-        if len(keys) <= NEAR_MAX and may_watch(self._kv):
+        if len(keys) == 1 or (len(keys) <= NEAR_MAX and may_watch(self._kv)):
             where = [Interval(key, key + b"\0") for key in keys]
-        else:
-            where = [Interval(min(keys), max(keys) + b"\0")]
+        else:  # Every release wakes such a waiter, but the node sends one message for all identical watches.
+            where = [Interval(self._directory, lines.end_of(self._directory))]
         await self.wait_for_deletions(where, lambda deleted, _: not deleted.isdisjoint(keys))
 
 

@@ -17,6 +17,7 @@ WAITERS = 150
     [
         (lambda kv, _: Lock(kv.scoped("view/"), "name"), 1),
         (lambda kv, _: Semaphore(kv, "name", 2), 2),
+        (lambda kv, _: Semaphore(kv, "name", 9), 9),
         (lambda kv, at: RWLock(kv, "name").read() if at % 15 else RWLock(kv, "name").write(), 14),
     ],
 )
