@@ -67,7 +67,7 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
         greet()
 
     extra_ports: list[ExtraPort] = [
-        partial(_following, workers, on_serving, asked_quota_bytes=config.quota_bytes),
+        partial(_following, workers, on_serving, asked_quota_bytes=options.values.get("quota_bytes", 0)),
         partial(withdrawal.looking_out, options, me),
     ]
     if config.http_address is not None:
