@@ -192,10 +192,13 @@ def acquiring(
 
 def blocking(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Concatenate[Facade[A], P], T]:
     """Wrap an asynchronous method as one that blocks until it has finished."""
+    # Calling an `async def` runs none of its code, so any thread may do that.
+    begin: Callable[..., Any] = method if method.__code__.co_flags & inspect.CO_COROUTINE else partial(_ended, method)
 
     @_named_after(method)
     def call(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._running().call(_ended(method, self._aio, *args, **kwargs))
+        result: T = self._running().call(begin(self._aio, *args, **kwargs))
+        return result
 
     return call
 

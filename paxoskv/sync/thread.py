@@ -28,24 +28,36 @@ NewLoop = Callable[[], asyncio.AbstractEventLoop]
 
 
 class Call(Generic[T]):
-    """Work for the loop. on_end: called there with its finished task, unless it was abandoned before its start."""
+    """Work for the loop, and its result or error."""
 
-    __slots__ = ("is_abandoned", "on_end", "task", "work")
+    result: T
+    error: BaseException | None = None
+    task: asyncio.Task[Any] | None = None
+    is_abandoned = False
+    has_ended = False
 
-    def __init__(self, work: Coroutine[Any, Any, T], on_end: Callable[[asyncio.Task[T]], object]) -> None:
-        self.work = work
-        self.on_end = on_end
-        self.is_abandoned = False
-        self.task: asyncio.Task[T] | None = None
-
-    def start(self, loop: asyncio.AbstractEventLoop, caller: threading.Thread) -> None:
-        """Create the task, on the loop and in a copy of the caller's context."""
+    async def run(self, work: Coroutine[Any, Any, T], caller: threading.Thread, on_end: Callable[[], object]) -> None:
+        """Do the work, unless it was abandoned before. A callback of the task would cost another turn of the loop."""
         if self.is_abandoned:
-            self.work.close()
+            work.close()
             return
         BLOCKED.set(caller)
-        self.task = loop.create_task(self.work)
-        self.task.add_done_callback(self.on_end)
+        self.task = asyncio.current_task()
+        try:
+            self.result = await work
+        except BaseException as error:  # noqa: BLE001 - the caller raises it
+            self.error = error
+        self.has_ended = True
+        on_end()
+
+    def report(self, outcome: Future[T]) -> None:
+        """Pass the result or the error to a future, unless that was cancelled."""
+        if not outcome.set_running_or_notify_cancel():
+            return
+        if self.error is None:
+            outcome.set_result(self.result)
+        else:
+            outcome.set_exception(CancelledError() if isinstance(self.error, asyncio.CancelledError) else self.error)
 
     def abandon(self, loop: asyncio.AbstractEventLoop) -> None:
         """Cancel the work from any thread."""
@@ -56,7 +68,6 @@ class Call(Generic[T]):
     def _cancel(self) -> None:
         if self.task is not None:
             self.task.cancel()
-            self.task.add_done_callback(_error_of)  # asyncio logs an error that nobody has asked for.
 
 
 class LoopThread:
@@ -109,24 +120,25 @@ class LoopThread:
             work.close()
             raise RuntimeError("this call would wait for its own thread: make it from another one")
         wake, wait = new_wakeup()
-        call = Call(work, lambda _: wake())
+        call: Call[T] = Call()
         try:
-            self._begin(call)
+            self._begin(call, work, wake)
             while not wait(timeout=NOTICE_S):
                 pass
         except BaseException as error:
-            if not call.is_abandoned and not (call.task is not None and call.task.done()):
+            if not call.is_abandoned and not call.has_ended:
                 call.abandon(self._loop)
                 error.add_note("interrupted while waiting: a write may have been applied, once, or not at all")
                 self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
             raise
-        assert call.task is not None, "only a task ends the wait"
+        if call.error is None:
+            return call.result
         try:
-            return call.task.result()
+            raise call.error
         except asyncio.CancelledError:
             raise OutcomeUnknown("everything was closed during the call: the request may have been applied") from None
         finally:
-            del call  # It holds the error, whose traceback holds this frame.
+            call.error = None  # Its traceback holds the call.
 
     def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Begin `work` on the loop; cancelling the future cancels it.
@@ -134,8 +146,8 @@ class LoopThread:
         Raises: RuntimeError after `stop`, and in a forked child.
         """
         outcome: Future[T] = Outcome()
-        call = Call(work, partial(_report, outcome))
-        self._begin(call)
+        call: Call[T] = Call()
+        self._begin(call, work, partial(call.report, outcome))
         outcome.add_done_callback(lambda ended: call.abandon(self._loop) if ended.cancelled() else None)
         return outcome
 
@@ -160,17 +172,19 @@ class LoopThread:
             self._loop.call_soon_threadsafe(wake)
             wait(timeout=CLEAN_UP_S)
 
-    def _begin(self, call: Call[T]) -> None:
+    def _begin(self, call: Call[T], work: Coroutine[Any, Any, T], on_end: Callable[[], object]) -> None:
         """Hand a call to the loop. Raises: RuntimeError if it was not started."""
         try:
-            self.refuse_fork()  # This comes before the lock, which a thread of the parent may have held.
+            if os.getpid() != self._pid:  # This comes before the lock, which a thread of the parent may have held.
+                self.refuse_fork()
             with self._submitting:
                 if self._is_stopped:
                     self.check()
-                self._loop.call_soon_threadsafe(call.start, self._loop, threading.current_thread())
+                running = call.run(work, threading.current_thread(), on_end)
+                self._loop.call_soon_threadsafe(self._loop.create_task, running)
         except RuntimeError:
             call.is_abandoned = True
-            call.work.close()
+            work.close()
             raise
 
     def _run(self, new_loop: NewLoop, created: Future[asyncio.AbstractEventLoop]) -> None:
@@ -194,21 +208,6 @@ class LoopThread:
         others = asyncio.all_tasks() - {asyncio.current_task()}
         if others:
             await asyncio.wait(others, timeout=LINGER_S)
-
-
-def _error_of(task: asyncio.Task[Any]) -> BaseException | None:
-    return CancelledError() if task.cancelled() else task.exception()
-
-
-def _report(outcome: Future[T], task: asyncio.Task[T]) -> None:
-    """Pass a task's outcome to the waiting thread, unless that thread was interrupted."""
-    error = _error_of(task)
-    if not outcome.set_running_or_notify_cancel():
-        return
-    if error is None:
-        outcome.set_result(task.result())
-    else:
-        outcome.set_exception(error)
 
 
 @dataclass(eq=False)
@@ -320,6 +319,7 @@ class Acquisition(Generic[T]):
     def __init__(self, get: Callable[[], Awaitable[T]], give_back: Callable[[T], Awaitable[None]]) -> None:
         self._get = get
         self._give_back = give_back
+        self._gained: list[T] = []
         self._getting: asyncio.Task[Any] | None = None
 
     def call(self, thread: LoopThread) -> T:
@@ -337,7 +337,8 @@ class Acquisition(Generic[T]):
 
     async def _run(self) -> T:
         self._getting = asyncio.current_task()
-        return await self._get()
+        self._gained.append(await self._get())
+        return self._gained[0]
 
     async def _abandon(self) -> None:
         """Release the result in a separate task, so that another interrupt ends only the wait."""
@@ -348,8 +349,8 @@ class Acquisition(Generic[T]):
     async def _returned(self, getting: asyncio.Task[Any]) -> None:
         """Wait for the cancelled `get` to end, and release its result. It has started by now, or it never will."""
         await asyncio.wait([getting], timeout=CLEAN_UP_S)
-        if getting.done() and not getting.cancelled() and getting.exception() is None:
-            await self._give_back(getting.result())
+        if self._gained:
+            await self._give_back(self._gained[0])
 
 
 async def left(entered: AbstractAsyncContextManager[Any], _: object) -> None:
