@@ -33,6 +33,7 @@ STORIES = {
     "open enter exit": True,
     "open open": True,
     "enter enter exit": True,
+    "enter enter enter exit exit": True,
     "enter open exit": True,
     "close open": True,
     "enter exit enter": True,
