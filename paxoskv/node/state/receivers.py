@@ -17,7 +17,10 @@ PART_SCALE_MAX = 8
 """A part may have this many times its usual size."""
 
 QUICK_S = 0.1
-"""Parts double while a peer asks again within this time, because many small parts cost more than a few large ones."""
+QUICK_SCALE_MAX = 4
+"""While a peer asks again within QUICK_S, parts double up to this many times their usual size. That saves requests.
+Larger parts would outgrow the free memory that the peer's heap keeps, and cost page faults.
+"""
 
 KEPT_S = 60.0
 """The time after its last part in which a peer can load the checkpoint and fetch the slots that follow it."""
@@ -51,8 +54,9 @@ class Receivers:
         if copy is None or offset != copy.next_offset:
             return usual_bytes
         written_bytes = self._journal.value_bytes - copy.at_last_part_bytes
-        quick_bytes = copy.size_bytes if self._clock() - copy.sent_s < QUICK_S else 0
-        return min(max(usual_bytes, 2 * written_bytes, 2 * quick_bytes), PART_SCALE_MAX * usual_bytes)
+        is_quick = self._clock() - copy.sent_s < QUICK_S
+        quick_bytes = min(2 * copy.size_bytes, QUICK_SCALE_MAX * usual_bytes) if is_quick else 0
+        return min(max(usual_bytes, 2 * written_bytes, quick_bytes), PART_SCALE_MAX * usual_bytes)
 
     def on_sent(self, peer: NodeId, part: StatePart) -> None:
         """Record a part that was sent to a peer."""

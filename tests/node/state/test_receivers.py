@@ -32,7 +32,7 @@ def test_parts_double_only_while_the_link_is_quick():
         size = receivers.part_bytes(2, sum(sizes), 100)
         receivers.on_sent(2, StatePart(7, sum(sizes), 10_000, bytes(size)))
         sizes.append(size)
-    assert sizes == [100, 200, 400, 800, 800, 100]
+    assert sizes == [100, 200, 400, 400, 400, 100]
 
 
 def test_the_journal_waits_for_a_peer_for_a_limited_time_and_growth():
