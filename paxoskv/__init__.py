@@ -17,7 +17,7 @@ This module exports the client (`paxoskv.client`) and its errors (`paxoskv.error
 - Support for users' tests: `testing` and `pytest_plugin`.
 - `proof`, which implements the commands `simulate`, `check` and `verify`.
 - Shared code: `errors`, `packing`, `untrusted`, `textfiles`, `histogram`, `garbage`, `scheduler`, `version`,
-  `interpreter`, `launcher`, `backlog`, `sockets`.
+  `interpreter`, `launcher`, `starter`, `backlog`, `sockets`.
 
 Everything is imported on first use. A node does not need the client, and pytest imports this module with the plugin in
 every test run of every project that has paxoskv installed.
