@@ -1,4 +1,4 @@
-"""How long a writer waits for a new leader, and a program for its embedded node."""
+"""How long a writer waits for a new leader, a program for its embedded node, and an old store for its start."""
 
 from __future__ import annotations
 
@@ -12,12 +12,20 @@ import time
 from pathlib import Path
 
 from paxoskv import connect
-from scripts.cluster import PATIENCE_S, Cluster, cluster, free_base, wait_for
+from paxoskv.kv import commands
+from paxoskv.node.state.checkpointer import START_ROWS_MIN
+from paxoskv.paxos.ballot import Vote
+from paxoskv.paxos.effects import SaveVote
+from paxoskv.storage.journal import Journal
+from scripts.cluster import PATIENCE_S, Cluster, cluster, free_base, paxoskv, wait_for
+from scripts.measure.meters import processor_s
 from scripts.measure.results import OURS, Table
 
 ROUNDS = 3
 CALM_S = 2.5
 """After this time, no node lengthens its election timeout for the stalls of a start any more."""
+WEEK_SLOTS = 362_880
+"""A held lock adds a renewal and a record of the time every 3.3 s."""
 SERVE = """
 import sys, time
 began_s = time.monotonic()
@@ -30,10 +38,11 @@ with paxoskv.sync.serve(sys.argv[1], listen_peer=sys.argv[2], timeout_s=60) as k
 
 
 def measure(parent: Path, rounds: int) -> Table:
-    """Return both times."""
+    """Return all three times."""
     rows = {
         "from `kill -9` of the leader to the next write, s": _failovers_s(parent, rounds),
         "from `import paxoskv` to an embedded node's first write, s": _starts_s(parent, rounds),
+        "start after renewing a lease for a week, processor s": _aged_starts_s(parent, rounds),
     }
     return Table({OURS: OURS}, {name: {OURS: [{"value": one} for one in times]} for name, times in rows.items()})
 
@@ -64,3 +73,46 @@ def _starts_s(parent: Path, rounds: int) -> list[float]:
         command = [sys.executable, "-c", SERVE, directory, f"127.0.0.1:{free_base(1) + 1}"]
         _first, *later = (float(subprocess.check_output(command)) for _ in range(1 + rounds))
     return later
+
+
+def _aged_starts_s(parent: Path, rounds: int) -> list[float]:
+    """Age a cluster of one, and start it at the worst moment: just before its next checkpoint."""
+    with cluster(parent, "--nodes=1") as made:
+
+        def await_status(field: str, least: int) -> None:
+            wait_for(f"{field} {least}", lambda: (made.node_status(1) or {}).get(field, -1) >= least, 10 * PATIENCE_S)
+
+        def age(slots: int) -> None:
+            made.stop(1, signal_number=signal.SIGTERM)
+            asyncio.run(_append_renewals(made.data(1), name, lease, slots))
+            made.start(1)
+
+        name = made.status()["cluster"]
+        lease = paxoskv("lease", "grant", "600", f"--endpoints={made.endpoints}")["lease"]
+        age(WEEK_SLOTS)
+        await_status("compacted_slot", WEEK_SLOTS)
+        wait_for("the end of the trim", lambda: _is_idle(made.pid(1)), 10 * PATIENCE_S)
+        starts_s = []
+        for number in range(rounds):
+            age(0 if number else START_ROWS_MIN // 2 - 500)
+            await_status("leader", 1)
+            starts_s.append(processor_s(made.pid(1)))
+    return starts_s
+
+
+def _is_idle(pid: int) -> bool:
+    before_s = processor_s(pid)
+    time.sleep(2)
+    return processor_s(pid) - before_s < 0.03
+
+
+async def _append_renewals(directory: Path, cluster_name: str, lease: int, slots: int) -> None:
+    """Write the slots of a held lease into the journal of a stopped node, which saves waiting for them."""
+    values = commands.encode_batch(2_000, []), commands.encode_batch(1_333, [commands.keep_alive([lease])])
+    journal = await Journal.open(directory, cluster_name, 1)
+    try:
+        votes = [Vote(journal.recovered.promised, value) for value in values]
+        first = journal.recovered.highest_slot + 1
+        await journal.write([SaveVote(slot, votes[slot % 2], slot - 1) for slot in range(first, first + slots)])
+    finally:
+        await journal.close()
