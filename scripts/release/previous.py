@@ -5,10 +5,8 @@ The names in `tests/released` show that nothing was removed. These tests show th
 
 from __future__ import annotations
 
-import io
 import subprocess
 import sys
-import tarfile
 import tempfile
 from collections import Counter
 from collections.abc import Sequence
@@ -50,8 +48,7 @@ def listed() -> Listed:
 def check_out(directory: Path, renamed: dict[str, str]) -> None:
     """Extract the previous release, with today's package in the place of its own."""
     archive = subprocess.check_output(["git", "archive", PREVIOUS_RELEASE, ".", ":!paxoskv"], cwd=ROOT)
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(directory, filter="data")
+    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
     for path in directory.rglob("*.py"):
         text = path.read_text(encoding="utf-8")
         for old, new in renamed.items():
