@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import concurrent.futures.thread  # noqa: F401 - its exit handler must be registered before ours
+import signal
 import threading
+import traceback
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
@@ -14,6 +17,7 @@ from paxoskv.client import Store, access
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.recipes.timetable import Timetable
 from paxoskv.client.recipes.work import Ending, Work, call_blocking, is_main_thread, outwait
+from paxoskv.client.threads import patched_gevent
 from paxoskv.errors import OutcomeUnknown
 from paxoskv.sync.thread import Link, LoopThread
 
@@ -25,8 +29,16 @@ def ending_of(work: Work) -> Ending:
     try:
         call_blocking(work)
     except BaseException as error:  # noqa: BLE001 - `outcome_of` decides
-        return Ending(error, is_main_thread())
+        return Ending(error, is_main_thread() or (patched_gevent() is not None and _is_from_signal(error)))
     return Ending()
+
+
+def _is_from_signal(error: BaseException) -> bool:
+    """Whether a signal handler has raised an error. With gevent, it runs in whichever greenlet is computing."""
+    handlers = [signal.getsignal(number) for number in signal.valid_signals()]
+    codes = [getattr(one.func if isinstance(one, partial) else one, "__code__", None) for one in handlers]
+    frames = traceback.walk_tb(error.__traceback__)
+    return isinstance(error, KeyboardInterrupt) or any(frame.f_code in codes for frame, _ in frames)
 
 
 async def wait_for_ending(kv: Store, ending: asyncio.Future[Ending]) -> Ending:
@@ -115,6 +127,14 @@ def stop_at_exit(timetable: Timetable, kept: Kept) -> None:
     KEPT[timetable] = kept
     atexit.unregister(stop_jobs)
     atexit.register(stop_jobs)
+    with suppress(RuntimeError, AttributeError):  # The main thread has ended, or this Python has no such hook.
+        threading._register_atexit(_stop_with_last_thread)  # type: ignore[attr-defined]  # It is private.
+
+
+def _stop_with_last_thread() -> None:
+    """Stop before Python shuts down the executors, which work may need, unless a thread keeps the process alive."""
+    if all(thread.daemon or thread is threading.main_thread() for thread in threading.enumerate()):
+        stop_jobs()
 
 
 def stop_jobs(link: Link | None = None) -> None:

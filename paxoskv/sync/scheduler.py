@@ -10,7 +10,7 @@ from typing import Self
 from paxoskv import client as aio
 from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.scheduler import may_handle_sigterm
-from paxoskv.client.recipes.timetable import STOP_S
+from paxoskv.client.recipes.timetable import STOP_S, Timetable
 from paxoskv.client.recipes.work import Call, Ending, Work, check_work, followed_by
 from paxoskv.client.threads import in_thread
 from paxoskv.sync.facade import Part, direct
@@ -101,7 +101,11 @@ class Scheduler(Part[aio.Scheduler]):
         timetable = self._aio._timetable
         assert self._aio._task is not None, "it has started"
         stop_at_exit(timetable, kept)
-        self._aio._task.add_done_callback(lambda _: KEPT.pop(timetable, None))
+        self._aio._task.add_done_callback(partial(self._on_ended, timetable))
+
+    def _on_ended(self, timetable: Timetable, _: object) -> None:
+        """Forget a timetable. Until then this callback keeps the client, whose collection would end the jobs."""
+        KEPT.pop(timetable, None)
 
     def _is_kept(self) -> bool:
         kept = KEPT.get(self._aio._timetable)

@@ -27,9 +27,12 @@ job = jobs["name"]
 """
 THREAD = "threading.Thread(target=job.run_forever, args=[work], daemon=True).start()"
 SIGTERM = "act = lambda: os.kill(os.getpid(), signal.SIGTERM)"
+POOL = "import asyncio; act = lambda: (begun.set(), time.sleep(0.3), asyncio.run(asyncio.to_thread(list)))"
 ENDS = {
     "exit": "jobs.start(); begun.wait()",
     "exit beside run_forever": f"{THREAD}; begun.wait()",
+    "exit while the work uses a pool": f"{POOL}; jobs.start(); begun.wait()",
+    "a thread outlasts the main one": "jobs.start(); threading.Thread(target=begun.wait, args=[60]).start()",
     "close_all": "jobs.start(); begun.wait(); paxoskv.sync.close_all(); os._exit(0)",
     "the client's block": "with kv: jobs.start(); begun.wait()",
     "SIGTERM in the foreground": f"{SIGTERM}; jobs.run_forever()",
@@ -38,8 +41,8 @@ ENDS = {
 }
 
 
-def run(node, end):
-    command = [sys.executable, "-u", "-W", "ignore::DeprecationWarning", "-c", PROGRAM + end, node.endpoint]
+def run(node, end, start=""):
+    command = [sys.executable, "-u", "-W", "ignore::DeprecationWarning", "-c", start + PROGRAM + end, node.endpoint]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     return done.returncode, done.stdout, done.stderr
 
@@ -96,3 +99,32 @@ def test_an_interrupt_of_the_main_thread_leaves_the_period_open(job, call, inter
     with pytest.raises(interrupt):
         getattr(job, call)(work)
     assert (job.contenders(), job.run(list)) == ([], True)
+
+
+DROPPED = """
+def ready():
+    jobs = paxoskv.sync.Scheduler(paxoskv.sync.connect(sys.argv[1], timeout_s=60))
+    jobs.job("often", 0.5)(runs.release)
+    jobs.start()
+
+runs = threading.Semaphore(0)
+ready()
+gc.collect()
+print(all(runs.acquire(timeout=20) for _ in range(6)))
+"""
+
+
+def test_a_scheduler_goes_on_when_no_variable_refers_to_it_or_its_client(node):
+    assert run(node, DROPPED, start="import gc") == (0, "True\n", "")
+
+
+@pytest.mark.parametrize(
+    ("work", "is_done"),
+    [("signal.raise_signal(15)", False), ("signal.raise_signal(2)", False), ("(job.stop(), sys.exit())", True)],
+)
+def test_a_signal_that_hits_a_greenlet_ends_the_process_and_is_no_success(node, job, work, is_done):
+    pytest.importorskip("gevent")
+    handlers = "signal.signal(15, lambda *_: sys.exit(0)); signal.signal(2, signal.default_int_handler)"
+    end = f"{handlers}; gevent.spawn(job.run_forever, lambda: {work}).join(10); print('goes on')"
+    _, output, _ = run(node, end, start="import gevent.monkey; gevent.monkey.patch_all()")
+    assert (output, job.is_done(job.period)) == ("goes on\n" * is_done, is_done)
