@@ -25,7 +25,7 @@ from paxoskv.client.recipes.schedules import Fixed, Schedule, Span
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import InvalidValue
-from paxoskv.kv.job_runs import FOLDER, LAST, JobRun, parse_run
+from paxoskv.kv.job_runs import FOLDER, LAST, TIME_S_MAX, JobRun, parse_run
 from paxoskv.kv.jobs import AGAIN, RECORD, STARTS, JobRecord, parse_record, rerun
 from paxoskv.untrusted import shown
 
@@ -88,7 +88,9 @@ class Records:
         """Write the job's record and more, unless the records have changed since they were read."""
         own = _record_of(schedule)
         unchanged = [ops.modified(self.key(one), "=", self._modified(one)) for one in (own, STARTS, AGAIN)]
-        writes = [ops.put(self.key(own), msgspec.json.encode(record)), *more]
+        writes = list(more)
+        if 0 <= record.due_s < TIME_S_MAX:  # `finish` also takes the numbers of periods that have no date.
+            writes.append(ops.put(self.key(own), msgspec.json.encode(record)))
         return (await kv.txn(compare=unchanged, then=writes)).succeeded
 
     def since_s(self, schedule: Schedule) -> float | None:

@@ -122,11 +122,13 @@ def _bring_up_to_date(records: Records, record: JobRecord, caller: Caller, now_s
     failure = record.last_failure
     if is_requested or failure is None or not owed.start_s <= failure.started_s < horizon_s:
         record = replace(record, attempts=0, retry_s=None, request=records.request)
+    elif record.attempts and failure.started_s >= period.end_s:  # The attempts of a clock that is ahead still count.
+        return replace(record, due_s=max(record.due_s, period.end_s))
+    elif record.attempts and record.due_s > now_s:  # Only a later success ends a failure.
+        owed = period._replace(start_s=failure.started_s)
     due_s = record.due_s
     if due_s > now_s and (is_requested or period.start_s >= caller.began_s or due_s > horizon_s):
         due_s = period.start_s
-    if due_s > now_s and record.attempts and failure is not None:  # Only a later success ends a failure.
-        owed = period._replace(start_s=failure.started_s)
     if (due_s <= now_s or record.attempts) and records.is_done(schedule, owed, now_s):
         due_s = period.end_s
         record = replace(record, attempts=0, retry_s=None, has_failed=False)

@@ -12,7 +12,7 @@ from typing import Self, TypeVar
 
 from paxoskv.client import access
 from paxoskv.client.arguments import to_key, to_limit_s
-from paxoskv.client.calls.base import Text
+from paxoskv.client.calls.base import Text, to_ttl_ms
 from paxoskv.client.recipes.line import to_store
 from paxoskv.client.recipes.periodic_job import PeriodicJob
 from paxoskv.client.recipes.timetable import STOP_S, Timed, Timetable
@@ -71,6 +71,7 @@ class Scheduler:
         """Return a decorator that adds a function as a job, and leaves it unchanged. See `paxoskv.PeriodicJob`."""
         if callable(name):
             raise TypeError("a job needs a name and a schedule, as in @jobs.job('nightly', cron='30 3 * * *')")
+        to_ttl_ms(ttl_s)  # Otherwise only the first run would find a mistake.
         job = PeriodicJob(
             self._kv,
             name,

@@ -106,7 +106,7 @@ class Cron(Schedule):
         words = " ".join(expression.split())
         self._expression = _NICKNAMES.get(words.lower(), words)
         self._times = CronSim
-        self._latest = Span(0, 0.0, 0.0)
+        self._latest: tuple[Span, ...] = ()  # A job asks for the present period and the next one in turn.
         self.name = f"{self._expression} {zone}"
         self.zone = zone
         try:
@@ -121,9 +121,11 @@ class Cron(Schedule):
         self.at(now_s())  # refuses an expression whose times are all skipped
 
     def at(self, time_s: float) -> Span:
-        span = self._latest
-        if not span.start_s <= time_s < span.end_s:
-            self._latest = span = self._find(time_s)
+        for span in self._latest:
+            if span.start_s <= time_s < span.end_s:
+                return span
+        span = self._find(time_s)
+        self._latest = (span, *self._latest[:1])
         return span
 
     def numbered(self, number: int) -> Span:

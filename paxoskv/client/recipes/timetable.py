@@ -86,6 +86,8 @@ class Timetable:
         pending = set(self._tasks)
         error = None
         try:
+            if not pending:  # It stays started, so that a job that is added too late is refused.
+                await self.stopping.wait()
             while pending:
                 done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
@@ -141,6 +143,7 @@ class _Follower:
         self._random = Random()
         self._began_s = periods.now_s()
         self._created = 0
+        self._has_warned = False
         self._failure: object = None
         self._failure_seen_s = 0.0
         self._last: Outcome | None = None
@@ -152,19 +155,17 @@ class _Follower:
 
     async def follow(self) -> BaseException | None:
         """Follow the schedule until it is stopped. Return the error of the work if that has ended it."""
-        has_problem = False
         while not self._is_over():
             try:
                 tried = await self._take_step()
             except Exception as error:  # noqa: BLE001 - a schedule outlasts every failure
                 if self._is_over():
                     break
-                if not has_problem:
+                if not self._has_warned:
                     log.warning("%s cannot run until the store can be read and written: %s", self._what, error)
-                has_problem = True
+                self._has_warned = True
                 await asyncio.sleep(AGAIN_S)
                 continue
-            has_problem = False
             if tried is not None and tried.outcome.failure:
                 if tried.outcome.is_interrupt or isinstance(tried.outcome.error, UnusableWork):
                     log.error("%s is no longer scheduled in this process: %s", self._what, tried.outcome.failure)
@@ -187,12 +188,14 @@ class _Follower:
             await records.store(self._kv, self.job.schedule, step.record)
         elif step.action == "wait":
             await self._watch(self.job.name + FOLDER, records.revision, step.wait_s)
+            self._has_warned = False
         elif await self._has_hesitated(step):
             try:
                 tried = await self.job.attempt(self._decide_as_holder)
             finally:
                 self.is_busy = False
                 self._hesitation = None
+            self._has_warned = False
             self._last = None if tried is None else tried.outcome
             return tried
         return None

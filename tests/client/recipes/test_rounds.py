@@ -28,6 +28,8 @@ FAILED = rounds.fail(RUNNING, RUN._replace(error="no"), NOW - 10)
 SPENT = rounds.fail(replace(RUNNING, pause_s=None), RUN._replace(error="no"), NOW)
 OTHER = replace(IDLE, schedule="other", since_s=START + 10)
 SINCE = f"since {HOURLY.name}"
+AHEAD = replace(FAILED, due_s=END, retry_s=END + 30, last_failure=RUN._replace(started_s=END, due_s=END, error="no"))
+EARLIER = {"other": [START]}
 DONE = {HOURLY.name: [START + 50]}
 
 
@@ -52,6 +54,8 @@ CASES = {
     "in a pause": ({"job": FAILED}, {}, 20, START),
     "after the pause by its own clock": ({"job": FAILED}, {"waited_s": 30}, "attempt", START),
     "no attempt left": ({"job": SPENT}, {"began_s": 0}, 3500, END),
+    "no attempt left after an earlier success": ({"job": SPENT, "starts": EARLIER}, {"began_s": 0}, 3500, END),
+    "failed on a clock that is ahead": ({"job": AHEAD, "starts": DONE}, {"began_s": 0}, 3500, END),
     "asked again": ({"job": SPENT, "again": 0}, {}, "attempt", START),
     "asked before": ({"job": replace(SPENT, request=9), "again": 0}, {}, 3500, END),
     "changed": ({"job": OTHER}, {}, "store", END),

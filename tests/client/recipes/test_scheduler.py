@@ -12,9 +12,20 @@ from itertools import pairwise
 
 import pytest
 
-from paxoskv import BadRequest, GuardFailed, LeaseLost, PeriodicJob, client, sync
+from paxoskv import (
+    BadRequest,
+    GuardFailed,
+    LeaseLost,
+    OutcomeUnknown,
+    PeriodicJob,
+    PermissionDenied,
+    Unavailable,
+    client,
+    sync,
+)
 from paxoskv.client import Scheduler
 from paxoskv.client.recipes import periods
+from paxoskv.client.recipes.job_records import Records
 from paxoskv.client.recipes.rounds import VANISHED
 from paxoskv.kv import jobs
 from tests.support import eventually
@@ -303,8 +314,61 @@ async def test_a_job_that_would_never_run_is_refused(kv):
     scheduler.job("name", 60)(list)
     with pytest.raises(TypeError, match="needs a name and a schedule"):
         scheduler.job(list)
+    with pytest.raises(BadRequest, match="time to live"):
+        scheduler.job("brief", 60, ttl_s=-1)
     with pytest.raises(BadRequest, match="already has a job"):
         scheduler.job("name", 30)(list)
     async with scheduler:
         with pytest.raises(RuntimeError, match="before `start`"):
             scheduler.job("late", 60)(list)
+
+
+async def test_a_job_is_refused_after_a_start_without_jobs(kv):
+    async with Scheduler(kv) as scheduler:
+        await asyncio.sleep(1)
+        with pytest.raises(RuntimeError, match="before `start`"):
+            scheduler.job("late", 60)(list)
+
+
+async def test_a_block_may_number_its_periods_beyond_the_calendar(kv):
+    job = PeriodicJob(kv, "name", 86400)
+    for day in (20260301, 20260302):
+        async with job:
+            assert not await job.is_done(day)
+            await job.finish(day)
+            assert await job.is_done(day)
+
+
+async def test_a_vanished_attempt_does_not_hide_the_later_run_of_an_earlier_release(kv, replica, due):
+    first = await replica(asyncio.Event().wait)
+    await asyncio.sleep(1)
+    await first._kv._parts.close()
+    later = (await record_of(kv)).attempt.run._replace(started_s=periods.now_s())
+    await kv.txn(then=(await due._read()).success(due._schedule, due._schedule.numbered(due.period), later))
+    await replica(list)
+    await asyncio.sleep(10)
+    assert (await due.last_run(), await state_of(kv)) == (later, "waiting")
+
+
+async def test_a_record_that_is_damaged_during_a_run_does_not_repeat_it(kv, due):
+    assert await due.run(partial(kv.put, "name/.job.done/job", "?"))
+    assert (await due.run(list), await state_of(kv)) == (False, "waiting")
+
+
+async def test_a_job_whose_lock_is_refused_warns_once(replica, due, caplog, monkeypatch):
+    async def refuse(*_):
+        raise PermissionDenied("no")
+
+    monkeypatch.setattr(PeriodicJob, "_acquire", refuse)
+    await replica(list)
+    await asyncio.sleep(30)
+    assert caplog.messages == ["the job 'name' cannot run until the store can be read and written: no"]
+
+
+async def test_work_that_has_not_begun_has_no_unknown_outcome(due, monkeypatch):
+    async def lose_the_answer(*_):
+        raise OutcomeUnknown("no answer")
+
+    monkeypatch.setattr(Records, "store", lose_the_answer)
+    with pytest.raises(Unavailable):
+        await due.run(pytest.fail)
