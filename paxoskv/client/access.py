@@ -35,6 +35,11 @@ def is_down(kv: Calls) -> bool:
     return kv._state.channel.outage.is_lasting(now_s)
 
 
+def mark_down(kv: Calls) -> None:
+    """Count the cluster as down until a majority answers."""
+    kv._state.channel.outage.on_lasting(asyncio.get_running_loop().time())
+
+
 def timeout_s(kv: Calls) -> float:
     """Return the time limit of each call."""
     return kv._timeout_s

@@ -130,6 +130,7 @@ async def _time_limit(kv: Store, what: str, until_s: float) -> AsyncIterator[Non
     except TimeoutError:
         if not limit.expired():
             raise
+        access.mark_down(kv)  # The caller's cleanup must not wait any longer.
         raise NoAnswer(f"{what}: no node answered in time. Check that a majority is running") from None
     finally:
         timer.cancel()

@@ -82,3 +82,33 @@ async def test_an_outage_that_has_ended_unnoticed_does_not_shorten_a_wait(node, 
     node.plan["open"].append(hold)
     asyncio.get_running_loop().call_later(0.4, node.release)
     assert await Lock(kv, "name").acquire(0)
+
+
+@pytest.mark.parametrize(("outage_s", "idle_s"), [(1, 20), (5, 70)])
+async def test_a_failover_does_not_continue_an_outage_that_has_ended_unnoticed(node, kv, outage_s, idle_s):
+    await node.stop()
+    with pytest.raises(Unavailable):
+        await kv.with_timeout(outage_s).get("key")
+    await node.start()
+    await asyncio.sleep(idle_s)
+    await node.stop()
+    acquiring = asyncio.create_task(Lock(kv, "name").acquire(0))
+    await asyncio.sleep(2)
+    await node.start()
+    assert await acquiring
+
+
+@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
+async def test_the_first_wait_of_an_outage_does_not_also_wait_for_its_cleanup(node, kv, fault):
+    await kv.put("key", "")
+    await asyncio.sleep(5)
+    await begin_outage(node, fault)
+    assert await seconds_until_no_answer(Lock(kv, "name").acquire(0)) == 3
+
+
+async def test_a_rare_caller_remembers_an_outage(node, kv):
+    await node.stop()
+    await seconds_until_no_answer(Queue(kv, "name").get(0))
+    for _ in range(4):
+        await asyncio.sleep(20)
+        assert await seconds_until_no_answer(Queue(kv, "name").get(1)) == 1
