@@ -47,7 +47,7 @@ async def test_without_options_a_failed_item_stays_first_and_counts_its_attempts
     assert await keys_of(kv) == [b"last"]
 
 
-@pytest.mark.parametrize("stop", [asyncio.CancelledError, KeyboardInterrupt, SystemExit, GeneratorExit])
+@pytest.mark.parametrize("stop", [KeyboardInterrupt, SystemExit, GeneratorExit])
 async def test_the_item_of_a_worker_that_is_stopped_returns_at_once(kv, stop):
     queue = await filled(kv, "first", "second", retry_delay_s=600, max_attempts=2)
     claim = queue.claim()
@@ -55,6 +55,19 @@ async def test_the_item_of_a_worker_that_is_stopped_returns_at_once(kv, stop):
     await claim.__aexit__(stop, stop(), None)
     async with queue.claim(0) as item:
         assert (item.value, item.attempts) == (b"first", 2)
+
+
+@pytest.mark.parametrize(("retry_delay_s", "back_s"), [(5, 5), (600, 60)])
+async def test_a_cancelled_item_lets_the_others_pass_and_returns_within_the_ttl(node, kv, retry_delay_s, back_s):
+    queue = await filled(kv, "slow", "good", ttl_s=60, retry_delay_s=retry_delay_s)
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(1), queue.claim():
+            await asyncio.Event().wait()
+    node.store.pass_time(back_s / 2)
+    assert await queue.get(0) == b"good"
+    node.store.pass_time(back_s / 2 + 0.01)
+    async with queue.claim(0) as item:
+        assert (item.value, item.attempts) == (b"slow", 2)
 
 
 async def test_a_failed_item_waits_while_the_others_go_on(node, kv, other):
