@@ -82,7 +82,7 @@ class TypedStore(Generic[T]):
     async def find(self, key: Text, *, consistency: Consistency = "linearizable") -> TypedEntry[T] | None:
         """Return the value of `key` and the revision of its last change, None if it does not exist."""
         entry = (await self._store.get(key, consistency=consistency)).entry
-        return None if entry is None else self._entry(entry)
+        return None if entry is None else decode_entry(self, entry)
 
     async def get_many(self, keys: Iterable[Text], *, consistency: Consistency = "linearizable") -> dict[bytes, T]:
         """Return the values of those keys that exist, at one revision."""
@@ -207,12 +207,6 @@ class TypedStore(Generic[T]):
     def _over(self, view: View) -> TypedStore[T]:
         return TypedStore(view, view, self._codec)
 
-    def _entry(self, entry: Entry) -> TypedEntry[T]:
-        return TypedEntry(entry.key, self._decoded(entry), entry.modified)
-
-    def _event(self, event: Event) -> TypedEvent[T]:
-        return TypedEvent(event.key, None if event.entry is None else self._decoded(event.entry), event)
-
     def _decoded(self, entry: Entry) -> T:
         """Decode the value of an entry. Raises: the codec's ValueError, with the key added to its message."""
         try:
@@ -252,7 +246,7 @@ class TypedWatch(Generic[T]):
         return self
 
     async def __anext__(self) -> TypedEvent[T]:
-        return self._view._event(await self._next_unless_closed())
+        return decode_event(self._view, await self._next_unless_closed())
 
     @property
     def revision(self) -> int:
@@ -261,7 +255,7 @@ class TypedWatch(Generic[T]):
 
     async def next(self, timeout_s: float | None = None) -> TypedEvent[T]:
         """Return the next change. Raises: TimeoutError if none arrives in time. See `Watch.next`."""
-        return self._view._event(await self._next_within(timeout_s))
+        return decode_event(self._view, await self._next_within(timeout_s))
 
     def close(self) -> None:
         """End the watch. It cannot be read any more."""
@@ -290,6 +284,21 @@ class TypedWatch(Generic[T]):
             event = await self._watch.next()
             if is_data(self._view._store, self._prefix, event.key, event.entry):
                 return event
+
+
+def store_of(view: TypedStore[T]) -> View:
+    """Return the store whose values a view decodes."""
+    return view._store
+
+
+def decode_entry(view: TypedStore[T], entry: Entry) -> TypedEntry[T]:
+    """Decode an entry with the codec of a view."""
+    return TypedEntry(entry.key, view._decoded(entry), entry.modified)
+
+
+def decode_event(view: TypedStore[T], event: Event) -> TypedEvent[T]:
+    """Decode an event with the codec of a view."""
+    return TypedEvent(event.key, None if event.entry is None else view._decoded(event.entry), event)
 
 
 def is_data(kv: View, prefix: Text | None, key: bytes, entry: Entry | None) -> bool:

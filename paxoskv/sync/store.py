@@ -17,6 +17,7 @@ from paxoskv.client.calls.keys import Items
 from paxoskv.client.events import Event
 from paxoskv.client.ops import Compare
 from paxoskv.client.transaction import pause_s
+from paxoskv.client.typed import decode_event
 from paxoskv.errors import Compacted
 from paxoskv.sync.facade import (
     Attribute,
@@ -129,11 +130,11 @@ class TypedWatch(Bound[aio.TypedWatch[T]], Generic[T]):
             event = self._running().call(self._aio._next_unless_closed())
         except StopAsyncIteration:
             raise StopIteration from None
-        return self._aio._view._event(event)
+        return decode_event(self._aio._view, event)
 
     def next(self, timeout_s: float | None = None) -> aio.TypedEvent[T]:
         """Return the next change. Raises: TimeoutError if none arrives in time. See `Watch.next`."""
-        return self._aio._view._event(self._running().call(self._aio._next_within(timeout_s)))
+        return decode_event(self._aio._view, self._running().call(self._aio._next_within(timeout_s)))
 
     def close(self) -> None:
         """End the watch. It cannot be read any more."""

@@ -17,7 +17,7 @@ from paxoskv.client.recipes.line import to_store
 from paxoskv.client.recipes.mirror import Mirror, Unchanged
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
-from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, is_data
+from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, decode_entry, decode_event, is_data, store_of
 from paxoskv.errors import BadRequest, Compacted
 
 D = TypeVar("D")
@@ -75,7 +75,7 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
     ) -> None: ...
     def __init__(self, kv: Store | TypedStore[Any], prefix: Text = b"", *, begin_empty: bool = False) -> None:
         self._typed = kv if isinstance(kv, TypedStore) else None
-        self._kv = to_store(kv._store if isinstance(kv, TypedStore) else kv)
+        self._kv = to_store(store_of(kv) if isinstance(kv, TypedStore) else kv)
         self._prefix = to_bytes("prefix", prefix)
         self._may_begin_empty = begin_empty
         self._mirror = Mirror(self._kv, self._prefix, "cache")
@@ -198,10 +198,10 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
         return entries
 
     def _decoded(self, entry: Entry) -> EntryT:
-        return cast(EntryT, entry if self._typed is None else self._typed._entry(entry))
+        return cast(EntryT, entry if self._typed is None else decode_entry(self._typed, entry))
 
     def _event(self, event: Event) -> EventT:
-        return cast(EventT, event if self._typed is None else self._typed._event(event))
+        return cast(EventT, event if self._typed is None else decode_event(self._typed, event))
 
     def _all_decoded(self, entries: dict[bytes, Entry]) -> dict[bytes, EntryT]:
         if self._typed is None:

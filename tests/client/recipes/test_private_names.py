@@ -6,7 +6,7 @@ from pathlib import Path
 from paxoskv.client import recipes
 
 OF_THE_CLIENT = {"_state", "_entered", "_kept", "_owner", "_deadline_s", "_next_batch"}
-CLIENT_OBJECTS = ("kv", "lease", "watch")
+CLIENT_OBJECTS = ("kv", "lease", "watch", "typed")
 
 
 def private_uses(source):
@@ -21,8 +21,7 @@ def private_uses(source):
 
 def test_no_recipe_uses_a_private_name_of_the_client():
     found = {path.name: private_uses(path.read_text()) for path in Path(recipes.__file__).parent.rglob("*.py")}
-    # A cache also takes a typed view, which is a wrapper and no client.
-    assert {name: uses for name, uses in found.items() if uses} == {"cache.py": ["kv._store"]}
+    assert {name: uses for name, uses in found.items() if uses} == {}
 
 
 def test_the_search_finds_private_names():
