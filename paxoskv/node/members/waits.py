@@ -77,6 +77,7 @@ def reminding(look: Callable[[], Unready], quiet_s: float = QUIET_S) -> Iterator
     """Warn of the state that `look` returns, if the block lasts. This needs a running event loop."""
     loop = asyncio.get_running_loop()
     reminder = Reminder(quiet_s)
+    timer: asyncio.Handle
 
     def check() -> None:
         nonlocal timer
