@@ -21,7 +21,7 @@ import msgspec
 from paxoskv.embedded.control import Options
 from paxoskv.embedded.founding import Outcome
 from paxoskv.net.node_names import UNKNOWN_NODE
-from paxoskv.net.offers import TOKEN_PREFIX_CHARS
+from paxoskv.net.offers import OTHER_TOKEN, TOKEN_PREFIX_CHARS
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.members.waits import State, Unready, reminding
@@ -192,7 +192,8 @@ class Replica:
         join(values, settings(), self._report, self._joining, is_replica=True, token=token, is_surplus=self._is_surplus)
 
     def _report(self, progress: str) -> None:
-        self._why_not_joined = progress
+        if OTHER_TOKEN not in self._why_not_joined:  # Members that are only silent must not hide that cause.
+            self._why_not_joined = progress
         log.warning(progress)
 
     @asynccontextmanager

@@ -11,6 +11,7 @@ from paxoskv.embedded.attachment import Attachment
 from paxoskv.embedded.control import Options
 from paxoskv.errors import PaxoskvError, Unavailable
 from paxoskv.launcher.ports import PEER_PORT_OFFSET
+from paxoskv.net.offers import OTHER_TOKEN, is_other_token
 
 _LOOPBACK_OF = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 _PORTS = range(1, 65_536)
@@ -47,8 +48,14 @@ class ReplicaRoutes(Routes):
         addresses = {member.get("address") for member in status.get("members", ())}
         if addresses.isdisjoint(self._options.others):
             raise Unavailable(f"{endpoint}: this node belongs to a cluster with other members")
-        is_stranger = self._options.me not in addresses and not addresses.issubset(self._options.members)
-        if is_stranger and "cluster_token" in self._options.given:
+        token = self._options.given.get("cluster_token")
+        voters = {member.get("address") for member in status["members"] if member.get("part") == "voter"}
+        if not token or self._options.me in voters:
+            return
+        if digest := status.get("cluster_token_digest"):
+            if is_other_token(digest, token):
+                raise Unavailable(f"{endpoint}: {OTHER_TOKEN}")
+        elif not addresses.issubset(self._options.members):  # 0.4.0 does not report its token
             raise Unavailable(f"{endpoint}: its cluster has not accepted the cluster_token of this replica")
 
     def explained(self, endpoint: Endpoint, problem: PaxoskvError) -> PaxoskvError:

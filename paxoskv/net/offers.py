@@ -46,10 +46,14 @@ def digest_token(token: str) -> str:
     return token and blake2b(token[:TOKEN_PREFIX_CHARS].encode(errors="replace"), digest_size=16).hexdigest()
 
 
-def is_other_token(token_digest: str, cluster_token: str) -> bool:
-    """Return whether a replica names a token other than a cluster's. That of a restored cluster has no nonce."""
-    without_nonce = re.sub(r"-[0-9a-f]{32}\Z", "", cluster_token)
-    return token_digest not in ("", digest_token(cluster_token), digest_token(without_nonce))
+def without_nonce(cluster_token: str) -> str:
+    """Return the token that the founders of a cluster have named, if any. That of a restored cluster has no nonce."""
+    return re.sub(r"-[0-9a-f]{32}\Z", "", cluster_token) or cluster_token
+
+
+def is_other_token(token_digest: str, token: str) -> bool:
+    """Return whether a digest is that of another token, apart from a nonce."""
+    return token_digest not in ("", digest_token(token), digest_token(without_nonce(token)))
 
 
 def decode_offer(payload: bytes) -> Offer | None:

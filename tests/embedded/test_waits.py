@@ -16,6 +16,7 @@ from paxoskv.embedded import __main__ as process, attachment, client, founding_p
 from paxoskv.embedded.control import Greeting, to_options
 from paxoskv.embedded.founding import Founding
 from paxoskv.net.founding import Question
+from paxoskv.net.offers import OTHER_TOKEN
 from paxoskv.node.members import waits
 from paxoskv.node.members.waits import Reminder, State, Unready
 from paxoskv.node.peers.handshake import REMOVED_REMEDY, rolled_back
@@ -60,6 +61,11 @@ async def test_a_replica_that_waits_to_join_repeats_the_last_answer(data, monkey
         replica._report("no leader")
         await asyncio.sleep(0)
     assert caplog.messages == ["no leader", f"this replica is not ready: no leader. {state.value}"]
+    async with replica._joining({}):
+        replica._report(OTHER_TOKEN)
+        replica._report("nobody listens there")
+        await asyncio.sleep(0)
+    assert caplog.messages[-1] == f"this replica is not ready: {OTHER_TOKEN}. {state.value}"
 
 
 async def test_a_worker_warns_of_a_node_that_does_not_start_or_answer(members, monkeypatch, caplog):
@@ -120,9 +126,9 @@ def test_a_replica_whose_cluster_exists_gives_the_founder_no_ticket():
     assert founding.answer(Question("", 1, 2)) == ("", "", 'it is empty too, and has initial_cluster_state="existing"')
 
 
-async def test_a_client_with_a_token_does_not_use_the_nodes_of_a_cluster_that_is_listed_by_mistake(monkeypatch):
-    async def check(*addresses):
-        status = {"members": [{"address": address} for address in addresses]}
+async def test_a_client_with_a_token_does_not_use_the_older_nodes_of_a_cluster_that_is_listed_by_mistake(monkeypatch):
+    async def check(*addresses, part="voter"):
+        status = {"members": [{"address": address, "part": part} for address in addresses]}
         monkeypatch.setattr(routes, "node_status", AsyncMock(return_value=status))
         await routes.ReplicaRoutes(options, Mock(greeting=None), None, 1).check(parse_endpoint(B))
 
@@ -131,6 +137,22 @@ async def test_a_client_with_a_token_does_not_use_the_nodes_of_a_cluster_that_is
     await check(A, B, C)
     with pytest.raises(paxoskv.Unavailable, match="cluster_token"):
         await check(B, C)
+    with pytest.raises(paxoskv.Unavailable, match="cluster_token"):
+        await check(A, B, C, part="learner")
+
+
+@pytest.mark.cluster
+async def test_a_client_with_another_token_does_not_use_a_cluster_whose_members_it_all_lists(data, members):
+    async def check(token):
+        options = to_options("d", members[1], members[:3], {"cluster_token": token})
+        await routes.ReplicaRoutes(options, Mock(greeting=None), None, PATIENCE_S).check(parse_endpoint(kv.endpoint))
+
+    async with serve(data, members, me=members[0], cluster_token="production") as kv:
+        await eventually(kv.ready, PATIENCE_S)
+        await check("production")
+        await check(None)
+        with pytest.raises(paxoskv.Unavailable, match=OTHER_TOKEN):
+            await check("staging")
 
 
 @pytest.mark.cluster

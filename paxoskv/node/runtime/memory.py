@@ -80,6 +80,7 @@ def quota(configured_bytes: int) -> int:
     quota_bytes = min(configured_bytes or safe_bytes, safe_bytes)
     facts = {"quota_bytes": quota_bytes, "memory_bytes": limit.size_bytes, "limited_by": limit.name}
     if configured_bytes > safe_bytes:
+        facts |= {"configured_bytes": configured_bytes, "safe_bytes": safe_bytes}
         log.warning("the node may run out of memory with the configured quota, so a lower one applies", extra=facts)
     else:
         log.info("quota", extra=facts)

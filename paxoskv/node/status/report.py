@@ -9,6 +9,7 @@ from typing import Any
 
 from paxoskv.histogram import Histogram
 from paxoskv.net import protocol
+from paxoskv.net.offers import digest_token, without_nonce
 from paxoskv.net.stream import Traffic
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
@@ -44,6 +45,7 @@ class Status:
         replica, machine = self.engine.replica, self.engine.machine
         fields = {
             "cluster": self.cluster,
+            "cluster_token_digest": digest_token(without_nonce(self._config.cluster_token)),
             "node": replica.node,
             "version": __version__,
             "commit": commit(),

@@ -108,6 +108,7 @@ def test_the_default_quota_follows_the_tightest_limit(monkeypatch, caplog, kind,
     assert "may run out of memory" not in caplog.text
     assert memory.quota(1 << 30) == quota_mib * MIB
     assert "may run out of memory" in caplog.text
+    assert (caplog.records[-1].configured_bytes, caplog.records[-1].safe_bytes) == (1 << 30, quota_mib * MIB)
 
 
 @pytest.mark.linux
