@@ -154,6 +154,6 @@ def test_replicas_with_other_rules_never_agree(limit: str) -> None:
 def test_replicas_with_other_sizes_at_the_door_or_of_the_history_agree() -> None:
     """Those limits may change at a restart."""
     others = [field.name for field in fields(LIMITS) if field.name not in RULES]
-    assert len(others) == 13
+    assert len(others) == 14
     other = replace(LIMITS, **dict.fromkeys(others, 8))
     assert replay(random_log(3), LIMITS)[0].digest() == replay(random_log(3), other)[0].digest()
