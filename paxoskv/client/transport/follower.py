@@ -110,7 +110,7 @@ class LeaseFollower:
         if not channel.features.supports(FOLLOW_AND_HOLDERS):
             raise BadRequest("the node cannot follow leases")
         has_tokens = channel.features.supports(TOKENS)
-        tokens = [self._tokens[lease] if has_tokens else 0 for lease in batch]
+        tokens = [self._tokens.get(lease, 0) if has_tokens else 0 for lease in batch]
         fields = [struct.pack(f"<{len(batch)}Q", *numbers) for numbers in ([batch, tokens] if has_tokens else [batch])]
         kind = protocol.FOLLOW_KEYS if has_tokens else protocol.FOLLOW
         request = channel.request(partial(self._counts, batch), self._loop.time() + _TIMEOUT_S, False, kind, *fields)
