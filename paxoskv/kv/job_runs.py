@@ -11,7 +11,7 @@ FOLDER = b"/.job.done/"
 LAST = FOLDER + b"last"
 
 SCANNED_KEYS_MAX = 100_000
-"""Jobs that are not running are found by a scan, which is made only among this many keys."""
+"""With a node before 0.5.0, jobs are found by a scan, which is made only among this many keys."""
 
 RECORD_BYTES_MAX = 8192
 TIME_S_MAX = 2.5e11

@@ -12,6 +12,7 @@ from sortedcontainers import SortedList
 from paxoskv.kv.bulk import Removed
 from paxoskv.kv.digest import MASK, of_record
 from paxoskv.kv.history import History
+from paxoskv.kv.job_runs import FOLDER
 from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.lines import etcd_lock_name
 from paxoskv.kv.quota import GROUP_BYTES, INDEX_BYTES, KEY_BYTES, shrink
@@ -44,6 +45,9 @@ _PULSE_KEYS = 4096
 _REBUILD_RATIO = 10
 """Removing one key from a sorted list takes as long as building the list anew takes for this many."""
 
+_DOT = ord(".")
+"""A search for one byte rules out most keys as those of a job, several times sooner than one for `FOLDER`."""
+
 T = TypeVar("T")
 
 _NO_KEYS: dict[bytes, None] = {}
@@ -60,6 +64,7 @@ class Store:
 
     revision: +1 with every change, never reused (P28). contents: digest of all records, see `paxoskv.kv.digest`.
     history: the changes of the last revisions. size_bytes: of all keys and records, as a snapshot has them.
+    job_keys: the sorted keys in the folders of jobs.
 
     cutoff: 0, unless expired keys wait to be removed. It is then DEADLINE plus log time, and the keys with an earlier
     deadline are overdue. They are still stored, but reads treat them as absent. `remove_overdue` precedes a write.
@@ -87,6 +92,7 @@ class Store:
         "contents",
         "cutoff",
         "history",
+        "job_keys",
         "on_detached",
         "packed",
         "pulse",
@@ -105,6 +111,7 @@ class Store:
         self.pulse: Callable[[], None] | None = None
         self.on_detached: Callable[[int], None] | None = None
         self._order: SortedList = SortedList()
+        self.job_keys: SortedList = SortedList()
         self._index_bytes = 0
         self._leased: dict[int, dict[bytes, None]] = {}
         self._leased_order: dict[int, SortedList] = {}
@@ -200,6 +207,8 @@ class Store:
             if prior is None:
                 replaced, created, version = 0, revision, 1
                 self._order.add(key)
+                if _DOT in key and key.find(FOLDER, 1) > 0:
+                    self.job_keys.add(key)
                 grown_bytes += len(key) + HEADER_BYTES + len(value)
             else:
                 replaced, created, _, version, lease = header(prior)
@@ -246,6 +255,8 @@ class Store:
         if prior is None:
             created, version, replaced, prior_lease = modified, 1, 0, 0
             self._order.add(key)
+            if _DOT in key and key.find(FOLDER, 1) > 0:
+                self.job_keys.add(key)
             self.size_bytes += len(key)
         else:
             self.size_bytes -= len(prior)
@@ -275,10 +286,14 @@ class Store:
             self.size_bytes += len(packed)
             if prior is None:
                 self._order.add(key)
+                if _DOT in key and key.find(FOLDER, 1) > 0:
+                    self.job_keys.add(key)
                 self.size_bytes += len(key)
         elif prior is not None:
             del self._packed[key]
             self._order.remove(key)
+            if _DOT in key:
+                self.job_keys.discard(key)
             self.size_bytes -= len(key)
         if prior is not None:
             self.size_bytes -= len(prior)
@@ -301,6 +316,8 @@ class Store:
             if self._walk is not None:
                 self._walk.keep_all(part, priors)
             removed.records += priors
+            for key in _of_jobs(part) if self.job_keys else ():
+                self.job_keys.remove(key)
         self.contents = (self.contents - digests) & MASK
         self.size_bytes -= removed.size_bytes
         if len(keys) * _REBUILD_RATIO <= len(records):
@@ -445,6 +462,7 @@ class Store:
 
     def take(self, records: Sequence[bytes]) -> None:
         """Load records, given as alternating keys and packed records. Call `end_taking` after the last ones."""
+        self.job_keys.update(_of_jobs(records[::2]))
         for key, packed in zip(records[::2], records[1::2], strict=True):
             self._packed[key] = packed
             self.size_bytes += len(key) + len(packed)
@@ -508,3 +526,7 @@ class Store:
     def packed_of(self, keys: Sequence[bytes]) -> list[bytes]:
         """Return the packed records of keys that exist."""
         return list(map(self._packed.__getitem__, keys))
+
+
+def _of_jobs(keys: Iterable[bytes]) -> list[bytes]:
+    return [key for key in keys if _DOT in key and key.find(FOLDER, 1) > 0]

@@ -46,6 +46,7 @@ reused while open. Fields in braces may be omitted from the right, and default t
     [FOLLOW, number, leases]                                              8 bytes each, little-endian; see DETACHED
     [FOLLOW_KEYS, number, leases, tokens]                                 counts only keys created at a token; 0: all
     [HOLDERS, number, prefix, after, is_name]                             the lines whose names begin with, or are, that
+    [JOBS, number, prefix, after]                                         the jobs whose names begin with that
 
 An interval is start <= key < end; end b"" is the end of all keys, and that of the key k alone is k + b"\0".
 
@@ -90,6 +91,7 @@ Answers come in any order. The first item is the request's number, and the secon
                                                            {, [role, ...]}}]  those that may take backups
     FOLLOW  [number, OK, ballot, revision, slot, [key_count, ...]]        0 if the lease is gone, or not the user's
     HOLDERS [number, OK, ballot, revision, slot, [line, ...], resume]     line: see `paxoskv.kv.holders`
+    JOBS    [number, OK, ballot, revision, slot, [name, ...], resume]
     any     [number, status, message, retry_after_ms {, more}]            status: one of the errors below
 
 Only the leader makes a change. Other nodes answer UNAVAILABLE. wish: see the node's `membership`. rehearse: 1 for
@@ -149,7 +151,9 @@ HOLDING = "holding"
 """The feature by which a node announces that it knows FOLLOW, HOLDERS, and the commands ACQUIRE and RELEASE."""
 TOKENS = "tokens"
 """The feature by which a node announces that it knows FOLLOW_KEYS, and the option BLOCKERS."""
-CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES, HOLDING, TOKENS)
+JOB_NAMES = "job names"
+"""The feature by which a node announces that it knows JOBS."""
+CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES, HOLDING, TOKENS, JOB_NAMES)
 WANTS_TLS = 1
 """Marks a refusal that was sent in plain text because the port requires TLS."""
 
@@ -176,6 +180,7 @@ FOLLOW = 30
 HOLDERS = 31
 SIZES = 32
 FOLLOW_KEYS = 33
+JOBS = 34
 KINDS = {
     WRITE: "write",
     GET: "get",
@@ -200,6 +205,7 @@ KINDS = {
     FOLLOW: "follow",
     FOLLOW_KEYS: "follow_keys",
     HOLDERS: "holders",
+    JOBS: "jobs",
 }
 
 LINEARIZABLE = 0

@@ -9,7 +9,7 @@ from heapq import nlargest, nsmallest
 from itertools import chain, islice
 from typing import NamedTuple
 
-from paxoskv.kv import job_runs, lines
+from paxoskv.kv import lines
 from paxoskv.kv.holders import VALUE_BYTES, Line, Party
 from paxoskv.kv.queries import PAGE_BYTES_MAX
 from paxoskv.kv.records import CREATED, HEADER_BYTES, LEASE, header, is_deadline, value_head
@@ -74,22 +74,6 @@ class Holders:
         ours = filter(self._has_keys, (b"%b/.%b/" % (name, kind) for kind in (*lines.KINDS, *GROUPS)))
         found = sorted(one for one in (*ours, *self._only_theirs(name)) if one >= start and self._may_read(one))
         return (yield from self._lines(found, len(found)))
-
-    def last_runs(self, prefix: bytes, limit: int, text: bytes) -> Steps[dict[bytes, job_runs.JobRun] | None]:
-        """Return the last run of each job, or None if there are too many jobs, or too many keys to look for them."""
-        store, runs = self._machine.store, dict[bytes, job_runs.JobRun]()
-        if store.stored_count(prefix, prefix_end(prefix)) > job_runs.SCANNED_KEYS_MAX:
-            return None
-        for keys, _ in self._listing.names(prefix, prefix, _CHUNK):
-            for key in [key for key in keys if key.endswith(job_runs.LAST) and self._view.may_read(key, key + b"\0")]:
-                name = key.removesuffix(job_runs.LAST)
-                value = value_head(store.packed(key) or b"", job_runs.RECORD_BYTES_MAX + 1)
-                if text in name.lower() and (run := job_runs.parse_run(value)):
-                    runs[name] = run
-            if len(runs) > limit:
-                return None
-            yield
-        return runs
 
     # Finding directories
 

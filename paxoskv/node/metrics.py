@@ -7,13 +7,16 @@ request copies their values, and `paxoskv.web.metrics` formats them for Promethe
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from paxoskv.histogram import Histogram
+from paxoskv.kv.jobs import State
 from paxoskv.net import protocol
 from paxoskv.net.link import PeerLink
+from paxoskv.node import jobs
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.runtime.credentials import Credentials
@@ -25,6 +28,9 @@ from paxoskv.storage.writer import JournalWriter
 COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
 
 KINDS = {0: "unknown", **protocol.KINDS}
+
+COUNTED_JOBS_PER_S = 1000
+"""A count of jobs is kept for a second for each this many, so that frequent scrapes cannot keep the node busy."""
 
 
 @dataclass
@@ -40,10 +46,15 @@ class Metrics:
     credentials: Credentials | None
     status: Mapping[str, Any] = field(default_factory=dict)  # this and the footprint: as of the last measurement
     footprint: Footprint = field(default_factory=Footprint)
+    job_counts: Mapping[State, int] = field(default_factory=dict)
+    recount_s: float = 0.0
 
     async def measure(self) -> dict[Metric, Any]:
         """Return a copy of all values as they are now."""
         self.footprint = await asyncio.to_thread(footprint, self.config.directory)
+        if time.monotonic() >= self.recount_s:
+            self.job_counts = await self.service.scheduler.scans.run(jobs.count(self.service.engine.machine))
+            self.recount_s = time.monotonic() + sum(self.job_counts.values()) // COUNTED_JOBS_PER_S
         self.status = self.service.status.report()
         return {metric: _fixed(metric.read(self)) for metric in METRICS}
 
@@ -254,6 +265,13 @@ METRICS = (
         "Time from a heartbeat to its reply.",
         lambda source: {(peer,): times for peer, times in source.service.counts.round_trips.items()},
         ("peer",),
+    ),
+    Metric(
+        "jobs",
+        GAUGE,
+        "Periodic jobs.",
+        lambda source: {(state,): count for state, count in source.job_counts.items()},
+        ("state",),
     ),
     Metric("loop_stalls_total", COUNTER, "Event loop stalls.", _of_status("loop_stalls")),
     Metric(

@@ -9,8 +9,11 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 
+from paxoskv.kv.job_reports import LINE, NEED_IDLE, Action
+from paxoskv.kv.job_runs import FOLDER
 from paxoskv.kv.operations import (
     EQUAL,
+    GREATER,
     KEEP_LEASE,
     LESS,
     MODIFIED,
@@ -24,6 +27,7 @@ from paxoskv.kv.operations import (
 from paxoskv.kv.replies import APPLIED, DENIED, TOO_MANY_KEYS
 from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import protocol
+from paxoskv.node import jobs
 from paxoskv.node.answers import Caller, Refusal, ShortCall, result_of
 from paxoskv.node.api import NodeApi, WriteResult
 
@@ -64,9 +68,22 @@ async def delete_folder(node: NodeApi, caller: Caller, prefix: bytes, revision: 
     return await _if_as_seen(node, caller, seen, delete_range(prefix, end))
 
 
-async def _if_as_seen(node: NodeApi, caller: Caller, seen: Sequence[Compare], operation: Operation) -> int:
-    """Run an operation if the compares hold, and return the revision. Raises: Changed, Refusal."""
-    result = await write(node, caller, txn(seen, [operation]))
+async def change_job(node: NodeApi, caller: Caller, name: bytes, action: Action, schedule: str | None) -> int:
+    """Pause, resume, rerun or forget a job, and return the revision. Raises: Changed, NotPossible, Refusal."""
+    folder = name + FOLDER, protocol.prefix_end(name + FOLDER)
+    job = jobs.read(node.reader.listing(caller, *folder).view, name)
+    writes = job.writes(action, schedule)
+    seen: list[Compare] = [(MODIFIED, LESS, *folder, node.state.revision + 1)]
+    seen += [(MODIFIED, GREATER, key, None, 0) for key in writes if key in job.values]
+    if action in NEED_IDLE:
+        seen.append((MODIFIED, EQUAL, name + LINE, protocol.prefix_end(name + LINE), 0))
+    operations = [delete(key) if value is None else put_with(key, value) for key, value in writes.items()]
+    return await _if_as_seen(node, caller, seen, *operations)
+
+
+async def _if_as_seen(node: NodeApi, caller: Caller, seen: Sequence[Compare], *operations: Operation) -> int:
+    """Run operations if the compares hold, and return the revision. Raises: Changed, Refusal."""
+    result = await write(node, caller, txn(seen, operations))
     is_as_seen, *_ = result.values
     if not is_as_seen:
         raise Changed("it was changed meanwhile")

@@ -1,14 +1,15 @@
-"""Lists leases, and the holders of locks, elections and semaphores, for the web page."""
+"""Lists leases, jobs, and the holders of locks, elections and semaphores, for the web page."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from paxoskv.kv.holders import VALUE_BYTES, Party
-from paxoskv.kv.job_runs import JobRun
+from paxoskv.kv.job_runs import LAST, JobRun
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Origin
+from paxoskv.node import jobs as stored_jobs
 from paxoskv.node.holders import Holders
 from paxoskv.scheduler import Steps
 from paxoskv.web.edits import may_change
@@ -17,12 +18,11 @@ from paxoskv.web.logins import LEASE_MS as LOGIN_LEASE_MS
 from paxoskv.web.reading import State, Work
 
 LOCKS = 50
-JOBS = 200
 LEASES = 100
 FIRST_KEYS = 3
 _CHUNK = 500
 SHOWN_MAX = 10
-"""At most this many holders per line are shown."""
+"""At most this many holders per line, and schedules per job, are shown."""
 
 
 def leases(after: int) -> Work:
@@ -84,21 +84,32 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
             described.append({"name": name(line.name), "kind": line.kind, **identity(line.name), **counts})
             described[-1]["holders"] = holders
             yield
-        jobs = [] if after else (yield from _jobs(state, prefix, text.encode().lower()))
-        return {"locks": described, "jobs": jobs, "next": following and to_id(following), "mark": None}
+        return {"locks": described, "next": following and to_id(following), "mark": None}
 
     return work
 
 
-def _jobs(state: State, prefix: bytes, text: bytes) -> Steps[list[dict[str, Any]] | None]:
-    runs = yield from Holders(state.listing).last_runs(prefix, JOBS, text)
-    return None if runs is None else [_job(job, run) for job, run in runs.items()]
+def jobs(prefix: bytes, after: bytes, text: str) -> Work:
+    """Return the work that lists jobs in the same way."""
+
+    def work(state: State) -> Steps[dict[str, Any]]:
+        names, following = yield from stored_jobs.names(state.view, prefix, after, text.encode().lower())
+        described = []
+        for job in names:
+            may = may_change(state.node, state.view.caller, job + LAST)
+            for report in stored_jobs.read(state.view, job).reports(state.now_s)[:SHOWN_MAX]:
+                fields = {
+                    field: _run(one) if isinstance(one, JobRun) else one for field, one in report._asdict().items()
+                }
+                described.append({"name": name(job), **identity(job), **fields, "may_change": may})
+            yield
+        return {"jobs": described, "next": following and to_id(following), "mark": None}
+
+    return work
 
 
-def _job(job: bytes, run: JobRun) -> dict[str, Any]:
-    origin = {"host": name(run.host.encode()), "pid": run.pid}
-    times = {"started_s": run.started_s, "duration_s": run.duration_s}
-    return {"name": name(job), **identity(job), **times, "origin": origin, "error": run.error}
+def _run(run: JobRun) -> dict[str, Any]:
+    return {"host": name(run.host.encode()), "pid": run.pid, "started_s": run.started_s}
 
 
 def _holder(state: State, party: Party) -> dict[str, Any]:

@@ -56,6 +56,7 @@ READS: Mapping[str, Callable[[Query], ReadRequest]] = {
     "history": lambda query: _about(query, lambda key: history.changes(key, _number(query, "before"))),
     "recent": lambda query: _below(query, history.recent),
     "leases": lambda query: ReadRequest(b"", b"", holders.leases(_number(query, "after")), is_for_admins=True),
+    "jobs": lambda query: _below(query, lambda prefix: holders.jobs(prefix, key_in(query, "after"), _text(query))),
     "locks": lambda query: _below(query, lambda prefix: holders.locks(prefix, key_in(query, "after"), _text(query))),
 }
 

@@ -109,6 +109,7 @@ OWN = {
     protocol.LS: each(FOLDERS, READ, lambda prefix: (FRESH, prefix, b"", 10)),
     protocol.SIZES: each(FOLDERS, READ, lambda prefix: (FRESH, prefix, b"", 10)),
     protocol.HOLDERS: each(FOLDERS, READ, lambda prefix: (prefix, b"", 0)),
+    protocol.JOBS: each(FOLDERS, READ, lambda prefix: (prefix, b"")),
     protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
     protocol.LEASE: once(ADMIN, (FRESH, 1 << 41)),  # not the user's own
     protocol.FOLLOW_KEYS: once(ANYBODY, ((7).to_bytes(8, "little"),) * 2),
@@ -172,7 +173,7 @@ ETCD = {
 HTTP = {
     **{
         f"GET /page/{name}": each(FOLDERS, READ, lambda prefix: {"prefix": to_id(prefix)})
-        for name in ("recent", "locks", "sizes")
+        for name in ("recent", "locks", "jobs", "sizes")
     },
     "GET /page/keys": [
         *each(FOLDERS, READ, lambda prefix: {"prefix": to_id(prefix), "flat": 1}),
@@ -185,6 +186,7 @@ HTTP = {
         *each(KEYS, BOTH, lambda key: {"id": to_id(key), "modified": 1, "value": None}),
         *each(KEYS, BOTH, lambda key: {"id": to_id(key), "modified": None, "restore": 1}),
     ],
+    "POST /page/job": each(KEYS, READ, lambda key: {"id": to_id(key), "action": "pause"}),  # there is no job to write
     "POST /page/folder": [
         *each([*PREFIXES, (b"a", False)], WRITE, lambda prefix: {"id": to_id(prefix), "modified": None}),
         *each(PREFIXES, BOTH, lambda prefix: {"id": to_id(prefix), "modified": 1}),

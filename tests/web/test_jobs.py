@@ -13,26 +13,24 @@ from paxoskv.cli.app import run
 from tests.web.nodes import config_in, running
 
 
-async def test_the_last_runs_are_listed_while_no_job_runs(tmp_path, ports, capfd, monkeypatch):
+async def test_the_last_runs_are_listed_while_no_job_runs(tmp_path, ports, capfd):
     async def fail():
         raise OSError("<b>full</b>")
 
     async def jobs(**query):
-        async with visitor.session.get("/page/locks", params=query) as response:
+        async with visitor.session.get("/page/jobs", params=query) as response:
             found = (await response.json())["jobs"]
-        return found and [(job["text"], job["error"], job["origin"]["pid"]) for job in found]
+        return [(job["text"], job["error"], (job["last_success"] or job["last_failure"])["pid"]) for job in found]
 
     config = config_in(tmp_path, ports)
     async with running(config) as visitor, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
         await paxoskv.PeriodicJob(kv, "backup", 60).run(list)
         with pytest.raises(OSError, match="full"):
             await paxoskv.PeriodicJob(kv, "report", 60).run(fail)
-        await kv.put("other/.job.done/last", "no record")
         assert await jobs() == [("backup", "", os.getpid()), ("report", "OSError: <b>full</b>", os.getpid())]
         assert [name for name, _, _ in await jobs(text="BACK")] == ["backup"]
+        await kv.put("other/.job.done/last", "no record")
         assert await asyncio.to_thread(run, ["locks", "--endpoints", config.listen_client, "--timeout", "60"]) == 0
-        monkeypatch.setattr("paxoskv.kv.job_runs.SCANNED_KEYS_MAX", 1)
-        assert await jobs() is None
     _, backup, report = capfd.readouterr().out.splitlines()
     assert re.fullmatch(rf"backup +\d{{4}}-\S+ +[\d.]+ s +\S+ process {os.getpid()} +done", backup)
     assert report.endswith("failed: OSError: <b>full</b>")

@@ -55,6 +55,24 @@ async def test_a_lock_shows_its_process_and_is_freed_after_a_question(stage: Sta
         await lock.release()
 
 
+async def test_a_job_is_paused_resumed_rerun_and_forgotten(stage: Stage) -> None:
+    with pytest.raises(ValueError, match="full"):
+        await paxoskv.PeriodicJob(stage.kv, "<i>managed", 3600).run(lambda: int("<b>full</b>"))
+    async with stage.tab("#jobs?text=managed", "ana") as tab:
+        await tab.sees("<i>managed", ".holders")
+        await tab.click(".holders button", "Pause")
+        await tab.sees("paused", ".holders")
+        await tab.click(".holders button", "Resume")
+        await tab.sees("<b>full</b>", ".holders")
+        await tab.click(".holders button", "Rerun")
+        await tab.click("#dialog .danger")
+        await tab.sees("It is due again")
+        assert await value(stage, "<i>managed/.job.done/again") == b""
+        await tab.click(".holders button", "Forget")
+        await tab.click("#dialog .danger")
+        await tab.sees("No job was found")
+
+
 async def test_typed_text_waits_while_people_look_elsewhere(stage: Stage) -> None:
     await stage.kv.put_many({"draft/a": "1", "draft/b": "1"})
     async with stage.tab("#keys?prefix=draft/", "ana") as tab:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from typing import Any
 
 import click
@@ -14,7 +13,7 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, table
 from paxoskv.cli.common.runner import perform
-from paxoskv.cli.data.jobs import last_runs
+from paxoskv.cli.data.jobs import last_runs, time_text
 from paxoskv.client import Client, ops
 from paxoskv.client.recipes.listing import lines_below, lines_of
 from paxoskv.kv.holders import VALUE_BYTES, Line, Party
@@ -160,7 +159,7 @@ def _row(line: Line, party: Party) -> Sequence[str]:
 def _run_row(name: bytes, run: JobRun) -> Sequence[str]:
     runner = f"{escape(run.host)} process {run.pid}"
     outcome = f"failed: {escape(run.error)}" if run.error else "done"
-    return escape(name), _time(run.started_s), f"{run.duration_s:.1f} s", runner, outcome
+    return escape(name), time_text(run.started_s), f"{run.duration_s:.1f} s", runner, outcome
 
 
 def _described(line: Line, party: Party) -> str:
@@ -182,8 +181,4 @@ def _is_etcds(line: Line, party: Party) -> bool:
 
 
 def _since(party: Party) -> str:
-    return "" if party.since_s is None else _time(party.since_s)
-
-
-def _time(time_s: float) -> str:
-    return datetime.fromtimestamp(time_s, UTC).astimezone().isoformat(timespec="seconds")
+    return "" if party.since_s is None else time_text(party.since_s)

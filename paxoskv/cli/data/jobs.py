@@ -1,34 +1,71 @@
-"""Periodic jobs on the command line: their last runs for `locks`, and `rerun`."""
+"""Periodic jobs on the command line: `jobs`, `rerun`, and their last runs for `locks`."""
 
 from __future__ import annotations
 
 import os
+from datetime import UTC, datetime
+from typing import Any, Literal, get_args
 
 import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
-from paxoskv.cli.common.output import blob_field, print_message, print_result
+from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table
 from paxoskv.cli.common.runner import perform
-from paxoskv.client import Client, ops
-from paxoskv.client.recipes.job_records import Records
+from paxoskv.client import Client
+from paxoskv.client.admin.jobs import change_job, job_names, job_reports
 from paxoskv.client.recipes.line import directory
-from paxoskv.errors import PermissionDenied
-from paxoskv.kv.job_runs import LAST, SCANNED_KEYS_MAX, JobRun, parse_run
+from paxoskv.errors import BadRequest, PermissionDenied
+from paxoskv.kv.job_reports import Action, NotPossible, Report
+from paxoskv.kv.job_runs import LAST, JobRun, parse_run
+
+_OUTCOMES = {"pause": "is paused", "resume": "is resumed", "rerun": "is due again", "forget": "is forgotten"}
 
 
 async def last_runs(kv: Client, prefix: bytes) -> dict[bytes, JobRun]:
     """Return the last runs of the jobs whose names begin with a prefix, or say why they are left out."""
     try:
-        if (await kv.count(prefix)).keys > SCANNED_KEYS_MAX:
-            print_message(f"last runs of jobs are not listed among more than {SCANNED_KEYS_MAX} keys: give a PREFIX")
-            return {}
-        keys = [entry.key async for entry in kv.scan(prefix, keys_only=True) if entry.key.endswith(LAST)]
+        keys = [name + LAST for name in await job_names(kv, prefix)]
+    except BadRequest as error:
+        print_message(f"last runs of jobs are not listed: {error}")
+        return {}
     except PermissionDenied:
         print_message("last runs of jobs are not listed: give a PREFIX whose keys you may read")
         return {}
     entries = (await kv.get_many(keys)).entries
     return {key.removesuffix(LAST): run for key, entry in entries.items() if (run := parse_run(entry.value))}
+
+
+@click.command("jobs")
+@click.argument("action", type=click.Choice(["list", *get_args(Action)]), default="list")
+@click.argument("name", default="")
+@click.option("--schedule", help="Forget only this schedule of the job, as the list shows it.")
+@client_options()
+def jobs_command(client: ClientOptions, action: Action | Literal["list"], name: str, schedule: str | None) -> int:
+    """List the jobs that you may read, or change the job NAME. After `list`, NAME is a prefix.
+
+    A job is waiting, running, failed, hung, overdue or paused. `pause` lets a running attempt end. `forget` deletes the
+    record, so a worker that still has the job schedules it as a new one. The exit code is 1 if there is no such job, or
+    if its state does not allow the change.
+
+    \b
+      paxoskv jobs
+      paxoskv jobs pause nightly
+    """
+    if schedule is not None and action != "forget":
+        raise click.UsageError("--schedule works only with `forget`.")
+    if action != "list":
+        if not name:
+            raise click.UsageError(f"Name the job: `paxoskv jobs {action} NAME`.")
+        return _change(client, name, action, schedule)
+    found = perform(client, lambda kv: job_reports(kv, os.fsencode(name)))
+    if client.as_json:
+        print_document({"jobs": [_document(*one) for one in found], "count": len(found)})
+    elif found:
+        click.echo(table([("JOB", "SCHEDULE", "NEXT RUN", "LAST SUCCESS", "STATE"), *(_row(*one) for one in found)]))
+    else:
+        print_message("no job was found")
+    return DONE
 
 
 @click.command("rerun")
@@ -38,23 +75,41 @@ def rerun_command(client: ClientOptions, name: str) -> int:
     """Let the job NAME run again in the current period.
 
     A job that follows a schedule, by `lock --forever` or `run_forever`, starts within seconds. Any other job runs when
-    it is next started. The exit code is 1 if there is no such job, or if it is running.
+    it is next started. The exit code is 1 if there is no such job, or if it is running or paused.
 
     \b
       paxoskv rerun nightly
     """
-    perform(client, lambda kv: _reopen(kv, name))
-    print_result(client.as_json, blob_field("name", os.fsencode(name)), f"{name!r} is due again")
+    return _change(client, name, "rerun")
+
+
+def _change(client: ClientOptions, name: str, action: Action, schedule: str | None = None) -> int:
+    async def change(kv: Client) -> None:
+        directory(os.fsencode(name), "job")  # refuses a name that no job can have
+        try:
+            await change_job(kv, os.fsencode(name), action, schedule)
+        except NotPossible as error:
+            raise Failure(NOT_MET, error.code, str(error)) from None
+
+    perform(client, change)
+    print_result(client.as_json, blob_field("name", os.fsencode(name)), f"{name!r} {_OUTCOMES[action]}")
     return DONE
 
 
-async def _reopen(kv: Client, name: str) -> None:
-    """Reopen the period for the schedule of the last run, or for all if no run is recorded. Raises: Failure."""
-    line = ops.keys(directory(os.fsencode(name), "job"))
-    records = await Records.read(kv, os.fsencode(name))
-    last = records.last_run
-    if records and await kv.txn(compare=[ops.absent(line)], then=records.reopening(last and last.schedule)):
-        return
-    if records or (await kv.range(start=line.start, end=line.end, limit=1)).entries:
-        raise Failure(NOT_MET, "job_running", f"the job {name!r} is running: try again when it has ended")
-    raise Failure(NOT_MET, "no_such_job", f"there is no job {name!r}: `paxoskv locks` lists those that have run")
+def _document(name: bytes, report: Report) -> dict[str, Any]:
+    fields = {field: one._asdict() if isinstance(one, JobRun) else one for field, one in report._asdict().items()}
+    return {**blob_field("name", name), **fields}
+
+
+def _row(name: bytes, report: Report) -> tuple[str, ...]:
+    state = f"{report.state}: {report.error}" if report.error else report.state
+    if report.attempt and report.state != "paused":
+        state += f" on {report.attempt.host} process {report.attempt.pid}"
+    following = "-" if report.next_s is None else time_text(report.next_s)
+    success = time_text(report.last_success.started_s) if report.last_success else "-"
+    return escape(name), escape(report.schedule), following, success, escape(state)
+
+
+def time_text(time_s: float) -> str:
+    """Return a time in the local zone."""
+    return datetime.fromtimestamp(time_s, UTC).astimezone().isoformat(timespec="seconds")

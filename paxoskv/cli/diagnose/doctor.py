@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -14,12 +15,16 @@ from paxoskv.cli.diagnose.surveys import Target, directory_option, find_target
 from paxoskv.client import connect
 from paxoskv.client.admin import advice, quota, sizes
 from paxoskv.client.admin.advice import Problem
+from paxoskv.client.admin.jobs import job_reports
 from paxoskv.client.admin.survey import Survey
 from paxoskv.errors import PaxoskvError
+from paxoskv.kv.job_reports import BAD_STATES
 from paxoskv.kv.quota import megabytes
 from paxoskv.net import protocol
 
 LARGEST_SHOWN = 3
+JOBS_SHOWN = 5
+_UNCHECKED = "jobs were not checked"
 
 
 @click.command("doctor")
@@ -29,7 +34,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     """List the cluster's problems, the worst first, each with a remedy.
 
     The exit code is 0 if the cluster is healthy, 1 if it works with warnings, and 3 if it accepts no writes or is
-    unreachable.
+    unreachable. Failed, hung and overdue jobs are notes, and do not change it.
     """
     target = find_target(client, directory)
     survey = target.survey(client.timeout_s)
@@ -37,12 +42,13 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     if quota.is_nearly_full(survey):
         largest, use = asyncio.run(_largest(target, client.timeout_s)), quota.quota_use(survey)
         found = [one._replace(remedy=f"{largest} {one.remedy}") if one.what == use else one for one in found]
+    jobs = asyncio.run(_job_notes(target, client.timeout_s)) if survey.serves else []
     if client.as_json:
         problems = [problem._asdict() for problem in found]
         verdict, notes = advice.verdict(survey, found), _notes(survey, found)
-        print_document({"verdict": verdict, "problems": problems, "notes": notes, **survey.document()})
+        print_document({"verdict": verdict, "problems": problems, "notes": notes + jobs, **survey.document()})
     else:
-        click.echo(text_of(survey, found))
+        click.echo(text_of(survey, found, jobs))
     if not survey.serves:
         return UNAVAILABLE
     return NOT_MET if found else DONE
@@ -62,10 +68,29 @@ async def _largest(target: Target, timeout_s: float) -> str:
     return f"The largest: {', '.join(named)}." if named else "No key that you may read takes any room."
 
 
-def text_of(survey: Survey, found: list[Problem]) -> str:
+async def _job_notes(target: Target, timeout_s: float) -> list[str]:
+    """Return a note for each bad state, with the first jobs in it."""
+    try:
+        async with connect(target.endpoints, timeout_s=timeout_s, **target.access.arguments()) as kv:
+            reports = await job_reports(kv, b"")
+    except PaxoskvError as error:
+        return [f"{_UNCHECKED}: {error}"]
+    notes = []
+    for state in BAD_STATES:
+        if names := [shown(name) for name, report in reports if report.state == state]:
+            more = f" and {len(names) - JOBS_SHOWN} more" if len(names) > JOBS_SHOWN else ""
+            notes.append(f"{state} jobs: {', '.join(names[:JOBS_SHOWN])}{more}. See `paxoskv jobs`")
+    return notes
+
+
+def text_of(survey: Survey, found: list[Problem], job_notes: Sequence[str] = ()) -> str:
     """Return the verdict and key facts, followed by two lines for each problem, and the notes."""
     problems = [f"{one.severity}: {one.what}\n    {one.remedy}" for one in found]
-    return "\n".join([advice.heading(survey, found), *problems, *(f"note: {note}" for note in _notes(survey, found))])
+    notes = [f"note: {note}" for note in (*job_notes, *_notes(survey, found))]
+    heading = advice.heading(survey, found)
+    if any(not note.startswith(_UNCHECKED) for note in job_notes):
+        heading = heading.replace("All is well", "The cluster is well, but not every job")
+    return "\n".join([heading, *problems, *notes])
 
 
 def _notes(survey: Survey, found: list[Problem]) -> list[str]:

@@ -45,6 +45,7 @@ class Requests:
             protocol.SIZES: reads.sizes,
             protocol.HISTORY: reads.history,
             protocol.HOLDERS: reads.holders,
+            protocol.JOBS: reads.jobs,
             protocol.FOLLOW: reads.follow,
             protocol.FOLLOW_KEYS: reads.follow,
             protocol.WATCH: self._watch,

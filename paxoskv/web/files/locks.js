@@ -41,7 +41,6 @@ export function showLocks(place) {
           { class: "actions" },
           h("a", { class: "button", href: address({ ...place, after: data.next }) }, "Continue"),
         ),
-      showJobs(data),
     ],
   ];
 }
@@ -50,18 +49,6 @@ function showWhyNotFree(locks) {
   if (locks.every(({ holders }) => holders.every((holder) => holder.may_change))) return null;
   if (!who().may_write) return showReadOnly("There is no Free button");
   return h("p", { class: "quiet" }, "A lock has no Free button if your roles may not write it. ", showHowToAllow());
-}
-
-function showJobs({ jobs, now_s }) {
-  if (!jobs) return h("p", { class: "quiet" }, "There are too many keys or jobs to list the last runs of jobs.");
-  const showJob = ({ id, name: called, origin, started_s, duration_s, error }) =>
-    h(
-      "li",
-      { key: id },
-      h("p", { class: "what" }, h("b", {}, name(called)), h("span", {}, error ? `failed: ${error}` : "done")),
-      h("p", { class: "quiet" }, ago(started_s, now_s), `, for ${duration(duration_s)}, on `, process(origin)),
-    );
-  return jobs.length > 0 && [h("h2", {}, "Last runs of jobs"), h("ul", { class: "holders" }, jobs.map(showJob))];
 }
 
 function showLock(lock, nowS) {

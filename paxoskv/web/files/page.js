@@ -6,6 +6,7 @@ import { draw, h } from "./draw.js";
 import { add, draftOf, dropUntyped, NEW } from "./drafts.js";
 import { prose } from "./format.js";
 import { toText } from "./ids.js";
+import { jobsQuestions, showJobs } from "./jobs.js";
 import { keysQuestions, showKeys } from "./keys.js";
 import { leasesQuestions, showLeases } from "./leases.js";
 import { locksQuestions, showLocks } from "./locks.js";
@@ -21,6 +22,7 @@ const VIEWS = {
   overview: { title: "Overview", questions: () => [], show: showOverview },
   keys: { title: "Keys", questions: keysQuestions, show: showKeys },
   locks: { title: "Locks", questions: locksQuestions, show: showLocks },
+  jobs: { title: "Jobs", questions: jobsQuestions, show: showJobs },
   leases: { title: "Leases", questions: leasesQuestions, show: showLeases },
 };
 const part = (id) => document.getElementById(id);

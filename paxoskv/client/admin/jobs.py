@@ -1,0 +1,72 @@
+"""Finds, reads and changes jobs for people. The keys are whole, so no view."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from paxoskv.client import access, ops
+from paxoskv.client.arguments import interval
+from paxoskv.client.calls.watches import read_all
+from paxoskv.client.client import Client
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.features import JOBS
+from paxoskv.errors import BadRequest
+from paxoskv.kv.job_reports import LINE, NEED_IDLE, Action, Report, StoredJob
+from paxoskv.kv.job_runs import FOLDER, SCANNED_KEYS_MAX
+from paxoskv.net import protocol
+
+_AT_ONCE = 50
+
+
+class _Page(answers.Read):
+    names: list[bytes]
+    resume: bytes | None
+
+
+async def job_names(kv: Client, prefix: bytes) -> list[bytes]:
+    """Return the names with a prefix. Raises: PermissionDenied; BadRequest if an old node has too many keys."""
+    if not access.features(kv).supports(JOBS):
+        if (await kv.count(prefix)).keys > SCANNED_KEYS_MAX:
+            raise BadRequest(f"this node finds jobs only among {SCANNED_KEYS_MAX} keys: upgrade it, or give a prefix")
+        keys = [entry.key async for entry in kv.scan(prefix, keys_only=True)]
+        return sorted({key[:at] for key in keys if (at := key.find(FOLDER, 1)) > 0})
+    names: list[bytes] = []
+    start = b""
+    while True:
+        page: _Page = await access.read(kv, lambda answer: answers.checked(answer, _Page), protocol.JOBS, prefix, start)
+        names += page.names
+        if page.resume is None or page.resume <= start:
+            return names
+        start = page.resume
+
+
+async def job_reports(kv: Client, prefix: bytes) -> list[tuple[bytes, Report]]:
+    """Return the names and reports of the jobs with a prefix. Raises what `job_names` does."""
+    names = await job_names(kv, prefix)
+    found = []
+    for at in range(0, len(names), _AT_ONCE):
+        for job, _ in await asyncio.gather(*(_read(kv, name) for name in names[at : at + _AT_ONCE])):
+            found += [(job.name, report) for report in job.reports(time.time())]
+    return found
+
+
+async def change_job(kv: Client, name: bytes, action: Action, schedule: str | None = None) -> None:
+    """Carry out an action. It is decided again if a runner changes the job meanwhile. Raises: NotPossible."""
+    idle = [ops.absent(ops.keys(name + LINE))] if action in NEED_IDLE else []
+    while True:
+        job, modified = await _read(kv, name)
+        writes = job.writes(action, schedule)
+        unchanged = [ops.modified(key, "=", modified.get(key, 0)) for key in writes]
+        then = [ops.delete(key) if value is None else ops.put(key, value) for key, value in writes.items()]
+        if await kv.txn(compare=[*idle, *unchanged], then=then):
+            return
+
+
+async def _read(kv: Client, name: bytes) -> tuple[StoredJob, dict[bytes, int]]:
+    """Return a job, and the revisions of its values. Its lock is read at the same revision as its record."""
+    entries, revision = await read_all(kv, interval(name + FOLDER, None, None))
+    line, _ = await read_all(kv, interval(name + LINE, None, None), keys_only=True, revision=revision or None)
+    holder = min((entry.created for entry in line), default=None)
+    job = StoredJob(name, {entry.key: entry.value for entry in entries}, holder)
+    return job, {entry.key: entry.modified for entry in entries}

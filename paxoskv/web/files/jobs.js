@@ -1,0 +1,68 @@
+// Periodic jobs: their schedules and states, and the buttons that manage them.
+
+import { answerTo, showChange } from "./answers.js";
+import { confirmed } from "./dialog.js";
+import { h } from "./draw.js";
+import { ago, bytes, duration, name, pending, process } from "./format.js";
+import { mayRead, showLoginFirst, showReadOnly, who } from "./login.js";
+import { say } from "./model.js";
+import { send } from "./node.js";
+import { address, query } from "./place.js";
+import { searchFor } from "./search.js";
+
+const COLORS = { failed: "error", hung: "error", overdue: "error", paused: "warning" };
+const DONE = { Pause: "Paused", Resume: "Resumed", Rerun: "It is due again", Forget: "Forgotten" };
+const WARNINGS = {
+  Rerun: " will run again, even if this period is done.",
+  Forget: " will lose its record. A worker that still has it schedules it as a new job.",
+};
+const question = ({ prefix, text, after }) => `jobs${query({ prefix, text, after })}`;
+
+export const jobsQuestions = (place) => (mayRead() ? [question(place)] : []);
+
+export function showJobs(place) {
+  const { data, error } = answerTo(question(place));
+  const rows = data?.jobs.map((job) => showJob(job, data.now_s));
+  const more = data?.next && h("a", { class: "button", href: address({ ...place, after: data.next }) }, "Continue");
+  return [
+    h("h1", {}, "Jobs"),
+    h("p", { class: "quiet" }, "When each periodic job runs, and how it last ended."),
+    mayRead() ? [searchFor(place, "Search the names of jobs"), !data && pending(error)] : showLoginFirst(),
+    data && [
+      rows.length > 0 && !who().may_write && showReadOnly("There are no buttons"),
+      h("ul", { class: "holders" }, rows),
+      rows.length === 0 && h("p", { class: "quiet", role: "status" }, "No job was found."),
+      more && h("p", { class: "actions" }, more),
+    ],
+  ];
+}
+
+function showJob(job, nowS) {
+  const { id, schedule, state, error, next_s, is_paused } = job;
+  const line = (...parts) => h("p", { class: "quiet" }, h("bdi", {}, parts));
+  const showRun = (label, run) => run && line(label, ago(run.started_s, nowS), ", on ", process(run));
+  const button = (label) => h("button", { type: "button", onclick: () => act(job, label) }, label);
+  const mark = h("span", { class: `state ${COLORS[state] ?? ""}` }, state);
+  const next = next_s && (next_s > nowS ? `, next in ${duration(next_s - nowS)}` : [", due ", ago(next_s, nowS)]);
+  return h(
+    "li",
+    { key: `${id} ${schedule}` },
+    h("p", { class: "what" }, h("b", {}, name(job.name)), mark, error && h("bdi", {}, error)),
+    line(schedule, next || null),
+    showRun("The attempt began ", job.attempt),
+    showRun("Last success ", job.last_success),
+    showRun("Last failure ", job.last_failure),
+    job.may_change && h("div", { class: "actions" }, [is_paused ? "Resume" : "Pause", "Rerun", "Forget"].map(button)),
+  );
+}
+
+async function act(job, label) {
+  const text = [bytes(job.name), WARNINGS[label]];
+  if (WARNINGS[label] && !(await confirmed({ title: `${label} this job?`, text, yes: label, no: "Cancel" }))) return;
+  try {
+    await showChange((await send("job", { id: job.id, action: label.toLowerCase(), schedule: job.schedule })).revision);
+    say(DONE[label]);
+  } catch (error) {
+    say(error.message);
+  }
+}
