@@ -37,6 +37,7 @@ ENDS = {
     "the client's block": "with kv: jobs.start(); begun.wait()",
     "SIGTERM in the foreground": f"{SIGTERM}; jobs.run_forever()",
     "a handler that stops": f"{SIGTERM}; signal.signal(15, lambda *_: job.stop()); job.run_forever(work)",
+    "a child that stops": f"{THREAD}; begun.wait()\nif os.fork(): os.wait()\nelse: assert job.stop(1); os._exit(0)",
     "a child": "jobs.start(); begun.wait()\nif os.fork(): os.wait()\nelse: jobs.start(); jobs.stop(); os._exit(0)",
 }
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import os
 import threading
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
@@ -72,6 +73,7 @@ class Timetable:
         self.stopping = asyncio.Event()
         self.is_cut_off = False
         self._kv = kv
+        self._pid = os.getpid()
         self._worker = worker
         self._followers = [_Follower(kv, job, self.stopping) for job in jobs]
         self._tasks: dict[asyncio.Task[BaseException | None], _Follower] = {}
@@ -109,6 +111,8 @@ class Timetable:
 
     async def stop(self, timeout_s: float) -> bool:
         """Stop, and return whether all work has ended by itself. The work's own call cannot wait for that."""
+        if self._pid != os.getpid():  # The tasks of the parent process never run in a forked child.
+            return True
         self.begin_stop()
         if not self._tasks:
             return True
@@ -143,7 +147,7 @@ class _Follower:
         self._random = Random()
         self._began_s = periods.now_s()
         self._created = 0
-        self._has_warned = False
+        self._problem: type[Exception] | None = None
         self._failure: object = None
         self._failure_seen_s = 0.0
         self._last: Outcome | None = None
@@ -161,9 +165,9 @@ class _Follower:
             except Exception as error:  # noqa: BLE001 - a schedule outlasts every failure
                 if self._is_over():
                     break
-                if not self._has_warned:
+                if type(error) is not self._problem:  # An outage may end with a cluster that refuses this client.
                     log.warning("%s cannot run until the store can be read and written: %s", self._what, error)
-                self._has_warned = True
+                self._problem = type(error)
                 await asyncio.sleep(AGAIN_S)
                 continue
             if tried is not None and tried.outcome.failure:
@@ -188,14 +192,14 @@ class _Follower:
             await records.store(self._kv, self.job.schedule, step.record)
         elif step.action == "wait":
             await self._watch(self.job.name + FOLDER, records.revision, step.wait_s)
-            self._has_warned = False
+            self._problem = None
         elif await self._has_hesitated(step):
             try:
                 tried = await self.job.attempt(self._decide_as_holder)
             finally:
                 self.is_busy = False
                 self._hesitation = None
-            self._has_warned = False
+            self._problem = None
             self._last = None if tried is None else tried.outcome
             return tried
         return None

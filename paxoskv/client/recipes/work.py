@@ -25,6 +25,7 @@ _NEEDS_LOOP = ("no running event loop", "There is no current event loop")
 class Ending(NamedTuple):
     """How work has ended. The error is a value, because SystemExit in a task would end the event loop.
 
+    is_on_main_thread: with gevent, this includes a greenlet that a signal has hit.
     was_cut_short: it was cancelled, and may have hidden that.
     """
 

@@ -355,14 +355,16 @@ async def test_a_record_that_is_damaged_during_a_run_does_not_repeat_it(kv, due)
     assert (await due.run(list), await state_of(kv)) == (False, "waiting")
 
 
-async def test_a_job_whose_lock_is_refused_warns_once(replica, due, caplog, monkeypatch):
+async def test_a_job_whose_lock_is_refused_warns_once_for_each_kind_of_error(replica, due, caplog, monkeypatch):
     async def refuse(*_):
-        raise PermissionDenied("no")
+        raise next(outage, PermissionDenied("no"))
 
+    outage = iter([Unavailable("down")] * 3)
     monkeypatch.setattr(PeriodicJob, "_acquire", refuse)
     await replica(list)
     await asyncio.sleep(30)
-    assert caplog.messages == ["the job 'name' cannot run until the store can be read and written: no"]
+    start = "the job 'name' cannot run until the store can be read and written"
+    assert caplog.messages == [f"{start}: down", f"{start}: no"]
 
 
 async def test_work_that_has_not_begun_has_no_unknown_outcome(due, monkeypatch):
