@@ -140,17 +140,20 @@ def _listed(names: list[str]) -> str:
 
 
 async def store_file(kv: Store, file: SettingsFile, prefix: bytes, *, is_whole: bool, **rules: bool) -> Imported:
-    """Store a file. One that is too large for a key per value stays whole, unless some of those keys exist."""
+    """Store a file. One that is too large for a key per value stays whole, unless its fields have keys."""
     try:
         imported = await write_settings(kv, file.whole if is_whole else file, prefix=prefix, **rules)
         imported.warnings.extend(() if is_whole else file.describe_ambiguous())
     except WrongFile as error:
         if is_whole:
             raise
-        if not prefix or (await kv.get_many([prefix + key for key in file])).entries:
-            raise WrongFile(f"{error}: use --whole, or split the file") from None
+        remedy = f"For a key per value, split the file, or raise the nodes' txn_operations_max (up to {ITEMS_MAX})"
+        entries, _ = await _read(kv, prefix, list(file), needs_all=False)
+        fields = {name.decode().removeprefix(layout.IN_WHOLE) for name in file.whole}
+        if not prefix or layout.find_overriding(fields, (layout.to_name(prefix, entry.key) for entry in entries)):
+            raise WrongFile(f"{error}: use --whole. {remedy}") from None
         imported = await write_settings(kv, file.whole, prefix=prefix, **rules)
-        imported.warnings.append(f"{error}, so the file is in the key {layout.WHOLE}, as with --whole")
+        imported.warnings.append(f"{error}, so the file is in the key {layout.WHOLE}, as with --whole. {remedy}")
     return imported
 
 
@@ -206,7 +209,9 @@ def _plan(
     created = [name for name in wanted if name not in stored]
     differing = [name for name in wanted if name in stored and stored[name] != wanted[name]]
     others = [name for name in stored if name not in wanted]
-    overriding = layout.find_overriding({name.removeprefix(layout.IN_WHOLE) for name in wanted}, others)
+    # Only null or an object stands for a folder. The keys under `workers = 4` may be another program's data.
+    folders = [name for name, raw in wanted.items() if is_whole or raw == b"null" or raw.startswith((b"{}", b'{"'))]
+    overriding = layout.find_overriding({name.removeprefix(layout.IN_WHOLE) for name in folders}, others)
     kept = [] if overwrite else differing + overriding * is_whole
     deleted = sorted(set(others if delete else overriding * overwrite) - set(kept))
     left = sorted(set(others) - {*deleted, *kept})

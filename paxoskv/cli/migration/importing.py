@@ -95,8 +95,8 @@ def import_command(
 
     Exports from Consul, etcd and Redis work too: see `paxoskv docs export`. Keys get new revisions and versions. Any
     other field that is not imported is reported. A JSON or TOML file of settings is written in one revision.
-    Without --whole, each value gets a key, and --overwrite deletes the keys in that key's folder. A new file with too
-    many values for that is stored whole. `Settings` reads a whole file since 0.5.0.
+    Without --whole, each value gets a key, and --overwrite empties the folder of a null or an object. A new file with
+    too many values for that is stored whole. `Settings` reads a whole file since 0.5.0.
 
     You can repeat the command after any failure, and no key is written twice. Without --overwrite, a key with a
     different value is left unchanged and the exit code is 1. Keys in FILE that had a lease become permanent, and so do
