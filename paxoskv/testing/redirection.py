@@ -34,7 +34,8 @@ def redirect(to: Node | AsyncNode | Cluster | AsyncCluster | None = None) -> Ite
     PAXOSKV_ENDPOINTS.
 
     Blocking clients disconnect at the start, which ends their locks, caches and schedulers. They and their settings
-    open at the next use. After the block, they are closed until `open`, `with` or the next `redirect`.
+    open at the next use. After the block, those that have connected are closed until `open`, `with` or the next
+    `redirect`.
     Raises: RuntimeError if an asyncio client is open, because only its own event loop could move it.
     """
     if not isinstance(to, Node | AsyncNode | Cluster | AsyncCluster | None):
