@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
@@ -86,8 +87,8 @@ class LoopThread:
         self._ended: Future[None] = Outcome()
         self._thread_id = 0
         created: Outcome[asyncio.AbstractEventLoop] = Outcome()
-        self._join = start_thread(partial(self._run, new_loop, created), f"paxoskv {what}")
         try:
+            self._join = start_thread(partial(self._run, new_loop, created), f"paxoskv {what}")
             wait_for(created, NOTICE_S, may_switch=False)  # the caller may hold a `RealLock`
         except BaseException:
             created.add_done_callback(lambda _: created.result().call_soon_threadsafe(self._stopped.set))
@@ -227,12 +228,20 @@ def _fastest_loop() -> NewLoop:
     """Return uvloop's loop where it works, and otherwise asyncio's own."""
     if patched_gevent() is not None:  # Patched sockets need the patched selector.
         return asyncio.new_event_loop
+    # A child may inherit half of the import, or close libuv's descriptors as a daemon does, and libuv then aborts.
+    if _first_pid() != os.getpid():
+        return asyncio.new_event_loop
     try:
         for standard_stream in (0, 1, 2):  # libuv aborts the process if it gets one of these numbers.
             os.fstat(standard_stream)
         return _uvloop()
-    except (OSError, ImportError):
+    except (OSError, ImportError, RuntimeError):  # An exit handler cannot import uvloop.
         return asyncio.new_event_loop
+
+
+@cache
+def _first_pid() -> int:
+    return os.getpid()
 
 
 @cache
@@ -243,6 +252,14 @@ def _uvloop() -> NewLoop:
         """uvloop's own clock stands still while another thread holds the GIL, which would shorten the next timeout."""
 
         time = staticmethod(time.monotonic)
+
+        def is_closed(self) -> bool:
+            """Keep a child's finalizers from waking this loop through a descriptor that may be another file by now."""
+            return _first_pid() != os.getpid() or super().is_closed()
+
+        async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+            """Parse an address for `sock_connect`. With libuv's threads, a forked child would crash at its exit."""
+            return socket.getaddrinfo(host, port, **options | {"flags": socket.AI_NUMERICHOST})
 
     return Loop
 

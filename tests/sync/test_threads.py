@@ -8,6 +8,7 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
@@ -141,3 +142,33 @@ def test_a_program_works_without_standard_input_or_uvloop(node: FakeNode, start:
     program = f"import os, sys, paxoskv; {start}; kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60); kv.incr('n')"
     subprocess.run([sys.executable, "-c", program, node.endpoint], timeout=120, check=True)
     assert node.store.machine.keys == 1
+
+
+FORKS = """
+import dataclasses
+settings = paxoskv.sync.Settings(kv, "config/", dataclasses.make_dataclass("Config", [])).open()
+for is_daemon in False, True:
+    if not os.fork():
+        if is_daemon:
+            os.closerange(3, 256)
+            kv.incr("n")
+        sys.exit()
+    assert os.wait()[1] == 0
+"""
+
+
+@pytest.mark.parametrize("use", [FORKS, "atexit.register(kv.incr, 'n')"], ids=["children", "exit handler"])
+def test_uvloop_breaks_neither_forked_children_nor_exit_handlers(node: FakeNode, use: str) -> None:
+    program = f"import atexit, os, sys, paxoskv; kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)\n{use}"
+    subprocess.run([sys.executable, "-c", program, node.endpoint], timeout=120, check=True)
+    assert node.store.machine.keys == 1
+
+
+def test_a_client_works_after_an_interrupt_at_the_end_of_its_opening(node: FakeNode) -> None:
+    kv = sync.connect(node.endpoint, timeout_s=60)
+    with mock.patch("paxoskv.sync.client.Link", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        kv.incr("n")
+    release_loop = kv._dropped
+    with kv:
+        assert kv.incr("n").value == 1
+        release_loop()
