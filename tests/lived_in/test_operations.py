@@ -206,7 +206,8 @@ async def new_member(config: NodeConfig, directory: Path, ports: PortLease) -> A
 
     async def has_state() -> bool:
         assert process.runs, process.last_words()
-        return bool((await try_status(endpoint, PATIENCE_S) or {}).get("healthy"))
+        status = await try_status(endpoint, PATIENCE_S) or {}
+        return bool(status.get("healthy") and status["applied_slot"]) and (directory / NEWEST).exists()
 
     try:
         await eventually(has_state, PATIENCE_S)
