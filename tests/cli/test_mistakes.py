@@ -23,6 +23,7 @@ ARGUMENTS = {
     "cas": "k v --absent",
     "certs node": "1 --host localhost",
     "elect": "name value true",
+    "jobs": "pause name",
     "limit set": "leases_max 100",
     "lock": "name true",
     "login": "--user ana",
