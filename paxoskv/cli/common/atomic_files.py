@@ -52,6 +52,9 @@ def replaced(path: Path) -> Iterator[TextIO]:
         stream = draft.open("x", encoding="utf-8", newline="\n")
     except OSError as error:
         raise unwritable(path, error) from None
+    except BaseException:  # A signal can arrive when the file exists already.
+        draft.unlink(missing_ok=True)
+        raise
     try:
         with stream:
             yield stream
