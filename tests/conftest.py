@@ -90,6 +90,7 @@ def session_mark() -> Iterator[str]:
     mark = uuid.uuid4().hex
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(SESSION_VARIABLE, mark)
+        patch.setenv("SPT_NOENV", "1")  # With setproctitle installed, gunicorn would write its title over the mark.
         yield mark
     if nursery := sys.modules.get("tests.cluster.nursery"):
         nursery.close()
