@@ -27,7 +27,7 @@ from scripts.measure.loads import etcd_label
 from scripts.measure.meters import processor_s, resident_mb
 from scripts.measure.results import OURS, Figures, Table
 
-KEYS = 20_000
+KEYS = 200_000
 VALUE_BYTES = 5_000
 ROUNDS = 1
 WRITERS = 16
