@@ -111,6 +111,14 @@ groups:
         annotations:
           summary: 'a CA expires soon'
           description: 'Renew or replace it as described in `paxoskv docs security`. No restart is needed. All clients are refused once it expires.'
+      # A failing job is "running" during each retry, so the rule looks back. A node that is behind sees old records.
+      - alert: PaxoskvJobInTrouble
+        expr: 'max by (job, state) (max_over_time(paxoskv_jobs{state=~"failed|hung|overdue"}[2m]) and on (job, instance) paxoskv_server_is_leader == 1) > 0'
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a job has failed, hangs or is overdue'
+          description: '`paxoskv jobs` names it. Check its workers, or run `paxoskv jobs forget NAME` if it is no longer needed.'
       - alert: PaxoskvRequestsFail
         expr: 'sum by (job, outcome) (rate(paxoskv_server_client_requests_total{outcome!~"ok|compacted|future_revision"}[5m])) > 1'
         for: 5m

@@ -29,6 +29,8 @@ INTERVAL_S = 15
 """Of scrapes and evaluations, as in the configuration that comes with Prometheus."""
 LOAD_S = 360
 """The slowest rules fire after five minutes."""
+JOB_S = 240
+"""The workers of a job stop after this time. Its rule takes three minutes, so it may fire only after the load."""
 WRITES_PER_S = 300
 WRITERS = 8
 SLOTS_PER_S_MIN = 100
@@ -38,7 +40,7 @@ MEMORY = Path("/dev/shm")
 
 
 def run() -> None:
-    """Check that no alert fires under load, and that one does when the quorum is lost. Raises: ClickException."""
+    """Check that no alert fires under load, and that a stopped job and a lost quorum do. Raises: ClickException."""
     server = program("prometheus", "prometheus")
     rules = (DEPLOY / RULES).read_text()
     BUILD.mkdir(parents=True, exist_ok=True)
@@ -54,6 +56,10 @@ def run() -> None:
         if fired := _fired(url):
             raise click.ClickException(f"a healthy cluster raised {', '.join(sorted(fired))}")
         click.echo(f"ok  no alert fired while the log grew by {_slots_per_s(url):.0f} slots a second")
+
+        overdue = 'ALERTS{alertname="PaxoskvJobInTrouble", alertstate="firing", state="overdue"}'
+        wait_for("PaxoskvJobInTrouble", lambda: _query(url, overdue), 240)
+        click.echo("ok  PaxoskvJobInTrouble fires for a job whose workers were all stopped")
 
         for node in NODES[1:]:
             made.verb("kill", str(node))
@@ -90,7 +96,7 @@ def _prometheus(server: str, configuration: str) -> Iterator[str]:
 
 
 async def _load(made: Cluster) -> None:
-    """Write at a steady pace for `LOAD_S`, and read now and then."""
+    """Write at a steady pace for `LOAD_S`, and read now and then. Two workers keep a job for `JOB_S`."""
     files = (made.directory / "certs" / name for name in ("ca.pem", "client-admin.pem", "client-admin.key"))
     began_s, numbers = time.monotonic(), itertools.count()
 
@@ -103,8 +109,18 @@ async def _load(made: Cluster) -> None:
             if number % 10 == 0:
                 await kv.get(key)
 
+    async def keep_job(kv: paxoskv.Client) -> None:
+        jobs = paxoskv.Scheduler(kv)
+
+        @jobs.job("report", period_s=5)
+        async def report() -> None:
+            await kv.put("report", "sent")
+
+        async with jobs:
+            await asyncio.sleep(JOB_S)
+
     async with paxoskv.connect(made.endpoints, timeout_s=30, ssl=paxoskv.tls_context(*files)) as kv:
-        await asyncio.gather(*(work(kv) for _ in range(WRITERS)))
+        await asyncio.gather(keep_job(kv), keep_job(kv), *(work(kv) for _ in range(WRITERS)))
 
 
 def _slots_per_s(url: str) -> float:
