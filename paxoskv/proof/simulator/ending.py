@@ -17,10 +17,10 @@ from paxoskv.proof.simulator.expiry import deadlines
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
 from paxoskv.proof.simulator.sessionless import put_expiring
-from paxoskv.storage.checkpoints import WRONG
+from paxoskv.storage.checkpoints import NEWEST, WRONG
 
 PROGRESS_S = 30.0
-"""Every program must complete some operations within this time after the healing."""
+"""Every program must complete some operations within this time after the healing and after copying a state."""
 
 STRANDED_S = 10.0
 """A program that has not heard of any healed node by then gets the current addresses."""
@@ -101,9 +101,15 @@ class Ending:
                     program.restart_if_stranded(node.node for node in core)
             return all(one.completed >= goal for one, goal in goals.items())
 
-        if not self._wait(PROGRESS_S, has_progressed):
+        if not self._wait(limit_s := PROGRESS_S + self._copy_s(core), has_progressed):
             late = {one.host: f"{one.completed - goals[one] + OPERATIONS_MIN} done" for one in goals}
-            self._world.fail("I11", f"no progress within {PROGRESS_S} s after healing {_roles(core)}: {late}")
+            self._world.fail("I11", f"no progress within {limit_s:.1f} s after healing {_roles(core)}: {late}")
+
+    def _copy_s(self, core: list[SimulatedNode]) -> float:
+        """Return how long a checkpoint fills the narrowest link. The quorum may need a node that has to copy one."""
+        size_bytes = max(len(node.disk.files.get(NEWEST, b"")) for node in core)
+        rates = (link.mood.bytes_per_s for link in self._scene.network.links([node.node for node in core]))
+        return max((size_bytes / rate for rate in rates if rate), default=0.0)
 
     def _calm_leader(self, core: list[SimulatedNode]) -> None:
         """End the losses and delays on the links of a leader that was not healed. Its cuts remain.
