@@ -157,6 +157,12 @@ class Checkpoints:
         if len(self.heads) < 2:
             await self._remove(OLDER if self.heads[0][0] == NEWEST else NEWEST)  # if it is there, it is damaged
             return False
+        if is_intact := await self._check_newest():
+            await self._discard(OLDER)
+        return is_intact
+
+    async def _check_newest(self) -> bool:
+        """Return whether the disk still has the newest file intact, and remove it otherwise."""
         try:
             await self.folder.flush(NEWEST)
             await self._compare(NEWEST, NEWEST)
@@ -164,7 +170,6 @@ class Checkpoints:
             log.error("a checkpoint was damaged since it was written", extra={"reason": str(error)})
             await self._discard(NEWEST)
             return False
-        await self._discard(OLDER)
         return True
 
     async def duplicate(self) -> None:
@@ -221,6 +226,8 @@ class Checkpoints:
 
         Raises: CheckpointDamaged, if the file has no head; StorageError.
         """
+        if len(self.heads) == 2:
+            await self._check_newest()  # Between the two renames, it is the only file that a start would find.
         async with self._renaming:
             head = await self.head(name)
             if head.slot < self.slot:
