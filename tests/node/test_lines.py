@@ -7,7 +7,7 @@ import pytest
 from paxoskv.kv import commands, job_runs, operations as ops, rights
 from paxoskv.kv.holders import VALUE_BYTES
 from paxoskv.net import protocol
-from paxoskv.node import holders
+from paxoskv.node import holders, jobs
 from paxoskv.node.browsing import Listing
 from paxoskv.node.holders import Holders
 from paxoskv.node.view import View
@@ -192,21 +192,19 @@ async def test_a_user_sees_only_the_lines_and_the_waiters_of_etcd_that_she_may_r
 
 
 @on_virtual_time
-async def test_last_runs_are_listed_as_far_as_they_are_readable_and_not_too_many():
+async def test_jobs_are_listed_in_pages_as_far_as_they_are_readable(monkeypatch):
+    monkeypatch.setattr(jobs, "NAMES", 2)
     run = b'{"started_s":1,"duration_s":1,"host":"h","pid":1,"error":"","schedule":"","due_s":1}'
     node = LiveNode()
     await node.put(*(name + job_runs.LAST for name in (b"a/One", b"a/two", b"b/one")), value=run)
-    await node.put(b"a/long" + job_runs.LAST, value=run.ljust(job_runs.RECORD_BYTES_MAX + 1))
     await node.enforce()
-    for user, prefix, limit, text, names in (
-        ("root", b"", 3, b"", [b"a/One", b"a/two", b"b/one"]),
-        ("root", b"", 2, b"", None),
-        ("root", b"", 2, b"one", [b"a/One", b"b/one"]),
-        ("root", b"b/", 2, b"", [b"b/one"]),
-        ("ana", b"", 2, b"", [b"a/One", b"a/two"]),
+    for user, prefix, text, names, following in (
+        ("root", b"", b"", [b"a/One", b"a/two"], b"b/one" + job_runs.FOLDER),
+        ("root", b"", b"one", [b"a/One", b"b/one"], None),
+        ("root", b"b/", b"", [b"b/one"], None),
+        ("ana", b"", b"", [b"a/One", b"a/two"], None),
     ):
-        runs = await node.run(seen_by(node, user).last_runs(prefix, limit, text))
-        assert (runs and list(runs)) == names
+        assert await node.run(jobs.names(node.view(user), prefix, b"", text)) == (names, following)
 
 
 @on_virtual_time
