@@ -45,7 +45,7 @@ def jobs_command(client: ClientOptions, action: Action | Literal["list"], name: 
     """List the jobs that you may read, or change the job NAME. After `list`, NAME is a prefix.
 
     A job is waiting, running, failed, hung, overdue or paused. `pause` lets a running attempt end. `forget` deletes the
-    record, so a worker that still has the job schedules it as a new one. The exit code is 1 if there is no such job, or
+    record, so a worker that still has the job may run this period again. The exit code is 1 if there is no such job, or
     if its state does not allow the change.
 
     \b

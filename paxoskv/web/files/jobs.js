@@ -14,7 +14,7 @@ const COLORS = { failed: "error", hung: "error", overdue: "error", paused: "warn
 const DONE = { Pause: "Paused", Resume: "Resumed", Rerun: "It is due again", Forget: "Forgotten" };
 const WARNINGS = {
   Rerun: " will run again, even if this period is done.",
-  Forget: " will lose its record. A worker that still has it schedules it as a new job.",
+  Forget: " will lose its record. A worker that still has it may run it again in this period.",
 };
 const question = ({ prefix, text, after }) => `jobs${query({ prefix, text, after })}`;
 
