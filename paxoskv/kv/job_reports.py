@@ -73,8 +73,16 @@ class StoredJob(NamedTuple):
     def _forget(self, records: Mapping[bytes, jobs.JobRecord], schedule: str | None) -> jobs.Writes:
         if schedule is not None and all(report.schedule != schedule for report in self.reports(0)):
             raise NotPossible("no_such_job", "the job has no such schedule: copy it from `paxoskv jobs`")
-        kept = [key for key, record in records.items() if schedule not in (None, _in_words(record.schedule))]
-        return jobs.forget({key: b"" for key in self._records() if key not in kept} if kept else self.values)
+        if schedule is None or not records:
+            return jobs.forget(self.values)
+        folder = self.name + FOLDER
+        # Workers before 0.5.0 write no record. Only a key such as `3600.0` shows that they run another length.
+        marks = {key: key.removeprefix(folder).decode(errors="replace") for key in self.values}
+        schedules = {key: mark for key, mark in marks.items() if mark[:1].isdigit()}
+        schedules |= {key: record.schedule for key, record in records.items()}
+        kept = [key for key, other in schedules.items() if _in_words(other) != schedule]
+        own = {key: b"" for key in [*self._records(), *schedules] if key not in kept}
+        return jobs.forget(own if kept else self.values)
 
     def _records(self) -> dict[bytes, jobs.JobRecord | None]:
         return {key: jobs.parse_record(value) for key, value in self.values.items() if jobs.name_of(key) == self.name}

@@ -124,6 +124,17 @@ async def test_a_job_is_paused_resumed_rerun_and_forgotten(node):
     assert len(runs) == 2
 
 
+async def test_forgetting_one_length_keeps_another_that_only_older_workers_run(node):
+    kv, _, say = node
+    await paxoskv.PeriodicJob(kv, "real", 1e7).run(list)
+    record = "real/.job.done/job 10000000.0"
+    assert (await kv.get(record)).value
+    await kv.delete(record)
+    await paxoskv.PeriodicJob(kv, "real", 60).run(list)
+    assert (await say("jobs", "forget", "real", "--schedule", "every 60 s"))[0] == 0
+    assert not await paxoskv.PeriodicJob(kv, "real", 1e7).run(list)
+
+
 async def test_a_change_that_does_not_fit_is_refused(node):
     _, _, say = node
     for words in ("forget a/hung", "rerun b/paused", "pause b/old", "pause none", "forget a/new --schedule x"):
