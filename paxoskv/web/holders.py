@@ -109,7 +109,7 @@ def jobs(prefix: bytes, after: bytes, text: str) -> Work:
 
 
 def _run(run: JobRun) -> dict[str, Any]:
-    return {"host": name(run.host.encode()), "pid": run.pid, "started_s": run.started_s}
+    return {"host": name(run.host.encode()), "pid": run.pid, "started_s": run.started_s, "duration_s": run.duration_s}
 
 
 def _holder(state: State, party: Party) -> dict[str, Any]:

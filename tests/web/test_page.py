@@ -254,5 +254,5 @@ async def test_the_last_run_of_a_job_is_shown_as_text(stage: Stage) -> None:
 
     with pytest.raises(OSError, match="full"):
         await paxoskv.PeriodicJob(stage.kv, "report", 60).run(fail)
-    async with stage.tab("#locks") as tab:
-        await tab.sees("failed: OSError: <b>full</b>")
+    async with stage.tab("#jobs") as tab:
+        await tab.sees("OSError: <b>full</b>")

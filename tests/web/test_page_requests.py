@@ -344,7 +344,7 @@ async def test_each_time_on_the_page_is_that_of_its_own_event(monkeypatch):
         key, past = [(await served.get("/page/key", id=b"k", revision=at)).json for at in (0, 4)]
         assert (key["created_s"], key["modified_s"], past["modified_s"]) == (20, 50, 20)
         assert [one["time_s"] for one in (await served.get("/page/history", id=b"k")).json["changes"]] == [50, 20]
-        locks, later = [(await served.get("/page/locks", after=after)).json for after in (b"", b"a")]
-        [holder], [job] = locks["locks"][0]["holders"], locks["jobs"]
-        assert (holder["came_s"], holder["since_s"], job["started_s"], job["duration_s"]) == (40, 60, 7, 8)
-        assert later["jobs"] == [], "only the first page has them"
+        [holder] = (await served.get("/page/locks")).json["locks"][0]["holders"]
+        [job] = (await served.get("/page/jobs")).json["jobs"]
+        last = job["last_success"]
+        assert (holder["came_s"], holder["since_s"], last["started_s"], last["duration_s"]) == (40, 60, 7, 8)

@@ -40,7 +40,8 @@ export function showJobs(place) {
 function showJob(job, nowS) {
   const { id, schedule, state, error, next_s, is_paused } = job;
   const line = (...parts) => h("p", { class: "quiet" }, h("bdi", {}, parts));
-  const showRun = (label, run) => run && line(label, ago(run.started_s, nowS), ", on ", process(run));
+  const took = (run) => (run === job.attempt ? "" : `, took ${duration(run.duration_s)}`);
+  const showRun = (label, run) => run && line(label, ago(run.started_s, nowS), took(run), ", on ", process(run));
   const button = (label) => h("button", { type: "button", onclick: () => act(job, label) }, label);
   const mark = h("span", { class: `state ${COLORS[state] ?? ""}` }, state);
   const next = next_s && (next_s > nowS ? `, next in ${duration(next_s - nowS)}` : [", due ", ago(next_s, nowS)]);
