@@ -260,6 +260,8 @@ def verdict_lines(evidence: Evidence, verdict: Verdict) -> Iterator[tuple[bool, 
     yield not verdict.phantoms, f"{len(verdict.phantoms)} values read that were never written"
     yield not verdict.wrong_counters, f"{len(verdict.wrong_counters)} of {len(evidence.counters)} counters wrong"
     yield not verdict.unseen, f"{len(verdict.unseen)} writes that the watches of {len(evidence.news)} keys missed"
+    if evidence.compacted:
+        yield True, f"{len(evidence.compacted)} of these watches fell behind the history of the full store, and said so"
     yield not verdict.unbalanced, f"{len(verdict.unbalanced)} reads of a torn transaction"
     wrong = len(verdict.wrong_expiries)
     yield not wrong, f"{wrong} leases and TTLs ended early or late, and {_expired(evidence)} were seen to end"
@@ -417,6 +419,7 @@ def document_of(evidence: Evidence, verdict: Verdict, figures: Figures, history:
         "counters": len(evidence.counters),
         "counters_exact": not verdict.wrong_counters,
         "unseen_writes": len(verdict.unseen),
+        "compacted_watches": len(evidence.compacted),
         "unbalanced": len(verdict.unbalanced),
         "recipe_writes": evidence.recipe_writes,
         "recipe_flaws": list(verdict.recipe_flaws),

@@ -79,7 +79,8 @@ class Run:
         self._history = HistoryWriter(history)
         self._workload = Workload(self._history, options.seed, make_client)
         self._make_client = make_client
-        self._watch_recorder = WatchRecorder(make_client, CONNECT_TIMEOUT_S)
+        self._fills_memory = any(fault.name == "memory" for fault in options.faults)
+        self._watch_recorder = WatchRecorder(make_client, CONNECT_TIMEOUT_S, has_short_history=self._fills_memory)
         self._etcd = EtcdWorkload(self._workload, options.seed)
         shared = (self._workload.keys, self._workload.banks) if options.etcd_clients else ()
         self._etcd_watches = [EtcdWatch(keys.prefix, options.seed) for keys in shared]
@@ -98,7 +99,7 @@ class Run:
             options.seed,
             options.settings,
             options.build,
-            has_http=options.etcd_clients > 0 or any(fault.name == "memory" for fault in options.faults),
+            has_http=options.etcd_clients > 0 or self._fills_memory,
         )
         not_run = {
             one.name: unavailable(one, options.nodes, shim.trouble, options.has_recipes) for one in options.faults
@@ -171,6 +172,7 @@ class Run:
             not_run={**reasons, **short},
             links=await cluster.network.counts(),
             news=self._watch_recorder.told,
+            compacted=self._watch_recorder.compacted,
             unbalanced=self._workload.unbalanced,
             etcd_operations=self._etcd.answered,
             etcd_unseen=etcd_unseen,

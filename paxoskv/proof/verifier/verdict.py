@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from paxoskv.proof.checker import Operation, Verdict as HistoryVerdict, judge
 from paxoskv.proof.checker.unknowns import product
@@ -49,6 +49,7 @@ class Evidence:
     etcd_operations: how many were answered through etcd's API. etcd_unseen: the errors of its watches.
     recipe_writes: how many the workers of recipes had acknowledged. None without them. recipe_flaws: their errors.
     lives: the leases and keys that were left to expire. skews: when clocks ran at a wrong speed.
+    compacted: key -> the last revision of a watch that has fallen behind the short history of a full store.
     """
 
     nodes: int
@@ -75,6 +76,7 @@ class Evidence:
     recipe_flaws: Sequence[str] = ()
     lives: Sequence[Life] = ()
     skews: Sequence[Skew] = ()
+    compacted: Mapping[bytes, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +152,7 @@ def judge_run(evidence: Evidence) -> Verdict:
         lost_writes=tuple(_lost(by_key, evidence.finals)),
         phantoms=tuple(_phantoms(by_key)),
         wrong_counters=tuple(_wrong_counters(evidence.counters, evidence.finals)),
-        unseen=(*unseen(evidence.operations, evidence.news), *evidence.etcd_unseen),
+        unseen=(*unseen(evidence.operations, evidence.news, evidence.compacted), *evidence.etcd_unseen),
         unbalanced=tuple(evidence.unbalanced),
         recipe_flaws=tuple(evidence.recipe_flaws),
         wrong_expiries=tuple(wrong_expiries(evidence.lives, evidence.skews, stops)),

@@ -8,7 +8,7 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import NamedTuple
 
-from paxoskv import Client, PaxoskvError
+from paxoskv import Client, Compacted, PaxoskvError
 from paxoskv.proof.checker import Operation
 
 SETTLE_TIMEOUT_S = 60.0
@@ -24,11 +24,17 @@ class WatchEvent(NamedTuple):
 
 
 class WatchRecorder:
-    """One watch per key. told: the events of each, in order. troubles: a message for each watch that failed."""
+    """One watch per key. told: the events of each, in order. troubles: a message for each watch that failed.
 
-    def __init__(self, make_client: Callable[..., Client], timeout_s: float) -> None:
+    has_short_history: the nodes may forget a change while a watch starts or reconnects. Such a watch has not failed.
+    compacted: the last revision that each of those has delivered.
+    """
+
+    def __init__(self, make_client: Callable[..., Client], timeout_s: float, has_short_history: bool = False) -> None:
         self.told: dict[bytes, list[WatchEvent]] = {}
         self.troubles: list[str] = []
+        self.compacted: dict[bytes, int] = {}
+        self._has_short_history = has_short_history
         self._make_client = make_client
         self._timeout_s = timeout_s
         self._reached: dict[bytes, int] = {}
@@ -54,7 +60,7 @@ class WatchRecorder:
         """Wait until the watch of every key has reached its revision, and record those that do not."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + SETTLE_TIMEOUT_S
-        while late := [key for key, revision in finals.items() if self._reached.get(key, 0) < revision]:
+        while late := [key for key in finals if key not in self.compacted and self._reached.get(key, 0) < finals[key]]:
             if loop.time() > deadline_s:
                 self.troubles += [f"{key.decode()} was watched only up to {self._reached.get(key, 0)}" for key in late]
                 return
@@ -66,10 +72,15 @@ class WatchRecorder:
                 self.told[key].append(WatchEvent(event.revision, event.value))
                 self._reached[key] = event.revision
         except PaxoskvError as error:
-            self.troubles.append(f"the watch of {key.decode()} ended: {type(error).__name__}: {error}")
+            if self._has_short_history and isinstance(error, Compacted):
+                self.compacted[key] = self._reached.get(key, 0)
+            else:
+                self.troubles.append(f"the watch of {key.decode()} ended: {type(error).__name__}: {error}")
 
 
-def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[WatchEvent]]) -> Iterator[str]:
+def unseen(
+    operations: Sequence[Operation], news: Mapping[bytes, Sequence[WatchEvent]], compacted: Mapping[bytes, int]
+) -> Iterator[str]:
     """Yield a message for each acknowledged write that a watch missed or changed, and each event out of order."""
     told = {key: {item.revision: item.value for item in items} for key, items in news.items()}
     for key, items in news.items():
@@ -78,6 +89,8 @@ def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[WatchE
                 yield f"{key.decode()}: revision {after.revision} was delivered after {before.revision}"
     for operation, revision in _acknowledged(operations):
         for key, value, is_end in _written(operation):
+            if revision > compacted.get(key, revision):
+                continue
             found = told.get(key, {}).get(revision, b"")
             if revision not in told.get(key, {}):
                 yield f"{key.decode()}: revision {revision} was not delivered: {operation.f} of {value!r}"

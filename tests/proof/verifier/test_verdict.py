@@ -149,6 +149,13 @@ UNSEEN = [
 ]
 
 
+@pytest.mark.parametrize(("compacted", "passes"), [({KEY: 0}, True), ({KEY: 1}, False), ({b"other": 0}, False)])
+def test_a_compacted_watch_is_checked_up_to_its_last_event(compacted, passes):
+    history = History()
+    history.put(KEY, b"0.1")
+    assert verdict_on(history, finals={KEY: Final(b"0.1", 1)}, news={KEY: []}, compacted=compacted).passed == passes
+
+
 @pytest.mark.parametrize(("news", "complaint"), UNSEEN)
 def test_a_watch_has_to_tell_every_acknowledged_write_once_and_in_order(news: list[WatchEvent], complaint: str) -> None:
     """P29."""
