@@ -362,7 +362,7 @@ class Checkpoints:
         return self._sizes[name]
 
     async def _append(self, name: str, data: bytes) -> None:
-        await self.folder.append(name, data)
+        await self.folder.append(name, data, name == COPY)
         self.moved_bytes += len(data)
         self._sizes[name] = self._sizes.get(name, 0) + len(data)
 

@@ -121,9 +121,13 @@ class Folder:
         """Open a file, which must exist, and remove its name."""
         return await asyncio.to_thread(self._hold, name)
 
-    async def append(self, name: str, data: bytes) -> None:
-        """Append to a file, creating it if necessary."""
-        await asyncio.to_thread(self._append, name, data)
+    async def append(self, name: str, data: bytes, stays_cached: bool = False) -> None:
+        """Append to a file, creating it if necessary.
+
+        stays_cached: the file will be read without a `flush`. Any other leaves the page cache as it reaches the disk.
+        The kernel then reuses a few pages, which is cheaper and evicts no other files.
+        """
+        await asyncio.to_thread(self._append, name, data, stays_cached)
 
     async def flush(self, name: str) -> None:
         """Make the appended data durable and drop it from the page cache, so that later reads come from the disk."""
@@ -167,7 +171,7 @@ class Folder:
                 raise
             return held
 
-    def _append(self, name: str, data: bytes) -> None:
+    def _append(self, name: str, data: bytes, stays_cached: bool) -> None:
         path = self.directory / name
         with translated_os(path):
             fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, FILE_MODE)
@@ -178,6 +182,8 @@ class Folder:
                 end = file.tell()
                 if end // FLUSH_BYTES > (end - written) // FLUSH_BYTES:
                     flush(fd)
+                    if not stays_cached:
+                        drop_cache(fd)
 
     def _flush(self, name: str) -> None:
         path = self.directory / name

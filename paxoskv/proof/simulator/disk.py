@@ -348,7 +348,7 @@ class SimulatedFolder(Folder):
     async def hold(self, name: str) -> HeldFile:
         return _SimulatedFile(await self._do("SELECT", partial(self._content, name)))
 
-    async def append(self, name: str, data: bytes) -> None:
+    async def append(self, name: str, data: bytes, stays_cached: bool = False) -> None:
         def write() -> None:
             self._disk.loose[name] = (self._content(name) or b"") + data
             self._disk.files.pop(name, None)
