@@ -35,6 +35,8 @@ TXN_PUTS = 100
 PREFIX, PREFIX_END = b"data/", b"data0"
 
 PATIENCE_S = 1_800.0
+REST_S = 15.0
+"""The pause after the overwrites. An idle node begins a checkpoint in it, which must not count for the next step."""
 QUIET_S = 1.0
 QUIET_SHARE = 0.04
 """A node has finished its work when it uses less than this share of a core during QUIET_S."""
@@ -71,6 +73,7 @@ class Run:
         self.figures["longest pause of overwrites, s"] = pause_s
         self.figures["peak disk under overwrites, MB"] = disk_mb
         self.figures["peak memory under overwrites, MB"] = max(map(self._peak_mb, self._nodes))
+        time.sleep(REST_S)
 
     def _back_up(self) -> None:
         """Take a backup from a follower."""
