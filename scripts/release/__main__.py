@@ -17,12 +17,13 @@ ROOT = Path(__file__).parents[2]
 LOGS = ROOT / "build/release"
 STEPS = {
     "lint": "make lint docs",
+    # The seeds come early, because they are the most likely to need a fix, which makes all steps run again.
+    "seeds": f"paxoskv simulate --seeds 1000 --first-seed {random.randrange(10**7, 10**9)}",
     "tests": "PAXOSKV_LONG_TESTS=1 make test-all",
     "previous": "python -m scripts.release.previous",
     "mutants": "make mutants",
     "fuzz": "make fuzz FUZZ_INPUTS=300000",
     "verify": "paxoskv verify --seconds 30 --nodes 5 && paxoskv verify --seconds 60 --recipes",
-    "seeds": f"paxoskv simulate --seeds 1000 --first-seed {random.randrange(10**7, 10**9)}",
     "etcd": "make etcd SUITES=--no-skip",
 }
 
