@@ -173,7 +173,8 @@ def test_imports_run_downward_only() -> None:
         ("paxoskv.web", "aiohttp prometheus_client paxoskv.client"),
     ],
 )
-def test_a_start_imports_only_what_it_needs(needed: str, unneeded: str) -> None:
+def test_a_start_imports_only_what_it_needs(needed: str, unneeded: str, monkeypatch) -> None:
+    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)  # coverage.py would import sqlite3
     code = f"import sys, {needed}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     assert "paxoskv" in loaded
