@@ -79,8 +79,7 @@ class Run:
         self._history = HistoryWriter(history)
         self._workload = Workload(self._history, options.seed, make_client)
         self._make_client = make_client
-        self._fills_memory = any(fault.name == "memory" for fault in options.faults)
-        self._watch_recorder = WatchRecorder(make_client, CONNECT_TIMEOUT_S, has_short_history=self._fills_memory)
+        self._watch_recorder = WatchRecorder(make_client, CONNECT_TIMEOUT_S, self._is_filling_memory)
         self._etcd = EtcdWorkload(self._workload, options.seed)
         shared = (self._workload.keys, self._workload.banks) if options.etcd_clients else ()
         self._etcd_watches = [EtcdWatch(keys.prefix, options.seed) for keys in shared]
@@ -99,7 +98,7 @@ class Run:
             options.seed,
             options.settings,
             options.build,
-            has_http=options.etcd_clients > 0 or self._fills_memory,
+            has_http=options.etcd_clients > 0 or any(fault.name == "memory" for fault in options.faults),
         )
         not_run = {
             one.name: unavailable(one, options.nodes, shim.trouble, options.has_recipes) for one in options.faults
@@ -121,6 +120,9 @@ class Run:
         faults = ", ".join(self._nemesis.current.values()) if self._nemesis else ""
         elapsed_s = time.monotonic() - self._began_s if self._began_s else 0.0
         return Progress(elapsed_s, tallies.operations, tallies.unknown, leader, faults)
+
+    def _is_filling_memory(self) -> bool:
+        return self._nemesis is not None and "memory" in self._nemesis.current.values()
 
     async def _run_on(
         self, cluster: Cluster, workers: RecipeWorkers | None, faults: list[Fault], reasons: dict[str, str]

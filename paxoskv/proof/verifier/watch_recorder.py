@@ -26,11 +26,13 @@ class WatchEvent(NamedTuple):
 class WatchRecorder:
     """One watch per key. told: the events of each, in order. troubles: a message for each watch that failed.
 
-    has_short_history: the nodes may forget a change while a watch starts or reconnects. Such a watch has not failed.
+    has_short_history: whether nodes may now forget a change while a watch starts or reconnects. That is no failure.
     compacted: the last revision that each of those has delivered.
     """
 
-    def __init__(self, make_client: Callable[..., Client], timeout_s: float, has_short_history: bool = False) -> None:
+    def __init__(
+        self, make_client: Callable[..., Client], timeout_s: float, has_short_history: Callable[[], bool]
+    ) -> None:
         self.told: dict[bytes, list[WatchEvent]] = {}
         self.troubles: list[str] = []
         self.compacted: dict[bytes, int] = {}
@@ -72,7 +74,7 @@ class WatchRecorder:
                 self.told[key].append(WatchEvent(event.revision, event.value))
                 self._reached[key] = event.revision
         except PaxoskvError as error:
-            if self._has_short_history and isinstance(error, Compacted):
+            if isinstance(error, Compacted) and self._has_short_history():
                 self.compacted[key] = self._reached.get(key, 0)
             else:
                 self.troubles.append(f"the watch of {key.decode()} ended: {type(error).__name__}: {error}")

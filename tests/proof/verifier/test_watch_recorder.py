@@ -14,7 +14,7 @@ from tests.web.nodes import config_in, running
 @pytest.mark.parametrize("has_short_history", [False, True])
 async def test_a_compacted_watch_fails_the_run_unless_the_history_is_short(tmp_path, ports, has_short_history):
     config = replace(config_in(tmp_path, ports), quota_bytes=25 << 20)
-    recorder = WatchRecorder(connect, 60, has_short_history)
+    recorder = WatchRecorder(connect, 60, lambda: has_short_history)
     async with running(config), connect(config.listen_client, timeout_s=60) as kv:
         for value in "abc":
             last = await kv.put("key", value)
