@@ -5,19 +5,19 @@ mutmut takes its files and tests only from pyproject.toml, so it runs in a copy 
 
 from __future__ import annotations
 
-import ast
 import json
 import re
 import shutil
 import signal
 import subprocess
 import sys
+import tokenize
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import chdir, suppress
-from fnmatch import fnmatchcase
 from importlib import import_module
 from importlib.util import find_spec
+from io import StringIO
 from pathlib import Path
 
 import click
@@ -38,32 +38,30 @@ def changed_lines(diff: str) -> set[int]:
     }
 
 
-def functions_at(source: str, lines: set[int]) -> Iterator[str]:
-    """Yield mutmut's names for the functions and methods that contain one of the lines."""
-    for top in ast.parse(source).body:
-        prefix, members = (f"xǁ{top.name}ǁ", top.body) if isinstance(top, ast.ClassDef) else ("x_", [top])
-        for member in members:
-            span = range(member.lineno, (member.end_lineno or member.lineno) + 1)
-            if isinstance(member, ast.FunctionDef | ast.AsyncFunctionDef) and not lines.isdisjoint(span):
-                yield prefix + member.name
+def spare_other_lines(source: str, lines: set[int]) -> str:
+    """Return the source with a comment that keeps mutmut away from every line but these."""
+    rows = source.split("\n")
+    for token in tokenize.generate_tokens(StringIO(source).readline):
+        if token.type in {tokenize.NEWLINE, tokenize.NL} and token.start[0] not in lines:
+            rows[token.start[0] - 1] += "  # pragma: no mutate"
+    return "\n".join(rows)
 
 
-def _patterns(file: str, since: str | None) -> list[str]:
-    module = file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
-    if since is None:
-        return [f"{module}.x*"]
-    lines = changed_lines(output("git", "-C", ROOT, "diff", "--unified=0", since, "--", file))
-    return [f"{module}.{name}__mutmut_*" for name in functions_at((ROOT / file).read_text(encoding="utf-8"), lines)]
-
-
-def _copy_checkout(files: Sequence[str], tests: Sequence[str]) -> None:
+def _copy_checkout(files: Sequence[str], tests: Sequence[str], since: str | None) -> None:
     shutil.rmtree(COPY, ignore_errors=True)
     Workplace(ROOT, COPY)
+    if since is not None:
+        for file in files:
+            lines = changed_lines(output("git", "-C", ROOT, "diff", "--unified=0", since, "--", file))
+            source = (ROOT / file).read_text(encoding="utf-8")
+            (COPY / file).write_text(spare_other_lines(source, lines), encoding="utf-8")
     settings = {
         "source_paths": ["paxoskv"],
         "only_mutate": files,
         "also_copy": ["scripts"],
         "pytest_add_cli_args_test_selection": ["-m", "not cluster and not real_time", *tests],
+        # mutmut has just run the tests to see what they call, and has stopped if one failed.
+        "pytest_add_cli_args_clean_run": ["--collect-only"],
         # The first kind changes the wording of messages, and the type checker finds most of the others.
         "disable_mutation_types": ["string", "argument"],
         "timeout_multiplier": 3.0,
@@ -75,36 +73,35 @@ def _copy_checkout(files: Sequence[str], tests: Sequence[str]) -> None:
         file.write("\n[tool.mutmut]\n" + "".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()))
 
 
-def _run(patterns: Sequence[str], jobs: int, seconds: float | None) -> dict[str, str]:
+def _run(jobs: int, seconds: float | None) -> dict[str, str]:
     """Return the status of each mutant. Raises: ClickException."""
     mutmut = sys.executable, "-m", "mutmut"
-    with subprocess.Popen([*mutmut, "run", f"--max-children={jobs}", *patterns], stdout=sys.stderr) as process:
+    with subprocess.Popen([*mutmut, "run", f"--max-children={jobs}"], stdout=sys.stderr) as process:
         with suppress(subprocess.TimeoutExpired):
             process.wait(seconds)
         process.send_signal(signal.SIGINT)
     if process.returncode:
         raise click.ClickException(f"mutmut ended with {process.returncode}; the reason is above")
-    results = re.findall(r"^\s*(\S+): (.+)$", output(*mutmut, "results", "--all=true"), re.MULTILINE)
-    return {name: status for name, status in results if any(fnmatchcase(name, pattern) for pattern in patterns)}
+    return dict(re.findall(r"^\s*(\S+): (.+)$", output(*mutmut, "results", "--all=true"), re.MULTILINE))
 
 
 @click.command()
 @click.argument("paths", nargs=-1, required=True)
 @click.option("--tests", multiple=True, required=True, metavar="PATH", help="Tests that should notice; repeatable.")
-@click.option("--since", metavar="COMMIT", help="Only the functions with a line that has changed since this commit.")
+@click.option("--since", metavar="COMMIT", help="Only the lines that have changed since this commit.")
 @click.option("--seconds", type=click.FloatRange(1), help="Stop after this time. The quickest mutants come first.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=2, show_default=True, help="Mutants judged at a time.")
 def main(paths: tuple[str, ...], tests: tuple[str, ...], since: str | None, seconds: float | None, jobs: int) -> None:
     """Mutate the files and folders PATHS, and print the survivors. Exit with 1 unless the tests notice every mutant."""
     if find_spec("mutmut") is None:
         raise click.ClickException("mutmut is not installed: .venv/bin/pip install -e '.[mutants]'")
-    files = [file for file in output("git", "-C", ROOT, "ls-files", "--", *paths).splitlines() if file.endswith(".py")]
-    patterns = {file: found for file in files if (found := _patterns(file, since))}
-    if not patterns:
-        raise click.UsageError(f"git knows no {'changed ' if since else ''}function in {', '.join(paths)}")
-    _copy_checkout(list(patterns), tests)
+    listing = ["ls-files"] if since is None else ["diff", "--name-only", "--diff-filter=d", since]
+    files = [file for file in output("git", "-C", ROOT, *listing, "--", *paths).splitlines() if file.endswith(".py")]
+    if not files:
+        raise click.UsageError(f"git knows no {'changed ' if since else ''}Python file in {', '.join(paths)}")
+    _copy_checkout(files, tests, since)
     with chdir(COPY):
-        statuses = _run([pattern for found in patterns.values() for pattern in found], jobs, seconds)
+        statuses = _run(jobs, seconds)
         diff_of = import_module("mutmut.mutation.diff_apply").get_diff_for_mutant
         for name in (name for name, status in statuses.items() if status == "survived"):
             click.echo("\n".join([name, *re.findall(r"^[-+] .*$", diff_of(name), re.MULTILINE)]))

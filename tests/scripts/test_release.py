@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from scripts.etcd import __main__ as suites
 from scripts.etcd.tools import program
-from scripts.mutants.generate import changed_lines, functions_at
+from scripts.mutants.generate import changed_lines, spare_other_lines
 from scripts.release import __main__ as release, branches, previous
 from tests.manual import read
 
@@ -73,7 +73,8 @@ def test_too_few_branches_fail(taken, code):
     assert (result.exit_code, result.stdout.splitlines()[1]) == (code, f"recipes: {taken} of 100 branches, {taken}.0%")
 
 
-def test_mutants_are_generated_for_the_functions_that_have_changed():
+def test_mutants_are_generated_for_the_lines_that_have_changed():
     lines = changed_lines("@@ -2 +2 @@\n-a\n+b\n@@ -8,2 +7,0 @@ class C:\n@@ -9,0 +8,2 @@\n")
-    source = "def a():\n  1\ndef b():\n  2\nclass C:\n  async def d(self):\n    3\ne = 4\nf = 5\n"
-    assert (lines, list(functions_at(source, lines))) == ({2, 7, 8, 9}, ["x_a", "xǁCǁd"])
+    assert lines == {2, 7, 8, 9}
+    spared = spare_other_lines("a = (\n  1,\n  '''b\n  c''',\n)\n", lines).splitlines()
+    assert [line.endswith("# pragma: no mutate") for line in spared] == [True, False, False, True, True]
