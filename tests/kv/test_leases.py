@@ -10,8 +10,10 @@ from paxoskv.kv.commands import BadCommand, CommandTooLarge
 from paxoskv.kv.gate import admit, as_tuple, decode_command
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import pack
+from paxoskv.kv.quota import ORIGIN_BYTES
+from paxoskv.kv.records import DEADLINE, pack
 from paxoskv.kv.replies import APPLIED, LEASE_NOT_FOUND, SESSION_EXPIRED, TOO_MANY_LEASES
+from paxoskv.kv.schema import Origin
 from tests.kv.driver import Driver
 
 
@@ -95,6 +97,33 @@ def test_revoked_leases_leave_nothing_behind() -> None:
     assert len(leases._due) < 1_100
     assert leases.next_expiry_ms == 90_000_001
     assert alive(d, kept)
+
+
+def test_leases_are_plain_while_none_is_shared_or_has_a_chosen_number() -> None:
+    leases = Driver().machine._leases
+    assert leases.are_plain
+    unusual = [leases.grant(500, 0, is_shared=1), leases.grant(500, 0, is_shared=1)]
+    leases.grant(500, 0)
+    for lease in unusual:
+        assert not leases.are_plain
+        leases.revoke(lease)
+    assert leases.are_plain
+    leases.grant(500, 0, lease_id=77)
+    assert not leases.are_plain
+
+
+def test_the_origins_of_all_leases_count_as_memory() -> None:
+    leases = Driver().machine._leases
+    for host in (b"a", b"bc"):
+        leases.grant(500, 0, origin=Origin(host, 7, 0))
+    assert leases.origin_bytes == 2 * ORIGIN_BYTES + 3
+    leases.revoke(1)
+    assert (leases.origin_bytes, leases.origin(1)) == (ORIGIN_BYTES + 2, None)
+
+
+@pytest.mark.parametrize(("now_ms", "remaining_ms"), [(100, 400), (501, 0)])
+def test_the_deadline_of_a_key_looks_like_a_lease_with_one_key(now_ms: int, remaining_ms: int) -> None:
+    assert Driver().machine._leases.view(DEADLINE + 500, now_ms) == LeaseView(DEADLINE + 500, 0, remaining_ms, 1)
 
 
 def test_leases_are_listed_in_pages() -> None:
@@ -250,9 +279,10 @@ def test_time_that_is_resumed_ends_idle_sessions() -> None:
     assert d.machine.sessions == 0
 
 
-def test_one_slot_ends_only_so_many_keys() -> None:
+@pytest.mark.parametrize("most", [4, 6])
+def test_one_slot_ends_only_so_many_keys(most: int) -> None:
     """P42: the rest follows with the next slots: late, never early, and the machine says that it is due."""
-    d = Driver(KvLimits(expiry_keys_max=4))
+    d = Driver(KvLimits(expiry_keys_max=most))
     leases = [d.grant(1000) for _ in range(4)]
     for number, lease in enumerate(leases):
         for key in range(2):

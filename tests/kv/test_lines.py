@@ -62,6 +62,7 @@ def test_the_pages_of_a_line_skip_the_data_around_it():
     ("kind", "line", "watched"),
     [
         (b"lock", b"a b c", b"b"),
+        (b"rwlock", b"a.w b.w c.r d.r", b"b.w"),
         (b"semaphore", b"a.3 b.3 c.3", b""),
         (b"semaphore", b"a.3 b.3 c.3 d.3 e.3", b"a.3 c.3 d.3"),
         (b"semaphore", b"a.5 b.3 c.5 d.5", b"b.3 a.5 c.5"),
@@ -73,3 +74,14 @@ def test_the_last_waiter_watches_no_more_keys_than_it_has_to(kind, line, watched
     directory = b"name/.%b/" % kind
     *ahead, key = (directory + name for name in line.split())
     assert lines.blockers(directory, ahead, key) == [directory + name for name in watched.split()]
+
+
+@pytest.mark.parametrize("key", [b"name/ff", b"name/.rwlock/c.r"])
+def test_a_client_of_etcd_shares_with_nobody(key):
+    directory = b"name/.rwlock/"
+    assert lines.blockers(directory, [b"name/1", b"name/2"], key) == [b"name/2"]
+    assert lines.count_holders(directory, [directory + b"a.r", b"name/1", key]) == 1
+
+
+def test_an_empty_line_has_no_holder():
+    assert lines.count_holders(b"name/.lock/", []) == 0

@@ -63,6 +63,9 @@ def test_an_action_with_one_bad_field_is_refused(action):
         ((ADD_ROLE, "one"), ALREADY_EXISTS),
         ((ADD_ROLE, ADMIN), ALREADY_EXISTS),
         ((rights.DROP_USER, "ben"), NO_SUCH_USER),
+        ((GIVE, "ben", "one"), NO_SUCH_USER),
+        ((GIVE, "ana", "unknown"), NO_SUCH_USER),
+        ((rights.TAKE, "ana", ADMIN), NO_SUCH_USER),
         ((ADD_USER, "third", b"v", b""), DENIED),
         ((ALLOW, "one", b"third", b"", READ), DENIED),
     ],
@@ -111,6 +114,7 @@ def test_a_restored_cluster_has_its_own_secret_and_only_the_owners_of_leases():
     ("user", "encoded", "lack"),
     [
         ("ben", commands.open_session(), Lack()),
+        ("root", commands.compact(1, 1, 0, 1), None),
         ("ana", commands.compact(1, 1, 0, 1), Lack()),
         ("ana", commands.govern(1, 1, 0, (SET_PASSWORD, "root", b"new", 0)), Lack()),
         ("ana", commands.govern(1, 1, 0, (SET_PASSWORD, "ana", b"new", 0)), None),
@@ -120,3 +124,40 @@ def test_a_command_without_keys_needs_a_user_or_an_administrator(user, encoded, 
     command = decode_command(encoded)
     command.user = user
     assert lack_of(after(), command, may_use=lambda user, lease: True) == lack
+
+
+@pytest.mark.parametrize(
+    ("action_of", "most"),
+    [
+        (lambda size: (ADD_ROLE, "r" * size), rights.NAME_CHARS_MAX),
+        (lambda size: (SET_USER, "ana", bytes(size), b""), rights.SECRET_BYTES_MAX),
+        (lambda size: (SET_PASSWORD, "ana", b"new", size - 3), rights.SECRET_BYTES_MAX),
+        (lambda size: (ALLOW, "one", bytes(size), b"", READ), rights.BOUND_BYTES_MAX),
+    ],
+)
+def test_a_field_may_be_exactly_as_long_as_its_limit(action_of, most):
+    rights.check_action(action_of(most))
+    with pytest.raises(BadCommand):
+        rights.check_action(action_of(most + 1))
+
+
+@pytest.mark.parametrize("item", [(0, 1, 1, "secret"), (1, "ana", b"v", "epoch", ()), (9, 1, 1, "ana")])
+def test_an_item_of_a_snapshot_with_one_bad_field_is_refused(item):
+    with pytest.raises(BadCommand):
+        rights.check_held([item])
+
+
+def test_a_copy_for_a_file_differs_only_in_its_secret():
+    assert list(after().held(b"file")) == list(after().inherited(b"file").held())
+
+
+def test_owners_are_forgotten_and_digested_as_in_earlier_releases():
+    """Members of two releases compare their digests during an upgrade."""
+    state, counts = after(), []
+    for lease in range(1, 10):
+        state.own("ana", Rights.LEASE, lease)
+        counts.append(len(state.owners))
+        if lease == 5:
+            state.end(Rights.LEASE, 1)
+    assert counts == [1, 2, 3, 4, 5, 6, 7, 7, 8]
+    assert state.contents() == (15372441134494169664, 9233922889768416979)
