@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import change, commands, operations as ops, replies, rights
+from paxoskv.kv import change, commands, execution, operations as ops, replies, rights
 from paxoskv.kv.commands import GRANT_WITH, SHARED, BadCommand
 from paxoskv.kv.gate import admit, features_needed
 from paxoskv.kv.limits import KvLimits
@@ -195,3 +195,9 @@ def test_a_backup_holds_a_shared_lease_of_64_bits(tmp_path):
     backup = write(tmp_path / "backup", sent(d.machine))
     assert backup.held_leases() == [(LARGE, 900, 900, 1)]
     assert (backup.has_newer_leases, backup.has_expiring) == (True, False)
+
+
+@pytest.mark.parametrize(("keys_max", "status"), [(3, replies.APPLIED), (2, replies.TOO_MANY_KEYS)])
+def test_the_values_that_a_sort_copies_have_a_limit_of_their_own(monkeypatch, keys_max, status):
+    monkeypatch.setattr(execution, "BULK_KEYS_MAX", keys_max)
+    assert filled().do(sorted_range(1, order=ops.BY_VALUE))[0] == status

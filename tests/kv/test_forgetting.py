@@ -277,3 +277,13 @@ def test_a_running_read_gives_way_when_the_quota_is_used_up():
     assert kv.machine.usage().history_bytes < 550_000
     with pytest.raises(Compacted):
         kv.machine.query(query)
+
+
+def test_a_walk_cannot_begin_at_a_dropped_revision():
+    kv = Driver(KvLimits(history_events_max=16))
+    for _ in range(40):
+        kv.put(b"k", b"v")
+    dropped = trim(kv)
+    assert next(kv.machine.store.history.walk(dropped + 1, 40))[0] == dropped + 1
+    with pytest.raises(Compacted):
+        next(kv.machine.store.history.walk(dropped, 40))

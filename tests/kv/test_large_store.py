@@ -164,3 +164,18 @@ def test_a_write_waits_while_its_intervals_hold_many_overdue_keys(monkeypatch):
     writes = [ops.txn([], [nine]), ops.txn([], [nine], [ops.txn([], [nine])]), ops.delete_range(b"", b"")]
     decoded = [decode_command(commands.write(1, 1, 0, one)) for one in writes]
     assert [weights.skips_too_many(kv.machine.store, one) for one in decoded] == [False, True, True]
+
+
+def test_the_events_of_a_large_delete_can_be_sliced(kv):
+    lift(kv)
+    kv.do(ops.delete_range(b"k", b"l"))
+    ((_, events),) = kv.machine.store.history.walk(kv.machine.revision, kv.machine.revision)
+    assert [(key, packed) for key, packed, _ in events[2:4]] == [(b"k02", None), (b"k03", None)]
+
+
+def test_only_the_ranges_of_a_transaction_wait_for_overdue_keys(kv, monkeypatch):
+    monkeypatch.setattr(weights, "SKIPPED_KEYS_MAX", 8)
+    monkeypatch.setattr(store.Store, "overdue_count", lambda _: 9)
+    for steps, waits in (([], False), ([ops.delete_range(b"k", b"l")], True)):
+        command = decode_command(commands.write(1, 2, 0, ops.txn([], [ops.put(b"k", b""), *steps])))
+        assert weights.skips_too_many(kv.machine.store, command) == waits

@@ -185,3 +185,11 @@ def test_a_batch_of_commands_between_two_pieces_changes_nothing_of_them() -> Non
     d.delete(b"k18")
     d.slot(commands.open_session())
     assert restored([*pieces, *taken], KvLimits()).digest() == digest
+
+
+def test_a_reply_that_refers_to_a_missing_part_fails_the_verification():
+    head, *_ = Driver().machine.snapshot()
+    verification = Verification()
+    verification.take(head)
+    with pytest.raises(BadSnapshot, match="a part that is not there"):
+        verification.take(msgpack.packb([snapshot.REPLIES, b"part", [1, 1, b"", 1]]))

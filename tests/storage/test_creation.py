@@ -12,6 +12,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -435,3 +436,25 @@ async def test_no_room_for_a_copy_is_told(failed: Path, monkeypatch: pytest.Monk
     assert not [name for name in os.listdir(failed) if name.startswith("journal.rebuil")], "it keeps the disk full"
     async with opened(failed) as journal:
         assert journal.recovered.highest_slot == 39
+
+
+async def test_a_mostly_empty_journal_opens_without_room_for_its_copy(tmp_path, monkeypatch):
+    await written(tmp_path, vote(1))
+    monkeypatch.setattr(creation, "_is_mostly_free", lambda journal: True)
+    monkeypatch.setattr(creation, "_copy", Mock(side_effect=DiskFull("full")))
+    async with opened(tmp_path) as journal:
+        assert journal.recovered.highest_slot == 1
+
+
+async def test_a_journal_is_not_salvaged_without_its_compaction_row(tmp_path):
+    await written(tmp_path, vote(1))
+    tamper(tmp_path, "UPDATE meta SET checksum = 0 WHERE name = 'compaction'")
+    with pytest.raises(JournalCorrupt, match="the compaction row"):
+        rebuild_if_needed(tmp_path / "journal.db", is_readable=False)
+
+
+async def test_no_journal_is_made_where_sqlite_has_no_write_ahead_log(tmp_path, monkeypatch):
+    connect = sqlite3.connect
+    monkeypatch.setattr(sqlite3, "connect", lambda _, **options: connect(":memory:", **options))
+    with pytest.raises(DirectoryUnusable, match="cannot use a write-ahead log"):
+        await written(tmp_path)

@@ -247,3 +247,11 @@ async def test_a_journal_file_that_changes_underneath_raises_a_storage_error(
     monkeypatch.setattr(asyncio, "sleep", between_two_looks)
     with pytest.raises(error, match=message):
         await guard(directory)
+
+
+async def test_a_journal_has_its_reserve_on_a_system_without_fallocate_and_fadvise(tmp_path, monkeypatch):
+    for name in ("posix_fallocate", "posix_fadvise"):
+        monkeypatch.delattr(os, name, raising=False)
+    async with opened(tmp_path, BALLAST_BYTES) as journal:
+        await journal.ballast.acquire()
+        assert (tmp_path / BALLAST_NAME).stat().st_blocks * 512 >= BALLAST_BYTES

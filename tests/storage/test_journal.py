@@ -5,17 +5,31 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage import connection, recovery
-from paxoskv.storage.errors import JournalCorrupt
+from paxoskv.storage.errors import JournalCorrupt, JournalFailed, VoteDamaged
 from paxoskv.storage.journal import STATEMENT_ROWS_MAX
 from paxoskv.storage.precheck import WAL_NAME
-from paxoskv.storage.records import CompactionRecord, PeerRecord, Seal, encode_compaction
-from tests.storage.journals import B1, B2, B3, CLUSTER, Disk, opened, replayed, tamper, vote, written
+from paxoskv.storage.records import ADDRESSES, CONFIRMED, CompactionRecord, PeerRecord, Seal, encode_compaction
+from tests.storage.journals import (
+    B1,
+    B2,
+    B3,
+    CLUSTER,
+    IO_ERROR,
+    Disk,
+    opened,
+    replayed,
+    sqlite_error,
+    tamper,
+    vote,
+    written,
+)
 
 
 async def test_a_promise_survives_a_restart(tmp_path: Path) -> None:
@@ -299,3 +313,36 @@ async def test_closing_twice_changes_nothing(tmp_path: Path) -> None:
         async with opened(tmp_path):
             await journal.close()
             assert (tmp_path / "journal.open").exists(), "the mark belongs to the second life"
+
+
+async def test_a_damaged_note_is_left_out(tmp_path):
+    async with opened(tmp_path) as journal:
+        for name in (ADDRESSES, CONFIRMED):
+            await journal.save_note(name, b"note")
+    tamper(tmp_path, "UPDATE meta SET checksum = 0 WHERE name = ?", CONFIRMED)
+    async with opened(tmp_path) as journal:
+        assert journal.notes == {ADDRESSES: b"note"}
+
+
+async def test_a_log_that_is_moved_only_in_part_is_a_failure(tmp_path, monkeypatch):
+    async with opened(tmp_path) as journal:
+        with monkeypatch.context() as patch:
+            patch.setattr(journal._connection, "query", AsyncMock(return_value=[(0, 9, 4)]))
+            with pytest.raises(JournalFailed, match="moved 4 of 9 frames"):
+                await journal.checkpoint()
+
+
+async def test_a_vote_that_is_damaged_only_at_times_stops_the_replay(tmp_path, monkeypatch):
+    await written(tmp_path, vote(1), vote(2))
+    async with opened(tmp_path) as journal:
+        monkeypatch.setattr(journal, "_is_skimmed", True)
+        monkeypatch.setattr(journal._reader, "chosen", AsyncMock(side_effect=VoteDamaged("damaged", 1)))
+        with pytest.raises(JournalFailed, match="check the disk"):
+            await replayed(journal)
+
+
+async def test_a_disk_that_fails_during_the_opening_is_reported(tmp_path, monkeypatch):
+    await written(tmp_path, vote(1))
+    Disk(monkeypatch).before = AsyncMock(side_effect=sqlite_error(*IO_ERROR))
+    with pytest.raises(JournalFailed, match="SQLITE_IOERR"):
+        await written(tmp_path)

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -102,3 +103,10 @@ def test_a_directory_on_a_full_disk_is_locked_all_the_same(tmp_path: Path, monke
     monkeypatch.setattr(os, "pwrite", pwrite)
     with DirectoryLock(tmp_path), pytest.raises(DirectoryInUse), DirectoryLock(tmp_path):
         pass
+
+
+def test_a_lock_on_a_failing_disk_is_refused_and_not_kept(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "pwrite", Mock(side_effect=OSError(errno.EIO, "the disk fails")))
+    with pytest.raises(DirectoryUnusable, match="the disk fails"), DirectoryLock(tmp_path):
+        pass
+    assert holder(tmp_path) is None

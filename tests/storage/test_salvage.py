@@ -131,3 +131,10 @@ async def test_commits_after_a_damaged_wal_frame_are_salvaged(tmp_path: Path) ->
         found = dict(remains.votes(0))
         assert remains.lacks_latest == "journal.db-wal is damaged"
     assert len([record for record in found.values() if record is not None]) >= 29
+
+
+async def test_a_missing_log_of_an_open_journal_is_reported(tmp_path):
+    await written(tmp_path, vote(1))
+    precheck.mark_open(tmp_path)
+    with SalvagedJournal(tmp_path, CLUSTER) as remains:
+        assert remains.lacks_latest == "journal.db-wal is missing"

@@ -152,3 +152,9 @@ def test_a_quick_start_skips_only_a_chosen_row_that_claims_nothing_new(changed, 
     scan = Scan(PromiseRecord(B1, 1), CompactionRecord(0, 1))
     scan.look_ahead(decode_vote(SEAL, row(6, commit_slot=5, seq=7)))
     assert scan.skips(damaged(row(1, commit_slot=0), **changed)[:6]) == is_skipped
+
+
+def test_a_last_row_that_is_trimmed_counts_only_for_the_sequence_number():
+    scan = Scan(PromiseRecord(B2, 1), CompactionRecord(5, 1))
+    scan.look_ahead(decode_vote(SEAL, row(4, commit_slot=7, seq=9)))
+    assert (scan.result().known_slot, scan.result().seq) == (5, 9)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from paxoskv.storage import writer as writer_module
-from paxoskv.storage.errors import JournalFailed
+from paxoskv.storage.errors import DiskFull, JournalCorrupt, JournalFailed
 from paxoskv.storage.records import PeerRecord
 from paxoskv.storage.writer import IdleTimer
 from tests.storage.journals import FULL, IO_ERROR, Disk, Reports, opened, slots_in, sqlite_error, vote, writing
@@ -262,3 +263,29 @@ async def test_queued_writes_beyond_the_size_of_a_statement_get_the_next_transac
             writer.submit(ticket, [vote(ticket)])
     assert reports.tickets == [2, 4, 5]
     assert await slots_in(tmp_path) == {1, 2, 3, 4, 5}
+
+
+async def test_any_storage_error_of_a_running_writer_is_a_failure_of_the_disk(tmp_path, monkeypatch):
+    async with writing(tmp_path) as (writer, reports):
+        monkeypatch.setattr(writer._journal, "write", AsyncMock(side_effect=JournalCorrupt("the cause")))
+        writer.submit(1, [vote(1)])
+        await eventually(lambda: reports.failures)
+    (failure,) = reports.failures
+    assert (type(failure), str(failure.__cause__), reports.tickets) == (JournalFailed, "the cause", [])
+
+
+async def test_a_moved_log_ends_the_stall_of_a_full_disk(tmp_path):
+    async with opened(tmp_path) as journal:
+        reports = Reports()
+        writer = reports.writer(journal)
+        writer._stall(DiskFull("full"))
+        await writer._checkpoint()
+    assert reports.full == ["full", None]
+
+
+async def test_a_missing_reserve_is_taken_without_a_report_of_a_full_disk(tmp_path):
+    async with opened(tmp_path, 1 << 16) as journal:
+        await journal.ballast.release()
+        reports = Reports()
+        await reports.writer(journal)._refill()
+        assert (journal.ballast.is_missing, reports.full) == (False, [])

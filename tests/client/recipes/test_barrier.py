@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -115,3 +116,23 @@ async def test_misuse_is_told(kv: client.Client) -> None:
     async with barrier:
         with pytest.raises(RuntimeError, match="is already"):
             await barrier.enter()
+
+
+async def test_an_error_after_leaving_early_passes_through_the_block(kv):
+    async def fail():
+        async with Barrier(kv, "name", 1) as barrier:
+            await barrier.leave()
+            raise KeyError
+
+    with pytest.raises(KeyError):
+        await fail()
+
+
+@pytest.mark.parametrize("rounds", [0, 2])
+async def test_the_rounds_of_other_parties_do_not_count_as_missed(kv, rounds):
+    barrier = Barrier(kv, "name", 1)
+    seen = SimpleNamespace(key=b"absent", revision=(await kv.put("k", "v")).revision)
+    for _ in range(rounds):
+        await barrier.enter()
+        await barrier.leave()
+    assert not await barrier._has_begun_without(seen)

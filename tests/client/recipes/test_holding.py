@@ -12,6 +12,7 @@ from paxoskv import client
 from paxoskv.client import Lock, Queue, RWLock, Semaphore, ops
 from paxoskv.client.recipes.line import NEAR_MAX
 from paxoskv.client.recipes.locks import Holding
+from paxoskv.client.recipes.retry import asking
 from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, OutcomeUnknown, Unavailable
 from paxoskv.kv.lines import count_holders
 from paxoskv.net import protocol
@@ -377,3 +378,19 @@ async def test_a_waiter_reads_the_line_again_after_a_compaction(node: FakeNode, 
     await holder.release()
     await asyncio.wait_for(waiting, PATIENCE_S)
     await next_lock.release()
+
+
+async def test_an_error_after_an_early_release_passes_through_the_block(kv):
+    async def fail():
+        async with Lock(kv, "name") as lock:
+            await lock.release()
+            raise KeyError
+
+    with pytest.raises(KeyError):
+        await fail()
+
+
+async def test_another_timeout_during_a_wait_is_not_taken_for_an_outage(kv):
+    with pytest.raises(TimeoutError, match=r"^its own$"):
+        async with asking(kv, "the lock", asyncio.get_running_loop().time() + PATIENCE_S):
+            raise TimeoutError("its own")

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 
-from paxoskv import InvalidValue, JobRun
+from paxoskv import InvalidValue, JobRun, LeaseLost, PeriodicJob
 from paxoskv.client.recipes.job_records import STARTS_KEPT, Records
 from paxoskv.client.recipes.schedules import to_schedule
+from paxoskv.kv.job_runs import RECORD_BYTES_MAX, parse_run
+from paxoskv.kv.jobs import parse_record
 
 HOUR_S = 3600
 FIXED, CRON = to_schedule(HOUR_S, None, None), to_schedule(None, "@hourly", None)
@@ -71,3 +74,31 @@ async def test_a_damaged_record_is_named(kv, value):
     with pytest.raises(InvalidValue, match="delete it") as caught:
         await done_hours(kv, CRON)
     assert caught.value.key == b"name/.job.done/starts"
+
+
+@pytest.mark.parametrize("parse", [parse_run, parse_record])
+async def test_a_value_above_the_limit_is_no_record(kv, parse):
+    await PeriodicJob(kv, "name", cron="@yearly").run(AsyncMock())
+    value, *_ = [entry.value async for entry in kv.scan("name/") if parse(entry.value)]
+    assert parse(value.ljust(RECORD_BYTES_MAX)) == parse(value)
+    assert parse(value.ljust(RECORD_BYTES_MAX + 1)) is None
+
+
+async def test_a_run_begins_only_after_its_attempt_is_stored(kv, monkeypatch):
+    store, steps = Records.store, []
+
+    async def store_after_a_conflict(*arguments):
+        steps.append("store")
+        return len(steps) > 1 and await store(*arguments)
+
+    monkeypatch.setattr(Records, "store", store_after_a_conflict)
+    await PeriodicJob(kv, "name", cron="@yearly").run(AsyncMock(side_effect=lambda *_: steps.append("work")))
+    assert steps[:3] == ["store", "store", "work"]
+
+
+async def test_a_lock_that_is_lost_before_the_work_is_an_error(kv, monkeypatch):
+    monkeypatch.setattr(Records, "store", AsyncMock(side_effect=LeaseLost("lost")))
+    work = AsyncMock()
+    with pytest.raises(LeaseLost):
+        await PeriodicJob(kv, "name", cron="@yearly").run(work)
+    work.assert_not_called()

@@ -8,6 +8,7 @@ import pytest
 from paxoskv import Lock, RWLock, Semaphore, ops
 from paxoskv.client.recipes.waiters import waiters_now
 from paxoskv.kv import line_orders, lines
+from tests.kv.driver import Driver
 
 WAITERS = 150
 
@@ -58,3 +59,14 @@ async def test_a_part_of_a_line_blocks_a_waiter_exactly_if_the_whole_does(kv, mo
             *part, last = [entry.key for entry in (await waiters_now(kv, directory, token=line[waiter])).entries]
             assert (last, part[-lines.NEAR_MAX - 1 :]) == (waiter, whole[-lines.NEAR_MAX - 1 :])
             assert bool(lines.blockers(directory, part, waiter)) == bool(lines.blockers(directory, whole, waiter))
+
+
+def test_the_order_that_was_used_longest_ago_makes_room(monkeypatch):
+    monkeypatch.setattr(lines, "AHEAD_MAX", 2)
+    monkeypatch.setattr(line_orders, "KEYS_MAX", 6)
+    kv, orders = Driver(), line_orders.LineOrders()
+    for directory in (b"a/.lock/", b"b/.lock/", b"a/.lock/", b"c/.lock/"):
+        for name in (b"1", b"2", b"3"):
+            kv.put(directory + name, b"")
+        assert directory + b"3" in orders.keys_for(kv.machine.store, directory, kv.machine.revision)
+    assert list(orders._orders) == [b"a/.lock/", b"c/.lock/"]

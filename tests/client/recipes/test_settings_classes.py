@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final, Literal, NewType, NotRequired, Require
 import msgspec
 import pydantic
 import pytest
+from typing_extensions import TypeAliasType
 
 from paxoskv.client.recipes.settings.fields import DEPTH_MAX, Fields, Invalid
 
@@ -124,11 +125,12 @@ def test_a_value_with_parts_is_read_and_written(annotation, text, value):
         (Strict, {"x": '{"more": 1}'}, "x", "unknown field `more`"),
         (Table, {"x": "{}", "x__optional": "1"}, None, "x: Object missing required field `needed`"),
         (Table, {"x__needed": "1", "x__quoted": "123"}, "x/quoted", "length <= 2"),
+        (msgspec.defstruct("Tagged", [], tag="a"), {"x": '{"type": "b"}'}, "x", "Expected 'a'"),
         (Loose, {"x": "{}"}, "x", "missing required field `needed`"),
         (Open, {"x__pool": "many"}, "x/pool", "valid integer"),
         (Tree, {"x": '{"child":' * 300 + "null" + "}" * 300}, None, "nested too deeply"),
     ],
-    ids=range(10),
+    ids=range(11),
 )
 def test_a_wrong_part_is_blamed_on_its_key_and_a_wrong_whole_on_none(annotation, texts, key, words):
     [fault] = faults(fields_of(annotation), **texts)
@@ -321,3 +323,33 @@ def test_a_type_without_a_text_gets_a_warning_unless_a_validator_may_make_it(kin
 def test_a_typed_dict_is_no_class_of_settings():
     with pytest.raises(TypeError, match="not Table"):
         Fields(Table)
+
+
+def test_a_type_alias_is_read_as_its_value():
+    assert read(fields_of(TypeAliasType("Flags", list[bool])), x='["yes"]').x == [True]
+
+
+def test_a_later_alias_counts_unless_an_earlier_one_is_stored():
+    class Renamed(pydantic.BaseModel):
+        pool: int = pydantic.Field(5, validation_alias=pydantic.AliasChoices("new", "old"))
+
+    assert Fields(Renamed).ignored("old", b"1", ["old"]) == []
+    assert Fields(Renamed).ignored("old", b"1", ["old", "new"]) == ["is ignored: 'new' sets the same field"]
+
+
+def test_a_validator_makes_any_type_of_a_nested_model_readable():
+    class Inner(pydantic.BaseModel, arbitrary_types_allowed=True):
+        span: range
+
+        @pydantic.field_validator("span", mode="before")
+        @classmethod
+        def to_range(cls, value):
+            return range(int(value))
+
+    assert read(fields_of(Inner), x__span="3").x.span == range(3)
+
+
+def test_bytes_for_a_field_of_another_type_are_refused():
+    fields = fields_of(int)
+    with pytest.raises(Invalid, match="int"):
+        fields.build(fields.change({"x": b"many"}, ()))

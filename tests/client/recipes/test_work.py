@@ -8,6 +8,8 @@ import threading
 
 import pytest
 
+from paxoskv import PeriodicJob
+from paxoskv.client import Scheduler
 from paxoskv.client.recipes.work import JobCall, UnusableWork, call_blocking, call_on_loop, check_work, failure_of
 
 pytestmark = pytest.mark.real_time
@@ -96,3 +98,20 @@ async def test_a_cancelled_call_waits_for_its_thread_and_succeeds_only_if_that_d
     go_on.set()
     await asyncio.wait([calling])
     assert (calling.cancelled(), call.has_succeeded) == (True, has_succeeded)
+
+
+async def test_a_scheduler_that_was_started_twice_stops_once_and_logs_a_late_failure(kv, caplog):
+    scheduler, began = Scheduler(kv), asyncio.Event()
+
+    @scheduler.job("name", cron="@yearly")
+    async def work():
+        began.set()
+        await asyncio.sleep(0.1)
+        raise KeyError
+
+    await PeriodicJob(kv, "name", cron="@yearly").reset()
+    async with scheduler:
+        await began.wait()
+        await scheduler.start()
+    (record,) = caplog.records
+    assert (" failed: " in record.message, record.exc_info[0]) == (True, KeyError)

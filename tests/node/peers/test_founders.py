@@ -140,3 +140,7 @@ def test_the_founding_state_stays_what_it_was() -> None:
     assert reloaded(one, without="founding").founding == Founding(3, one.digest(), is_first=False)
     with pytest.raises(BadSnapshot, match="as the state that its cluster began with"):
         reloaded(one, founding=("3", 3, 3))
+
+
+def test_a_state_that_is_not_the_first_is_not_called_a_backup():
+    assert str(Founding(544, "a" * 16, is_first=False)) == "a state older than that of slot 544"

@@ -292,3 +292,11 @@ def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed:
         c.settle()
         moved += leader not in c.leaders()
     assert moved > 5
+
+
+def test_a_successor_takes_over_although_it_has_seen_the_leader_exit():
+    c = led()
+    hand_over(c, 2)
+    c.carry_out(c.nodes[2], c.replica(2).on_peer_down(1, c.local_s(2)))
+    c.settle()
+    assert c.leaders() == [2]
