@@ -52,6 +52,20 @@ CASES = {
     "a clock far ahead": ({"job": replace(IDLE, due_s=END + 7200)}, {}, "attempt", START),
     "running": ({"job": RUNNING}, {}, "take over", START),
     "in a pause": ({"job": FAILED}, {}, 20, START),
+    "in the last second of a pause": ({"job": FAILED}, {"waited_s": 29}, 1, START),
+    "failed at the very start": (
+        {"job": replace(SPENT, last_failure=RUN._replace(started_s=START))},
+        {"began_s": 0},
+        3500,
+        END,
+    ),
+    "done while another attempt runs": ({"job": RUNNING, "starts": DONE}, {"wanted": HOURLY.at(NOW)}, 0, START),
+    "paused by a newer schedule": (
+        {"job": replace(OTHER, due_s=NOW - 30, is_paused=True)},
+        {"began_s": START + 1},
+        3500,
+        END,
+    ),
     "after the pause by its own clock": ({"job": FAILED}, {"waited_s": 30}, "attempt", START),
     "no attempt left": ({"job": SPENT}, {"began_s": 0}, 3500, END),
     "no attempt left after an earlier success": ({"job": SPENT, "starts": EARLIER}, {"began_s": 0}, 3500, END),
@@ -83,6 +97,15 @@ def test_pauses_double_up_to_an_hour_and_end_with_the_period(first_s, pauses_s):
     for pause_s in pauses_s:
         record = rounds.fail(rounds.begin(record, ATTEMPT, rounds.Limits(4, first_s, None)), RUN, NOW)
         assert (record.pause_s, record.next_s) == (pause_s, min(NOW + (pause_s or END), END))
+
+
+@pytest.mark.parametrize(("due_s", "owed_s"), [(START - 3600, START - 3600), (END, START)])
+def test_an_attempt_keeps_since_when_a_run_is_owed(due_s, owed_s):
+    assert rounds.begin(replace(IDLE, due_s=due_s), ATTEMPT, rounds.Limits(None, 1, None)).due_s == owed_s
+
+
+def test_a_pause_and_a_time_limit_may_be_below_a_second():
+    assert rounds.begin(DUE, ATTEMPT, rounds.Limits(None, 0.1, 0.1)).pause_s == 0.1
 
 
 def test_a_late_success_leaves_later_attempts_and_periods_alone():

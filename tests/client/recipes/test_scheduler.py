@@ -217,7 +217,7 @@ LOOKS = {
 
 @pytest.mark.parametrize(("look", "error"), LOOKS.values(), ids=LOOKS)
 @in_thread
-def test_work_that_outlasts_its_lock_is_done_unless_it_may_have_stopped_early(node, look, error):
+def test_work_that_outlasts_its_lock_is_done_unless_it_may_have_stopped_early(node, look, error, caplog):
     def work():
         assert not job.is_lost
         assert not job.lost.wait(1)
@@ -230,6 +230,7 @@ def test_work_that_outlasts_its_lock_is_done_unless_it_may_have_stopped_early(no
         with pytest.raises(error) if error else nullcontext():
             assert job.run(work)
         assert job.is_done(job.period) == (error is None)
+    assert ("has outlasted its lock" in caplog.text) == (error is not LeaseLost)
 
 
 async def test_a_runner_keeps_a_lease_that_has_outlasted_an_outage(node, due):
@@ -274,7 +275,7 @@ async def test_an_exit_on_the_main_thread_ends_the_schedule_and_is_logged(kv, du
     assert (await state_of(kv), await due.contenders()) == ("failed", [])
 
 
-async def test_a_paused_job_makes_up_one_run_and_a_forgotten_one_is_new(kv, replica):
+async def test_a_paused_job_makes_up_one_run_and_a_forgotten_one_is_new(kv, replica, caplog):
     runs = []
     for _ in range(2):
         scheduler = await replica(lambda: runs.append(1), cron="* * * * *")
@@ -282,6 +283,7 @@ async def test_a_paused_job_makes_up_one_run_and_a_forgotten_one_is_new(kv, repl
     await change(kv, partial(jobs.set_paused, is_paused=True))
     await asyncio.sleep(180)
     assert (runs, await scheduler["name"].run(list), await state_of(kv)) == ([], False, "paused")
+    assert caplog.messages == ["the job 'name' does not run, because it is paused"]
     await change(kv, partial(jobs.set_paused, is_paused=False))
     await eventually(lambda: runs, PATIENCE_S)
     await asyncio.sleep(1)
@@ -374,3 +376,90 @@ async def test_work_that_has_not_begun_has_no_unknown_outcome(due, monkeypatch):
     monkeypatch.setattr(Records, "store", lose_the_answer)
     with pytest.raises(Unavailable):
         await due.run(pytest.fail)
+
+
+async def test_each_length_of_one_name_has_its_own_record(kv, caplog):
+    for period_s in (60, 3600):
+        assert await PeriodicJob(kv, "name", period_s).run(list)
+    keys = [entry.key async for entry in kv.scan("name/.job.done/job")]
+    assert (keys, caplog.messages) == ([b"name/.job.done/job 3600.0", b"name/.job.done/job 60.0"], [])
+
+
+async def test_finishing_an_earlier_period_does_not_take_back_a_later_one(kv):
+    async with PeriodicJob(kv, "name", 3600) as job:
+        period = job.period
+        await job.finish(period)
+        await job.finish(period - 1)
+        assert int((await kv.get("name/.job.done/3600.0")).value) == period
+
+
+async def test_work_can_ask_whether_it_has_reached_its_time_limit(kv):
+    async def work():
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(100)
+        with pytest.raises(TimeoutError):
+            job.check()
+        answers.append(job.is_lost)
+
+    answers = []
+    job = PeriodicJob(kv, "name", **YEARLY, time_limit_s=3)
+    with pytest.raises(TimeoutError):
+        await job.run(work)
+    assert answers == [True]
+
+
+async def test_the_error_of_the_work_is_not_hidden_by_the_loss_of_its_lock(kv, due, unwatched):
+    async def work():
+        await kv.delete(due.key)
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        await due.run(work)
+
+
+async def test_a_failure_is_recorded_although_the_record_was_deleted_during_the_run(kv, due):
+    async def work():
+        await change(kv, jobs.forget)
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        await due.run(work)
+    assert (await due.last_run()).error == "KeyError"
+
+
+async def test_a_failure_during_an_outage_is_recorded_afterwards(node, replica, due):
+    async def work():
+        await node.stop()
+        raise KeyError
+
+    await replica(work, max_attempts=1, ttl_s=600)
+    await asyncio.sleep(20)
+    await node.start()
+    await asyncio.sleep(20)
+    assert (await due.last_run()).error == "KeyError"
+
+
+async def test_a_pause_after_a_failure_ends_although_the_wall_clock_stands_still(replica, due, monkeypatch):
+    runs = []
+    monkeypatch.setattr(periods, "now_s", partial(float, periods.now_s()))
+    await replica(lambda: runs.append(1) or 1 / 0, retry_delay_s=10)
+    await asyncio.sleep(15)
+    assert len(runs) == 2
+
+
+async def test_no_work_begins_after_a_stop_that_comes_while_its_record_is_written(replica, due, monkeypatch):
+    async def lose_the_race(*_):
+        monkeypatch.setattr(Records, "store", store)
+        await asyncio.sleep(2)
+        return False
+
+    runs, store = [], Records.store
+    monkeypatch.setattr(Records, "store", lose_the_race)
+    scheduler = await replica(lambda: runs.append(1))
+    await asyncio.sleep(1)
+    assert (await scheduler.stop(9), runs) == (True, [])
+
+
+async def test_work_that_stops_its_own_schedule_does_not_wait_for_itself(due):
+    await asyncio.wait_for(due.run_forever(due.stop), 5)
+    assert await due.is_done(due.period)
