@@ -69,8 +69,8 @@ def _copy_checkout(files: Sequence[str], tests: Sequence[str], since: str | None
         # Each mutant starts from a process in which no test has left a thread or a loop.
         "process_isolation": "forkserver",
     }
-    with (COPY / "pyproject.toml").open("a", encoding="utf-8") as file:
-        file.write("\n[tool.mutmut]\n" + "".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()))
+    with (COPY / "pyproject.toml").open("a", encoding="utf-8") as toml:
+        toml.write("\n[tool.mutmut]\n" + "".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()))
 
 
 def _run(jobs: int, seconds: float | None) -> dict[str, str]:
