@@ -123,7 +123,6 @@ class Program:
             return
         known = {self._network.resolve(endpoint.port) for endpoint in parts._navigator._candidates()}
         if known.isdisjoint(self._network.resolve(CLIENT_PORT + node) for node in nodes):
-            self._judge.marks.hit("client knows only former members")
             self.kill()
             self.start()
 

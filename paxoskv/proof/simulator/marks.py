@@ -139,7 +139,6 @@ MARKS: dict[str, str] = {
     "lock has waiters": "the reply to ACQUIRE lists earlier keys of the line (P27)",
     "holder told": "a holder hears that its key is gone, although its lease has another one (P27)",
     "lock released": "one command writes a result and ends a lease (P27)",
-    "client knows only former members": "it was cut off while they were replaced, and needs new addresses",
     "outcome unknown": "a client gives up a write that may have been applied",
     "denied": "a user asks for what no role allows",
     "write refused": "a client is told that a write surely was not applied",
