@@ -162,6 +162,7 @@ def why_it_differs(annotation, text, ours, theirs, make):
         "JSON of a list does so in a folder too": annotation == list[str] | str and isinstance(ours, list),
         "msgspec has always read an infinite decimal": annotation is Decimal and text == "inf" and make is not model_of,
         "a line end or a space around anything but text is dropped": text != text.strip() and theirs is REFUSED,
+        "a path drops its final line end": annotation is Path and ours == Path(text.removesuffix("\n")),
         "JSON works for every type that does not accept it as text": theirs is REFUSED and is_json(text),
         "text that is JSON for no member of a union stays text": annotation == list[str] | str and ours == text,
         "a number is no time of day, although models have always taken it": (
