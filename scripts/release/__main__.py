@@ -15,11 +15,13 @@ from scripts.etcd.tools import output
 
 ROOT = Path(__file__).parents[2]
 LOGS = ROOT / "build/release"
+PYTEST = "PAXOSKV_LONG_TESTS=1 python -m pytest -n 4 --dist worksteal -o faulthandler_timeout=600 --durations=20"
 STEPS = {
     "lint": "make lint docs",
     # The seeds come early, because they are the most likely to need a fix, which makes all steps run again.
     "seeds": f"paxoskv simulate --seeds 1000 --first-seed {random.randrange(10**7, 10**9)}",
-    "tests": "PAXOSKV_LONG_TESTS=1 make test-all",
+    "long": f"{PYTEST} -m long",
+    "tests": f"{PYTEST} -m 'not long'",
     "previous": "python -m scripts.release.previous",
     "mutants": "make mutants",
     "fuzz": "make fuzz FUZZ_INPUTS=300000",
