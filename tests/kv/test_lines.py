@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import lines
+from paxoskv.kv import line_orders, lines
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, read
 from paxoskv.kv.store import Store
@@ -85,3 +85,29 @@ def test_a_client_of_etcd_shares_with_nobody(key):
 
 def test_an_empty_line_has_no_holder():
     assert lines.count_holders(b"name/.lock/", []) == 0
+
+
+@pytest.mark.parametrize("other_writes", [0, 20])
+def test_the_order_of_a_line_follows_a_change_that_keeps_its_length(monkeypatch, other_writes):
+    monkeypatch.setattr(lines, "AHEAD_MAX", 1)
+    store, orders = Store(KvLimits()), line_orders.LineOrders()
+    a, b, c = keys = [b"n/.lock/a", b"n/.lock/b", b"n/.lock/c"]
+    for key in keys:
+        store.put(key, b"")
+    assert orders.keys_for(store, b"n/.lock/", store.revision) == [c, b, a]
+    store.delete(a)
+    for key in [b"data"] * other_writes + [a]:
+        store.put(key, b"")
+    assert orders.keys_for(store, b"n/.lock/", store.revision) == [a, c, b]
+
+
+def test_only_the_orders_of_the_latest_lines_are_kept(monkeypatch):
+    monkeypatch.setattr(lines, "AHEAD_MAX", 1)
+    monkeypatch.setattr(line_orders, "KEYS_MAX", 4)
+    store, orders = Store(KvLimits()), line_orders.LineOrders()
+    directories = [b"a/.lock/", b"b/.lock/", b"c/.lock/"]
+    for directory in directories:
+        store.put(directory + b"1", b"")
+        store.put(directory + b"2", b"")
+        orders.keys_for(store, directory, store.revision)
+    assert list(orders._orders) == directories[1:]
