@@ -70,3 +70,13 @@ def test_the_order_that_was_used_longest_ago_makes_room(monkeypatch):
             kv.put(directory + name, b"")
         assert directory + b"3" in orders.keys_for(kv.machine.store, directory, kv.machine.revision)
     assert list(orders._orders) == [b"a/.lock/", b"c/.lock/"]
+
+
+def test_a_line_is_sorted_again_if_its_changes_have_left_the_history(monkeypatch):
+    monkeypatch.setattr(lines, "AHEAD_MAX", 2)
+    kv, orders = Driver(), line_orders.LineOrders()
+    for number in range(5):
+        kv.put(b"a/.lock/%d" % number, b"")
+        kv.machine.store.history.restart(kv.machine.revision)
+        keys = orders.keys_for(kv.machine.store, b"a/.lock/", kv.machine.revision)
+    assert {b"a/.lock/3", b"a/.lock/4"} <= set(keys)
