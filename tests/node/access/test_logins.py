@@ -9,6 +9,7 @@ import pytest
 from paxoskv.kv import rights
 from paxoskv.net import passwords, protocol
 from paxoskv.node.access import logins
+from paxoskv.node.access.logins import sign, verified
 from tests.node.live import LiveNode
 from tests.support import eventually
 
@@ -39,3 +40,9 @@ async def test_a_node_that_stops_does_not_wait_for_the_logins_that_it_checks(mon
     node.api.logins.log_in("", "ana", "a wrong one", answers.append)
     await asyncio.wait_for(node.api.close(), 10)
     assert (answers, node.api.logins._tasks) == ([], set())
+
+
+def test_a_claim_counts_only_with_the_signature_of_the_present_key():
+    assert list(verified(b"key", sign(b"key", ["ana", 7]), 2)) == ["ana", 7]
+    assert verified(b"key", sign(b"another", ["ana", 7]), 2) is None
+    assert verified(b"", sign(b"", ["ana", 7]), 2) is None
