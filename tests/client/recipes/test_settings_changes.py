@@ -88,6 +88,7 @@ async def write(kv, rng, writer, stored):
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_replicas_agree_and_every_valid_change_arrives(kv, kind, seed):
     rng, stored = random.Random(seed), dict(DEFAULTS)
+    await kv.put("other", "")  # A new replica blames a key by an earlier valid state, and cannot read revision 0.
     async with AsyncExitStack() as stack:
         replicas = [await stack.enter_async_context(Settings(kv, "app/", kind))]
         for _ in range(30):
