@@ -125,7 +125,7 @@ def size_command(keys: int, has_rival: bool, rounds: int | None, etcd: str, pare
 @etcd_option
 @dir_option
 def page_command(stored: bool, resumes: bool, keys: int, **options: Any) -> None:
-    """Measure for about twenty minutes, and write all figures of docs/speed.md, its chart, and the README's claim.
+    """Measure for about 25 minutes, and write all figures of docs/speed.md, its chart, and the README's claim.
 
     The run stops if other programs use the machine. An interrupted run changes none of those files, and leaves its
     finished steps in build/measure.json.

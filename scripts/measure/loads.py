@@ -16,7 +16,7 @@ from scripts.etcd.tools import output
 from scripts.measure.results import OURS, Table, Turns
 from scripts.measure.rigs import Rig, Work, bare_rig, etcd_rig, paxoskv_rig
 
-SECONDS = 2.0
+SECONDS = 3.0
 WARM_UP_S = 0.5
 NO_LIMIT = 10**9
 
