@@ -106,7 +106,7 @@ async def test_a_scheduler_that_was_started_twice_stops_once_and_logs_a_late_fai
     @scheduler.job("name", cron="@yearly")
     async def work():
         began.set()
-        await asyncio.sleep(0.1)
+        await scheduler._timetable.stopping.wait()
         raise KeyError
 
     await PeriodicJob(kv, "name", cron="@yearly").reset()
