@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from paxoskv.kv.snapshot import BadSnapshot
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Done, Receiver, Refusal
-from paxoskv.node.state.checkpointer import PART_BYTES_MAX
+from paxoskv.node.state.sender import PART_BYTES_MAX
 from paxoskv.storage.checkpoints import CheckpointDamaged
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import HeldFile, Unreadable

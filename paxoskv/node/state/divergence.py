@@ -79,7 +79,7 @@ class Divergence:
         """Receive a peer's digests, or its request for a checkpoint because its state is wrong."""
         self._digests.hear(peer, dict(message.marks))
         if message.needed_slot:
-            self._checkpointer.on_needed(message.needed_slot)
+            self._checkpointer.sender.needed_slot = message.needed_slot
 
     def error(self) -> str | None:
         """Return the known problem with this node's state, or None."""

@@ -49,7 +49,7 @@ SCALED = (
     "paxoskv.node.replication.catch_up.PART_BYTES_MAX",
     "paxoskv.node.replication.engine.BACKLOG_BYTES_MAX",
     "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN",
-    "paxoskv.node.state.checkpointer.PART_BYTES_MAX",
+    "paxoskv.node.state.sender.PART_BYTES_MAX",
     "paxoskv.paxos.acceptor.PART_BYTES_MAX",
     "paxoskv.paxos.acceptor.NAMED_BYTES_MIN",
     "paxoskv.paxos.leader.NAMED_BYTES_MIN",

@@ -208,7 +208,7 @@ async def test_a_state_that_may_be_wrong_is_given_to_nobody(harness):
     sent = []
     harness.mesh.send = lambda peer, part: type(part) is StatePart and sent.append((peer, part.size > 0))
     await harness.checkpointer.save()
-    serving = asyncio.create_task(harness.checkpointer.serve())
+    serving = asyncio.create_task(harness.checkpointer.sender.serve())
     harness.hear(node3="x" * 16)
     await eventually(lambda: harness.digests.is_suspect)
     harness.mesh.receive(2, StateRequest(0, 0))
@@ -216,7 +216,7 @@ async def test_a_state_that_may_be_wrong_is_given_to_nobody(harness):
     harness.digests._received.clear()
     await eventually(lambda: not harness.digests.is_suspect)
     harness.mesh.receive(2, StateRequest(0, 0))
-    await eventually(lambda: harness.checkpointer._asked.empty())
+    await eventually(lambda: harness.checkpointer.sender._asked.empty())
     await asyncio.sleep(0)
     assert len(sent) == 1, "node 3 has not confirmed it"
     harness.hear(node3="")
@@ -244,7 +244,7 @@ async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(t
         await second.checkpoints.look()
         second.digests.is_suspect = knows_of_it
         second.mesh.send = lambda peer, part: type(part) is StatePart and sent.append((part.slot, part.offset))
-        serving = asyncio.create_task(second.checkpointer.serve())
+        serving = asyncio.create_task(second.checkpointer.sender.serve())
         for slot, offset in ((0, 0), (right_slot, 10), (right_slot + 1, 10)):
             second.mesh.receive(3, StateRequest(slot, offset))
         await eventually(lambda: len(sent) == 3)
