@@ -4,9 +4,11 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import commands, machine as machines, operations
+from paxoskv.kv import commands, gate, machine as machines, operations, rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED
+from paxoskv.packing import pack
 
 LIMITS = KvLimits(session_replies_max=5, session_reply_bytes_max=8, history_events_max=160)
 
@@ -81,3 +83,50 @@ def test_plain_transactions_have_the_same_effect_on_their_short_path(seed, monke
     monkeypatch.setattr("paxoskv.kv.machine.plain_transaction", lambda store, txn: None)
     for one, other in zip(short, observed(seed, transactions), strict=True):
         assert one == other
+
+
+def on_behalf(user, command):
+    return pack((commands.ON_BEHALF, 0, 0, 0, user, command))
+
+
+def batches_of_users(random):
+    """Yield the same batches with permissions. Nobody may write key 4, and a few commands name the wrong user."""
+    owners, generated = {1: "ana", 2: "bob", 3: "eve"}, batches(random)
+    yield list(map(on_behalf, ("ana", "bob", "ana"), next(generated)))
+    actions = [(rights.SET_USER, user, b"", b"secret") for user in ("root", "ana", "bob")]
+    actions += [(rights.ALLOW, "team", b"0", b"4", rights.WRITE), (rights.ALLOW, "team", b"5", b"", rights.WRITE)]
+    actions += [(rights.GIVE, "ana", "team"), (rights.GIVE, "bob", "team"), (rights.GIVE, "root", rights.ADMIN)]
+    actions += [(rights.ENFORCE, 1)]
+    yield [on_behalf("root", commands.govern(2, seq, seq - 1, one)) for seq, one in enumerate(actions, 1)]
+    for batch in generated:
+        users = ["bob" if random.random() < 0.05 else owners[gate.decode_command(one).session] for one in batch]
+        yield list(map(on_behalf, users, batch))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_puts_of_users_have_the_same_effect_together_and_one_by_one(seed, monkeypatch):
+    def run():
+        machine, values = Machine(LIMITS), (commands.encode_batch(1, one) for one in batches_of_users(Random(seed)))
+        return [(machine.apply(slot, value), machine.digest()) for slot, value in enumerate(values, 1)]
+
+    together = run()
+    assert {reply[0] for replies, _ in together for reply in replies} >= {APPLIED, DENIED, SESSION_EXPIRED}
+    monkeypatch.setattr(machines, "BULK_MIN", 10**9)
+    monkeypatch.setattr(gate, "_decode_puts", lambda encoded: None)
+    assert run() == together
+
+
+@pytest.mark.parametrize(("user", "is_forwarded"), [(None, False), ("ana", False), ("", False), (None, True)])
+def test_the_gate_admits_together_only_what_it_admits_one_by_one(user, is_forwarded):
+    random, put, admitted = Random(1), commands.put(1, 2, 1, b"k", b"v"), 0
+    forms = [put, on_behalf("root", put), on_behalf("", put), on_behalf("a", on_behalf("root", put))]
+    for _ in range(2_000):
+        first, second = random.choice(forms), bytearray(random.choice(forms))
+        if random.random() < 0.7:
+            second[random.randrange(len(second))] = random.randrange(256)
+        if together := gate.admit_puts([first, bytes(second)], LIMITS, user, is_forwarded):
+            admitted += 1
+            for given, encoded, decoded in zip([first, bytes(second)], *together, strict=True):
+                expected, command = gate.admit(given, LIMITS, user, is_forwarded)
+                assert (encoded, decoded, decoded.user) == (expected, command, command.user)
+    assert bool(admitted) == (user != "")

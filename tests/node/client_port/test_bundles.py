@@ -7,6 +7,8 @@ import pytest
 
 from paxoskv import connect
 from paxoskv.kv import commands, gate, operations
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.rights import READ, WRITE, User
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.net.stream import BUNDLED_BYTES
@@ -181,6 +183,34 @@ async def test_puts_in_a_bundle_enter_the_log_under_the_name_of_their_user(port,
     monkeypatch.setattr(port.lab.engine, "propose", lambda value, _: proposed.append(value) or propose(value))
     await answers_to(client, *puts)
     assert [command.user for command in gate.read(1, proposed[0]).commands] == ["ana", "ana"]
+
+
+async def requests_of_ana(port, client, keys):
+    """Let the client log in as a user who may use the keys a and c. Return puts and gets of `keys`."""
+    (stream,), rights = port.clients._streams, port.lab.engine.machine.rights
+    rights.users["ana"] = User(b"", 1, ("team",))
+    rights.roles["team"] = dict.fromkeys([(b"a", b"b"), (b"c", b"d")], READ | WRITE)
+    stream.caller, rights.changes, rights.is_enforced = Caller("", "ana", 1), 1, True
+    ((*_, (*_, session)),) = await answers_to(client, (protocol.WRITE, 9, commands.open_session()))
+    puts = [(protocol.WRITE, n, commands.put(session, n, 0, key, b"")) for n, key in enumerate(keys, 1)]
+    return puts, [get(n, key) for n, key in enumerate(keys, 1)]
+
+
+async def test_permitted_requests_of_a_user_are_served_together(port, client, monkeypatch):
+    bundles = await requests_of_ana(port, client, [b"a", b"c", b"a1"])
+    for owner, name in ((port.service.router, "admit"), (port.service.api.reader, "get"), (Machine, "_execute")):
+        monkeypatch.setattr(owner, name, Mock(side_effect=AssertionError("a request was served alone")))
+    for requests in bundles:
+        assert [answer[1] for answer in await answers_to(client, *requests)] == [protocol.OK] * 3
+
+
+async def test_a_bundle_needs_a_valid_login_and_permission_for_each_key(port, client):
+    bundles = await requests_of_ana(port, client, [b"a", b"b", b"c"])
+    for requests in bundles:
+        assert [answer[1] == protocol.OK for answer in await answers_to(client, *requests)] == [True, False, True]
+    port.lab.engine.machine.rights.users["ana"] = User(b"", 2, ("team",))  # a new password
+    for requests in bundles:
+        assert protocol.OK not in [answer[1] for answer in await answers_to(client, *requests[::2])]
 
 
 @pytest.mark.parametrize("is_understood", [True, False])
