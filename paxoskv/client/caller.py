@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
 from contextvars import ContextVar
+from types import FrameType
 from typing import Any, TypeVar
 
 BLOCKED: ContextVar[threading.Thread | None] = ContextVar("paxoskv_blocked_thread", default=None)
@@ -27,7 +29,7 @@ class Holder:
     """A task or a thread that acquires locks and similar recipes.
 
     before: the holder that it works for, if that one held anything when this one began to acquire.
-    held: the number of its places in waiting lines.
+    held: its places in waiting lines. The references are weak, so that a forgotten lock is noticed.
     origin: the previous holder in this context, whether or not it held anything, or None.
     """
 
@@ -36,18 +38,47 @@ class Holder:
     def __init__(self, caller: Caller, origin: Holder | None) -> None:
         self._caller = weakref.ref(caller)
         self.before = _holding(origin)
-        self.held = 0
+        self.held: set[weakref.ref[Any]] = set()
         self.origin: Callable[[], Holder | None] = (lambda: None) if origin is None else weakref.ref(origin)
+
+    def __str__(self) -> str:
+        caller = self._caller()
+        if isinstance(caller, threading.Thread):
+            return f"the thread {caller.name!r}"
+        return "a caller that has ended" if caller is None else f"the task {caller.get_name()!r}"
 
     def is_caller(self, caller: Caller) -> bool:
         """Whether this holder is the given task or thread."""
         return self._caller() is caller
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether its task or thread has ended, so that only another one can release what it has acquired."""
+        caller = self._caller()
+        return caller is None or (not caller.is_alive() if isinstance(caller, threading.Thread) else caller.done())
+
+    @property
+    def worker(self) -> threading.Thread | None:
+        """Its thread, unless that is the main thread. Such a thread may acquire on behalf of other code."""
+        caller = self._caller()
+        return caller if isinstance(caller, threading.Thread) and caller is not threading.main_thread() else None
+
+    @property
+    def pool(self) -> str:
+        """The name of its ThreadPoolExecutor, which calls its threads `NAME_0` and so on, or else ""."""
+        name, _, number = (worker.name if (worker := self.worker) else "").rpartition("_")
+        return name if number.isdigit() else ""
+
+    def pool_call(self) -> FrameType | None:
+        """Return a frame that identifies the submitted call which this thread of a pool is running, or None."""
+        frame = sys._current_frames().get(worker.ident or 0) if (worker := self.worker) and self.pool else None
+        while frame is not None and frame.f_globals.get("__name__") != "concurrent.futures.thread":
+            frame = frame.f_back
+        return frame
+
     def may_help(self, other: Holder) -> bool:
         """Whether this holder may have acquired something on behalf of `other`. A running task does not count."""
-        caller = self._caller()
-        has_ended = caller is None or isinstance(caller, threading.Thread) or caller.done()
-        return has_ended and self.origin() is other
+        return self.origin() is other and (isinstance(self._caller(), threading.Thread) or self.has_ended)
 
 
 _HOLDER: ContextVar[Holder | None] = ContextVar("paxoskv_holder", default=None)

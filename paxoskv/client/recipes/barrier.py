@@ -65,14 +65,17 @@ class Barrier:
 
     async def __aenter__(self) -> Self:
         await self.enter(self._timeout_s)
+        if place := self._holders.ours(self._holders.places):
+            place.is_in_block = True
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        place = self._holders.to_release(self._holders.places, ends_block=True)
         if error is None:
-            await self.leave(self._timeout_s)
-        elif place := self._holders.ours(self._holders.places):
+            await self._leave(place, self._timeout_s)
+        elif place is not None:
             await self._holders.remove(place).leave(GIVE_UP_S)
 
     async def enter(self, timeout_s: float | None = None) -> None:
@@ -102,9 +105,11 @@ class Barrier:
 
     async def leave(self, timeout_s: float | None = None) -> None:
         """Leave, and wait until all parties of this round have left. Raises: TimeoutError, LeaseLost, after leaving."""
+        await self._leave(self._holders.to_release(self._holders.places), timeout_s)
+
+    async def _leave(self, place: Place | None, timeout_s: float | None) -> None:
         patience_s = to_patience_s(timeout_s)
         access.check_loop(self._kv)
-        place = self._holders.ours(self._holders.places, or_any=True)
         if place is None:
             raise RuntimeError(f"the barrier is not entered: enter {self._what} first")
         until_s = until(patience_s)

@@ -66,7 +66,8 @@ class Place(LeasedKey):
 
     directory: the line's key prefix. suffix: follows the lease number in the key. what: the recipe's name in messages.
     holder: the owning task or thread. has_turn: the wait is over. is_in_block: a `with` block will release it.
-    has_left: it was given up.
+    has_left: it was given up. is_used: its holder has looked at it, and so has not merely acquired it for other code.
+    number: counts the places of one recipe object.
     """
 
     def __init__(
@@ -81,12 +82,18 @@ class Place(LeasedKey):
     ) -> None:
         super().__init__(kv, ttl_s, LeaseOwner(self, what, BLOCKED.get()))
         self.holder = holder
-        self.has_turn = self.is_in_block = self.has_left = False
+        self.has_turn = self.is_in_block = self.has_left = self.is_used = False
+        self.number = 0
         self._directory = directory
         self._what = what
         self._value = value
         self._suffix = suffix
         self._ahead: list[bytes] | None = None  # The earlier keys at the revision `seen`, if they are known.
+
+    @property
+    def line(self) -> bytes:
+        """The line's whole key prefix, which is the same through every view."""
+        return self._kv.whole_key(self._directory)
 
     async def enter(self) -> None:
         """Join the end of the line. If this is cancelled, nothing outlasts the lease."""
