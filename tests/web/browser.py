@@ -39,7 +39,14 @@ START_S = 60
 LOOK_S = 0.05
 UNTIL_S = 60
 """A machine that is busy with other tests draws slowly."""
-KEYS = {"Enter": (13, "\r"), "Tab": (9, ""), "Escape": (27, ""), "/": (191, "/"), "ArrowDown": (40, "")}
+KEYS = {
+    "Enter": (13, "\r"),
+    "Tab": (9, ""),
+    "Escape": (27, ""),
+    "/": (191, "/"),
+    "ArrowDown": (40, ""),
+    "ArrowLeft": (37, ""),
+}
 WIDE = (1200, 800)
 PHONE = (320, 640)
 

@@ -1,4 +1,4 @@
-"""`simulate`: run many seeds, or trace, draw or shrink a single one."""
+"""`simulate`: run many seeds, trace, draw or shrink a single one, or play a story."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from paxoskv.cli.common.atomic_files import FileName, replaced
 from paxoskv.cli.common.failures import DONE, NOT_MET, USAGE, Failure, UsageFailure
@@ -20,6 +21,9 @@ from paxoskv.proof.simulator.chronicle import Chronicle
 from paxoskv.proof.simulator.marks import never_hit
 from paxoskv.proof.simulator.page import life_page
 from paxoskv.proof.simulator.shrink import Shrinker
+from paxoskv.proof.simulator.stories import STORIES
+from paxoskv.proof.simulator.story_page import story_page
+from paxoskv.proof.simulator.story_stage import Stage
 from paxoskv.proof.simulator.swarm import draw_small
 from paxoskv.textfiles import to_utf8
 
@@ -41,7 +45,8 @@ _BAR_WIDTH = 30
 @click.option("--trace", is_flag=True, help="Print every step of a single run.")
 @click.option("--save", type=FileName(dir_okay=False), help="Write the shrunk plan of a failure.")
 @click.option("--replay", type=click.Path(dir_okay=False, exists=True, path_type=Path), help="Run a saved plan.")
-@click.option("--html", type=FileName(dir_okay=False), help="Draw a short run of --seed in this HTML file.")
+@click.option("--story", type=click.Choice(list(STORIES)), help="Explain Paxos with this scripted run.")
+@click.option("--html", type=FileName(dir_okay=False), help="Draw --story, or a short run of --seed, in this file.")
 @click.option("--operations", type=click.IntRange(1, 100), help="Operations for --html (default: 5).")
 @click.option("--list-faults", is_flag=True, help="List the faults and the marks (rare events), and exit.")
 @output_option
@@ -56,6 +61,7 @@ def simulate_command(
     trace: bool,
     save: Path | None,
     replay: Path | None,
+    story: str | None,
     html: Path | None,
     operations: int | None,
     list_faults: bool,
@@ -65,8 +71,11 @@ def simulate_command(
     The production code runs with simulated time, network and disks. A seed always produces the same run. Use --trace to
     follow a failing seed, or --save to keep it after it has been shrunk to a few faults and operations.
 
-    With --html, a seed produces a different, short run in which you can follow every message of Multi-Paxos.
+    To learn Paxos, use --story with --html. The page steps through the messages, and shows each node's promise and
+    votes. With --seed and --html, the seed produces a different, short run with random faults.
     """
+    if story is not None:
+        return _tell_story(as_json, story, html)
     if list_faults:
         return _show_catalogue(as_json)
     kinds, size = parse_kinds(faults), int(nodes) if nodes else None
@@ -74,7 +83,9 @@ def simulate_command(
         raise Failure(USAGE, "unwritable", f"cannot write {save}")  # fail now, not after a minute of shrinking
     if html is not None:
         if seed is None or replay or trace or save:
-            raise click.UsageError("--html requires --seed, and cannot be combined with --replay, --trace or --save.")
+            raise click.UsageError(
+                "--html requires --seed or --story, and cannot be combined with --replay, --trace or --save."
+            )
         plan = draw_small(seed, size, kinds, operations or SMALL_OPERATIONS)
         return _draw_one(as_json, plan, html)
     if operations is not None:
@@ -203,6 +214,26 @@ def _draw_one(as_json: bool, plan: Plan, html: Path) -> int:
     document = _one(result) | {"html": str(html), "slots": sorted(chronicle.chosen)}
     print_result(as_json, document, f"{_one_text(document)}\nThe picture: {html}")
     return DONE if result.passed else NOT_MET
+
+
+def _tell_story(as_json: bool, name: str, html: Path | None) -> int:
+    """Play a story, and draw it or print its steps. Raises: click.UsageError, Failure."""
+    context = click.get_current_context()
+    for option in context.command.params:
+        is_given = context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE
+        if is_given and {"--story", "--html", "-o"}.isdisjoint(option.opts):
+            raise click.UsageError(f"--story cannot be combined with {option.opts[0]}.")
+    story, stage = STORIES[name], Stage()
+    story.script(stage)
+    told = [f"{step.facts} {step.lesson}".strip() for step in stage.steps]
+    if html is None:
+        text = "\n".join(f"{number:2}. {line}" for number, line in enumerate(told, 1))
+    else:
+        with replaced(html) as page:
+            page.write(story_page(story.title, stage.steps))
+        text = f"Open this file in a browser: {html}"
+    print_result(as_json, {"story": name, "steps": told, "html": html and str(html)}, f"{story.title}\n{text}")
+    return DONE
 
 
 def _one(result: Result) -> dict[str, Any]:

@@ -125,7 +125,13 @@ class Chart(Struct, tag=True):
     plots: Sequence[Plot]
 
 
-Block = Text | Table | Legend | Picture | Chart
+class Slides(Struct, tag=True):
+    """Elements that the reader steps through. Without JavaScript, they are shown one below the other."""
+
+    slides: Sequence[Element]
+
+
+Block = Text | Table | Legend | Picture | Chart | Slides
 
 
 class Section(Struct):

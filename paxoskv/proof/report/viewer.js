@@ -11,3 +11,21 @@ for (const box of document.querySelectorAll(".explanation")) {
     };
   });
 }
+
+// Shows one slide at a time.
+for (const { children: [controls, { children: slides }] } of document.querySelectorAll(".slides")) {
+  const [back, next] = controls.children;
+  let current = 0;
+  const move = (by) => {
+    if (!slides[current + by]) return;
+    current += by;
+    [...slides].forEach((slide, index) => (slide.hidden = index !== current));
+    back.ariaDisabled = current === 0;
+    next.ariaDisabled = current === slides.length - 1;
+  };
+  back.onclick = () => move(-1);
+  next.onclick = () => move(1);
+  document.addEventListener("keydown", (event) => move({ ArrowLeft: -1, ArrowRight: 1 }[event.key]));
+  controls.hidden = false;
+  move(0);
+}

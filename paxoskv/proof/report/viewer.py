@@ -19,6 +19,7 @@ from paxoskv.proof.report.document import (
     Plot,
     Report,
     Section,
+    Slides,
     Span,
     Table,
     Text,
@@ -54,7 +55,7 @@ def render(report: Report) -> str:
     body = element(
         "main",
         element("header", title, subtitle, style=_COLOURS[report.passed]),
-        element("section", *facts, style="facts"),
+        element("section", *facts, style="facts") if report.facts else "",
         *map(_section, report.sections),
     )
     # Without "<", no text in the document can end its script element.
@@ -96,6 +97,10 @@ def _block(block: Block) -> Element:
             return _picture(chart_picture(block))
         case Picture():
             return _picture(block)
+        case Slides():
+            buttons = element("button", "Back"), element("button", "Next"), element("small", "or press ← and →")
+            slides = element("div", *block.slides, aria_live="polite")
+            return element("div", element("nav", *buttons, hidden=""), slides, style="slides")
 
 
 def _table(table: Table) -> Element:

@@ -23,7 +23,7 @@ Where to start reading: `world` (time), `run` (one run), `plan` and `swarm` (fro
   `permissions`, `electorate`.
 - Many runs: `runner`, `worker`, `shrink`, `saved`.
 - Traces and coverage of rare events: `trace`, `sightings`, `marks`.
-- Drawing a short run: `chronicle`, `page`.
+- Drawing a short run: `chronicle`, `page`. Scripted runs that teach Paxos: `stories`, `story_stage`, `story_page`.
 """
 
 from __future__ import annotations

@@ -58,7 +58,7 @@ GUIDE = (
 
 ROW_PX = 19
 TOP_PX = 46
-LEFT_PX = 120
+LEFT_PX = 170
 COLUMN_PX = 215
 LOG_PX = 330
 SIGN_ROWS = 1.25
@@ -95,7 +95,7 @@ class Diagram:
         self._life = chronicle
         self._passages = [one for one in chronicle.passages if one.is_told]
         self._x = {node: LEFT_PX + COLUMN_PX * place for place, node in enumerate(chronicle.nodes)}
-        self._log_x = LEFT_PX + COLUMN_PX * (len(chronicle.nodes) - 1) + 44
+        self._log_x = LEFT_PX + COLUMN_PX * (len(chronicle.nodes) - 1) + 110
         self._width = self._log_x + LOG_PX
         self._signs: dict[Moment, list[Turn | Trouble]] = {}
         signs: list[Turn | Trouble] = [*chronicle.turns, *chronicle.troubles]
@@ -164,7 +164,7 @@ class Diagram:
             tip = f"M{end:.0f} {bottom:.0f}l{-8 * side} -4v8z"
         told = f"Node {passage.frm} to node {passage.to}: {lesson.label}. {lesson.text}{fate}"
         shaft = line(x + 4 * side, y, end - 7 * side, bottom, "dashed" if passage.arrived is None else "")
-        text = label(lesson.label, end - 14 * side, bottom + 7, "halo end" if side > 0 else "halo")
+        text = label(lesson.label, end + 24 * side, bottom, "halo" if side > 0 else "halo end")
         return _item(f"{style} solid", told, lesson.rules, shaft, element("path", d=tip), text)
 
     def _badge(self, learned: Learned) -> Element:
@@ -224,7 +224,7 @@ def explain(message: Message) -> Lesson:
             text = f"Phase 1a. Will you promise ballot {ballot}? One question covers every slot from {from_slot} on."
             return Lesson(f"prepare {ballot}", PHASE_1, text, ("P12", "P2"))
         case Promise(ballot=ballot, votes=votes):
-            found = f"It reports {len(votes)} earlier votes, which the new leader has to respect." if votes else ""
+            found = f"Earlier votes reported: {len(votes)}. They count only if they arrive in time." if votes else ""
             text = (
                 f"Phase 1b. Promised: no vote in any ballot below {ballot}. The promise is on the disk already. {found}"
             )

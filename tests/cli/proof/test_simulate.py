@@ -188,6 +188,9 @@ def test_the_catalogue(capsys: pytest.CaptureFixture[str]) -> None:
         (["--seed", "1", "--save", "/nowhere/plan.json"], "cannot write /nowhere/plan.json"),
         (["--seed", "1", "--html", "/nowhere/life.html"], "cannot write /nowhere/life.html: No such file"),
         (["--seed", "1", "--html", "/dev/null"], "cannot write /dev/null: it is not a regular file"),
+        (["--story", "hamlet"], "leader-dies"),
+        (["--story", "write", "--seed", "0"], "--story cannot be combined with --seed."),
+        (["--story", "write", "--html", "/nowhere/story.html"], "cannot write /nowhere/story.html"),
         (["--html", "life.html"], "requires --seed"),
         (["--seed", "1", "--operations", "3"], "--operations requires"),
     ],
@@ -242,6 +245,15 @@ def test_the_html_option_draws_a_short_run(tmp_path: Path, capsys: pytest.Captur
     assert d["html"] == str(page)
     assert all(f"Slot {slot} is chosen: " in page.read_text() for slot in d["slots"])
     assert list(tmp_path.iterdir()) == [page]
+
+
+def test_a_story_is_drawn_or_printed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    page = tmp_path / "story.html"
+    assert run("--story", "leader-dies", "--html", str(page), "-o", "json") == 0
+    steps = document(capsys)["steps"]
+    assert f"Step {len(steps)} of {len(steps)}." in page.read_text(encoding="utf-8")
+    assert run("--story", "leader-dies") == 0
+    assert [line.partition(". ")[2] for line in capsys.readouterr().out.splitlines()[1:]] == steps
 
 
 def test_every_plan_that_is_drawn_can_be_replayed() -> None:
