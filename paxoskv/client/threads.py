@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 from paxoskv.client.caller import BLOCKED
 
 T = TypeVar("T")
+Start = Callable[[Callable[[], None]], object]
 
 RealLock = _thread.RLock
 """A reentrant lock that gevent leaves alone. Its holder must not wait for anything that switches greenlets."""
@@ -88,8 +89,17 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], None]:
     return lambda: wait_for(ended, threading.TIMEOUT_MAX)
 
 
-def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
-    """Call a function in a thread of its own, with the caller's context. Cancelling the future does not stop it."""
+def greenlet_starter() -> Start | None:
+    """Return a function with which the loop starts a greenlet beside the caller, if the program's threads are those."""
+    gevent = patched_gevent()
+    if gevent is not None and gevent.monkey.is_module_patched("threading") and gevent.get_hub().main_hub:
+        return partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
+    eventlet = sys.modules.get("eventlet")
+    return eventlet.spawn if eventlet is not None and eventlet.patcher.is_monkey_patched("thread") else None
+
+
+def in_thread(function: Callable[[], T], start: Start | None = None) -> asyncio.Future[T]:
+    """Call a function in a new thread or by `start`, in the caller's context. Cancelling the future never stops it."""
     outcome: Outcome[T] = Outcome()
     outcome.set_running_or_notify_cancel()
 
@@ -104,8 +114,8 @@ def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
         else:
             outcome.set_result(result)
 
-    context = copy_context()
-    start_thread(lambda: context.run(run), "paxoskv user code")
+    start = start or partial(start_thread, name="paxoskv user code")
+    start(partial(copy_context().run, run))
     return asyncio.wrap_future(outcome)
 
 

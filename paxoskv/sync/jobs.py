@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
-import concurrent.futures.thread  # noqa: F401 - its exit handler must be registered before ours
 import signal
+import sys
 import threading
+import time
 import traceback
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from paxoskv.client import Store, access
+from paxoskv.client import Store, access, host
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.recipes.timetable import Timetable
 from paxoskv.client.recipes.work import Ending, Work, call_blocking, is_main_thread, outwait
@@ -22,6 +22,9 @@ from paxoskv.errors import OutcomeUnknown
 from paxoskv.sync.thread import Link, LoopThread
 
 T = TypeVar("T")
+
+_POLL_S = 0.05
+_POOL_WORKER = ("concurrent.futures.thread", "_worker")
 
 
 def ending_of(work: Work) -> Ending:
@@ -123,18 +126,29 @@ KEPT: dict[Timetable, Kept] = {}
 
 
 def stop_at_exit(timetable: Timetable, kept: Kept) -> None:
-    """Stop a timetable before the exit handlers that exist by now, which may close what its work needs."""
+    """Stop a timetable before the pools and the exit handlers that exist by now, which its work may need."""
     KEPT[timetable] = kept
-    atexit.unregister(stop_jobs)
-    atexit.register(stop_jobs)
-    with suppress(RuntimeError, AttributeError):  # The main thread has ended, or this Python has no such hook.
-        threading._register_atexit(_stop_with_last_thread)  # type: ignore[attr-defined]  # It is private.
+    host.before_pools_close(on_main_thread_end)
+    host.before_exit_handlers(stop_jobs)
 
 
-def _stop_with_last_thread() -> None:
-    """Stop before Python shuts down the executors, which work may need, unless a thread keeps the process alive."""
-    if all(thread.daemon or thread is threading.main_thread() for thread in threading.enumerate()):
-        stop_jobs()
+def on_main_thread_end() -> None:
+    """Stop the schedules, unless a thread keeps the process alive. Even then, running work may end with its pools."""
+    waited_s = 0.0
+    while threads := [one for one in threading.enumerate() if not one.daemon and one is not threading.main_thread()]:
+        ours = [one for one, kept in KEPT.copy().items() if waited_s < kept.timeout_s and not kept.loop.is_inherited]
+        if not any(follower.is_busy for one in ours if not one.is_cut_off for follower in one._followers):
+            return
+        time.sleep(_POLL_S)
+        waited_s += _POLL_S
+        if all(map(_is_idle_in_pool, threads)):
+            break
+    stop_jobs()
+
+
+def _is_idle_in_pool(thread: threading.Thread) -> bool:
+    frame = sys._current_frames().get(thread.ident or 0)
+    return frame is not None and (frame.f_globals.get("__name__"), frame.f_code.co_name) == _POOL_WORKER
 
 
 def stop_jobs(link: Link | None = None) -> None:

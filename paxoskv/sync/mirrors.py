@@ -11,7 +11,7 @@ from paxoskv import client as aio
 from paxoskv.client.calls.base import Text
 from paxoskv.client.codecs import Codec
 from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
-from paxoskv.errors import PaxoskvError
+from paxoskv.errors import PaxoskvError, Unavailable
 from paxoskv.sync.facade import Attribute, Bound, Part, blocking, entering, items_of
 from paxoskv.sync.opening import OpensOnUse
 from paxoskv.sync.store import Store, TypedStore, asyncio_store
@@ -95,6 +95,10 @@ class Cache(Bound[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entr
         return view
 
 
+class SettingsClosed(Unavailable, RuntimeError):
+    """The settings or their client were closed. Programs catch this as either of its base classes."""
+
+
 class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
     """A program's settings, which are loaded at the first use and then kept current. See `paxoskv.Settings`.
 
@@ -147,10 +151,12 @@ class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
         return self._aio_by_pid.get(os.getpid()) or self._aio_by_pid.setdefault(os.getpid(), self._create())
 
     def _loaded(self) -> aio.Settings[T]:
-        """Return the asyncio settings, which are open in this process. Raises: RuntimeError if they were closed."""
+        """Return the asyncio settings, which are open in this process. Raises: SettingsClosed."""
+        if not self._is_ours() and (link := self._client_link()) is not None and link.is_closed:
+            raise SettingsClosed("the client is closed")
         self._open_for_use()
         if self._is_closed:
-            raise RuntimeError("the settings object is closed")
+            raise SettingsClosed("the settings object is closed")
         return self._aio
 
     def _connect(self, *, may_wait: bool) -> Link:

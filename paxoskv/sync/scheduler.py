@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import signal
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Self
 
 from paxoskv import client as aio
+from paxoskv.client import host
 from paxoskv.client.calls.base import Text
-from paxoskv.client.recipes.scheduler import may_handle_sigterm
 from paxoskv.client.recipes.timetable import STOP_S, Timetable
-from paxoskv.client.recipes.work import Call, Ending, Work, check_work, followed_by
-from paxoskv.client.threads import in_thread
+from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_of, followed_by
+from paxoskv.client.threads import Start, greenlet_starter, in_thread, patched_gevent
 from paxoskv.sync.facade import Part, direct
-from paxoskv.sync.jobs import KEPT, Kept, ending_of, stop_at_exit, wait_for_ending
+from paxoskv.sync.jobs import KEPT, Kept, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
 from paxoskv.sync.recipes import Holding, PeriodicJob
 from paxoskv.sync.store import Store, asyncio_store
 
@@ -22,12 +21,14 @@ from paxoskv.sync.store import Store, asyncio_store
 class _WithThreads(aio.Scheduler):
     """Runs no code of the user on the loop, which renews the leases of all blocking clients."""
 
+    start_work: Start | None = None
+
     def _call_of(self, job: aio.PeriodicJob, work: Work) -> Call:
         check_work(work, is_blocking=True)
 
         async def call() -> Ending:
             try:
-                thread = in_thread(partial(ending_of, followed_by(work, self._after_run)))
+                thread = in_thread(partial(_run, followed_by(work, self._after_run)), self.start_work)
             except RuntimeError as error:  # The process can start no further thread.
                 return Ending(error)
             return await wait_for_ending(self._kv, thread)
@@ -35,7 +36,17 @@ class _WithThreads(aio.Scheduler):
         return call
 
 
-class Scheduler(Part[aio.Scheduler]):
+def _run(work: Work) -> Ending:
+    """Call work. If a signal handler ends its greenlet, pass the error to the main one, as gevent does for a view."""
+    ending = ending_of(work)
+    if ending.is_on_main_thread and isinstance(ending.error, KeyboardInterrupt | SystemExit):
+        if (gevent := patched_gevent()) is not None:
+            gevent.kill(gevent.get_hub().parent, ending.error)
+        return Ending(InterruptedError(failure_of(ending.error)))
+    return ending
+
+
+class Scheduler(Part[_WithThreads]):
     """Runs each of its jobs once per period, on one of the replicas that have started it.
 
         jobs = Scheduler(kv)
@@ -45,8 +56,9 @@ class Scheduler(Part[aio.Scheduler]):
 
         jobs.start()
 
-    Each run gets a thread. `jobs["nightly"]` is the `PeriodicJob`, with `due`, `guard` and `lost`. An orderly exit of
-    the process calls `stop`, and so does closing the client. A forked child runs no jobs until it calls `start`.
+    Each run gets a thread, or a greenlet with gevent and eventlet. `jobs["nightly"]` is the `PeriodicJob`, with `due`,
+    `guard` and `lost`. An orderly exit of the process calls `stop`, and so does closing the client. A forked child runs
+    no jobs until it calls `start`.
 
     after_run: called after each run, in the same thread. It can close database connections.
     stop_timeout_s: how long a stop waits for running work.
@@ -55,6 +67,7 @@ class Scheduler(Part[aio.Scheduler]):
     def __init__(self, kv: Store, *, after_run: Work | None = None, stop_timeout_s: float = STOP_S) -> None:
         super().__init__(_WithThreads(asyncio_store(kv), after_run=after_run, stop_timeout_s=stop_timeout_s), kv)
         self._faces: dict[aio.PeriodicJob, PeriodicJob] = {}
+        self._starts_in_workers = False
 
     job = direct(aio.Scheduler.job)
 
@@ -65,36 +78,47 @@ class Scheduler(Part[aio.Scheduler]):
         return self._faces.setdefault(job, face)
 
     def start(self) -> None:
-        """Keep the schedules in the background. This does nothing if it has started."""
-        loop = self._running()
-        for name in self._aio._jobs:
-            self[name]._running()  # In a forked child, this forgets what the parent holds.
-        if self._aio._timetable in KEPT and not self._is_kept():
-            self._aio._task = None
-        loop.call(self._start(Kept(loop, self._aio._stop_timeout_s, self._client_link())))
+        """Keep the schedules in the background, unless it has started. In uWSGI's master, each worker keeps them."""
+        if host.is_before_uwsgi_forks():
+            self._starts_in_workers = True
+            host.in_uwsgi_workers(lambda: self._start_here() if self._starts_in_workers else None)
+        else:
+            self._start_here()
 
     def stop(self, timeout_s: float | None = None) -> bool:
         """Begin no further run, and wait until running work has ended and is recorded. Return whether it has.
 
         timeout_s: by default `stop_timeout_s`. Work that still runs then is treated as at its time limit.
         """
+        self._starts_in_workers = False
         return not self._is_kept() or self._running().call(self._aio.stop(timeout_s))
 
     def run_forever(self) -> None:
         """Keep the schedules in the foreground until SIGTERM, Ctrl-C, `stop` or the client's end, and stop."""
-        with self, ExitStack() as handlers, suppress(KeyboardInterrupt):
-            if may_handle_sigterm():
-                handlers.callback(signal.signal, signal.SIGTERM, signal.SIG_DFL)
-                signal.signal(signal.SIGTERM, signal.default_int_handler)
-            self._running().call(self._aio._timetable.stopping.wait())
+        with self, suppress(KeyboardInterrupt):
+            loop, timetable = self._running(), self._aio._timetable
+            with host.on_sigterm(partial(loop._loop.call_soon_threadsafe, timetable.begin_stop)):
+                loop.call(timetable.stopping.wait())
 
     def __enter__(self) -> Self:
         self.start()
+        if self._starts_in_workers:  # The block ends before uWSGI forks.
+            self._start_here()
         return self
 
     def __exit__(self, *_: object) -> None:
         if not self._aio._timetable.is_cut_off:
             self.stop()
+
+    def _start_here(self) -> None:
+        loop = self._running()
+        for name in self._aio._jobs:
+            self[name]._running()  # In a forked child, this forgets what the parent holds.
+        if self._aio._timetable in KEPT and not self._is_kept():
+            self._aio._task = None
+        self._aio.start_work = greenlet_starter()
+        host.before_pools_close(on_main_thread_end)  # This imports modules, which the loop's thread must not do.
+        loop.call(self._start(Kept(loop, self._aio._stop_timeout_s, self._client_link())))
 
     async def _start(self, kept: Kept) -> None:
         await self._aio.start()

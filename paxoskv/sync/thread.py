@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import threading
-import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import CancelledError, Future
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import partial
 from typing import Any, Generic, TypeVar
 
+from paxoskv.client import host
 from paxoskv.client.caller import BLOCKED, acting_holder
-from paxoskv.client.threads import Outcome, RealLock, new_wakeup, patched_gevent, start_thread, wait_for
+from paxoskv.client.threads import Outcome, RealLock, new_wakeup, start_thread, wait_for
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
 
 LINGER_S = 2.0
@@ -224,46 +223,6 @@ class Link:
         return not self.is_closed and self.thread.is_inherited
 
 
-def _fastest_loop() -> NewLoop:
-    """Return uvloop's loop where it works, and otherwise asyncio's own."""
-    if patched_gevent() is not None:  # Patched sockets need the patched selector.
-        return asyncio.new_event_loop
-    # A child may inherit half of the import, or close libuv's descriptors as a daemon does, and libuv then aborts.
-    if _first_pid() != os.getpid():
-        return asyncio.new_event_loop
-    try:
-        for standard_stream in (0, 1, 2):  # libuv aborts the process if it gets one of these numbers.
-            os.fstat(standard_stream)
-        return _uvloop()
-    except (OSError, ImportError, RuntimeError):  # An exit handler cannot import uvloop.
-        return asyncio.new_event_loop
-
-
-@cache
-def _first_pid() -> int:
-    return os.getpid()
-
-
-@cache
-def _uvloop() -> NewLoop:
-    import uvloop
-
-    class Loop(uvloop.Loop):
-        """uvloop's own clock stands still while another thread holds the GIL, which would shorten the next timeout."""
-
-        time = staticmethod(time.monotonic)
-
-        def is_closed(self) -> bool:
-            """Keep a child's finalizers from waking this loop through a descriptor that may be another file by now."""
-            return _first_pid() != os.getpid() or super().is_closed()
-
-        async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
-            """Parse an address for `sock_connect`. With libuv's threads, a forked child would crash at its exit."""
-            return socket.getaddrinfo(host, port, **options | {"flags": socket.AI_NUMERICHOST})
-
-    return Loop
-
-
 class SharedLoop:
     """The loop that all blocking clients of this process share. It runs while any of them uses it."""
 
@@ -272,16 +231,18 @@ class SharedLoop:
         self._thread: LoopThread | None = None
         self._users = 0
         self._inherited: list[LoopThread] = []
-        os.register_at_fork(after_in_child=self._on_forked)
 
     def acquire(self) -> LoopThread:
         """Return the loop, for use until `release`."""
         if (thread := self._thread) is not None and thread.is_inherited:  # uWSGI forks without Python's hooks.
             self._on_forked()
-        new_loop = _fastest_loop()
+        host.at_fork(after_in_child=self._on_forked)
         with self._lock:
             if self._thread is None:
-                self._thread = LoopThread("client", new_loop)
+                thread = LoopThread("client", host.GuestLoop)
+                self._thread = self._thread or thread
+                if self._thread is not thread:  # A signal handler or a greenlet of eventlet has entered meanwhile.
+                    thread.begin_stop()
             self._users += 1
             return self._thread
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -122,46 +120,6 @@ def test_a_call_from_the_loops_own_thread_is_refused_instead_of_waiting_for_itse
     with pytest.raises(RuntimeError, match="its own thread"):
         loop_thread.call(call_again())
     loop_thread.stop()
-
-
-def test_clients_run_on_uvloop_with_a_clock_that_moves_within_a_turn(kv: sync.Client) -> None:
-    uvloop = pytest.importorskip("uvloop")
-
-    async def measure_stall_s() -> float:
-        loop = asyncio.get_running_loop()
-        assert isinstance(loop, uvloop.Loop)
-        before_s = loop.time()
-        threading.Event().wait(0.01)
-        return loop.time() - before_s
-
-    assert kv._running().call(measure_stall_s()) > 0
-
-
-@pytest.mark.parametrize("start", ["os.close(0)", "sys.modules['uvloop'] = None"])
-def test_a_program_works_without_standard_input_or_uvloop(node: FakeNode, start: str) -> None:
-    program = f"import os, sys, paxoskv; {start}; kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60); kv.incr('n')"
-    subprocess.run([sys.executable, "-c", program, node.endpoint], timeout=120, check=True)
-    assert node.store.machine.keys == 1
-
-
-FORKS = """
-import dataclasses
-settings = paxoskv.sync.Settings(kv, "config/", dataclasses.make_dataclass("Config", [])).open()
-for is_daemon in False, True:
-    if not os.fork():
-        if is_daemon:
-            os.closerange(3, 256)
-            kv.incr("n")
-        sys.exit()
-    assert os.wait()[1] == 0
-"""
-
-
-@pytest.mark.parametrize("use", [FORKS, "atexit.register(kv.incr, 'n')"], ids=["children", "exit handler"])
-def test_uvloop_breaks_neither_forked_children_nor_exit_handlers(node: FakeNode, use: str) -> None:
-    program = f"import atexit, os, sys, paxoskv; kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)\n{use}"
-    subprocess.run([sys.executable, "-c", program, node.endpoint], timeout=120, check=True)
-    assert node.store.machine.keys == 1
 
 
 def test_a_client_works_after_an_interrupt_at_the_end_of_its_opening(node: FakeNode) -> None:

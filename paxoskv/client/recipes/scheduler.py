@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 from collections.abc import Callable
-from contextlib import ExitStack
 from contextvars import Context
 from datetime import tzinfo
 from typing import Self, TypeVar
 
-from paxoskv.client import access
+from paxoskv.client import access, host
 from paxoskv.client.arguments import to_key, to_limit_s
 from paxoskv.client.calls.base import Text, to_ttl_ms
 from paxoskv.client.recipes.line import to_store
 from paxoskv.client.recipes.periodic_job import PeriodicJob
 from paxoskv.client.recipes.timetable import STOP_S, Timed, Timetable
-from paxoskv.client.recipes.work import Call, Work, check_work, followed_by, is_main_thread
+from paxoskv.client.recipes.work import Call, Work, check_work, followed_by
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest
 from paxoskv.untrusted import shown
@@ -116,10 +114,7 @@ class Scheduler:
         """Keep the schedules in the foreground until SIGTERM, a cancellation, `stop` or the client's end, and stop."""
         loop = asyncio.get_running_loop()
         async with self:
-            with ExitStack() as handlers:
-                if may_handle_sigterm():
-                    loop.add_signal_handler(signal.SIGTERM, self._timetable.begin_stop)
-                    handlers.callback(loop.remove_signal_handler, signal.SIGTERM)
+            with host.on_sigterm(lambda: loop.call_soon_threadsafe(self._timetable.begin_stop)):
                 await self._timetable.stopping.wait()
 
     async def __aenter__(self) -> Self:
@@ -147,8 +142,3 @@ async def _keep(timetable: Timetable) -> None:
     error = await timetable.run()
     if isinstance(error, KeyboardInterrupt | SystemExit):
         raise error
-
-
-def may_handle_sigterm() -> bool:
-    """Whether this is the main thread of a program that has no handler of its own."""
-    return is_main_thread() and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
