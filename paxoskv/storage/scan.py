@@ -36,6 +36,17 @@ class Recovered:
     open_votes: dict[Slot, Vote]
     faulty: tuple[Slot, ...]
 
+    def has_chosen_votes(self, slot: Slot, promised: Ballot) -> bool:
+        """Whether the journal has an intact vote with the chosen value for every slot that a checkpoint covers.
+
+        A row records only earlier slots as chosen, so the checkpoint of a quiet node is ahead of `known_slot`. Each
+        slot of a checkpoint was chosen under `promised` or a lower ballot (see `pieces.Head`). Every proposal from
+        that ballot on has the chosen value (P2b), and so has a vote whose ballot is not below `promised`.
+        """
+        ahead = map(self.open_votes.get, range(self.known_slot + 1, slot + 1))
+        is_intact = not self.faulty or self.faulty[0] > slot
+        return is_intact and all(vote is not None and vote.ballot >= promised for vote in ahead)
+
     def continuing(self, slot: Slot, promised: Ballot) -> Recovered:
         """Return what remains relevant after a checkpoint at `slot`, which makes the votes up to it unnecessary.
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot, Value, Vote
 from paxoskv.paxos.effects import SaveCompaction, SavePromise, SaveVote, Write
 from paxoskv.paxos.messages import Accepted, Message, Prepare, Promise
+from paxoskv.storage.scan import Recovered
 
 
 @dataclass
@@ -51,8 +52,22 @@ class FakeJournal:
     def continue_from(self, slot: Slot, promised: Ballot) -> None:
         """A start has found the state of `slot`, taken over under `promised`."""
         self.promised = max(self.promised, promised)
-        if slot > self.commit_slot:
+        if slot > self.commit_slot and not self.recovered().has_chosen_votes(slot, promised):
             self.compact(slot)
+        self.commit_slot = max(self.commit_slot, slot)
+
+    def recovered(self) -> Recovered:
+        """What a real journal with these records would report."""
+        return Recovered(
+            promised=self.recovered_promise(),
+            commit_slot=min(self.readable_slot, self.commit_slot),
+            known_slot=self.commit_slot,
+            compacted_slot=self.compacted_slot,
+            highest_slot=max([self.commit_slot, *self.votes]),
+            seq=0,
+            open_votes=self.open_votes(),
+            faulty=tuple(sorted(self.damaged)),
+        )
 
     def compact(self, slot: Slot) -> None:
         """Forget the slots up to `slot`, which a checkpoint holds."""

@@ -5,6 +5,7 @@ import shutil
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -154,6 +155,29 @@ async def test_votes_that_the_state_has_overtaken_are_not_taken_for_chosen(tmp_p
         assert await journal.load(5, 7, 1_000) == []
     async with opened(tmp_path) as journal:
         assert journal.recovered.commit_slot == 7
+
+
+@pytest.mark.parametrize(("slot", "promised", "trimmed"), [(5, B1, 0), (5, B2, 5), (6, B1, 6)])
+async def test_a_start_keeps_the_last_votes_only_if_their_ballot_proves_them_chosen(tmp_path, slot, promised, trimmed):
+    await written(tmp_path, *votes(*range(1, 6)))
+    for _ in range(2):
+        async with opened(tmp_path) as journal:
+            await journal.continue_from(slot, promised)
+            assert (journal.commit_slot, journal.compacted_slot) == (slot, trimmed)
+            assert await journal.load(5, 5, 1_000) == ([] if trimmed else [(5, Vote(B1, b"5"))])
+
+
+@pytest.mark.parametrize(("slow", "statements"), [("", 1), ("DELETE", 4)], ids=["slow syncs", "slow reads"])
+async def test_a_trim_takes_fewer_statements_only_if_syncs_are_slow(tmp_path, monkeypatch, slow, statements):
+    await written(tmp_path, *votes(*range(1, 1_002)))
+    async with opened(tmp_path) as journal:
+        seen, query = [], journal._connection.query
+        loop = SimpleNamespace(time=lambda: sum(sql.startswith(slow) for sql in seen))
+        with monkeypatch.context() as patch:
+            patch.setattr(journal._connection, "query", lambda sql, *rest: seen.append(sql) or query(sql, *rest))
+            patch.setattr("paxoskv.storage.journal.asyncio", SimpleNamespace(get_running_loop=lambda: loop))
+            await journal.trim(1_000)
+    assert sum(sql.startswith("DELETE") for sql in seen) == statements
 
 
 async def test_votes_of_before_a_state_are_never_told_as_chosen(tmp_path: Path) -> None:
