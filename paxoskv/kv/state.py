@@ -41,6 +41,7 @@ class MachineState:
     set_quota_bytes: the quota that an operator has set, or 0. It replaces that of the members.
     quota_bytes: the members' quota, as this node knows it. safe_quota_bytes: the most that every voter's memory holds.
     is_short_of_memory: whether a voter has no memory for more data. These three are not part of the state.
+    unsaved_operations: about how many operations a start would replay. The node lowers it after each checkpoint.
     """
 
     __slots__ = (
@@ -66,6 +67,7 @@ class MachineState:
         "rights",
         "safe_quota_bytes",
         "set_quota_bytes",
+        "unsaved_operations",
     )
 
     def __init__(self, limits: KvLimits) -> None:
@@ -82,6 +84,7 @@ class MachineState:
         self.safe_quota_bytes = limits.safe_quota_bytes
         self.set_quota_bytes = 0
         self.is_short_of_memory = False
+        self.unsaved_operations = 0
         self.caps = Caps(limits.leases_max, limits.sessions_max)
         self.rights = Rights()
         self._users_size = UsersSize()

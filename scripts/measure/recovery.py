@@ -13,7 +13,7 @@ from pathlib import Path
 
 from paxoskv import connect
 from paxoskv.kv import commands
-from paxoskv.node.state.checkpointer import START_ROWS_MIN
+from paxoskv.node.state.schedule import SLOT_S, START_S_MIN
 from paxoskv.paxos.ballot import Vote
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.storage.journal import Journal
@@ -94,7 +94,7 @@ def _aged_starts_s(parent: Path, rounds: int) -> list[float]:
         wait_for("the end of the trim", lambda: _is_idle(made.pid(1)), 10 * PATIENCE_S)
         starts_s = []
         for number in range(rounds):
-            age(0 if number else START_ROWS_MIN // 2 - 500)
+            age(0 if number else round(START_S_MIN / (2 * SLOT_S)) - 500)
             await_status("leader", 1)
             starts_s.append(processor_s(made.pid(1)))
     return starts_s

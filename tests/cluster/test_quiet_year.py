@@ -10,7 +10,7 @@ import paxoskv
 from paxoskv.kv import deletions, history
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.replication.log_time import LogClock
-from paxoskv.node.state import checkpointer
+from paxoskv.node.state import checkpointer, schedule
 from paxoskv.paxos import log
 from tests.nodes import PATIENCE_S, Running, config_in
 from tests.support import LOOPBACK, eventually
@@ -52,7 +52,7 @@ async def test_the_second_half_of_a_year_adds_nothing(tmp_path, ports, monkeypat
     skips_ms = []
     advance = LogClock.advance
     monkeypatch.setattr(LogClock, "advance", lambda clock: advance(clock) + (skips_ms.pop() if skips_ms else 0))
-    monkeypatch.setattr(checkpointer, "START_ROWS_MIN", 300)
+    monkeypatch.setattr(schedule, "START_S_MIN", 300 * schedule.SLOT_S)
     monkeypatch.setattr(checkpointer, "REST_FACTOR", 0)
     monkeypatch.setattr(history, "OLD_EVENTS_MAX", 64)
     monkeypatch.setattr(history, "_SEGMENT_EVENTS_MAX", 4)

@@ -26,7 +26,7 @@ from paxoskv.kv.machine import MARK_SLOTS
 from paxoskv.kv.snapshot import EVENTS_MAX
 from paxoskv.net import protocol
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.state import checkpointer
+from paxoskv.node.state import checkpointer, schedule
 from tests.cluster.wire import PlainClient, plain_client
 from tests.lived_in import program
 from tests.lived_in.program import HOUR_S, PASSWORD, PATIENCE_S, connect
@@ -206,7 +206,7 @@ async def outgrow_history(endpoint: str) -> None:
 
 async def trim_journal(endpoint: str) -> None:
     """Make a node of this process write checkpoints, until only they have what was written so far. No key changes."""
-    with patch.object(checkpointer, "GROWTH_BYTES_MIN", 1_000), patch.object(checkpointer, "CHECK_S", 0.01):
+    with patch.object(schedule, "GROWTH_BYTES_MIN", 1_000), patch.object(checkpointer, "CHECK_S", 0.01):
         async with connect(endpoint) as kv, asyncio.timeout(PATIENCE_S):
             slot = max(MARK_SLOTS, (await kv.status())["applied_slot"])
             while (await kv.status())["compacted_slot"] < slot:

@@ -147,7 +147,7 @@ def unused_fields(used: Any, new: Any) -> Iterator[str]:
 
 
 NOT_STORED = {
-    "Machine": "_limits is_short_of_memory quota_bytes safe_quota_bytes",
+    "Machine": "_limits is_short_of_memory quota_bytes safe_quota_bytes unsaved_operations",
     "Store": "_leased_order _taken _walk on_detached pulse",
     "History": "_closed_bytes _closed_events _closed_memory_bytes _index _large _limits _segment_bytes_max"
     " _segment_events_max _tail dropped_bytes holds",

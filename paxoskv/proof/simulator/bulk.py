@@ -48,7 +48,7 @@ SCALED = (
     "paxoskv.node.keys.queues.LARGE_BACKLOG_BYTES",
     "paxoskv.node.replication.catch_up.PART_BYTES_MAX",
     "paxoskv.node.replication.engine.BACKLOG_BYTES_MAX",
-    "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN",
+    "paxoskv.node.state.schedule.GROWTH_BYTES_MIN",
     "paxoskv.node.state.sender.PART_BYTES_MAX",
     "paxoskv.paxos.acceptor.PART_BYTES_MAX",
     "paxoskv.paxos.acceptor.NAMED_BYTES_MIN",

@@ -33,7 +33,7 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.node.keys.watch_groups.PAGE_REVISIONS_MAX": (1, 4),
     "paxoskv.node.keys.watch_groups.PAGE_BYTES_MAX": (1, 200),
     "paxoskv.node.keys.watch_groups.PAGE_BYTES_MIN": (1, 100),
-    "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN": (50, 500, 5_000),
+    "paxoskv.node.state.schedule.GROWTH_BYTES_MIN": (50, 500, 5_000),
     "paxoskv.node.state.sender.PART_BYTES_MAX": (700, 5_000),
     "paxoskv.node.state.checkpointer.VERIFIED_S": (0.1, 3.0),
     "paxoskv.node.state.sender.SERVED_S": (0.1, 2.0),
@@ -87,6 +87,7 @@ def current_name(saved: str, others: Iterable[str]) -> str:
     saved = saved.replace(".STRETCH_", ".PAGE_").replace(".TELL_S", ".COMPARE_S").replace(".LOOK_S", ".CHECK_S")
     saved = re.sub(r".*\.BUSY_S_MIN$", "paxoskv.scheduler.CHECKPOINT_SLICE_S", saved)
     saved = re.sub(r"\.checkpointer\.(PART_BYTES_MAX|SERVED_S)$", r".sender.\1", saved)
+    saved = saved.replace(".checkpointer.GROWTH_", ".schedule.GROWTH_")
     moved = {re.sub(r"^(paxoskv\.\w+)\.\w+(\.\w+\.\w+)$", r"\1\2", name): name for name in (*KNOBS, *others)}
     return moved.get(saved, saved)
 

@@ -126,7 +126,7 @@ def _knobs(rng: Random) -> dict[str, float]:
 def _life(seed: int) -> dict[str, float]:
     """Make most runs write a checkpoint every few slots."""
     rng = Random(f"{seed}/life")
-    growth = "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN"
+    growth = "paxoskv.node.state.schedule.GROWTH_BYTES_MIN"
     return {growth: rng.choice(KNOBS[growth])} if rng.random() < 0.7 else {}
 
 
@@ -225,7 +225,7 @@ def draw_deploys(seed: int, replacements: int) -> Plan:
         "paxoskv.kv.members.ALPHA": rng.choice((2, 4)),
         "paxoskv.node.process.joining.RETRY_S": 0.05,
         "paxoskv.node.members.resizing.GONE_S": 2.0,
-        "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN": 2_000,
+        "paxoskv.node.state.schedule.GROWTH_BYTES_MIN": 2_000,
     }
     return Plan(
         seed=seed,

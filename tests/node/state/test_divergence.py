@@ -254,7 +254,7 @@ async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(t
 
 async def test_a_checkpoint_that_is_known_to_be_right_stays_until_the_next_one_is(harness, monkeypatch):
     monkeypatch.setattr("paxoskv.node.state.checkpointer.CHECK_S", 0)
-    monkeypatch.setattr("paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN", 1)
+    monkeypatch.setattr("paxoskv.node.state.schedule.GROWTH_BYTES_MIN", 1)
     for _ in range(2):
         harness.engine.propose(encode_batch(0, [OPEN]))
         harness.lab.settle()
@@ -332,6 +332,7 @@ async def test_the_journal_is_trimmed_to_the_confirmed_slot_or_fully_after_a_lon
         snapshot=lambda form: snapshot,
         snapshot_bytes=1,
         reply_bytes=0,
+        unsaved_operations=0,
         mark=lambda: None,
     )
     engine = SimpleNamespace(
@@ -339,7 +340,7 @@ async def test_the_journal_is_trimmed_to_the_confirmed_slot_or_fully_after_a_lon
         replica=SimpleNamespace(node=1, members=[1, 2, 3], promised=1, log=SimpleNamespace(chosen_ballot=1)),
         on_trim=lambda slot: None,
     )
-    checkpoints = SimpleNamespace(save=save, safe_slot=40, heads=[], sizes=[], saving=asyncio.Lock())
+    checkpoints = SimpleNamespace(save=save, slot=0, safe_slot=40, heads=[], sizes=[], saving=asyncio.Lock())
     checkpoints.check_room, checkpoints.removable_bytes = check_room, 0
     checkpoints.is_large, checkpoints.make_room, checkpoints.moved_bytes = False, make_room, 0
     journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
