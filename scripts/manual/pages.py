@@ -6,21 +6,41 @@ import re
 import shutil
 from pathlib import Path
 
+from paxoskv.cli.docs import pages
+
 ROOT = Path(__file__).parents[2]
 
 Section = dict[str, list[dict[str, str]]]
 """A part of the navigation: its title, and the title and the path of each page."""
 
-_LANGUAGES = {".toml": "toml", ".yml": "yaml", ".yaml": "yaml", ".json": "json", ".sh": "sh", ".service": "ini"}
+_LANGUAGES = {
+    ".toml": "toml",
+    ".yml": "yaml",
+    ".yaml": "yaml",
+    ".json": "json",
+    ".sh": "sh",
+    ".service": "ini",
+    ".timer": "ini",
+    ".py": "python",
+}
+_ATTACHMENTS = {".svg", ".png", ".py", ".sh"}
 
 
 def copy(root: Path, source: Path) -> None:
-    """Copy the manual to `source`. Other files become pages too, because a browser would only download them."""
-    shutil.copytree(root / "docs", source / "docs", ignore=shutil.ignore_patterns("*.md"))
+    """Copy the manual to `source`. Other files become pages too, because a browser would only download them.
+
+    Trying the examples leaves secrets and data in docs/ and deploy/, so only the manual's own files are taken.
+    """
+    for file in (root / "docs").rglob("*"):
+        if file.suffix in _ATTACHMENTS:
+            target = source / file.relative_to(root)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(file, target)
     for page in (root / "README.md", root / "CHANGELOG.md", *(root / "docs").glob("*.md")):
         (source / page.relative_to(root)).write_text(_with_links_to_pages(page.read_text("utf-8")), "utf-8")
     (source / "deploy").mkdir()
-    files = sorted((root / "deploy").iterdir())
+    listed = {page.path.name for page in pages().values()}
+    files = sorted(file for file in (root / "deploy").iterdir() if file.name in listed)
     for file in (root / "LICENSE", *files):
         text = f"# {file.name}\n\n````{_LANGUAGES.get(file.suffix, 'text')}\n{file.read_text('utf-8')}````\n"
         (source / f"{file.relative_to(root)}.md").write_text(f"---\nsearch:\n  boost: 0.3\n---\n{text}", "utf-8")

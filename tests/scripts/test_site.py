@@ -45,6 +45,17 @@ def test_a_blank_line_precedes_each_list_and_table(page):
     assert re.findall(r"^(?![-|#\s]|\d+\. ).+\n(?:[-|]|1\.) .+", prose, re.MULTILINE) == []
 
 
+def test_secrets_beside_the_manual_are_not_published(tmp_path):
+    top, source = tmp_path / "top", tmp_path / "source"
+    own = ("README.md", "CHANGELOG.md", "LICENSE", "docs/page.png", "deploy/alerts.yml")
+    for name in (*own, "deploy/.env", "deploy/certs/ca.key", "docs/example/.env"):
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
+        (top / name).write_text("public" if name in own else "secret")
+    pages.copy(top, source)
+    texts = "".join(file.read_text() for file in source.rglob("*") if file.is_file())
+    assert (texts.count("public"), texts.count("secret")) == (len(own), 0)
+
+
 def test_the_lines_about_arguments_become_a_list():
     docstring = "It waits.\na, b: conditions,\n    in two lines.\nttl_s: the time.\nRaises: TooLarge."
     assert as_markdown(docstring) == (
@@ -77,6 +88,9 @@ async def test_a_reader_finds_the_page_about_cron_and_no_page_is_wider_than_a_ph
             await tab.go(str(server.make_url(f"/{page.relative_to(site)}")), PHONE)
             await tab.until(f"location.pathname.endsWith('/{page.name}') && document.readyState == 'complete'")
             assert await tab.run("document.documentElement.scrollWidth") <= PHONE[0], page.name
+        await tab.go(str(server.make_url("/docs/how-it-works.html")), (1280, 800))
+        await tab.sees("The three roles")
+        assert await tab.run("[...document.querySelectorAll('pre code')].every(c => c.scrollWidth <= c.clientWidth)")
         await tab.go(str(server.make_url("/reference/client.html")), WIDE)
         await tab.sees("timeout_s: float = 5.0")
         await tab.click(".md-search__button")
