@@ -49,7 +49,7 @@ class Reader:
         """Put our ports and directories in the place of the manual's."""
         text = re.sub(r"\b73(\d\d)\b", lambda match: str(self._base + int(match[1])), text)
         text = re.sub(r"\b77(\d\d)\b", lambda match: str(self._five_base + int(match[1])), text)
-        text = text.replace('serve("./data"', f'serve("./data", listen_peer="127.0.0.1:{self._five_base + 101}"')
+        text = re.sub(r"\b7801\b", str(self._five_base + 101), text)
         text = re.sub(r"/tmp/(\w+)", rf"{self._directory}/\1", text)
         return text.replace("$PWD/.venv/bin", str(BINARIES))
 
@@ -163,4 +163,4 @@ def test_the_store_overrides_the_environment_of_pydantic_settings(monkeypatch: p
 
 def test_the_first_two_commands_are_make_run_and_make_test() -> None:
     first = blocks("README.md")[0]
-    assert [line.split("#")[0].strip() for line in first.text.splitlines()] == ["make run", "make test"]
+    assert first.text.splitlines() == ["make run", "make test"]
