@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 Hook = Callable[[], None]
@@ -29,16 +29,24 @@ class GuestLoop(asyncio.SelectorEventLoop):
     """The loop of blocking clients. It ignores the application's choice of uvloop, which does not survive a fork."""
 
     def __init__(self) -> None:
-        self._pid = os.getpid()
+        self.pid = os.getpid()
+        self._reads, self._reads_at_wakeup = 0, -1
         super().__init__(_hiding_selector(self) if "eventlet" in sys.modules else None)
 
     def time(self) -> float:
         """Read a clock that goes on while a test has frozen or replaced `time.monotonic`."""
         return time.clock_gettime(time.CLOCK_MONOTONIC)
 
-    def is_closed(self, getpid: Callable[[], int] = os.getpid) -> bool:
-        """Keep the finalizers of a forked child away from the descriptors that it shares with its parent."""
-        return self._pid != getpid() or super().is_closed()  # The last finalizers find no global names.
+    def _write_to_self(self, getpid: Callable[[], int] = os.getpid) -> None:  # The last finalizers find no globals.
+        """Wake the loop, unless it has yet to read an earlier wakeup. A forked child never wakes its parent's loop."""
+        if (reads := self._reads) != self._reads_at_wakeup and getpid() == self.pid:
+            super()._write_to_self()  # type: ignore[misc]  # It is private.
+            self._reads_at_wakeup = reads
+
+    def _read_from_self(self) -> None:
+        """Read once. asyncio would read again until it gets an error, which costs time in every call."""
+        self._ssock.recv(4096)  # type: ignore[attr-defined]  # It is private.
+        self._reads += 1
 
 
 def _hiding_selector(loop: GuestLoop) -> selectors.BaseSelector:
@@ -50,7 +58,7 @@ def _hiding_selector(loop: GuestLoop) -> selectors.BaseSelector:
         def select(self, timeout: float | None = None) -> Any:
             asyncio._set_running_loop(self.other_loop)
             ready = super().select(timeout)
-            if loop.is_closed():  # A greenlet survives a fork, and would read the answers that are for the parent.
+            if loop.pid != os.getpid():  # A greenlet survives a fork, and would read the parent's answers.
                 threading.Event().wait()
             self.other_loop = asyncio._get_running_loop()
             asyncio._set_running_loop(loop)
@@ -81,17 +89,6 @@ def in_uwsgi_workers(function: Hook) -> None:
     uwsgi.post_fork_hook = function if earlier is None else lambda: (earlier(), function())
 
 
-class _Sigterm:
-    """Our handler of SIGTERM. It raises nothing, because with gevent that could hit the work of a job."""
-
-    def __init__(self, function: Callable[[], object]) -> None:
-        self._function = function
-
-    def __call__(self, *_: object) -> None:
-        _remove_handler()
-        self._function()
-
-
 @contextmanager
 def on_sigterm(function: Callable[[], object]) -> Iterator[None]:
     """Call `function` at the first SIGTERM, if this is the main thread of a program without a handler of its own."""
@@ -100,15 +97,20 @@ def on_sigterm(function: Callable[[], object]) -> Iterator[None]:
         return
     at_fork(after_in_child=_remove_handler)
     at_fork(before=_block_sigterm, after_in_parent=_restore_mask, after_in_child=_restore_mask)
-    signal.signal(signal.SIGTERM, _Sigterm(function))
+    signal.signal(signal.SIGTERM, partial(_handle, function))
     try:
         yield
     finally:
         _remove_handler()
 
 
+def _handle(function: Callable[[], object], *_: object) -> None:
+    _remove_handler()
+    function()
+
+
 def _remove_handler() -> None:
-    if isinstance(signal.getsignal(signal.SIGTERM), _Sigterm):
+    if getattr(signal.getsignal(signal.SIGTERM), "func", None) is _handle:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 

@@ -202,5 +202,4 @@ class Watch:
 def _drop(loop: asyncio.AbstractEventLoop, keepalive: WatchKeepalive, stream: WatchStream) -> None:
     """Close the stream of a garbage-collected watch. This may run on any thread."""
     with suppress(RuntimeError):  # the loop is closed
-        if not loop.is_closed():  # A forked child must not wake the loop of its parent.
-            loop.call_soon_threadsafe(keepalive.close_stream, stream)
+        loop.call_soon_threadsafe(keepalive.close_stream, stream)

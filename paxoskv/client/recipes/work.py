@@ -190,7 +190,7 @@ class JobCall:
             raise
         error = calling.exception()
         if isinstance(error, RuntimeError) and str(error).startswith(_NEEDS_LOOP):
-            raise UnusableWork("the work needs the event loop, but ran in a thread: leave out `in_thread`") from error
+            raise UnusableWork("the work needs the event loop, but ran in a thread: use `async def`") from error
         self._thread_error = error
         return calling.result()
 
