@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 from paxoskv.client import threads
@@ -50,6 +51,15 @@ def check_work(work: object, *, is_blocking: bool = False) -> None:
         raise UnusableWork("the work is an `async def` function, which the recipes of `paxoskv.sync` cannot run")
     if inspect.isgeneratorfunction(work) or inspect.isasyncgenfunction(work):
         raise UnusableWork("the work contains `yield`, so calling it would run none of it")
+
+
+def through_run(job: Any, base: Any, work: Work, **options: bool) -> Work | None:
+    """Return a call of the job's `run` with `work`, if a subclass of `base` has a `run` that takes these arguments."""
+    try:
+        inspect.signature(job.run).bind(work, **options)
+    except TypeError:
+        return None
+    return None if type(job).run is base.run else partial(job.run, work, **options)
 
 
 def failure_of(error: BaseException) -> str:
