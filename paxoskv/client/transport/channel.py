@@ -35,6 +35,10 @@ _HELPLESS = (protocol.UNAVAILABLE, protocol.DISK_FULL)
 
 _TIMER_RESOLUTION_S = 0.001
 
+_SUSPICIOUS = 0.6
+"""After this share of the longest silence, the client asks another node who leads. With the usual second, a node that
+is merely slow has sent a sign of life by then, and the successor of a dead leader has just been elected."""
+
 _LIMITS = KvLimits()
 _ALLOWED = (
     f"unless the nodes are configured otherwise, at most {_LIMITS.value_bytes_max} are allowed in a value, "
@@ -88,6 +92,14 @@ class Channel(Listener):
     def is_busy(self) -> bool:
         """Whether any request or watch is open."""
         return bool(self._open) or len(self.streams) > 0
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether requests have waited suspiciously long for any word from the node."""
+        connection = self.connection
+        if connection is None or not self._open or not self._is_owed(connection):
+            return False
+        return self._loop.time() + _TIMER_RESOLUTION_S - connection.heard_s >= _SUSPICIOUS * self._silence_s
 
     def take_number(self) -> int:
         """Return the number of a new request."""
@@ -384,8 +396,8 @@ class Channel(Listener):
         connection = self.connection
         since_s = connection.heard_s if connection is not None and self._is_owed(connection) else self._loop.time()
         nearest_s = min(request.deadline_s for request in self._open.values())
-        half_s = since_s + self._silence_s / 2  # `check_upload` compares two readings
-        self._timer_s = min(nearest_s, half_s if half_s > self._loop.time() else since_s + self._silence_s)
+        early_s = since_s + _SUSPICIOUS * self._silence_s  # `check_upload` also needs this first reading.
+        self._timer_s = min(nearest_s, early_s if early_s > self._loop.time() else since_s + self._silence_s)
         self._timer = self._loop.call_at(self._timer_s, self._on_timer)
 
     def _on_timer(self) -> None:
@@ -397,6 +409,8 @@ class Channel(Listener):
             connection.check_upload()
             if now_s - connection.heard_s >= self._silence_s:
                 self.leave(f"silent for {self._silence_s:g} s while requests waited")
+            elif self.is_silent:
+                self.attention.set()
         for request in [one for one in self._open.values() if one.deadline_s <= now_s]:
             if request.in_flight and connection is not None:
                 self._in_flight -= 1

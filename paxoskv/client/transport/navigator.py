@@ -23,6 +23,9 @@ _IDLE_PAUSE_S = 1.0
 _LEADER_PAUSE_S = 1.0
 _LEADER_PAUSE_S_MAX = 30.0
 
+_ELECTION_POLL_S = 0.02
+"""How often a client with a silent node checks whether another node has named a new leader."""
+
 _MORE_PATIENCE = 4
 """The dial timeout grows by this factor when no node has sent its welcome in time."""
 LOGIN_S = 2.0
@@ -95,7 +98,7 @@ class Navigator:
         while True:
             if self._channel.connection is None:
                 await self._reconnect()
-            elif self._channel.is_failing:
+            elif self._channel.is_failing or self._channel.is_silent:
                 await self._check_with_another(self._channel.connection)
             reached = await self._go_to_leader()
             try:
@@ -203,12 +206,19 @@ class Navigator:
 
         A node that is cut off may not know it, and then looks like an overloaded leader. The client must not leave a
         real leader: it would resend its writes, add to the load, and no longer know that they were not applied.
+        While the failing node is silent, the other connection stays open, because an election may be about to end.
         """
         self._channel.is_failing = False
         endpoint = next((one for one in self._candidates() if one != failing.endpoint), None)
         if endpoint is None or (other := await self._dial_beside(failing, endpoint)) is None:
             return
-        if other.leader and failing.node not in (other.node, other.leader):
+        try:
+            while self._channel.is_silent and not _names_successor(other, failing):
+                await asyncio.wait([failing.gone], timeout=_ELECTION_POLL_S)
+        except asyncio.CancelledError:
+            other.abort("the client is closed")
+            raise
+        if _names_successor(other, failing) or (self._channel.connection is None and other.node != failing.node):
             self._note(failing.endpoint, Unavailable(f"{failing.endpoint}: requests keep failing"))
             self._take(other)
         else:
@@ -324,6 +334,11 @@ class Navigator:
         """Remember what was wrong with a node; the latest problem stands last."""
         self._problems.pop(endpoint, None)
         self._problems[endpoint] = problem
+
+
+def _names_successor(other: Connection, failing: Connection) -> bool:
+    """Whether `other` leads to a different node, which knows a leader other than the failing one."""
+    return bool(other.leader) and failing.node not in (other.node, other.leader)
 
 
 def _abort_unused(dialling: asyncio.Task[Connection | None]) -> None:
