@@ -36,30 +36,42 @@ MARKED_BYTES_MIN = 32 << 10
 DELAY_S = 0.06
 """The delay that bulk may add to that of an idle link. It is well below an election timeout."""
 
+GROWTH_MAX = 3
+"""The window grows by at most this factor in a round trip, because answers that arrive together overstate the rate."""
+
 _EMPTY_LINK_S_MAX = 0.3
 _MARK_AGAIN_S = 0.2
+_TICK_S = 0.001
+"""The resolution of the event loop's clock."""
 
 BACKLOG_WINDOWS = 6
 """The limit on queued and in-flight bytes together: about 0.4 s of the link's capacity."""
 
 
 class Window:
-    """The limit on bytes in flight. size: an estimate of how much the link carries in DELAY_S.
+    """The limit on bytes in flight. size: an estimate of how much the link carries in a round trip and DELAY_S.
 
     By Little's law, the link's throughput is the bytes in flight when a mark was sent, divided by the time until its
     answer. An early answer means that the link may carry more, so the window grows until answers stop coming early.
+    On a long link, that alone would take dozens of round trips. So while nothing queues up, the window also follows
+    the rate at which the peer has read the bytes between two marks.
     """
 
     def __init__(self) -> None:
         self.size = WINDOW_BYTES_START
         self._empty_link_s = 0.0
 
-    def on_answer(self, in_flight: int, delay_s: float) -> None:
-        """Adapt to a mark answered after `delay_s`. in_flight: the bytes in flight when it was sent, including it."""
+    def on_answer(self, in_flight: int, delay_s: float, bytes_per_s: float = 0.0) -> None:
+        """Adapt to a mark answered after `delay_s`.
+
+        in_flight: the bytes in flight when it was sent, including it. bytes_per_s: the rate since the previous answer.
+        """
         if in_flight <= MARKED_BYTES_MIN + WHOLE_BYTES_MAX or delay_s < self._empty_link_s:
             self._empty_link_s = min(delay_s, _EMPTY_LINK_S_MAX)
         wanted_s = self._empty_link_s + DELAY_S
         fitting = int(in_flight * wanted_s / max(delay_s, wanted_s / 2))
+        if delay_s < self._empty_link_s + DELAY_S / 2:
+            fitting = max(fitting, min(int(bytes_per_s * wanted_s), GROWTH_MAX * in_flight))
         if fitting > self.size or delay_s > wanted_s:
             self.size = min(max(fitting, WINDOW_BYTES_MIN), WINDOW_BYTES_MAX)
 
@@ -82,6 +94,7 @@ class Lane:
         self._waiting: deque[bytes] = deque()
         self._carried: dict[Hashable, int] = {}
         self._marks: deque[tuple[int, int, float]] = deque()
+        self._answered_s = clock()
         self.position = self._sent = self._confirmed = self._marked = position
 
     @property
@@ -93,6 +106,11 @@ class Lane:
     def piece_bytes(self) -> int:
         """The size of pieces that suits this link."""
         return FAST_PIECE_BYTES if self._window.size >= FAST_WINDOW_BYTES else PIECE_BYTES
+
+    @property
+    def is_free(self) -> bool:
+        """Whether no parcel waits for the window, and there is room for one."""
+        return not self._waiting and self.has_room()
 
     def has_room(self, share: float = 1.0) -> bool:
         """Whether another parcel would be sent soon. share: the part of the limit that this caller may use."""
@@ -110,6 +128,7 @@ class Lane:
         self._waiting += parcel
         self.position += sum(map(len, parcel))
         if key is not None:
+            self._carried.pop(key, None)  # `on_marked` relies on ascending positions.
             self._carried[key] = self.position
         self._pump(write or self._write)
 
@@ -123,11 +142,12 @@ class Lane:
 
     def on_marked(self, position: int) -> None:
         """Record that the peer has read everything before `position`. Late and repeated answers are ignored."""
-        marks = self._marks
+        marks, read_bytes, now_s = self._marks, position - self._confirmed, self._clock()
         while marks and marks[0][0] <= position:
             self._confirmed, in_flight, since_s = marks.popleft()
             if self._confirmed == position:
-                self._window.on_answer(in_flight, self._clock() - since_s)
+                self._window.on_answer(in_flight, now_s - since_s, read_bytes / max(now_s - self._answered_s, _TICK_S))
+                self._answered_s = now_s
         while self._carried and next(iter(self._carried.values())) <= self._confirmed:
             del self._carried[next(iter(self._carried))]
         self._pump(self._write)

@@ -160,6 +160,11 @@ class PeerLink:
         """The size of pieces that suits this link."""
         return PIECE_BYTES if self._lane is None else self._lane.piece_bytes
 
+    @property
+    def is_free(self) -> bool:
+        """Whether the link is up, and no bulk waits for it."""
+        return self._lane is not None and self._lane.is_free
+
     def takes(self, key: Hashable) -> bool:
         """Whether bulk would be sent soon, and no parcel with this key is in flight."""
         return self._lane is not None and self._lane.has_room() and not self._lane.carries(key)

@@ -81,8 +81,14 @@ class Learner:
             self._asked_s = now
             if slot <= self._compacted.get(peer, 0):
                 peer = self._next_teacher(slot)
-            to_slot = log.lost_to(slot) if slot <= log.known_slot else self._known[peer]
+            to_slot = log.lost_to(slot) if slot <= log.known_slot else self._last_missing(slot, self._known[peer])
             out.send_now.append(Envelope(peer, CatchUp(slot, min(to_slot, self._known[peer]))))
+
+    def _last_missing(self, first: Slot, last: Slot) -> Slot:
+        """Return `last` without the slots at the end whose chosen values we hold. The peer sends all we ask for."""
+        while last > first and (vote := self._log.votes.get(last)) and last <= self._told.get(vote.ballot, 0):
+            last -= 1
+        return last
 
     def _next_teacher(self, slot: Slot) -> NodeId:
         """Return each peer that knows `slot` in turn.
@@ -104,7 +110,7 @@ class Learner:
         self._ask_anybody(now, out)
 
     def on_catch_up(self, sender: NodeId, msg: CatchUp, out: Effects) -> None:
-        """Answer from memory, or have the journal read. A request for unknown slots gets no answer."""
+        """Answer with one part from memory, or leave the answer to the runtime. Unknown slots get no answer."""
         log = self._log
         to_slot = min(msg.to_slot, log.commit_slot)
         if to_slot < msg.from_slot:
@@ -112,7 +118,7 @@ class Learner:
         votes = log.chosen_from(msg.from_slot, to_slot, PART_BYTES_MAX)
         if votes is None and msg.from_slot <= log.compacted_slot:
             out.send_now.append(Envelope(sender, Learn(log.commit_slot, log.compacted_slot, ())))
-        elif votes is None:
+        elif votes is None or votes[-1][0] < to_slot:
             out.load.append(Load(sender, msg.from_slot, to_slot))
         else:
             out.send_now.append(Envelope(sender, Learn(log.commit_slot, log.compacted_slot, votes)))

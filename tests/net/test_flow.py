@@ -80,6 +80,13 @@ def test_a_link_is_kept_busy_and_its_queue_short(bytes_per_s: float, trip_s: flo
     assert max(pipe.delays_s) < 2 * trip_s + 2.5 * DELAY_S + 2 * piece_s, "a heartbeat would wait for so long"
 
 
+def test_a_long_link_is_filled_within_a_few_round_trips() -> None:
+    pipe = Pipe(12.5e6, trip_s=0.075)
+    pipe.run(2.0, supply=MIB)
+    assert pipe.delivered > (2.0 - 5 * 0.15) * pipe.bytes_per_s
+    assert max(pipe.delays_s) < pipe.trip_s + 2 * DELAY_S
+
+
 def test_a_link_that_becomes_slow_is_noticed() -> None:
     pipe = Pipe(12.5e6)
     pipe.run(0.5, supply=MIB)

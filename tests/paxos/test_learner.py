@@ -44,7 +44,7 @@ def test_a_vote_of_another_ballot_is_not_chosen_but_asked_for(ballot: Ballot) ->
     learner, log = learner_with({1: Vote(ballot, b"stale"), 2: Vote(NOW, b"b")})
     out = Effects()
     learner.on_commit(LEADER, NOW, 2, 10.0, out)
-    assert out == Effects(send_now=[Envelope(LEADER, CatchUp(1, 2))])
+    assert out == Effects(send_now=[Envelope(LEADER, CatchUp(1, 1))])
     assert log.commit_slot == 0
 
 
@@ -52,7 +52,7 @@ def test_a_missing_vote_stops_the_prefix() -> None:
     learner, _ = learner_with({1: Vote(NOW, b"a"), 3: Vote(NOW, b"c")})
     out = Effects()
     learner.on_commit(LEADER, NOW, 3, 10.0, out)
-    assert out == Effects(chosen=[(1, b"a")], send_now=[Envelope(LEADER, CatchUp(2, 3))])
+    assert out == Effects(chosen=[(1, b"a")], send_now=[Envelope(LEADER, CatchUp(2, 2))])
 
 
 def test_a_commit_notice_of_a_lower_ballot_still_chooses_its_own_votes() -> None:
@@ -178,15 +178,13 @@ def test_a_question_is_answered_from_memory_as_far_as_we_know() -> None:
     assert out == Effects(send_now=[Envelope(PEER, Learn(3, 0, votes))])
 
 
-def test_a_long_answer_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P32; the asker comes again."""
+def test_a_long_answer_is_left_to_the_runtime(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P32: the runtime sends it in parts, as fast as the link takes them."""
     monkeypatch.setattr(learner_module, "PART_BYTES_MAX", 4)
     learner, _ = chosen(5)
     out = Effects()
     learner.on_catch_up(PEER, CatchUp(1, 5), out)
-    [envelope] = out.send_now
-    assert isinstance(envelope.message, Learn)
-    assert [slot for slot, _ in envelope.message.votes] == [1, 2]
+    assert out == Effects(load=[Load(PEER, 1, 5)])
 
 
 @pytest.mark.parametrize("question", [CatchUp(4, 9), CatchUp(3, 2)])

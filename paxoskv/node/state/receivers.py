@@ -1,7 +1,7 @@
 """Lets a peer that copies a checkpoint catch up, although clients write at full speed (P15).
 
-The peer asks for one part at a time, and each part waits behind the writes on the link. With parts of a fixed size, the
-log could grow faster than the copy. It would be trimmed meanwhile, and the peer would start over for ever.
+A busy link carries one part at a time, and each part waits behind the writes. With parts of a fixed size, the log could
+grow faster than the copy. It would be trimmed meanwhile, and the peer would start over for ever.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PART_SCALE_MAX = 8
 
 QUICK_S = 0.1
 QUICK_SCALE_MAX = 4
-"""While a peer asks again within QUICK_S, parts double up to this many times their usual size. That saves requests.
+"""While parts follow each other within QUICK_S, they double up to this many times their usual size, to save requests.
 Larger parts would outgrow the free memory that the peer's heap keeps, and cost page faults.
 """
 

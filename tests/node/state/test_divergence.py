@@ -216,7 +216,7 @@ async def test_a_state_that_may_be_wrong_is_given_to_nobody(harness):
     harness.digests._received.clear()
     await eventually(lambda: not harness.digests.is_suspect)
     harness.mesh.receive(2, StateRequest(0, 0))
-    await eventually(lambda: harness.checkpointer.sender._asked.empty())
+    await eventually(lambda: not harness.checkpointer.sender._is_due(2))
     await asyncio.sleep(0)
     assert len(sent) == 1, "node 3 has not confirmed it"
     harness.hear(node3="")
@@ -245,9 +245,9 @@ async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(t
         second.digests.is_suspect = knows_of_it
         second.mesh.send = lambda peer, part: type(part) is StatePart and sent.append((part.slot, part.offset))
         serving = asyncio.create_task(second.checkpointer.sender.serve())
-        for slot, offset in ((0, 0), (right_slot, 10), (right_slot + 1, 10)):
+        for count, (slot, offset) in enumerate([(0, 0), (right_slot, 10), (right_slot + 1, 10)], 1):
             second.mesh.receive(3, StateRequest(slot, offset))
-        await eventually(lambda: len(sent) == 3)
+            await eventually(lambda count=count: len(sent) == count)
         serving.cancel()
     assert sent == [(right_slot, 0), (right_slot, 10), (right_slot, 0)]
 
