@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from scripts.measure import loads, locks, page, recovery, size, whole_run
+from scripts.measure import distance, loads, locks, page, recovery, size, whole_run
 from scripts.measure.meters import require_proc
 from scripts.measure.results import Table
 from scripts.measure.rigs import OPERATIONS, Work
@@ -116,6 +116,18 @@ def size_command(keys: int, has_rival: bool, rounds: int | None, etcd: str, pare
     _show(size.measure(parent, keys, rounds or size.ROUNDS, etcd if has_rival else None), output)
 
 
+@main.command("distance")
+@click.option("--scene", "scenes", type=click.Choice(distance.SCENES), multiple=True, default=distance.SCENES)
+@click.option("--rival/--no-rival", "has_rival", default=True, help="Whether etcd takes turns.")
+@rounds_option
+@etcd_option
+@dir_option
+@output_option
+def distance_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
+    """Measure long links, slow syncs and a silent leader, in about 5 minutes. --scene chooses some of them."""
+    _show(distance.measure(rounds=rounds or distance.ROUNDS, etcd=etcd if has_rival else None, **options), output)
+
+
 @main.command("page")
 @click.option("--stored", is_flag=True, help=f"Measure nothing. Write the page from {page.RESULTS}.")
 @click.option("--resume", "resumes", is_flag=True, help="Take only the steps that an interrupted run has left.")
@@ -125,7 +137,7 @@ def size_command(keys: int, has_rival: bool, rounds: int | None, etcd: str, pare
 @etcd_option
 @dir_option
 def page_command(stored: bool, resumes: bool, keys: int, **options: Any) -> None:
-    """Measure for about 25 minutes, and write all figures of docs/speed.md, its chart, and the README's claim.
+    """Measure for about 30 minutes, and write all figures of docs/speed.md, its chart, and the README's claim.
 
     The run stops if other programs use the machine. An interrupted run changes none of those files, and leaves its
     finished steps in build/measure.json.

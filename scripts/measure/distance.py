@@ -1,0 +1,162 @@
+"""What long links, slow syncs and a silent leader cost, beside etcd. Less is better in every row."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import signal
+import statistics
+import sys
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from pathlib import Path
+
+import click
+
+import paxoskv
+from paxoskv.grpc.status import RpcError
+from paxoskv.launcher.ports import LOOPBACK
+from paxoskv.proof.testbed.links.disturbance import HEALTHY, Disturbance
+from scripts.cluster import NODES, PATIENCE_S
+from scripts.etcd.tools import program
+from scripts.measure.distant_cluster import Command, DistantCluster, distant_cluster, etcd_command, paxoskv_command
+from scripts.measure.loads import etcd_label
+from scripts.measure.recovery import CALM_S
+from scripts.measure.results import OURS, Table, rounded
+
+ROUNDS = 2
+SCENES = ("trips", "catch-up", "syncs", "silence")
+TRIPS_MS = (2, 30, 150)
+FAR = Disturbance(delay_ms=75, bytes_per_s=12_500_000)
+WRITERS = 8
+SYNC_S = 0.5
+KEYS, VALUE_BYTES = 1_000, 50_000
+ATTEMPT_S = 0.1
+"""etcd's client does not leave a silent node by default. It gets its best case: quick attempts at another node."""
+
+Rows = AsyncIterator[tuple[str, float]]
+Call = Callable[[], Awaitable[object]]
+
+
+def require_programs() -> None:
+    """Raises: Missing."""
+    program("strace", "strace")
+
+
+def measure(parent: Path, rounds: int, etcd: str | None, scenes: Collection[str] = SCENES) -> Table:
+    """Play the scenes with a new cluster for each side and round. Raises: ClickException, also if a call fails."""
+    if "syncs" in scenes:
+        require_programs()
+    table = Table({OURS: OURS})
+    commands: dict[str, Command] = {OURS: partial(paxoskv_command, sys.executable)}
+    if etcd is not None:
+        table.labels["etcd"], commands["etcd"] = etcd_label(etcd), partial(etcd_command, etcd)
+
+    async def play(side: str) -> None:
+        plays = _trips, _catch_up, _syncs, partial(_silence, uses_own_client=side == OURS)
+        async with distant_cluster(parent, commands[side]) as made:
+            for scene in (scene for name, scene in zip(SCENES, plays, strict=True) if name in scenes):
+                async with asyncio.timeout(3 * PATIENCE_S):
+                    async for row, value in scene(made):
+                        click.echo(f"{side}: {row}: {rounded(value)}", err=True)
+                        table.rows.setdefault(row, {}).setdefault(side, []).append({"value": float(f"{value:.5g}")})
+                made.links.shape(NODES, HEALTHY)
+
+    for side in [*commands] * rounds:
+        try:
+            asyncio.run(play(side))
+        except (RpcError, paxoskv.PaxoskvError, TimeoutError) as error:
+            raise click.ClickException(f"{side} has failed in a scene: {error!r}") from None
+    return table
+
+
+async def _median_s(call: Call, seconds: float, callers: int = 1, pause_s_max: float = 0.0) -> float:
+    """Return the median time of a call. Random pauses keep the callers from falling into step, and sharing batches."""
+    times_s, end_s = [], time.monotonic() + seconds
+
+    async def repeat() -> None:
+        while time.monotonic() < end_s:
+            await asyncio.sleep(random.uniform(0, pause_s_max))
+            began_s = time.monotonic()
+            await call()
+            times_s.append(time.monotonic() - began_s)
+
+    await asyncio.gather(*(repeat() for _ in range(callers)))
+    return statistics.median(times_s)
+
+
+async def _trips(made: DistantCluster) -> Rows:
+    for trip_ms in TRIPS_MS:
+        made.links.shape(NODES, Disturbance(delay_ms=trip_ms / 2))
+        leader, *_ = await made.roles()
+        trip_s, put, get = trip_ms / 1000, partial(made.put, leader), partial(made.get, leader)
+        for name, call, callers in (("put", put, 1), (f"put, {WRITERS} writers", put, WRITERS), ("get", get, 1)):
+            median_s = await _median_s(call, 1 + 10 * trip_s, callers, 2 * trip_s)
+            yield f"{trip_ms} ms apart: {name}, round trips", median_s / trip_s
+    leader, _, far = await made.roles()
+    made.links.shape([far], FAR)
+    trip_s = 2 * FAR.delay_ms / 1000
+    yield "one far node: put at the leader, ms", 1000 * await _median_s(partial(made.put, leader), 1)
+    yield "one far node: put at that node, round trips", await _median_s(partial(made.put, far), 2) / trip_s
+
+
+async def _catch_up(made: DistantCluster) -> Rows:
+    """The time runs from the return of the link, so it includes reconnecting."""
+
+    async def write(leader: int, numbers: Iterator[int]) -> None:
+        for number in numbers:
+            await made.put(leader, b"large/%d" % (number % KEYS), os.urandom(VALUE_BYTES))
+
+    for passes, row in ((1, "catching up 50 MB"), (2, "the same keys written twice")):
+        leader, _, far = await made.roles()
+        made.links.shape([far], Disturbance(refuse=True))
+        numbers, last_key = iter(range(passes * KEYS)), row.encode()
+        await asyncio.gather(*(write(leader, numbers) for _ in range(WRITERS)))
+        await made.put(leader, last_key)
+        await asyncio.sleep(CALM_S)
+        made.links.shape([far], FAR)
+        began_s, has_key = time.monotonic(), False
+        while not has_key:
+            await asyncio.sleep(0.02)
+            with suppress(RpcError):  # A node refuses reads while it loads a state.
+                has_key = await made.get(far, last_key, is_stale=True)
+        yield f"one far node: {row}, s", time.monotonic() - began_s
+
+
+async def _syncs(made: DistantCluster) -> Rows:
+    for title, count in (("slow syncs everywhere", len(NODES)), ("slow syncs at the first leader", 1)):
+        await asyncio.sleep(CALM_S)
+        nodes = await made.roles()
+        with made.slow_syncs(nodes[:count], SYNC_S):
+            await _median_s(partial(made.put, nodes[0]), CALM_S)  # The cluster may choose another leader.
+            leader, *_ = await made.roles()
+            put, get = partial(made.put, leader), partial(made.get, leader)
+            put_s, get_s = await asyncio.gather(_median_s(put, 5), _median_s(get, 5, pause_s_max=SYNC_S))
+        yield f"{title}: put, syncs", put_s / SYNC_S
+        yield f"{title}: get beside the puts, ms", 1000 * get_s
+
+
+async def _silence(made: DistantCluster, uses_own_client: bool) -> Rows:
+    await asyncio.sleep(CALM_S)
+    leader, other, _ = await made.roles()
+
+    async def keep_trying() -> None:
+        while True:
+            with suppress(RpcError, TimeoutError):
+                return await asyncio.wait_for(made.put(other), ATTEMPT_S)
+
+    async with AsyncExitStack() as stack:
+        put: Call = keep_trying
+        if uses_own_client:
+            endpoints = [f"{LOOPBACK}:{ports.client}" for ports in made.ports.values()]
+            put = partial((await stack.enter_async_context(paxoskv.connect(endpoints))).put, "key", "value")
+        await put()
+        began_s = time.monotonic()
+        os.kill(made.links.pids[leader], signal.SIGSTOP)
+        stack.callback(os.kill, made.links.pids[leader], signal.SIGCONT)
+        await put()
+        gap_s = time.monotonic() - began_s
+    yield "from a pause of the leader to the next write, s", gap_s
