@@ -206,7 +206,6 @@ class LeasedKey:
             command = (commands.ACQUIRE, *txn[1:], number, ttl_ms, origin, line)
             kept = self.lease._keep(number, ttl_ms / 1000, sent_s)
             kept.stage = Stage.ASKED
-            kept.is_renewing = True  # A renewal could overtake the grant.
             try:
                 _, reply = await self._kv._write(parse, commands.write, command)
             except OutcomeUnknown as error:
@@ -218,7 +217,7 @@ class LeasedKey:
                 refusal = error
             else:
                 kept.stage = Stage.GRANTED
-                kept.is_renewing = False
+                kept.renew(max(sent_s, state.writer.first_opened_s))  # With slow disks, a session takes seconds.
                 state.keeper.schedule(kept)
                 return reply
             self.lease._kept = None

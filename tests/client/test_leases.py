@@ -319,7 +319,7 @@ async def test_other_leases_are_renewed_while_one_renewal_hangs(node: FakeNode, 
             assert decoded(node.received("keep_alive")[1]) == (quick.id,)
             await eventually(lambda: kept(quick).expires_s == clock.now_s + 3, PATIENCE_S)
         node.release()
-        await eventually(lambda: not kept(slow).is_renewing, PATIENCE_S)
+        await eventually(lambda: kept(slow).expires_s == kept(slow).awaited_s, PATIENCE_S)
 
 
 async def test_an_error_of_the_block_is_not_hidden_by_a_lost_lease(node: FakeNode, clock: Clock) -> None:

@@ -25,7 +25,10 @@ boot_s: Callable[[], float] = partial(time.clock_gettime, _CLOCK)
 """Return seconds that are unaffected by clock jumps (P30) and include time spent suspended (P24)."""
 
 RENEWALS_PER_TTL = 3
-"""A lease is renewed after a third of its TTL. The renewal is retried until it succeeds or the lease expires."""
+"""A lease is renewed after a third of its TTL. The renewal is retried until it succeeds or the lease expires.
+
+The next renewal does not wait for its answer. So a lease survives writes that take up to two thirds of its TTL.
+"""
 
 _EARLY = 0.1
 """A renewal also includes the leases that are due within this fraction of their TTL."""
@@ -88,6 +91,7 @@ class KeptLease:
 
     expires_s: the lease is certainly alive until this time of our clock. It counts from just before the last successful
     renewal was sent (P24, P26). renew_s: when the next renewal is due.
+    awaited_s: what `expires_s` will be if the unanswered renewals succeed.
     lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
     on_end: called when it is no longer kept.
     """
@@ -100,7 +104,7 @@ class KeptLease:
         self.lease_owner = lease_owner
         self.lost = asyncio.Event()
         self.stage = Stage.GRANTED
-        self.is_renewing = False
+        self.expires_s = self.awaited_s = self.renew_s = -math.inf
         self.on_end: Callable[[], None] = _nothing
         self._clock = clock
         self.renew(sent_s)
@@ -118,8 +122,13 @@ class KeptLease:
     def renew(self, sent_s: float) -> None:
         """Record a successful grant or renewal that was sent at `sent_s`."""
         self.problem = ""
-        self.expires_s = sent_s + self.ttl_s
-        self.renew_s = sent_s + self.ttl_s / RENEWALS_PER_TTL
+        self.expires_s = max(self.expires_s, sent_s + self.ttl_s)
+        self.on_sent(sent_s)
+
+    def on_sent(self, sent_s: float) -> None:
+        """Record that a grant or renewal was sent at `sent_s`."""
+        self.awaited_s = max(self.awaited_s, sent_s + self.ttl_s)
+        self.renew_s = max(self.renew_s, sent_s + self.ttl_s / RENEWALS_PER_TTL)
 
 
 def _nothing() -> None:
@@ -143,6 +152,7 @@ class LeaseKeeper:
         self._loop = asyncio.get_running_loop()
         self._kept: dict[KeptLease, None] = {}
         self._ending: dict[KeptLease, None] = {}
+        self._renewals: dict[asyncio.Task[None], list[KeptLease]] = {}
         self._wake = asyncio.Event()
         self._wakes_s = math.inf
         self._timer: asyncio.TimerHandle | None = None
@@ -271,37 +281,51 @@ class LeaseKeeper:
             now_s = self.clock()
             for kept in [kept for kept in self._kept if kept.is_lost]:
                 self._lose(kept)
+            self._cancel_useless()
             self._renew_due(now_s)
             self._wakes_s = self._next_s()
             await self._pause(self._wakes_s - now_s)
+        self._cancel_useless()
         self._task, self._wakes_s = None, math.inf
 
+    def _cancel_useless(self) -> None:
+        """Stop retrying renewals of leases that are no longer kept. They would make the next holder wait."""
+        for task, batch in self._renewals.items():
+            if not any(kept in self._kept for kept in batch):
+                task.cancel()
+
+    def _granted(self) -> list[KeptLease]:
+        """Return the leases that may be renewed. A renewal must not overtake the grant."""
+        return [kept for kept in self._kept if kept.stage is not Stage.ASKED]
+
     def _renew_due(self, now_s: float) -> None:
-        idle = [kept for kept in self._kept if not kept.is_renewing]
-        if not any(kept.renew_s <= now_s for kept in idle):
+        granted = self._granted()
+        if not any(kept.renew_s <= now_s for kept in granted):
             return
-        due = sorted((kept for kept in idle if kept.renew_s <= now_s + _EARLY * kept.ttl_s), key=lambda kept: kept.id)
+        due = [kept for kept in granted if kept.renew_s <= now_s + _EARLY * kept.ttl_s]
         for kept in due:
             if kept.lease_owner.is_gone():
                 self._lose(kept)
-        due = [kept for kept in due if kept in self._kept]
+        due = sorted((kept for kept in due if kept in self._kept), key=lambda kept: kept.id)
         for first in range(0, len(due), _BATCH_MAX):
-            self.background.begin(self._renew(due[first : first + _BATCH_MAX]), "lease renewal")
+            batch = due[first : first + _BATCH_MAX]
+            deadline_s = self._loop.time() + min(kept.awaited_s for kept in batch) - now_s
+            for kept in batch:
+                kept.on_sent(now_s)
+            task = self.background.begin(self._renew(batch, now_s, deadline_s), "lease renewal")
+            self._renewals[task] = batch
+            task.add_done_callback(self._renewals.pop)
 
-    async def _renew(self, batch: list[KeptLease]) -> None:
+    async def _renew(self, batch: list[KeptLease], sent_s: float, deadline_s: float) -> None:
         """Renew leases with one command. Failed renewals are retried soon, until the lease expires."""
-        for kept in batch:
-            kept.is_renewing = True
-        sent_s = self.clock()
-        left_s = min(kept.expires_s for kept in batch) - sent_s
         try:
             command = commands.keep_alive(kept.id for kept in batch)
             _, (_, _, _, ttls_ms, *_) = await self._writer.write_freely(
-                self._loop.time() + left_s, answers.reply_to(commands.KEEP_ALIVE), command
+                deadline_s, answers.reply_to(commands.KEEP_ALIVE), command
             )
         except PaxoskvError as error:
             for kept in batch:
-                kept.problem = str(error)
+                kept.problem, kept.awaited_s = str(error), kept.expires_s
                 kept.renew_s = self.clock() + _RETRY * kept.ttl_s
         else:
             for kept, ttl_ms in zip(batch, ttls_ms, strict=True):
@@ -310,8 +334,6 @@ class LeaseKeeper:
                 else:
                     self._lose(kept)
         finally:
-            for kept in batch:
-                kept.is_renewing = False
             self._wake.set()
 
     def _lose(self, kept: KeptLease) -> None:
@@ -328,7 +350,7 @@ class LeaseKeeper:
 
     def _next_s(self) -> float:
         """Return the time of the next renewal or expiry."""
-        renewals = (kept.renew_s for kept in self._kept if not kept.is_renewing)
+        renewals = (kept.renew_s for kept in self._granted())
         expiries = (kept.expires_s for kept in self._kept)
         return min([*renewals, *expiries], default=self.clock())
 

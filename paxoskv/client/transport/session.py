@@ -111,6 +111,7 @@ class Writer:
 
     Opening a session is safe to retry, because an unused session expires.
     clock: monotonic seconds, including suspended time.
+    first_opened_s: when the first session was opened, by that clock. `write` has sent nothing before.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class Writer:
         self._clock = clock
         self._background = background
         self._is_confirming = False
-        self._heard_s = 0.0
+        self._heard_s = self.first_opened_s = 0.0
         self._loop = asyncio.get_running_loop()
         self._session: Session | None = None
         self._opening = asyncio.Lock()
@@ -231,6 +232,7 @@ class Writer:
                     deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
                 )
                 self._session = Session(id)
+                self.first_opened_s = self.first_opened_s or self._clock()
             return self._session
         finally:
             self._opening.release()

@@ -160,7 +160,8 @@ class ClientState:
     def _misuse(self) -> RuntimeError:
         if self.loop is None:
             return RuntimeError(
-                "the client is not entered: use `async with paxoskv.connect(...) as kv`, or `await kv.open()`"
+                "the client is not entered: use `async with paxoskv.connect(...) as kv`, or `await kv.open()` if it is"
+                " not a view"
             )
         return WrongLoop(
             "nothing was sent: the client was entered in another event loop, and works only there; "
