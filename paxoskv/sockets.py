@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 from array import array
 from asyncio import Transport
 from contextlib import suppress
 from fcntl import ioctl
+from socket import SOL_SOCKET
 from termios import TIOCOUTQ
+
+_SO_NWRITE = 0x1024
+"""The socket option of macOS for the bytes in the send buffer. Python has no name for it."""
 
 
 def unacknowledged_bytes(transport: Transport) -> int:
@@ -18,5 +23,8 @@ def unacknowledged_bytes(transport: Transport) -> int:
     sock, answer = transport.get_extra_info("socket"), array("i", [0])
     if sock is not None and sock.fileno() >= 0:
         with suppress(OSError):
-            ioctl(sock.fileno(), TIOCOUTQ, answer)
+            if sys.platform == "darwin":
+                answer[0] = sock.getsockopt(SOL_SOCKET, _SO_NWRITE)
+            else:
+                ioctl(sock.fileno(), TIOCOUTQ, answer)
     return answer[0]

@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import click
 import pytest
@@ -19,6 +20,7 @@ import pytest
 from paxoskv.launcher import detached
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.node.status.recent import footprint
+from paxoskv.sockets import unacknowledged_bytes
 from paxoskv.storage.directory import sync
 from scripts.measure.meters import require_proc
 from tests.support import wait_for
@@ -70,6 +72,13 @@ def test_macos_flushes_the_cache_of_the_drive_where_the_file_system_can(tmp_path
     with pytest.raises(OSError, match="Input/output"):
         sync(tmp_path)
     assert calls == [51, "fsync"]
+
+
+def test_macos_reports_its_send_queue_through_a_socket_option(monkeypatch) -> None:
+    monkeypatch.setattr(sys, "platform", "darwin")
+    options = {(socket.SOL_SOCKET, 0x1024): 700}
+    sock = SimpleNamespace(fileno=lambda: 1_000_000, getsockopt=lambda *option: options[option])
+    assert unacknowledged_bytes(SimpleNamespace(get_extra_info=lambda name: sock)) == 700
 
 
 def test_the_storage_has_one_way_to_flush() -> None:
