@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import re
 from functools import cache
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 
 @cache
@@ -21,3 +22,9 @@ def commit() -> str | None:
 def build() -> str:
     """Return version and commit, such as 0.2.0+9bde7ae12f3c."""
     return "+".join(filter(None, (__version__, commit())))
+
+
+def major_and_minor(build: str) -> tuple[int, ...]:
+    """Return the major and the minor version. Builds that agree in them understand the same log."""
+    found = re.match(r"(\d{1,9})\.(\d{1,9})", build)
+    return () if found is None else tuple(map(int, found.groups()))

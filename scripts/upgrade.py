@@ -15,7 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from itertools import count
+from itertools import count, permutations
 from pathlib import Path
 
 import click
@@ -25,9 +25,10 @@ from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.process import THIS, Build
 from paxoskv.proof.testbed.cluster import Cluster
+from paxoskv.proof.testbed.links.disturbance import Disturbance
 from paxoskv.proof.testbed.shim.library import Shim
 
-PREVIOUS_RELEASE = "2d90bef5"
+PREVIOUS_RELEASE = "6f916c1b"
 UNFINISHED_RELEASE = "95817bd3"
 """The newest release whose upgrade to this one has something to finish."""
 ROOT = Path(__file__).parents[1]
@@ -208,10 +209,11 @@ def checked_out(commit: str, directory: Path) -> Build:
     return "env", f"PYTHONPATH={directory}", sys.executable, "-P", "-m", "paxoskv"
 
 
-async def upgrade(root: Path, previous: Build, nodes: int, pause_s: float) -> Counter[str]:
+async def upgrade(root: Path, previous: Build, nodes: int, pause_s: float, round_trip_ms: float = 0) -> Counter[str]:
     """Do one run, and return how often each client has done its work. Raises: an ExceptionGroup of what went wrong."""
     cluster = await Cluster.found(root, nodes, Shim(root, "no disk faults are needed"), 0, build=previous)
     try:
+        await cluster.network.disturb(permutations(cluster.nodes, 2), Disturbance(delay_ms=round_trip_ms / 2))
         for node in cluster.nodes:
             await cluster.start(node)
         for node in cluster.nodes:
@@ -236,11 +238,12 @@ async def upgrade(root: Path, previous: Build, nodes: int, pause_s: float) -> Co
 @click.option("--commit", default=PREVIOUS_RELEASE, show_default=True, help="The release to start from.")
 @click.option("--nodes", type=click.IntRange(3, 7), default=3, show_default=True)
 @click.option("--pause", "pause_s", type=click.FloatRange(0), default=2.0, help="Seconds after each restart.")
-def main(commit: str, nodes: int, pause_s: float) -> None:
+@click.option("--round-trip-ms", type=click.FloatRange(0, 1_000), default=0.0, help="Between any two nodes.")
+def main(commit: str, nodes: int, pause_s: float, round_trip_ms: float) -> None:
     """Upgrade, downgrade and upgrade a cluster under load. Exit with 1 if anything is lost or ends early."""
     with tempfile.TemporaryDirectory(prefix="paxoskv-upgrade-") as directory:
         root = Path(directory)
-        done = asyncio.run(upgrade(root, checked_out(commit, root / "released"), nodes, pause_s))
+        done = asyncio.run(upgrade(root, checked_out(commit, root / "released"), nodes, pause_s, round_trip_ms))
     click.echo(json.dumps(done))
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection
 
 from paxoskv.embedded.control import Generation
 from paxoskv.kv.gate import FEATURES_OF_0_3, RELEASES
+from paxoskv.version import major_and_minor
 
 
 def successor(own: Collection[Generation], present: Collection[Generation | None]) -> Generation | None:
@@ -19,20 +19,14 @@ def successor(own: Collection[Generation], present: Collection[Generation | None
     known = [generation for generation in present if generation is not None]
     if len(known) < len(present) or any(generation in own for generation in known):
         return None
-    return min(known, key=lambda generation: _release(generation.build), default=None)
+    return min(known, key=lambda generation: major_and_minor(generation.build), default=None)
 
 
 def is_downgrade(running: str, following: str) -> bool:
     """Return whether the second build belongs to an earlier release. "" is a build that does not tell its version."""
-    return _release(following) < _release(running)
+    return major_and_minor(following) < major_and_minor(running)
 
 
 def features_of(build: str) -> frozenset[str]:
     """Return the features of an earlier build. Embedding began with 0.3.0, which does not tell its version."""
     return FEATURES_OF_0_3.union(*(known for version, known in RELEASES.items() if not is_downgrade(version, build)))
-
-
-def _release(build: str) -> tuple[int, ...]:
-    """Return the major and the minor version. Builds that agree in them understand the same log."""
-    found = re.match(r"(\d{1,9})\.(\d{1,9})", build)
-    return () if found is None else tuple(map(int, found.groups()))

@@ -16,6 +16,7 @@ from paxoskv.client.admin.upgrade import lacks
 from paxoskv.client.transport.connection import NOTHING_LISTENS
 from paxoskv.client.transport.probe import node_status
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
+from paxoskv.version import major_and_minor
 
 ASK_TIMEOUT_S_MAX = 1.0
 """A node that takes this much longer than another to return its status is not healthy."""
@@ -130,9 +131,9 @@ class Survey:
     def newest(self) -> list[Mapping[str, Any]]:
         """The rows of the newest release that reports on the way back. An earlier release means another way."""
         reporting = [row for row in self.rows if type(row.get("can_downgrade")) is bool]
-        for field in ("missing_features", "previous_release"):  # new in 0.4.0 and in 0.5.0
-            reporting = [row for row in reporting if field in row] or reporting
-        return reporting
+        reporting = [row for row in reporting if "missing_features" in row] or reporting  # new in 0.4.0
+        releases = [major_and_minor(str(row.get("previous_release"))) for row in reporting]  # new in 0.5.0
+        return [row for row, release in zip(reporting, releases, strict=True) if release == max(releases)]
 
     def lacks(self, feature: str) -> bool:
         """Whether a feature is off until the upgrade is finished."""

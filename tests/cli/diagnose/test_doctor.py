@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.cli.conftest import Shell
 from tests.cli.statuses import play, reports
 
@@ -48,6 +50,17 @@ async def test_a_finished_upgrade_shuts_out_0_3_but_not_0_4(shell: Shell) -> Non
     text = " ".join((await shell("doctor")).out.decode().split())
     assert "the members refuse node 3" in text
     assert "is open. Not upgraded yet: nodes 2, 3" in text
+
+
+@pytest.mark.parametrize(("older", "newer"), [("0.4.0", "0.5.0"), ("0.9.0", "0.10.0")])
+async def test_a_node_with_an_earlier_previous_release_is_not_upgraded_yet(shell: Shell, older, newer) -> None:
+    fields = {"leader": 1, "was_upgraded": True, "missing_features": []}
+    for node in shell.nodes:
+        node.always["status"] = reports(role="follower", previous_release=older, can_downgrade=False, **fields)
+    shell.nodes[0].always["status"] = reports(role="leader", previous_release=newer, can_downgrade=True, **fields)
+    outcome = await shell("doctor", "-o", "json")
+    assert (outcome.code, outcome.document["can_downgrade"]) == (0, True)
+    assert "Not upgraded yet: nodes 2, 3" in outcome.document["notes"][0]
 
 
 async def test_copies_of_one_directory_are_found_by_their_endpoints(shell: Shell) -> None:

@@ -95,8 +95,8 @@ OLDER, PREVIOUS = gate.OLDER_FEATURES, gate.PREVIOUS_FEATURES
         ("0.3.0", set(), (SET_QUOTA,), PREVIOUS, "0.3.0"),
         ("older", gate.FEATURES_OF_0_3, ("raise-revision",), gate.FEATURES_OF_0_3, None),
         ("older", PREVIOUS, (SET_QUOTA,), PREVIOUS, None),
-        ("older", PREVIOUS, ("a",), NEXT, "0.4.0"),
-        ("older", OLDER, ("a",), NEXT, "0.4.0"),
+        ("older", PREVIOUS, ("a",), NEXT, gate.PREVIOUS_VERSION),
+        ("older", OLDER, ("a",), NEXT, gate.PREVIOUS_VERSION),
     ],
 )
 def test_a_batch_brings_the_features_of_one_release(monkeypatch, caplog, origin, required, needed, after, closed):
