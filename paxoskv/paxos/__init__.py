@@ -5,7 +5,7 @@ current time. It returns `Effects`: messages to send, records to store, chosen v
 It has no I/O, clock or randomness of its own, so the same object runs in the server, the simulator and unit tests.
 
 Where to start reading: `messages`, `replica` (handles each message), `roles` (switches between follower, candidate and
-leader), `effects`.
+leader), `state` (the parts of a replica), `effects`.
 
 - Paxos: `acceptor` (promises and votes), `candidate` (phase 1), `leader` (phase 2), `learner` (chosen values).
 - Leadership: `election`, `connectivity`, `transfer`.

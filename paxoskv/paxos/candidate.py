@@ -55,6 +55,20 @@ class Candidate:
         self._reports: dict[NodeId, Report] = {}
         """The complete reports."""
         self._partial: dict[NodeId, list[Report]] = {}
+        self._syncing: set[NodeId] = set()
+        """The members that have made the promise in memory, as their answers to heartbeats show."""
+
+    def on_ack(self, sender: NodeId, promised: Ballot) -> None:
+        """A member has answered a heartbeat. That tells whom to wait for, and never counts as a promise."""
+        if promised == self.ballot:
+            self._syncing.add(sender)
+
+    def awaited_disks(self, heard: Collection[NodeId]) -> list[NodeId]:
+        """Return the nodes whose syncs are all that phase 1 waits for, or none. heard: the reachable peers."""
+        if self.ballot.node not in self._reports:
+            return [self.ballot.node] if self._quorums.is_phase1([self.ballot.node, *heard]) else []
+        awaited = [node for node in heard if node in self._syncing and node not in self._reports]
+        return awaited if self._quorums.is_phase1([*awaited, *self._reports]) else []
 
     def on_promise(self, sender: NodeId, msg: Promise) -> bool:
         """Add a promise, or a part of one; return whether phase 1 made progress."""

@@ -5,6 +5,7 @@ Only a round trip proves a link. A node that can send but not receive does not c
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
 from collections.abc import Collection, Sequence
 
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
@@ -12,11 +13,15 @@ from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.messages import Envelope, Heartbeat, HeartbeatAck
 from paxoskv.paxos.timing import Timing
 
+SAMPLES = 32
+"""A link's round trip is the shortest of this many, a heartbeat apart. The longer ones have waited for a busy node."""
+
 
 class Connectivity:
     """Numbers heartbeat rounds, and remembers when the last completed one with each peer began.
 
     round: number of the latest round; only grows, so none is used twice in the life of a process (P23).
+    round_trip_s: the time that the links need to the nearest quorum and back.
     """
 
     def __init__(self, peers: Sequence[NodeId], timing: Timing, first_round: int) -> None:
@@ -28,6 +33,10 @@ class Connectivity:
         self._began_s: dict[int, float] = {}
         self._oldest_round = first_round + 1
         self._heard_s: dict[NodeId, float] = {}
+        self._samples: dict[NodeId, deque[float]] = defaultdict(lambda: deque(maxlen=SAMPLES))
+        self._sampled_s: dict[NodeId, float] = {}
+        self._round_trips_s: dict[NodeId, float] = {}
+        self.round_trip_s = 0.0
         self._next_s = 0.0
         self._regular_round = first_round
         self._quickest: list[NodeId] = []
@@ -80,6 +89,8 @@ class Connectivity:
             self._is_steady = not any(since_s <= heard_s < self._regular_s for heard_s in self._heard_s.values())
             self._regular_s, self._told_slot = now, commit_slot
             self._regular_round, self._quickest = self.round, []
+            trips_s = sorted([self.round_trip_to(peer) for peer in self._members if self.hears(peer, now)])
+            self.round_trip_s = max(trips_s[:quorum_peers], default=0.0)
         beat = Heartbeat(ballot, commit_slot, self.round, self.reaches(quorum_peers, now))
         out.send_now += [Envelope(peer, beat) for peer in peers]
         return self.round
@@ -88,13 +99,20 @@ class Connectivity:
         """When a round began, None if that was longer ago than an election timeout."""
         return self._began_s.get(number)
 
-    def on_ack(self, sender: NodeId, msg: HeartbeatAck) -> None:
+    def on_ack(self, sender: NodeId, msg: HeartbeatAck, now: float) -> None:
         """Note a completed round trip, dated from its beginning."""
         began_s = self._began_s.get(msg.round)
         if began_s is not None and began_s > self._heard_s.get(sender, 0.0):
             self._heard_s[sender] = began_s
             if msg.round == self._regular_round and sender in self._members:
                 self._quickest.append(sender)
+            if now - self._sampled_s.get(sender, 0.0) >= self._timing.heartbeat_s / 2:
+                self._samples[sender].append(now - began_s)
+                self._sampled_s[sender], self._round_trips_s[sender] = now, min(self._samples[sender])
+
+    def round_trip_to(self, peer: NodeId) -> float:
+        """Return the round trip of the link to a peer, 0 if it has never answered."""
+        return self._round_trips_s.get(peer, 0.0)
 
     def on_down(self, peer: NodeId) -> None:
         """The peer's process is gone. Forget its round trips, and start a new round if reads may wait for it."""

@@ -1,4 +1,4 @@
-"""Detects that this node's disk has stopped making progress."""
+"""Measures how long this node's disk takes, and detects that it has stopped making progress."""
 
 from __future__ import annotations
 
@@ -8,9 +8,15 @@ from collections.abc import Iterable
 from paxoskv.paxos.ballot import Slot
 from paxoskv.paxos.effects import SaveVote, Write
 
+SYNCS_MAX = 8
+"""Equal disks may differ by this factor for a moment, because SQLite needs several syncs to empty its log."""
+
+RECENT_S = 60.0
+"""A sync from longer ago says nothing about the disk."""
+
 
 class DiskProgress:
-    """Tracks the tickets given to the journal. A node whose oldest ticket does not return cannot lead (P18).
+    """Tracks the tickets given to the journal. A node whose oldest ticket does not return makes way (P18).
 
     is_full: the disk takes promises, but no more votes (P9). turned_s: when `is_full` last changed.
     """
@@ -20,6 +26,7 @@ class DiskProgress:
         self._last = 0
         self._pending: deque[tuple[int, float, Slot]] = deque()
         self._progress_s = 0.0
+        self._took_s = self._took_before_s = 0.0
         self.is_full = False
         self.turned_s = 0.0
 
@@ -47,6 +54,7 @@ class DiskProgress:
 
     def on_written(self, ticket: int, now: float) -> Slot:
         """All records up to `ticket` are durable. Return the highest commit slot that they record."""
+        self._took_before_s, self._took_s = self._took_s, self.waited_s(now)
         self._progress_s = now
         told_slot = 0
         while self._pending and self._pending[0][0] <= ticket:
@@ -55,6 +63,17 @@ class DiskProgress:
 
     def is_stalled(self, now: float, allowance_s: float = 0.0) -> bool:
         """Whether the disk is full, or records wait and nothing has become durable for the timeout and allowance."""
-        if self.is_full or not self._pending:
-            return self.is_full
-        return now - max(self._pending[0][1], self._progress_s) > self._timeout_s + allowance_s
+        return self.is_full or self.waited_s(now) > self._timeout_s + allowance_s
+
+    def waited_s(self, now: float) -> float:
+        """Return how long records have waited without any becoming durable."""
+        return now - max(self._pending[0][1], self._progress_s) if self._pending else 0.0
+
+    def sync_s(self, now: float) -> float:
+        """Return how long the next sync may take: as long as the last one, or as the current one has so far."""
+        return max(self._took_s, self.waited_s(now))
+
+    def lasting_sync_s(self, now: float) -> float:
+        """As `sync_s`, but a past sync counts only if it is recent, and the one before it took as long."""
+        is_recent = now - self._progress_s < RECENT_S
+        return max(min(self._took_s, self._took_before_s) if is_recent else 0.0, self.waited_s(now))

@@ -43,7 +43,7 @@ Write = SavePromise | SaveVote | SaveCompaction
 
 
 class Load(Struct, frozen=True):
-    """Read chosen slots that left memory from the journal, and send them to `to` as a Learn."""
+    """Send chosen slots to `to` in Learn messages. They have left memory, or do not fit into one message."""
 
     to: NodeId
     from_slot: Slot

@@ -22,6 +22,7 @@ class Election:
     attempt:   the number of the current request for consent, 0 if there is none. It is random, so that a late grant for
                another attempt, or from before a restart, is ignored (P31).
     is_barred: this node must not lead for now, even with consent. It still votes.
+    disk_patience_s: how long a campaign waits for syncs. It doubles whenever it runs out, so no disk is too slow.
     """
 
     def __init__(self, node: NodeId, quorums: Quorums, timing: Timing, rng: Random, now: float) -> None:
@@ -45,6 +46,9 @@ class Election:
         self._standing: tuple[NodeId, float] = (node, _NEVER_S)
         self._yielded: tuple[NodeId, float] = (node, _NEVER_S)
         """The last candidate that got our promise, and when its time to win ends."""
+        self._rival = NO_BALLOT
+        self._rival_since_s = self._rival_heard_s = _NEVER_S
+        self.disk_patience_s = timing.hung_s
 
     def on_members(self, quorums: Quorums) -> None:
         """Switch to new members. The consent of the former members, and the ballot of their leader, no longer count."""
@@ -67,6 +71,7 @@ class Election:
             self.leader, self.leader_ballot = leader, ballot
             self._patience_s = self._timing.election_timeout_s + self._rng.uniform(0, self._timing.election_jitter_s)
             self._losses = 0
+            self.disk_patience_s = self._timing.hung_s
             self._deferred = False
             self.attempt = 0
         return news
@@ -146,6 +151,17 @@ class Election:
         """The candidate that has our promise makes progress. Keep waiting, and refuse consent to others (P46)."""
         self._standing = candidate, now
         self.yield_to(candidate, now)
+
+    def on_rival(self, ballot: Ballot, now: float) -> None:
+        """A node campaigns above our promise. Its Prepare has not come, because it syncs its own promise first."""
+        if ballot > self._rival:
+            self._rival, self._rival_since_s = ballot, now
+        if ballot == self._rival:
+            self._rival_heard_s = now
+
+    def awaits_rival(self, patience_s: float, now: float) -> bool:
+        """Whether to wait for that Prepare. Otherwise slow nodes would outbid each other during their syncs (P19)."""
+        return now - self._rival_since_s < patience_s and now - self._rival_heard_s <= self._timing.election_timeout_s
 
     def awaits_other(self, sender: NodeId, now: float) -> bool:
         """Whether a node other than `sender` was heard campaigning within the election timeout."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -17,6 +18,9 @@ from paxoskv.paxos.quorum import Quorums
 FILLED_SLOTS = 4
 """No-ops that one tick adds to reach the first slot of new members. Adding all at once would delay writes."""
 
+LINK_SHARE_MIN = 0.25
+"""Slots overlap only if the links take this share of their time. Otherwise they would only queue at the disks."""
+
 
 class InFlight(Struct):
     """A slot that was proposed and has not been handed out as chosen. voters: the nodes whose vote is durable.
@@ -26,6 +30,7 @@ class InFlight(Struct):
 
     value: Value
     of: Ballot
+    proposed_s: float
     sent_s: float
     voters: set[NodeId] = set()
 
@@ -57,6 +62,8 @@ class Leader:
         self._log = log
         self.recovered = deque([*recovered, Vote(NO_BALLOT, NOOP)])
         self._in_flight: dict[Slot, InFlight] = {}
+        self._took_s: dict[NodeId, float] = {}  # how long the last vote of each node in an open slot took
+        self._slot_s = 0.0
         self._full_s: dict[NodeId, float] = {}
         self.starved_by: tuple[NodeId, ...] = ()
         self.next_slot = log.commit_slot + 1
@@ -85,6 +92,27 @@ class Leader:
         """Whether all recovered and proposed values are chosen."""
         return not self.recovered and not self._in_flight
 
+    def vote_s(self, peer: NodeId, now: float) -> float:
+        """Return how long a peer needs for a vote: as long as for its last one, or as its oldest one is missing."""
+        missing = (flight.proposed_s for flight in self._in_flight.values() if peer not in flight.voters)
+        return max(self._took_s.get(peer, 0.0), now - next(missing, now))
+
+    def slot_s(self, now: float) -> float:
+        """Return how long a slot takes: as long as the last one, or as the oldest open one has so far."""
+        oldest = self._in_flight.get(self._log.commit_slot + 1)
+        return max(self._slot_s, now - oldest.proposed_s if oldest else 0.0)
+
+    def pause_s(self, round_trip_s: float, now: float) -> float:
+        """Return how soon another slot is worth proposing beside the open ones; infinity if it should wait for them.
+
+        Only the time on the links overlaps, so the slots are as far apart as the disks and processors need for one.
+        They are also spread over the round trip: a burst would fill the window, and make later writes wait.
+        """
+        slot_s, newest = self.slot_s(now), self._in_flight.get(self.next_slot - 1)
+        if newest is None or round_trip_s < LINK_SHARE_MIN * slot_s:
+            return math.inf
+        return newest.proposed_s + max(slot_s - round_trip_s, slot_s / self._window) - now
+
     def propose(self, value: Value, now: float, out: Effects, of: Ballot = NO_BALLOT) -> Accept:
         """Phase 2a in the next slot: address the peers, return the Accept for our own acceptor.
 
@@ -93,7 +121,7 @@ class Leader:
         slot = self.next_slot
         assert slot > self._log.commit_slot, f"slot {slot} is already chosen: {self._log.commit_slot}"
         self.next_slot = slot + 1
-        self._in_flight[slot] = flight = InFlight(value, of, now)
+        self._in_flight[slot] = flight = InFlight(value, of, now, now)
         accept = Accept(self.ballot, slot, value, self._log.commit_slot)
         offer = accept if of == NO_BALLOT else self._offer_again(slot, flight)
         for peer in self._peers:
@@ -128,15 +156,17 @@ class Leader:
             return slot <= self.barrier_slot and log.has_spare(self.recovered[0].value)
         return log.has_room(slot)
 
-    def on_accepted(self, sender: NodeId, msg: Accepted) -> bool:
+    def on_accepted(self, sender: NodeId, msg: Accepted, now: float) -> bool:
         """Count a durable vote; return whether the slot after the commit slot may now be chosen (P11)."""
         flight = self._in_flight.get(msg.slot) if msg.ballot == self.ballot else None
         if flight is None:
             return False
+        if sender not in flight.voters:
+            self._took_s[sender] = now - flight.proposed_s
         flight.voters.add(sender)
         return msg.slot == self._log.commit_slot + 1 and self._quorums.is_phase2(flight.voters)
 
-    def take_chosen(self) -> bool:
+    def take_chosen(self, now: float) -> bool:
         """Whether a phase-2 quorum voted for the slot after the commit slot; it is then in flight no more."""
         slot = self._log.commit_slot + 1
         flight = self._in_flight.get(slot)
@@ -145,6 +175,7 @@ class Leader:
         own = self._log.votes[slot]
         assert own.value == flight.value, f"slot {slot}: our vote of {own.ballot} is not what we proposed"
         del self._in_flight[slot]
+        self._slot_s = now - flight.proposed_s
         return True
 
     def repeat(self, reachable: Iterable[NodeId], before_s: float, now: float, out: Effects) -> None:

@@ -5,12 +5,20 @@ Source: P23; the idea is ReadIndex of Raft (thesis, 6.4).
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.messages import Envelope, HeartbeatAck, ReadAnswer, ReadAsk
 from paxoskv.paxos.quorum import Quorums
+from paxoskv.paxos.timing import LONG_LINK_S
+
+ROUND_S = 0.002
+ROUNDS_AT_ONCE = 4
+"""On a long link, this many confirmations may begin at once, and then one more every ROUND_S."""
 
 
 @dataclass(slots=True)
@@ -24,11 +32,31 @@ class Group:
         return bool(self.tokens or self.asks)
 
 
-class LeaderReads:
-    """Confirms one leadership for groups of reads. It ends with that leadership, so no result outlives the ballot.
+class _Round(Struct):
+    """A round of heartbeats that is under way. read_slot: the slot that its reads have to wait for."""
 
-    read_slot: the slot that the reads of the current round have to wait for.
-    """
+    number: int
+    began_s: float
+    reads: Group
+    read_slot: Slot
+    acks: set[NodeId]
+
+
+class _Ask(Struct):
+    """A follower's question that is under way."""
+
+    number: int
+    began_s: float
+    tokens: list[int]
+
+
+def _may_overlap(under_way: deque[_Round] | deque[_Ask], round_trip_s: float, now: float) -> bool:
+    """Whether one more confirmation may begin. Reads that wait for the previous one take two round trips."""
+    return round_trip_s >= LONG_LINK_S and len(under_way) < ROUNDS_AT_ONCE + (now - under_way[0].began_s) / ROUND_S
+
+
+class LeaderReads:
+    """Confirms one leadership for groups of reads. It ends with that leadership, so no result outlives the ballot."""
 
     def __init__(self, node: NodeId, ballot: Ballot, quorums: Quorums, barrier_slot: Slot) -> None:
         self._node = node
@@ -36,10 +64,7 @@ class LeaderReads:
         self._quorums = quorums
         self._barrier_slot = barrier_slot
         self._waiting = Group()
-        self._confirming: Group | None = None
-        self._round = 0
-        self.read_slot: Slot = 0
-        self._acks: set[NodeId] = set()
+        self._rounds: deque[_Round] = deque()
         self._ready: list[tuple[Slot, int]] = []
 
     def add(self, token: int) -> None:
@@ -58,33 +83,40 @@ class LeaderReads:
     @property
     def is_idle(self) -> bool:
         """Whether no read waits for a confirmation."""
-        return self._confirming is None and not self._waiting
+        return not self._rounds and not self._waiting
 
-    def wants_round(self) -> bool:
-        """Whether reads wait and no round is under way for earlier ones."""
-        return self._confirming is None and bool(self._waiting)
+    def wants_round(self, round_trip_s: float, now: float) -> bool:
+        """Whether reads wait, and a round may begin for them."""
+        return bool(self._waiting) and (not self._rounds or _may_overlap(self._rounds, round_trip_s, now))
 
-    def on_round(self, number: int, commit_slot: Slot) -> None:
+    def on_round(self, number: int, commit_slot: Slot, now: float) -> None:
         """The round `number` has just begun: it serves every read that has arrived by now."""
-        self._confirming, self._waiting = self._waiting, Group()
-        self._round = number
-        self.read_slot = max(commit_slot, self._barrier_slot)
-        self._acks = {self._node}
+        read_slot = max(commit_slot, self._barrier_slot)
+        self._rounds.append(_Round(number, now, self._waiting, read_slot, {self._node}))
+        self._waiting = Group()
 
     def on_ack(self, sender: NodeId, msg: HeartbeatAck) -> None:
-        """Count a peer that still follows this ballot, in this round or one begun later."""
-        if msg.ballot == self._ballot and msg.round >= self._round and msg.promised <= self._ballot:
-            self._acks.add(sender)
+        """Count a peer that still follows this ballot, for the round that it answers and for all earlier ones."""
+        if msg.ballot == self._ballot and msg.promised <= self._ballot:
+            for one in self._rounds:
+                if one.number > msg.round:
+                    break
+                one.acks.add(sender)
 
-    def finish_round(self, commit_slot: Slot, out: Effects) -> None:
-        """Release the reads of the round if a phase-2 quorum has confirmed it. That meets every phase-1 quorum."""
-        if self._confirming is None or not self._quorums.is_phase2(self._acks):
-            return
-        group, self._confirming = self._confirming, None
-        for token in group.tokens:
-            self._ready.append((self.read_slot, token))
-        for sender, ask in group.asks:
-            out.send_now.append(Envelope(sender, ReadAnswer(ask, self._ballot, self.read_slot, commit_slot)))
+    def finish_rounds(self, commit_slot: Slot, open_to: Slot, out: Effects) -> None:
+        """Release the reads of the rounds that a phase-2 quorum has confirmed. That meets every phase-1 quorum.
+
+        open_to: the last slot that this quorum decides. Phase 1 may have recovered a change of members that is not
+        applied yet, so other members may decide the slot that a read waits for. They may have their own leader, even
+        with a lower ballot, and have chosen more than we know. Such a read waits until we lead them, or fails (P17).
+        """
+        rounds = self._rounds
+        while rounds and rounds[0].read_slot <= open_to and self._quorums.is_phase2(rounds[0].acks):
+            done = rounds.popleft()
+            for token in done.reads.tokens:
+                self._ready.append((done.read_slot, token))
+            for sender, ask in done.reads.asks:
+                out.send_now.append(Envelope(sender, ReadAnswer(ask, self._ballot, done.read_slot, commit_slot)))
 
     def release(self, commit_slot: Slot, out: Effects) -> None:
         """Hand out the confirmed reads whose slot has been reached."""
@@ -95,22 +127,21 @@ class LeaderReads:
     def take(self) -> Group:
         """Remove and return all unanswered reads, because the leadership has ended, at least for a moment."""
         ready = Group([token for _, token in self._ready])
-        groups = [self._waiting, self._confirming or Group(), ready]
-        self._waiting, self._confirming, self._ready = Group(), None, []
+        groups = [self._waiting, *(one.reads for one in self._rounds), ready]
+        self._waiting, self._rounds, self._ready = Group(), deque(), []
         return Group(
             [token for group in groups for token in group.tokens], [ask for group in groups for ask in group.asks]
         )
 
 
 class FollowerReads:
-    """Asks the leader for read slots: one ask at a time, later reads share the next one."""
+    """Asks the leader for read slots. The reads that arrive between two asks share the second one."""
 
     def __init__(self, first_ask: int) -> None:
         """first_ask: random, so that an answer from before a restart of this node matches nothing (P31)."""
         self._ask = first_ask
-        self._asked_s = 0.0
         self._waiting: list[int] = []
-        self._asked: list[int] = []
+        self._asked: deque[_Ask] = deque()
         self._ready: list[tuple[Slot, int, float]] = []
 
     def add(self, token: int) -> None:
@@ -122,22 +153,23 @@ class FollowerReads:
         """Whether no read is open."""
         return not (self._waiting or self._asked or self._ready)
 
-    def ask(self, leader: NodeId, now: float, out: Effects) -> None:
-        """Ask the leader on behalf of the waiting reads, unless an ask is under way."""
-        if self._asked or not self._waiting:
+    def ask(self, leader: NodeId, round_trip_s: float, now: float, out: Effects) -> None:
+        """Ask the leader on behalf of the waiting reads, unless they should wait for an ask that is under way."""
+        if not self._waiting or (self._asked and not _may_overlap(self._asked, round_trip_s, now)):
             return
         self._ask += 1
-        self._asked_s = now
-        self._asked, self._waiting = self._waiting, []
+        self._asked.append(_Ask(self._ask, now, self._waiting))
+        self._waiting = []
         out.send_now.append(Envelope(leader, ReadAsk(self._ask)))
 
     def on_answer(self, msg: ReadAnswer) -> bool:
-        """Take the slot for the current ask. Return False for a late answer to an earlier one (P31)."""
-        if msg.ask == self._ask:
-            self._ready += [(msg.read_slot, token, self._asked_s) for token in self._asked]
-            self._asked = []
-            return True
-        return False
+        """Take the slot for an open ask, and for the earlier ones. Return False for any other answer (P31)."""
+        if not self._asked or not self._asked[0].number <= msg.ask <= self._ask:
+            return False
+        while self._asked and self._asked[0].number <= msg.ask:
+            ask = self._asked.popleft()
+            self._ready += [(msg.read_slot, token, ask.began_s) for token in ask.tokens]
+        return True
 
     def release(self, commit_slot: Slot, out: Effects) -> None:
         """Hand out the reads whose slot has been reached."""
@@ -150,14 +182,14 @@ class FollowerReads:
 
         Catching up may take any time, and other nodes can serve the reads meanwhile (P33).
         """
-        if self._asked and self._asked_s <= before_s:
-            out.reads_failed += self._asked
-            self._asked = []
+        while self._asked and self._asked[0].began_s <= before_s:
+            out.reads_failed += self._asked.popleft().tokens
         if self._ready:
             out.reads_failed += [token for _, token, asked_s in self._ready if asked_s <= before_s]
             self._ready = [ready for ready in self._ready if ready[2] > before_s]
 
     def fail(self, out: Effects) -> None:
         """The leader has changed or is unknown. Fail all unanswered reads."""
-        out.reads_failed += self._asked + self._waiting + [token for _, token, _ in self._ready]
-        self._asked, self._waiting, self._ready = [], [], []
+        out.reads_failed += [token for ask in self._asked for token in ask.tokens]
+        out.reads_failed += self._waiting + [token for _, token, _ in self._ready]
+        self._asked, self._waiting, self._ready = deque(), [], []

@@ -244,7 +244,7 @@ class Replica(Roles):
             self._held_reads.tokens.append(token)
         elif self._election.leader is not None and not self.log.is_repairing:
             self._follower_reads.add(token)
-            self._follower_reads.ask(self._election.leader, now, out)
+            self._ask_for_reads(now, out)
         else:
             out.reads_failed.append(token)
         return self._finish(now, out)
@@ -257,7 +257,8 @@ class Replica(Roles):
         assert self._leader is not None, "hand over without leading"
         assert successor != self.node, f"node {successor} leads already"
         if successor in self._quorums.members:
-            self._transfer = Transfer(successor, self._timing, now)
+            slot_s = max(self._leader.slot_s(now), self._connectivity.round_trip_to(successor))
+            self._transfer = Transfer(successor, self._timing, slot_s, now)
         return self._finish(now, Effects())
 
     def step_down(self, now: float) -> Effects:
@@ -290,7 +291,7 @@ class Replica(Roles):
 
     def _on_heartbeat_ack(self, sender: NodeId, msg: HeartbeatAck, now: float, out: Effects) -> None:
         self._plausibility.check_round(msg.promised)
-        self._connectivity.on_ack(sender, msg)
+        self._connectivity.on_ack(sender, msg, now)
         is_member = sender in self._quorums.members
         if self._lease and is_member:
             self._lease.on_ack(sender, msg, self._connectivity.began_s(msg.round))
@@ -301,6 +302,8 @@ class Replica(Roles):
         elif self._leader_reads and not self._leader_reads.is_idle:
             self._leader_reads.on_ack(sender, msg)
             self._serve_reads(now, out)
+        elif self._candidate:
+            self._candidate.on_ack(sender, msg.promised)
 
     def _on_ask(self, sender: NodeId, msg: Ask, now: float, out: Effects) -> None:
         """Grant consent, unless we hear a quorum-connected leader or are one (P20, P21), or a hold forbids a promise.
@@ -367,6 +370,8 @@ class Replica(Roles):
         self._plausibility.check_owner(sender, msg.ballot)
         if msg.ballot == self.promised and self.role is Role.FOLLOWER:
             self._election.wait_for(sender, now)
+        elif msg.ballot > self.promised:
+            self._election.on_rival(msg.ballot, now)
 
     def _on_promise(self, sender: NodeId, msg: Promise, now: float, out: Effects) -> None:
         self._plausibility.check_promise(sender, msg)
@@ -427,9 +432,9 @@ class Replica(Roles):
 
     def _on_accepted(self, sender: NodeId, msg: Accepted, now: float, out: Effects) -> None:
         leader = self._leader
-        if leader is None or not leader.on_accepted(sender, msg):
+        if leader is None or not leader.on_accepted(sender, msg, now):
             return
-        while leader.take_chosen():
+        while leader.take_chosen(now):
             self._learner.choose_next(out)
         if leader.recovered:
             self._pump(leader, now, out)
@@ -491,18 +496,17 @@ class Replica(Roles):
         if not self._follower_reads.on_answer(msg):
             out.note("late read answer", f"from node {sender}")
         self._on_commit(sender, msg, now, out)
-        if self._election.leader is not None:
-            self._follower_reads.ask(self._election.leader, now, out)
+        self._ask_for_reads(now, out)
 
     def _serve_reads(self, now: float, out: Effects) -> None:
-        """Finish the current round if it is confirmed, and begin the next one if reads wait for it."""
+        """Finish the rounds that are confirmed, and begin the next one if reads wait for it."""
         reads = self._leader_reads
         assert reads is not None, "only a leader serves reads"
-        self._finish_round(reads, out)
-        if reads.wants_round():
+        reads.finish_rounds(self.log.commit_slot, self.log.open_to, out)
+        if reads.wants_round(self._connectivity.round_trip_s, now):
             self._begin_round(now, out, for_reads=True)
             if self._quorums.phase2 == 1:  # no answer is needed
-                self._finish_round(reads, out)
+                reads.finish_rounds(self.log.commit_slot, self.log.open_to, out)
 
     # Every step
 

@@ -3,213 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from random import Random
 
-from paxoskv.paxos.acceptor import Acceptor
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, NodeId, Slot, Vote
 from paxoskv.paxos.candidate import Candidate
-from paxoskv.paxos.configurations import Configuration, Configurations
-from paxoskv.paxos.connectivity import Connectivity
-from paxoskv.paxos.disk import DiskProgress
+from paxoskv.paxos.configurations import Configuration
+from paxoskv.paxos.disk import SYNCS_MAX
 from paxoskv.paxos.effects import Effects
-from paxoskv.paxos.election import Election
 from paxoskv.paxos.leader import Leader
-from paxoskv.paxos.learner import Learner
-from paxoskv.paxos.lease import Hold, LeaderLease
-from paxoskv.paxos.log import Log
-from paxoskv.paxos.mender import Mender
+from paxoskv.paxos.lease import LeaderLease
 from paxoskv.paxos.messages import Accept, Ask, Envelope, Full, Heartbeat, Prepare, Standing, TakeOver
-from paxoskv.paxos.plausibility import Plausibility
-from paxoskv.paxos.quorum import Quorums
-from paxoskv.paxos.reads import FollowerReads, Group, LeaderReads
-from paxoskv.paxos.settings import Role, Settings
-from paxoskv.paxos.stalls import Stalls
+from paxoskv.paxos.reads import Group, LeaderReads
+from paxoskv.paxos.settings import Role
+from paxoskv.paxos.state import State
 from paxoskv.paxos.transfer import Transfer
 
 
-class Roles:
-    """The lower half of a `Replica`: all its state, and the transitions between roles.
+class Roles(State):
+    """The transitions of a `Replica` between its roles.
 
     This class reads no messages. `Replica` handles them, and calls the transitions.
     """
-
-    def __init__(self, settings: Settings, log: Log, promised: Ballot, rng: Random, now: float) -> None:
-        self.node = settings.node
-        self.role = Role.FOLLOWER
-        self.log = log
-        self._settings = settings
-        self.founding = Configuration(1, settings.quorums)
-        self._configurations = Configurations((self.founding,), settings.alpha)
-        self._ruling = self._configurations.ruling(1)
-        self._quorums = settings.quorums
-        self._timing = settings.timing
-        self._peers = self._ruling.peers_of(settings.node)
-        self._acceptor = Acceptor(settings.node, log, promised, rng.getrandbits(62))
-        self._learner = Learner(settings.node, log, settings.timing)
-        self._mender = Mender(settings.node, log, self._learner, settings.timing, settings.quorums)
-        self._connectivity = Connectivity(self._peers, settings.timing, rng.getrandbits(62))
-        self._election = Election(settings.node, settings.quorums, settings.timing, rng, now)
-        self._disk = DiskProgress(settings.timing.election_timeout_s)
-        self._stalls = Stalls(settings.timing.election_timeout_s)
-        self._hold = Hold(settings.lease, now)
-        self._candidate: Candidate | None = None
-        self._candidate_s = now
-        self._leader: Leader | None = None
-        self._next_term: Candidate | None = None
-        self._leader_reads: LeaderReads | None = None
-        self._lease: LeaderLease | None = None
-        self._transfer: Transfer | None = None
-        self._follower_reads = FollowerReads(rng.getrandbits(62))
-        self._renewed = NO_BALLOT
-        self._held_reads = Group()
-        self._plausibility = Plausibility(promised.round)
-        _, log.open_to = self._configurations.at(log.commit_slot)
-
-    # State, for the runtime and for status
-
-    @property
-    def members(self) -> tuple[NodeId, ...]:
-        """The current voters."""
-        return tuple(self._quorums.members)
-
-    @property
-    def quorums(self) -> Quorums:
-        """The quorums of the current voters."""
-        return self._quorums
-
-    @property
-    def first_slot(self) -> Slot:
-        """The first slot that the current members decide."""
-        return self._ruling.first_slot
-
-    def behind(self, peer: NodeId) -> int | None:
-        """How many chosen slots a peer lacks, by its last report; None if it has never reported."""
-        known = self._learner.known(peer)
-        return None if known is None else max(0, self.log.commit_slot - known)
-
-    @property
-    def leader(self) -> NodeId | None:
-        """The leader this node knows of, itself included."""
-        return self.node if self._leader else self._election.leader
-
-    @property
-    def ballot(self) -> Ballot:
-        """The leadership this node takes part in, NO_BALLOT if it knows of none."""
-        if self._leader:
-            return self._leader.ballot
-        return self._election.leader_ballot if self._election.leader else NO_BALLOT
-
-    @property
-    def is_renewing(self) -> bool:
-        """Whether this node has led the former members, and still lacks promises of the new ones (P17).
-
-        It leads again after at most one round trip, so requests may wait meanwhile.
-        """
-        return self._candidate is not None and self._candidate.ballot == self._renewed
-
-    @property
-    def promised(self) -> Ballot:
-        """The highest ballot promised."""
-        return self._acceptor.promised
-
-    @property
-    def estranged(self) -> str | None:
-        """Why this node has stopped participating: its log conflicts with that of a quorum. Otherwise None."""
-        return self._acceptor.estranged
-
-    @property
-    def next_slot(self) -> Slot:
-        """The slot of the next proposal; only while leading."""
-        assert self._leader is not None, "only a leader has a next slot"
-        return self._leader.next_slot
-
-    @property
-    def damaged_slots(self) -> list[Slot]:
-        """The slots whose records are damaged and not rewritten yet (P5)."""
-        return [*self._mender.wanted, *self.log.faulty]
-
-    @property
-    def grants_leases(self) -> bool:
-        """Whether there are leases in this cluster (P24)."""
-        return self._settings.lease.are_granted
-
-    def has_lease(self, now: float) -> bool:
-        """Whether no node can have a newer state than ours, once all chosen slots are applied (P23, P24)."""
-        return self._lease is not None and self._lease.holds(self.log.commit_slot, now)
-
-    def hears(self, peer: NodeId, now: float) -> bool:
-        """Whether a heartbeat round trip with `peer` began within the last election timeout."""
-        return self._connectivity.hears(peer, now)
-
-    def round_began_s(self, number: int) -> float | None:
-        """Return when a round of heartbeats was sent, None if that was longer ago than an election timeout."""
-        return self._connectivity.began_s(number)
-
-    def is_in_touch(self, now: float) -> bool:
-        """Whether this node leads, and round trips with a quorum began within the last election timeout."""
-        return self._leader is not None and self._connectivity.reaches(self._quorums.phase2 - 1, now)
-
-    def reached_s(self, applied_slot: Slot, now: float) -> float | None:
-        """Return when this leader's last round trip with a quorum began.
-
-        All writes that were acknowledged before that time are applied here. Returns None if this node does not lead,
-        has not yet applied what was chosen before it led, or no longer knows the time because peers are gone.
-        """
-        if self._leader is None or applied_slot < self._leader.barrier_slot:
-            return None
-        return self._connectivity.reached_s(self._quorums.phase2 - 1, now)
-
-    def can_propose(self) -> bool:
-        """Whether `propose` may be called now."""
-        return self._leader is not None and self._transfer is None and self._leader.has_room()
-
-    @property
-    def starved_by(self) -> tuple[NodeId, ...]:
-        """The members whose full disks keep this leader from getting anything chosen; empty if there are none (P9)."""
-        return self._leader.starved_by if self._leader else ()
-
-    @property
-    def successor(self) -> NodeId | None:
-        """The node to which this leader is transferring leadership, None once that has failed."""
-        return self._transfer.successor if self._transfer else None
-
-    def why_not_leading(self, now: float) -> str | None:
-        """Return what would keep this node from leading if it were asked to, None if nothing would."""
-        if self._election.is_barred:
-            return "its state is not that of the majority"
-        lag = self._learner.lag()
-        if self.node not in self._quorums.members:
-            return "it has no vote"
-        if self.log.is_repairing:
-            return "it repairs its journal"
-        if lag > self._settings.window:
-            return f"it is {lag} slots behind"
-        if self._disk.is_stalled(now):
-            return "its disk takes no votes"
-        return None if self._reaches_quorums(now) else "it does not reach a quorum"
-
-    def idle_until_s(self, now: float) -> float:
-        """Return when `on_timer` is needed next, provided that only heartbeats arrive until then (P58)."""
-        if not self._disk.is_idle or self._mender.wanted:
-            return now
-        timing, slot = self._timing, self.log.commit_slot
-        if self._leader and self._has_nothing_to_lead(self._leader, now):
-            interval_s = timing.heartbeat_s if self._lease else timing.idle_leader_s  # a lease must not run out
-            return self._connectivity.idle_until_s(slot, interval_s)
-        if self.role is Role.FOLLOWER and self._follower_reads.is_idle:
-            return min(self._connectivity.idle_until_s(slot, timing.idle_follower_s), self._election.leader_due_s)
-        return now
-
-    def _has_nothing_to_lead(self, leader: Leader, now: float) -> bool:
-        """Whether no write, read, transfer or change of members is under way, and a quorum is healthy."""
-        assert self._leader_reads is not None, "a leader serves reads"
-        if self._transfer or leader.starved_by or self._configurations.end(self._ruling.first_slot) is not None:
-            return False
-        return leader.is_idle() and self._leader_reads.is_idle and self.is_in_touch(now)
-
-    def _reaches_quorums(self, now: float) -> bool:
-        """Whether round trips prove that this node could win an election, and choose values."""
-        return self._connectivity.reaches(max(self._quorums.phase1, self._quorums.phase2) - 1, now)
 
     # The three roles: each `_become` resets everything its role owns
 
@@ -237,7 +50,7 @@ class Roles:
         out.role_changed = True
         self._election.attempt = 0
         self._candidate = candidate
-        self._candidate_s = now
+        self._candidate_s = self._campaign_s = now
 
     def _ask_for_promises(self, candidate: Candidate, from_slot: Slot, peers: Iterable[NodeId], out: Effects) -> None:
         prepare = Prepare(candidate.ballot, from_slot, self._acceptor.held())
@@ -261,7 +74,7 @@ class Roles:
             former_round = self._connectivity.round
             self._lease = LeaderLease(ballot, self._quorums, self._settings.lease, barrier_slot, former_round)
         self._begin_round(now, out)
-        self._finish_round(self._leader_reads, out)  # alone, there is no answer to wait for
+        self._leader_reads.finish_rounds(self.log.commit_slot, self.log.open_to, out)  # alone, it needs no answer
         self._go_on(self._leader, now, out)
 
     def _become_one_of(self, ruling: Configuration, now: float, out: Effects) -> None:
@@ -310,32 +123,34 @@ class Roles:
             leader.on_full(self.node, now)
         leader.look_at_disks((self.node, *reachable), now - self._timing.election_timeout_s)
         is_in_touch = self.is_in_touch(now - self._stalls.allowance_s)
-        if not is_in_touch or self._is_held_up(leader, now):
+        if not is_in_touch or self._is_held_up(leader, reachable, now):
             out.note("leader stepped down for its disk" if is_in_touch else "leader without a quorum steps down")
             self._become_follower(now, out)
             return
         leader.repeat(reachable, now - self._timing.repeat_s, now, out)
         self._go_on(leader, now, out)
 
-    def _is_held_up(self, leader: Leader, now: float) -> bool:
+    def _is_held_up(self, leader: Leader, reachable: list[NodeId], now: float) -> bool:
         """Whether our disk takes no votes while another leader could have values chosen (P9, P18).
 
         If too many disks are full, no leader could have even the no-op chosen that reads wait for. This node then keeps
         leading and serves reads. Disks often fill up together, so the others get a moment to report theirs.
+
+        Disks also slow down together, and an election would then only add an outage. So we make way for peers that vote
+        much faster and are a quorum without us. If our disk hangs, the members that we cannot hear may complete it.
         """
         if self._disk.is_full:
             return not leader.starved_by and now - self._disk.turned_s > self._timing.repeat_s
-        return self._disk.is_stalled(now, self._stalls.allowance_s)
-
-    def _finish_round(self, reads: LeaderReads, out: Effects) -> None:
-        """Release the reads that a quorum has confirmed, if that quorum also decides the slot that they wait for.
-
-        Phase 1 may have recovered a change of members that is not applied yet, so other members may decide that slot.
-        They may have their own leader, even with a lower ballot, and have chosen more than we know. The reads therefore
-        wait until we lead the new members, or fail if we never do (P17).
-        """
-        if reads.read_slot <= self.log.open_to:
-            reads.finish_round(self.log.commit_slot, out)
+        if not self._disk.is_stalled(now, self._stalls.allowance_s):
+            return False
+        quorums, waited_s = self._quorums, self._disk.waited_s(now)
+        voters = [peer for peer in reachable if peer in quorums.members]
+        syncs_s = [leader.vote_s(peer, now) - self._connectivity.round_trip_to(peer) for peer in voters]
+        faster = sum(SYNCS_MAX * sync_s < waited_s for sync_s in syncs_s)
+        if faster and waited_s > self._timing.hung_s:
+            unheard = len(quorums.members) - 1 - len(voters)
+            return faster + unheard >= quorums.phase2
+        return faster >= max(quorums.phase1, quorums.phase2)
 
     def _vote_for_own(self, accept: Accept, now: float, out: Effects) -> None:
         """Our own acceptor votes like any other; its Accepted comes back once the vote is durable (P1)."""
@@ -383,12 +198,11 @@ class Roles:
     # A follower, and how it becomes the leader
 
     def _follow(self, now: float, out: Effects) -> None:
-        self._follower_reads.fail_overdue(now - self._timing.election_timeout_s, out)
-        if self._election.leader is not None:
-            self._follower_reads.ask(self._election.leader, now, out)
+        if not self._follower_reads.is_idle:
+            self._follower_reads.fail_overdue(now - self._timing.election_timeout_s - self.round_trip_s, out)
+            self._ask_for_reads(now, out)
         if self._candidate and now - self._candidate_s > self._timing.election_timeout_s:
-            out.note("candidate gave up", f"promises came from nodes {self._candidate.promised_by()} alone")
-            self._become_follower(now, out)
+            self._wait_or_give_up(self._candidate, now, out)
         if self._election.lost_leader(now, self._stalls.allowance_s):
             self._forget_leader(out)
         if self._candidate or self._hold.is_on(now) or not self._election.may_ask(now):
@@ -400,8 +214,31 @@ class Roles:
         # With a full disk, let nodes that may have room campaign first. If none does, we at least serve reads (P9).
         elif self._disk.is_stalled(now) and (not self._disk.is_full or self._election.defer(now)):
             out.note("no attempt to lead: the disk takes no votes")
-        else:
+        elif not self._election.awaits_rival(SYNCS_MAX * self._disk.sync_s(now), now):
             self._stand(now, out)
+
+    def _ask_for_reads(self, now: float, out: Effects) -> None:
+        """Ask the leader for a read slot. The answer takes our round trip to it, and its own to a quorum."""
+        if (leader := self._election.leader) is not None:
+            round_trip_s = max(self._connectivity.round_trip_to(leader), self._connectivity.round_trip_s)
+            self._follower_reads.ask(leader, round_trip_s, now, out)
+
+    def _wait_or_give_up(self, candidate: Candidate, now: float, out: Effects) -> None:
+        """Phase 1 has made no progress for a timeout. If it waits for disks, a new ballot would only add syncs (P19).
+
+        A promise that is missing may also have been lost, so its acceptor is asked again.
+        """
+        awaited = candidate.awaited_disks([peer for peer in self._peers if self.hears(peer, now)])
+        if awaited and now - self._campaign_s < self._election.disk_patience_s:
+            out.note("candidate waits for disks", f"nodes {awaited} have not synced their promises yet")
+            self._candidate_s = now
+            prepare = Prepare(candidate.ballot, self.log.commit_slot + 1, self._acceptor.held())
+            out.send_synced += [Envelope(peer, prepare) for peer in awaited if peer != self.node]
+            return
+        if awaited:
+            self._election.disk_patience_s *= 2
+        out.note("candidate gave up", f"promises came from nodes {candidate.promised_by()} alone")
+        self._become_follower(now, out)
 
     def _leads_us(self, ballot: Ballot, commit_slot: Slot) -> bool:
         """Whether the leader of `ballot`, which has this commit slot, is the one to follow (P17).
@@ -475,8 +312,8 @@ class Roles:
         ballot = self._leader.ballot if self._leader else NO_BALLOT
         need = (self._quorums.phase2 if self._leader else self._quorums.phase1) - 1
         number = self._connectivity.begin_round(ballot, self.log.commit_slot, need, now, out, for_reads=for_reads)
-        if self._leader_reads and self._leader_reads.wants_round():
-            self._leader_reads.on_round(number, self.log.commit_slot)
+        if self._leader_reads and self._leader_reads.wants_round(self._connectivity.round_trip_s, now):
+            self._leader_reads.on_round(number, self.log.commit_slot, now)
         if self._candidate:
             out.send_now += [Envelope(peer, Standing(self._candidate.ballot)) for peer in self._peers]
         if self._disk.is_full and self._election.leader and not for_reads:

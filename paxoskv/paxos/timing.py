@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+LONG_LINK_S = 0.0015
+"""From this round trip on, requests overlap. Below it, sharing the next round trip saves more time than it costs."""
+
 
 @dataclass(frozen=True, slots=True)
 class Timing:
@@ -21,6 +24,11 @@ class Timing:
     def repeat_s(self) -> float:
         """After this long without an answer a message is sent again."""
         return self.election_timeout_s / 2
+
+    @property
+    def hung_s(self) -> float:
+        """A sync that has taken this long is probably hung, and not merely slow."""
+        return 20 * self.election_timeout_s
 
     @property
     def idle_leader_s(self) -> float:

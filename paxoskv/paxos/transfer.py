@@ -18,11 +18,12 @@ _NEVER_S = float("-inf")
 
 
 class Transfer:
-    """The leader's side of one attempt. successor: the node that is to lead."""
+    """The leader's side of one attempt. successor: the node that is to lead. slot_s: how long a slot takes."""
 
-    def __init__(self, successor: NodeId, timing: Timing, now: float) -> None:
+    def __init__(self, successor: NodeId, timing: Timing, slot_s: float, now: float) -> None:
         self.successor = successor
         self._timing = timing
+        self._slot_s = slot_s
         self._began_s = now
         self._told_s = _NEVER_S
 
@@ -32,8 +33,8 @@ class Transfer:
         return self._told_s > _NEVER_S
 
     def is_overdue(self, now: float) -> bool:
-        """Whether the successor has taken too long. Clients wait meanwhile."""
-        return now - self._began_s > self._timing.repeat_s
+        """Whether the successor has taken too long for the open slots and its Prepare. Clients wait meanwhile."""
+        return now - self._began_s > self._timing.repeat_s + 2 * self._slot_s
 
     def is_time_to_tell(self, is_idle: bool, now: float) -> bool:
         """Whether to announce the successor now, perhaps again.

@@ -25,7 +25,13 @@ IDLE_S = 0.05
 IDLE_CHECKPOINT_BYTES = 256 << 10
 """A log larger than this is moved into the database when nothing was submitted for IDLE_S."""
 
+SLOW_S = 0.1
+"""Moving the log takes three more syncs. If a transaction takes this long, that is done only when the log is full, and
+each node lets it grow to a different size, so that the others go on voting meanwhile."""
+
 CLOSE_TIMEOUT_S = 5.0
+CLOSE_SYNCS = 8
+"""Closing gets the time for this many syncs, if that is longer."""
 
 _RECORD_BYTES = 100
 
@@ -71,7 +77,7 @@ class JournalWriter:
         self._on_full = on_full
         self._loop = asyncio.get_running_loop()
         self._clock = self._loop.time
-        self._refill_s = 0.0
+        self._refill_s = self._took_s = 0.0
         self._queue: deque[_Unit] = deque()
         self._sleep: asyncio.Future[None] | None = None
         self._work: asyncio.Task[None] | None = None
@@ -129,6 +135,7 @@ class JournalWriter:
         exiting, so the process has to call os._exit. An error of `on_written` is raised here too.
         """
         if self._closing is None:
+            timeout_s = max(timeout_s, CLOSE_SYNCS * self._took_s)
             self._closing = asyncio.create_task(self._close(timeout_s), name="journal close")
         await asyncio.shield(self._closing)
 
@@ -150,7 +157,7 @@ class JournalWriter:
                     await self._wait_for_space()
                 else:
                     await self._idle()
-                    if self._is_quiet and not self._queue:
+                    if self._is_quiet and not self._queue and self._took_s <= SLOW_S:
                         await self._checkpoint()
                     self._is_quiet = False
         except StorageError as error:
@@ -173,14 +180,17 @@ class JournalWriter:
             await asyncio.sleep(RETRY_S)
         if self.stalled is not None:
             await self._refill()
-        self.times.record_s(self._clock() - began_s)
+        self._took_s = self._clock() - began_s
+        self.times.record_s(self._took_s)
         if self._journal.value_bytes >= self._awaited_bytes:
             self._has_grown.set()
         self.backlog_bytes -= unit.size_bytes
         self.backlog_records -= len(unit.writes)
         self._on_written(unit.ticket)
         if self._journal.unsettled_bytes > WAL_BYTES_MAX:
-            await self._checkpoint()
+            extra_bytes = self._journal.identity.node % 8 * WAL_BYTES_MAX // 16 if self._took_s > SLOW_S else 0
+            if self._journal.unsettled_bytes > WAL_BYTES_MAX + extra_bytes:
+                await self._checkpoint()
 
     async def _on_disk_full(self, error: DiskFull) -> None:
         """Stop the votes, and give up the reserve for what is queued (P9)."""

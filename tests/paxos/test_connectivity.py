@@ -46,7 +46,7 @@ def test_a_round_trip_counts_from_the_time_it_began() -> None:
     """A slow answer proves the link as of the question."""
     one = connectivity()
     number = one.begin_round(MINE, 0, 1, T0, Effects())
-    one.on_ack(2, ack(number))
+    one.on_ack(2, ack(number), T0)
     assert one.hears(2, T0 + TIMING.election_timeout_s)
     assert not one.hears(2, T0 + TIMING.election_timeout_s + 0.001)
     assert not one.hears(3, T0)
@@ -55,18 +55,18 @@ def test_a_round_trip_counts_from_the_time_it_began() -> None:
 def test_reaching_a_quorum_takes_that_many_distinct_peers() -> None:
     one = connectivity()
     number = one.begin_round(MINE, 0, 1, T0, Effects())
-    one.on_ack(2, ack(number))
-    one.on_ack(2, ack(number))
+    one.on_ack(2, ack(number), T0)
+    one.on_ack(2, ack(number), T0)
     assert one.reaches(1, T0)
     assert not one.reaches(2, T0)
-    one.on_ack(3, ack(number))
+    one.on_ack(3, ack(number), T0)
     assert one.reaches(2, T0)
     assert one.reaches(0, T0 + 99)
 
 
 def test_the_connected_flag_says_whether_a_quorum_is_reached() -> None:
     one = connectivity()
-    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())))
+    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())), T0)
     out = Effects()
     one.begin_round(MINE, 0, 1, T0, out)
     [first, _] = out.send_now
@@ -78,7 +78,7 @@ def test_an_ack_of_no_round_of_this_life_proves_nothing() -> None:
     one = connectivity()
     one.begin_round(MINE, 0, 1, T0, Effects())
     for number in (0, 1, FIRST, FIRST + 2, 1 << 62):
-        one.on_ack(2, ack(number))
+        one.on_ack(2, ack(number), T0)
     assert not one.hears(2, T0)
 
 
@@ -86,8 +86,8 @@ def test_a_late_ack_never_takes_back_a_newer_one() -> None:
     one = connectivity()
     old = one.begin_round(MINE, 0, 1, T0, Effects())
     new = one.begin_round(MINE, 0, 1, T0 + 0.3, Effects())
-    one.on_ack(2, ack(new))
-    one.on_ack(2, ack(old))
+    one.on_ack(2, ack(new), T0)
+    one.on_ack(2, ack(old), T0)
     assert one.hears(2, T0 + 0.6)
 
 
@@ -97,7 +97,7 @@ def test_a_distant_peer_is_heard_however_many_rounds_begin_meanwhile() -> None:
     first = one.begin_round(MINE, 0, 1, T0, Effects())
     for number in range(3_000):
         one.begin_round(MINE, 0, 1, T0 + number / 10_000, Effects())
-    one.on_ack(2, ack(first))
+    one.on_ack(2, ack(first), T0)
     assert one.hears(2, T0 + 0.3)
 
 
@@ -113,14 +113,14 @@ def test_the_quorum_time_is_that_of_the_oldest_ack_needed() -> None:
     one = Connectivity((2, 3, 4, 5), TIMING, FIRST)
     assert one.reached_s(2, T0) is None
     for peer, later_s in ((2, 0.0), (3, 0.1), (4, 0.2)):
-        one.on_ack(peer, ack(one.begin_round(MINE, 0, 2, T0 + later_s, Effects())))
+        one.on_ack(peer, ack(one.begin_round(MINE, 0, 2, T0 + later_s, Effects())), T0)
     assert one.reached_s(2, T0 + 9) == T0 + 0.1
     assert one.reached_s(0, T0 + 9) == T0 + 9, "a quorum of one is always there"
 
 
 def test_the_quorum_time_is_unknown_once_too_many_peers_are_down() -> None:
     one = connectivity()
-    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())))
+    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())), T0)
     assert one.reached_s(1, T0) == T0
     one.on_down(2)
     assert one.reached_s(1, T0) is None
@@ -128,7 +128,7 @@ def test_the_quorum_time_is_unknown_once_too_many_peers_are_down() -> None:
 
 def test_a_peer_whose_process_is_gone_is_not_heard_any_more() -> None:
     one = connectivity()
-    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())))
+    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())), T0)
     one.on_down(2)
     one.on_down(3)
     assert not one.hears(2, T0)
@@ -145,10 +145,10 @@ def test_a_read_round_asks_only_the_fastest_peers_that_make_a_quorum() -> None:
     one = Connectivity((2, 3, 4, 5), TIMING, FIRST)
     assert asked(one, 2) == [2, 3, 4, 5], "nobody has answered yet"
     number = one.begin_round(MINE, 0, 2, T0 + 1, Effects())
-    one.on_ack(4, ack(number))
+    one.on_ack(4, ack(number), T0)
     assert asked(one, 1) == [4]
-    one.on_ack(3, ack(number))
-    one.on_ack(5, ack(number))
+    one.on_ack(3, ack(number), T0)
+    one.on_ack(5, ack(number), T0)
     assert asked(one, 2) == [4, 3]
     assert one.is_due(T0 + 1 + TIMING.heartbeat_s), "the others are asked as regularly as ever"
 
@@ -156,14 +156,14 @@ def test_a_read_round_asks_only_the_fastest_peers_that_make_a_quorum() -> None:
 def test_while_too_few_have_answered_all_are_asked_for_reads() -> None:
     """Of five nodes two others have to answer: who has asked one alone would wait for the next heartbeat."""
     one = Connectivity((2, 3, 4, 5), TIMING, FIRST)
-    one.on_ack(4, ack(one.begin_round(MINE, 0, 2, T0, Effects())))
+    one.on_ack(4, ack(one.begin_round(MINE, 0, 2, T0, Effects())), T0)
     assert asked(one, 2) == [2, 3, 4, 5]
 
 
 def test_the_fastest_peer_is_forgotten_for_reads_when_the_members_change() -> None:
     """P17: its answer counts no more, and nobody else would be asked before the next heartbeat."""
     one = connectivity()
-    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())))
+    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())), T0)
     one.on_members((2, 3, 4), (1, 3, 4))
     assert asked(one) == [2, 3, 4]
 
@@ -172,10 +172,10 @@ def test_one_of_two_required_acks_is_not_a_quorum() -> None:
     """P20."""
     one = Connectivity((2, 3, 4, 5), TIMING, FIRST)
     number = one.begin_round(MINE, 0, 2, T0, Effects())
-    one.on_ack(4, ack(number))
+    one.on_ack(4, ack(number), T0)
     assert not one.reaches(2, T0)
     assert one.reached_s(2, T0) is None
-    one.on_ack(5, ack(number))
+    one.on_ack(5, ack(number), T0)
     assert one.reaches(2, T0)
 
 
@@ -184,7 +184,7 @@ def test_reads_are_not_confirmed_with_dead_peers_or_non_members() -> None:
     one.on_members((2, 3, 4), (1, 2, 3))
     number = one.begin_round(MINE, 0, 1, T0, Effects())
     for peer in (4, 2, 3):
-        one.on_ack(peer, ack(number))
+        one.on_ack(peer, ack(number), T0)
     assert asked(one) == [2]
     one.on_down(2)
     assert asked(one) == [3]
@@ -196,10 +196,10 @@ def test_an_ack_from_a_non_member_proves_a_link_but_not_a_quorum() -> None:
     one = connectivity()
     one.on_members((2, 3, 4), (1, 2, 5))
     for peer in (3, 4):
-        one.on_ack(peer, ack(one.begin_round(MINE, 0, 1, T0, Effects())))
+        one.on_ack(peer, ack(one.begin_round(MINE, 0, 1, T0, Effects())), T0)
     assert one.hears(4, T0)
     assert not one.reaches(1, T0)
     assert one.reached_s(1, T0) is None
-    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())))
+    one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())), T0)
     assert one.reaches(1, T0)
     assert one.reached_s(1, T0) == T0

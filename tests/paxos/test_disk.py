@@ -67,3 +67,13 @@ def test_a_finished_write_reports_the_highest_durable_commit_slot() -> None:
     assert disk.on_written(disk.issue(1.3, [SavePromise(ballot)]), 1.4) == 0
     disk.issue(1.5, [SaveVote(8, Vote(ballot, b""), 7)])
     assert disk.on_written(disk.issue(1.5, [SavePromise(Ballot(2, 1))]), 1.6) == 7, "whichever comes last"
+
+
+def test_slowness_is_lasting_only_after_two_recent_syncs_or_while_one_hangs():
+    disk = DiskProgress(TIMEOUT_S)
+    ticket = disk.issue(10.0)
+    assert disk.lasting_sync_s(11.0) == 1.0
+    disk.on_written(ticket, 12.0)
+    assert (disk.sync_s(12.0), disk.lasting_sync_s(12.0)) == (2.0, 0.0)
+    disk.on_written(disk.issue(13.0), 16.0)
+    assert (disk.lasting_sync_s(17.0), disk.lasting_sync_s(77.0)) == (2.0, 0.0)

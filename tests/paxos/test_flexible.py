@@ -73,7 +73,7 @@ def test_a_phase_2_quorum_chooses(phase1: int, phase2: int) -> None:
     accept = one.propose(b"x", NOW, Effects())
     log.record(1, Vote(MINE, accept.value))
     for node in range(1, phase2 + 1):
-        chosen.append((one.on_accepted(node, Accepted(MINE, 1)), one.take_chosen()))
+        chosen.append((one.on_accepted(node, Accepted(MINE, 1), 10.0), one.take_chosen(10.0)))
     assert chosen == [(False, False)] * (phase2 - 1) + [(True, True)]
 
 
@@ -82,13 +82,13 @@ def test_a_phase_2_quorum_confirms_a_read(phase1: int, phase2: int) -> None:
     """P23: it meets every quorum that could have elected another leader."""
     reads, out = LeaderReads(1, MINE, quorums(phase2), barrier_slot=1), Effects()
     reads.add(1)
-    reads.on_round(7, 1)
+    reads.on_round(7, 1, now=10.0)
     for node in range(2, phase2 + 1):
-        reads.finish_round(1, out)
+        reads.finish_rounds(1, 99, out)
         reads.release(1, out)
         assert out.reads_ready == []
         reads.on_ack(node, HeartbeatAck(MINE, 7, MINE))
-    reads.finish_round(1, out)
+    reads.finish_rounds(1, 99, out)
     reads.release(1, out)
     assert out.reads_ready == [1]
 

@@ -43,11 +43,11 @@ class Stage:
         return accept.slot
 
     def accepted(self, *voters: int, slot: int, ballot: Ballot = MINE) -> bool:
-        return [self.leader.on_accepted(voter, Accepted(ballot, slot)) for voter in voters][-1]
+        return [self.leader.on_accepted(voter, Accepted(ballot, slot), 10.0) for voter in voters][-1]
 
     def choose(self) -> list[int]:
         slots = []
-        while self.leader.take_chosen():
+        while self.leader.take_chosen(10.0):
             slots.append(self.log.choose()[0])
         return slots
 

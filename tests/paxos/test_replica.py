@@ -381,9 +381,11 @@ def test_a_leader_without_a_quorum_steps_down() -> None:
 
 
 def test_a_leader_whose_disk_stands_still_steps_down() -> None:
-    """P18: its network is fine."""
+    """P18: its network is fine, and so are the disks of the others."""
     one = replica()
-    lead(one)
+    ballot, _ = lead(one)
+    for peer in (2, 3):
+        one.on_message(peer, Accepted(ballot, 1), NOW + 0.2)
     for ms in range(200, 700, 10):
         reach(one, NOW + ms / 1000, 2, 3)
     assert role_of(one) is Role.FOLLOWER

@@ -140,8 +140,8 @@ def test_a_vote_above_the_candidates_own_is_reported_though_it_is_of_the_same_ro
 def test_a_leader_ignores_replies_to_another_ballot_of_its_round(other: Ballot) -> None:
     one, out = Leader(MID, (1, 3), THREE, 4, Log(), []), Effects()
     one.propose(b"x", 10.0, Effects())
-    one.on_accepted(2, Accepted(MID, 1))
-    assert not one.on_accepted(3, Accepted(other, 1))
+    one.on_accepted(2, Accepted(MID, 1), 10.0)
+    assert not one.on_accepted(3, Accepted(other, 1), 10.0)
     one.on_lacks(3, Lacks(other, 1), out)
     assert out == Effects()
 
@@ -186,9 +186,9 @@ def test_an_ack_for_another_ballot_of_the_round_confirms_no_read_and_grants_no_l
     """Who promised the higher of two candidates of a round may have written with it since."""
     reads, out = LeaderReads(2, MID, THREE, barrier_slot=1), Effects()
     reads.add(1)
-    reads.on_round(7, 1)
+    reads.on_round(7, 1, now=10.0)
     reads.on_ack(3, ack)
-    reads.finish_round(1, out)
+    reads.finish_rounds(1, 99, out)
     reads.release(1, out)
     assert out == Effects()
     lease = LeaderLease(MID, THREE, LeaseTerms(0.4, 0.0), barrier_slot=1, former_round=0)

@@ -289,9 +289,11 @@ def _ends_in(days: int) -> str:
 
 def _slow_disks(survey: Survey) -> Iterator[Problem]:
     for row in survey.rows:
-        sync_ms = row.get("fsync_p99_ms")
-        if type(sync_ms) is float and sync_ms > SLOW_SYNC_MS and row["node"]:
-            what = f"The disk of node {row['node']} is slow: one sync in a hundred takes {sync_ms:.0f} ms or more"
+        sync_ms, which = row.get("slow_sync_ms"), "a sync"
+        if sync_ms is None:
+            sync_ms, which = row.get("fsync_p99_ms"), "one sync in a hundred"
+        if isinstance(sync_ms, int | float) and sync_ms > SLOW_SYNC_MS and row["node"]:
+            what = f"The disk of node {row['node']} is slow: {which} takes {sync_ms:.0f} ms or more"
             move = with_restart(survey, numbers(row), "Otherwise give the node a dedicated disk with fast syncs")
             remedy = f"Writes wait for the disk. Find out what else uses it: `pidstat -d 1`. {move}"
             yield Problem(WARNING, what, remedy, numbers(row))

@@ -93,6 +93,8 @@ def no_service(survey: Survey) -> Iterator[Problem]:
             "An election takes less than a second. If this persists, check that they can reach each other's peer"
             f" ports: `{probe(survey.voters[0].address if survey.voters else None)}`."
         )
+        if any(row.get("slow_sync_ms") for row in survey.rows):
+            remedy = "The election waits for the slow disks that are named below. It needs about three syncs."
         yield Problem(ERROR, what, remedy)
     else:
         what = f"Node {survey.leader} leads, but too few members are healthy: a quorum needs {survey.needed}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 from paxoskv.scheduler import Loop, Timer
@@ -45,6 +46,8 @@ class CommitDelay:
     def on_chosen(self, answered: int, queued: int) -> None:
         """The last batch in flight was chosen. Start a delay for its `answered` commands and the `queued` ones."""
         active = answered + queued
+        if self._timer is not None:
+            self.end()
         if self._active:
             self._judge(answered >= 0.75 * max(self._active, active))
         if self._skip and active >= COMMANDS_MIN:
@@ -61,8 +64,14 @@ class CommitDelay:
     def on_proposed(self) -> None:
         """A batch has left."""
         self._proposed_s = self._clock()
-        if self._wanted:
+        if self._timer is not None:
             self.end()
+
+    def is_over(self, pause_s: float) -> bool:
+        """Whether a pause between two overlapping slots has passed. If not, `on_late` is called at its end."""
+        if self._timer is None and TIMER_S / 2 < pause_s < math.inf:
+            self._timer = self._call_later(pause_s, self._give_up)
+        return pause_s <= TIMER_S / 2
 
     def end(self) -> None:
         """Stop waiting, however many commands are queued."""
@@ -72,7 +81,6 @@ class CommitDelay:
             self._timer = None
 
     def _judge(self, has_paid: bool) -> None:
-        self.end()
         self._active = 0
         if has_paid:
             self._skipped_next = max(1, self._skipped_next // 2)

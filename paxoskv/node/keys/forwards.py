@@ -74,9 +74,9 @@ class Forwards:
         self.bytes_in_flight -= entry.size_bytes
         entry.waiter.sink.answer(entry.waiter.number, *forwarded.answer)
 
-    def on_timer(self) -> None:
-        """Fail the writes that have timed out, oldest first."""
-        before_s = self._clock() - TIMEOUT_S
+    def on_timer(self, sync_s: float = 0.0) -> None:
+        """Fail the writes that have timed out, oldest first. sync_s: that of our disk; a write may need two."""
+        before_s = self._clock() - TIMEOUT_S - min(2 * sync_s, TIMEOUT_S)
         while self._open:
             number, oldest = next(iter(self._open.items()))
             if oldest.since_s > before_s:
@@ -110,7 +110,7 @@ class CommitNotices:
 
     def on_applied(self) -> None:
         """A slot was applied. A leader announces it, unless another proposal follows soon."""
-        if not self._is_waiting and self._engine.leads and self._proposals.is_idle:
+        if not self._is_waiting and self._engine.leads and self._is_worth_announcing():
             self._is_waiting = True
             self._call_later(QUIET_S, partial(self._announce, self._engine.machine.applied_slot))
 
@@ -118,8 +118,12 @@ class CommitNotices:
         self._is_waiting = False
         if slot != self._engine.machine.applied_slot:
             self.on_applied()
-        elif self._proposals.is_idle:
+        elif self._is_worth_announcing():
             self._engine.announce_commit()
+
+    def _is_worth_announcing(self) -> bool:
+        """Whether the next proposal or commit may be long in coming. On a long link, that holds with open slots too."""
+        return self._proposals.is_idle or self._engine.replica.is_distant
 
     def on_forwarded(self, peer: NodeId, forwarded: Forwarded) -> None:
         """The leader has answered a forwarded write. Apply its slot here before the client gets the answer."""

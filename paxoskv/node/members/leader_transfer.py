@@ -93,7 +93,8 @@ class Transfers:
         elif not self._engine.leads and (why_not := self._why_not_asked(leader)):
             done(Refusal(protocol.UNAVAILABLE, f"node {leader} leads, and cannot be asked to hand over: {why_not}"))
         else:
-            self._requests.append(_Request(successor, leader, done, self._clock() + REQUEST_S))
+            until_s = self._clock() + REQUEST_S + 3 * self._engine.sync_s()  # an open slot, and two promises in turn
+            self._requests.append(_Request(successor, leader, done, until_s))
             if self._engine.leads:
                 self._begin([successor])
             else:

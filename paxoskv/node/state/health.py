@@ -16,6 +16,9 @@ from paxoskv.storage.writer import JournalWriter
 
 WATCH_S = 1.0
 
+SLOW_SYNC_S = 0.2
+"""A disk that needs this long for every sync is named in the log and in the status. The node stays healthy."""
+
 SLOTS_SHOWN = 64
 """Damaged slots named in the log and in the status."""
 
@@ -33,7 +36,9 @@ class Health:
         checkpointer: Checkpointer,
         divergence: Divergence,
         transfer: StateTransfer,
+        sync_s: Callable[[], float],
     ) -> None:
+        self._sync_s = sync_s
         self._checkpointer = checkpointer
         self._divergence = divergence
         self._transfer = transfer
@@ -46,10 +51,19 @@ class Health:
         of_state = self._divergence.error() or self._checkpointer.problem
         return of_state or self._writer.stalled or self._writer.held_back or self._transfer.problem or self._damage()
 
+    def slow_sync_ms(self) -> int | None:
+        """Return how long a sync takes, None unless the disk is slow."""
+        return round(1000 * sync_s) if (sync_s := self._sync_s()) > SLOW_SYNC_S else None
+
     async def watch(self) -> None:
-        """Log when the node becomes unhealthy and when it recovers, until cancelled."""
+        """Log when the node becomes unhealthy or slow, and when it recovers, until cancelled."""
         logged: str | None = None
+        was_slow = False
         while True:
+            sync_ms = self.slow_sync_ms()
+            if sync_ms and not was_slow:
+                log.warning("the disk is slow, and writes may wait for it", extra={"sync_ms": sync_ms})
+            was_slow = bool(sync_ms)
             error = self.error()
             if error is not None and logged is None:
                 log.error("not healthy", extra={"reason": error})
@@ -69,6 +83,7 @@ class Health:
         return {
             "healthy": lambda: self.error() is None,
             "error": self.error,
+            "slow_sync_ms": self.slow_sync_ms,
             "quarantined": lambda: False,
             "repairing": lambda: replica.log.is_repairing,
             "faulty_slots": lambda: replica.damaged_slots[:SLOTS_SHOWN],

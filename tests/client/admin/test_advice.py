@@ -55,6 +55,7 @@ def test_a_healthy_cluster_has_no_problems() -> None:
             "The disk of node 3 is slow: one sync in a hundred takes 140 ms",
             "dedicated disk",
         ),
+        (answering(3, slow_sync_ms=500), "The disk of node 3 is slow: a sync takes 500 ms", "dedicated disk"),
         (answering(3, clock_ahead_s=-62.0), "The clock of node 3 is 62 s behind the others", "NTP"),
         (answering(3, applied_slot=4999 - BEHIND_SLOTS), "Node 3 is 1,001 slots behind", "catches up by itself"),
     ],

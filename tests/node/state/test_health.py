@@ -46,10 +46,13 @@ class HealthHarness:
         settings = Settings(1, Quorums.of((1, 2, 3)), Timing())
         self.replica = Replica(settings, slots, NO_BALLOT, Random(1), 100.0)
         self.rest = Rest()
+        self.sync_s = 0.001
         checkpointer, divergence = SimpleNamespace(problem=None), SimpleNamespace(error=lambda: None)
         self.transfer = SimpleNamespace(problem=None)
         writer, scrubber = cast(JournalWriter, self.rest), cast(Scrubber, self.rest)
-        self.health = Health(self.replica, writer, scrubber, checkpointer, divergence, self.transfer)
+        self.health = Health(
+            self.replica, writer, scrubber, checkpointer, divergence, self.transfer, lambda: self.sync_s
+        )
 
     def status(self) -> dict[str, Any]:
         return {name: gauge() for name, gauge in self.health.gauges().items()}
@@ -111,3 +114,13 @@ async def test_trouble_and_its_end_are_logged_once_each(
     await eventually(lambda: "healthy again" in caplog.messages)
     watch.cancel()
     assert caplog.messages == ["not healthy", "healthy again"]
+
+
+async def test_a_slow_disk_is_logged_and_reported_but_its_node_stays_healthy(caplog):
+    harness = HealthHarness(Log())
+    assert harness.status()["slow_sync_ms"] is None
+    harness.sync_s = 0.5
+    watch = asyncio.create_task(harness.health.watch())
+    await eventually(lambda: "the disk is slow" in caplog.text)
+    watch.cancel()
+    assert (harness.status()["slow_sync_ms"], harness.status()["healthy"]) == (500, True)

@@ -1,0 +1,71 @@
+"""Lets locks be taken and leases be renewed while earlier slots are open, which saves a round trip on long links.
+
+Such a batch carries no time (see `replication.log_time`), so its leases count from a log time that is too early. They
+are therefore renewed once more, by the batch that carries the missing time. That time enters the log in no other way:
+either both are chosen, or neither is. So no lease ends early (I8, P26), and one may end late by up to RECORD_MS.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from paxoskv.kv.commands import CLOSE_SESSION, GOVERN, keep_alive
+from paxoskv.kv.gate import Entry, admit
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.rights import Rights
+from paxoskv.kv.schema import Acquire, Command, KeepAlive, Txn
+from paxoskv.node.keys.queues import Submitted
+from paxoskv.paxos.ballot import Slot
+
+OWED_BYTES_MAX = 32 << 10
+"""The second renewals are added to a batch that may be full. A frame has room for this much more (P32)."""
+
+
+class EarlyRenewals:
+    """The renewals that a leader owes to the log.
+
+    rights_slot: the last slot that may change permissions. A second renewal must be permitted if the first one was.
+    """
+
+    def __init__(self, machine: Machine, limits: KvLimits) -> None:
+        self._machine = machine
+        self._limits = limits
+        self.owed: list[Entry] = []
+        self._owed_bytes = 0
+        self.rights_slot: Slot = 0
+
+    def must_wait(self, commands: Iterable[Submitted], is_distant: bool) -> bool:
+        """Whether one of these commands needs a batch that may carry time. Waiting is cheap on a short link."""
+        room_bytes = OWED_BYTES_MAX - self._owed_bytes if is_distant else 0
+        for one in commands:
+            if one.fields.op == GOVERN:
+                return True
+            if one.fields.op > CLOSE_SESSION and one.fields.starts_a_ttl():
+                room_bytes -= len(one.command)
+                if room_bytes < 0 or not self._can_renew_again(one.fields):
+                    return True
+        return False
+
+    def _can_renew_again(self, command: Command) -> bool:
+        """Whether all that a command starts is a lease with a known number, which its user can still renew later."""
+        if self._machine.applied_slot < self.rights_slot:
+            return False
+        if isinstance(command, KeepAlive):  # the right to a shared lease depends on its keys, which may change
+            rights, user = self._machine.rights, command.user
+            return rights.is_admin(user) or all(rights.owns(user, Rights.LEASE, lease) for lease in command.leases)
+        return isinstance(command, Acquire) and not Txn.starts_a_ttl(command)
+
+    def add(self, commands: Iterable[Submitted]) -> None:
+        """These commands are proposed without the time that has passed before them."""
+        for one in commands:
+            if isinstance(fields := one.fields, KeepAlive | Acquire):
+                leases = fields.leases if isinstance(fields, KeepAlive) else [fields.lease]
+                encoded, _ = renewal = admit(keep_alive(leases), self._limits, fields.user)
+                self.owed.append(renewal)
+                self._owed_bytes += len(encoded)
+
+    def take(self) -> list[Entry]:
+        """Return the renewals and forget them, because the missing time is proposed now, or never will be."""
+        owed, self.owed, self._owed_bytes = self.owed, [], 0
+        return owed

@@ -1,0 +1,100 @@
+"""On long links, locks and renewals do not wait for the open slots, and still no lease ends early (I8, P26)."""
+
+import pytest
+
+from paxoskv.kv import commands, operations, rights
+from paxoskv.kv.gate import admit
+from paxoskv.kv.limits import KvLimits
+from paxoskv.node.keys import early_renewals
+from paxoskv.node.keys.queues import Submitted
+from paxoskv.paxos.replica import Replica
+from tests.node.keys.proposing import ProposalsHarness, lease_of, proposed, submit_after
+
+LEASE, TTL_MS, PAUSE_S = 1, 5_000, 1 / 32
+RENEWAL = commands.keep_alive([LEASE])
+PUT = commands.put(1, 2, 0, b"k", b"v")
+
+
+def acquire(lease, more=()):
+    return commands.ACQUIRE, (), (operations.put(b"lock", b"", lease), *more), (), lease, TTL_MS, (b"host", 1, 1), b""
+
+
+@pytest.fixture
+def busy(monkeypatch):
+    """A distant leader with a lease and an open slot."""
+    monkeypatch.setattr(Replica, "is_distant", True)
+    monkeypatch.setattr(Replica, "round_trip_s", 0.15)
+    harness = ProposalsHarness(nodes=3)
+    assert lease_of(harness, harness.session(), TTL_MS) == LEASE
+    harness.lab.engine.machine.features |= {operations.LEASED_TXNS}
+    harness.proposals.who_lacks = lambda feature: None
+    submit_after(harness, 0, PUT)
+    proposed(harness)
+    return harness
+
+
+@pytest.mark.parametrize(("command", "lease"), [(RENEWAL, LEASE), (commands.write(1, 3, 0, acquire(9)), 9)])
+def test_the_batch_that_brings_the_missing_time_renews_the_lease_again(busy, command, lease):
+    submit_after(busy, PAUSE_S, command)
+    assert [(batch.elapsed_ms, batch.commands) for batch in proposed(busy)] == [(0, (command,))]
+    busy.settle()
+    busy.on_timer()
+    assert [(batch.elapsed_ms, batch.commands) for batch in proposed(busy)] == [(31, (commands.keep_alive([lease]),))]
+    assert busy.lab.engine.machine.lease(lease).remaining_ms == TTL_MS
+    assert busy.announced == [], "the next leader would add that time without the renewal"
+
+
+def test_the_second_renewal_waits_for_the_time_and_takes_no_reply_of_a_client(busy):
+    submit_after(busy, PAUSE_S, RENEWAL)
+    submit_after(busy, PAUSE_S, PUT)
+    busy.settle()
+    assert [batch.commands for batch in proposed(busy)] == [(RENEWAL,), (PUT,)]
+    assert busy.session() == 2
+    assert busy.lab.engine.machine.lease(LEASE).remaining_ms == TTL_MS
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        commands.grant(1, 3, 0, TTL_MS),
+        commands.write(1, 3, 0, acquire(9, more=[(operations.PUT_WITH, b"k", b"", 500, operations.EXPIRES)])),
+        commands.govern(1, 3, 0, (rights.ENFORCE, 1)),
+        commands.keep_alive(range(1, 100)),
+    ],
+    ids=["unknown number", "key with a TTL", "permissions", "too large"],
+)
+def test_a_command_waits_if_a_second_renewal_could_fail(busy, command, monkeypatch):
+    monkeypatch.setattr(early_renewals, "OWED_BYTES_MAX", 100)
+    submit_after(busy, PAUSE_S, command)
+    assert proposed(busy) == []
+    busy.settle()
+    assert [batch.elapsed_ms for batch in proposed(busy)] == [31]
+
+
+def test_a_renewal_waits_while_permissions_are_changing(busy):
+    busy.settle()
+    submit_after(busy, 0, commands.govern(1, 3, 0, (rights.SET_USER, "ana", b"", b"")))
+    assert len(proposed(busy)) == 1
+    submit_after(busy, PAUSE_S, RENEWAL)
+    assert proposed(busy) == []
+
+
+@pytest.mark.parametrize(("owner", "waits"), [("ana", False), (None, True)])
+def test_a_user_renews_early_only_a_lease_that_is_not_shared(busy, owner, waits):
+    machine = busy.lab.engine.machine
+    machine.rights.is_enforced = True
+    machine.rights.own(owner, machine.rights.LEASE, LEASE)
+    renewals = early_renewals.EarlyRenewals(machine, KvLimits())
+    queued = [Submitted(*admit(RENEWAL, KvLimits(), "ana"), None, 0.0)]
+    assert renewals.must_wait(queued, is_distant=True) == waits
+    renewals.add(queued)
+    assert [fields.user for _, fields in renewals.take()] == ["ana"]
+
+
+def test_a_new_leadership_owes_no_renewal(busy):
+    submit_after(busy, PAUSE_S, RENEWAL)
+    busy.settle()
+    proposed(busy)
+    busy.lead_again()
+    busy.pass_time(0.1)
+    assert not any(RENEWAL in batch.commands for batch in proposed(busy))
