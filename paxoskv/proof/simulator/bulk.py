@@ -42,6 +42,7 @@ SCALED = (
     "paxoskv.net.flow.WINDOW_BYTES_START",
     "paxoskv.net.flow.WINDOW_BYTES_MAX",
     "paxoskv.net.flow.MARKED_BYTES_MIN",
+    "paxoskv.net.read_ahead.AHEAD_BYTES_MAX",
     "paxoskv.node.keys.proposals.PIPELINED_BYTES",
     "paxoskv.node.keys.proposals.LARGE_BYTES",
     "paxoskv.node.keys.queues.LARGE_BATCH_BYTES",

@@ -62,7 +62,7 @@ class Statement(NamedTuple):
 class Disk:
     """One node's disk and its contents.
 
-    sync_s, read_s: mean times. hangs: statements begin, but do not end.
+    sync_s, read_s: mean times. throttle_s: added to every sync. hangs: statements begin, but do not end.
     full: writes fail, except for the next `reserve` ones. room: the free space that it reports.
     failing: the result of the next write: "" for success, "EIO" for an error, "false" for an error although the data is
     stored (P6).
@@ -78,6 +78,7 @@ class Disk:
     def __init__(self, world: World, identity: Identity, marks: Marks) -> None:
         self.identity = identity
         self.sync_s = 0.0003
+        self.throttle_s = 0.0
         self.read_s = 0.0001
         self.hangs = False
         self.full = False
@@ -143,7 +144,8 @@ class Disk:
         self._cycle += 1
         cycle, statement = self._cycle, self._queue[0]
         mean_s = self.sync_s if statement.writes else self.read_s
-        self._world.after(self._rng.expovariate(1.0) * mean_s, lambda: self._end(cycle))
+        syncs = 3 if "wal_checkpoint" in statement.sql else statement.writes
+        self._world.after(self._rng.expovariate(1.0) * mean_s + syncs * self.throttle_s, lambda: self._end(cycle))
 
     def _end(self, cycle: int) -> None:
         if cycle != self._cycle or self.hangs:

@@ -27,6 +27,7 @@ MARKS: dict[str, str] = {
     "no attempt to lead: no quorum is in touch": "no leader is heard, and too few others are (P21)",
     "no attempt to lead: the disk takes no votes": "no leader is heard, and this node could not be one (P18)",
     "leadership not taken over": "the successor that a leader has named cannot lead yet (P37)",
+    "candidate waits for disks": "phase 1 outlasts a timeout, because promises are still being synced (P19)",
     "candidate gave up": "phase 1 made no progress for an election timeout",
     "late consent": "a Grant of an earlier attempt, or of an earlier life",
     "Prepare repeated": "a Prepare of the very ballot that was promised",

@@ -164,8 +164,8 @@ class Oracle(Agreement):
         self._replies: dict[Slot, tuple[list[Reply], str]] = {0: ([], Machine(model.limits).digest())}
         self._origins: dict[Slot, dict[Value, _Origin]] = defaultdict(dict)
         self._expiries_seen = 0
-        self._batch_proposed_s = self._ttl_started_s = -math.inf
-        self._ttl_slot = 0
+        self._batch_proposed_s = -math.inf
+        self._deadline_set = (-math.inf, 0)  # when the youngest slot that gave a key a TTL was proposed, and that slot
 
     # A process starts
 
@@ -296,18 +296,22 @@ class Oracle(Agreement):
 
         An expiry seldom shows such an error: the lease is usually renewed first, or a new leader extends it.
         Any batch may start a TTL, so none may be younger than a later one that adds time, whatever the clocks say.
+        The TTL of a lease that this slot renews starts after the added time.
         """
         proposed_s = self._origins[slot][self.chosen[slot]].time
         if elapsed_ms and proposed_s < self._batch_proposed_s:
             self._fail("I8", f"slot {slot} adds {elapsed_ms} ms that had passed before an earlier slot was proposed")
-        early_s = self._ttl_started_s - (proposed_s - elapsed_ms / 1000)
+        renewals = {lease.renewed_slot for lease in self.model.leases.alive.values()} - {slot}
+        starts = [(self._origins[renewal][self.chosen[renewal]].time, renewal) for renewal in renewals]
+        started_s, ttl_slot = max([self._deadline_set, *starts])
+        early_s = started_s - (proposed_s - elapsed_ms / 1000)
         excess_s = early_s - 1.001 * _TICK_S
-        if elapsed_ms and excess_s > 0 and excess_s > self._gained_s(self._ttl_slot, self._ttl_started_s):
+        if elapsed_ms and excess_s > 0 and excess_s > self._gained_s(ttl_slot, started_s):
             self._fail("I8", f"slot {slot} adds {elapsed_ms} ms that began {early_s:.3f} s before an earlier TTL did")
         if self.chosen[slot]:
             self._batch_proposed_s = max(self._batch_proposed_s, proposed_s)
-        if self._has_started_a_ttl(slot):
-            self._ttl_slot, self._ttl_started_s = slot, max(self._ttl_started_s, proposed_s)
+        if self._has_set_a_deadline(slot):
+            self._deadline_set = max(self._deadline_set, (proposed_s, slot))
 
     def _gained_s(self, first_slot: Slot, since_s: float) -> float:
         """Return what the clocks of the leaders of the slots from `first_slot` on have gained since a time."""
@@ -315,14 +319,12 @@ class Oracle(Agreement):
         leaders = {ballot.node for slot in slots for ballot in self._proposers(slot)}
         return self._world.gains.between(leaders, since_s, self._world.now)
 
-    def _has_started_a_ttl(self, slot: Slot) -> bool:
-        """Whether the slot that the model has just applied granted or renewed a lease, or gave a key a deadline."""
+    def _has_set_a_deadline(self, slot: Slot) -> bool:
+        """Whether the slot that the model has just applied gave a key a deadline."""
         past = self.model.past
         events = [event for _, some in past.changes[past.revision_at(slot - 1) :] for event in some]
         leases = [(record[4], before and before[4]) for _, record, before in events if record]
-        return any(lease in DEADLINES and lease != former for lease, former in leases) or any(
-            lease.renewed_slot == slot for lease in self.model.leases.alive.values()
-        )
+        return any(lease in DEADLINES and lease != former for lease, former in leases)
 
     def _check_expiries(self, slot: Slot) -> None:
         """No lease may end early, by log or real time, or under a leader that never gave it time (I8, P18, P26)."""

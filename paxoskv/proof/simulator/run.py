@@ -175,6 +175,8 @@ class Run(Watcher):
             if self._plan.replacements:
                 Orchestrator(self._scene, world.rng("orchestrator")).run(self._plan.replacements)
             world.run_until(max(world.now, self._plan.safety_s))
+            while self._scene.demanding:
+                world.run_until(world.now + BOUNDS_S)
             self._scene.end_faults()
             if self._users is not None:
                 self._users.end()
@@ -205,6 +207,8 @@ class Run(Watcher):
             self._users.end()
         for program in self._programs:
             program.kill()
+        if self._scene.demanding:
+            self._scene.demanding.die()
         self._scene.rejoins.close()
         self._cluster.close()
 

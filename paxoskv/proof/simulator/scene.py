@@ -24,6 +24,7 @@ class Scene:
 
     sync_s: how long a sync takes on a healthy disk.
     anything_goes: true during the fault phase. Afterwards, the scheduled steps of faults are dropped.
+    demanding: a client that demands progress during a fault. The fault phase lasts until it ends.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class Scene:
         self.judge = judge
         self.sync_s = sync_s
         self.anything_goes = True
+        self.demanding: Process | None = None
         self.rejoins = Rejoins(cluster, judge.model)
         self._rude = 0
         self._replacement: Replacement | None = None

@@ -117,7 +117,7 @@ class Sightings:
             self._hit(note.reason)
         if out.role_changed:
             self._on_role(replica, out, heard, now)
-        if out.load:
+        if any(load.from_slot not in replica.log.votes for load in out.load):
             self._hit("catch-up from the journal")
         if out.reads_failed:
             self._hit("read given up")

@@ -13,6 +13,7 @@ from paxoskv.proof.simulator import sessionless, users
 from paxoskv.proof.simulator.bulk import BANDWIDTH, perhaps_with_bulk
 from paxoskv.proof.simulator.changing_members import MADE, RUINOUS, perhaps_with_members
 from paxoskv.proof.simulator.faults import CATALOGUE
+from paxoskv.proof.simulator.faults.slowness import SLOWNESS, slow_plan
 from paxoskv.proof.simulator.knobs import KNOBS, TICK, TICKS_S
 from paxoskv.proof.simulator.long_slots import LONG_SLOTS, perhaps_with_long_slots
 from paxoskv.proof.simulator.plan import FaultEvent, Plan
@@ -42,6 +43,8 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
 
     nodes: 3 or 5; by the seed if None. kinds: the faults to choose from; none for a calm run.
     """
+    if tuple(kinds) == (SLOWNESS,):
+        return slow_plan(draw(seed, nodes))
     rng = Random(f"{seed}/plan")
     nodes = nodes or rng.choice((3, 3, 3, 5))
     safety_s = rng.choice(SAFETY_S)
@@ -176,7 +179,7 @@ def _events(rng: Random, safety_s: float, kinds: Sequence[str]) -> tuple[FaultEv
     eager = rng.choice((0.5, 1.0, 2.5)) * (1 if share < 0.4 else 0.5)
     events = []
     for kind in kinds:
-        if kind not in (BANDWIDTH, LONG_SLOTS, *MADE) and rng.random() < share:
+        if kind not in (BANDWIDTH, LONG_SLOTS, SLOWNESS, *MADE) and rng.random() < share:
             per_s = CATALOGUE[kind].per_minute / 60 * eager * rng.choice((0.3, 1.0, 2.0))
             at_s = rng.expovariate(per_s)
             while at_s < safety_s:

@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module")]
 
 TESTED = {
     "slow-fsync",
+    "slow-fsync-kill",
     "hung-fsync",
     "fsync-error",
     "write-error",
@@ -119,3 +120,9 @@ async def uptime_s(live: Live, node: int) -> float:
 async def is_ahead(live: Live, node: int, first_s: float, began_s: float) -> bool:
     """Whether more time has passed on the node than here."""
     return await uptime_s(live, node) - first_s > time.monotonic() - began_s + 0.5
+
+
+async def test_a_leader_that_is_killed_during_slow_syncs_gets_a_successor(live):
+    async with FAULTS["slow-fsync-kill"].inject(live.stage, Random(1)) as hit:
+        assert hit.endswith("250 ms")
+    assert not live.stage.surprises

@@ -3,7 +3,7 @@
 `catalogue` holds the list; each family adds to it when it is imported, which happens here.
 
 Where to start reading: `catalogue`, then by target: `links`, `bandwidth`, `partitions`, `processes`, `disks`,
-`elections`, `members`, `rivals`, `wrong_states`, `copies` (late duplicates) and `strangers`.
+`elections`, `members`, `rivals`, `slowness`, `wrong_states`, `copies` (late duplicates) and `strangers`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from paxoskv.proof.simulator.faults import (
     partitions,
     processes,
     rivals,
+    slowness,
     strangers,
     wrong_states,
 )
@@ -35,6 +36,7 @@ __all__ = [
     "partitions",
     "processes",
     "rivals",
+    "slowness",
     "strangers",
     "wrong_states",
 ]

@@ -15,7 +15,7 @@ from paxoskv.storage.identity import Identity
 
 @fault("slow disk", "S18", "syncs take 10 to 1000 times as long")
 def slow_disk(scene: Scene, rng: Random) -> None:
-    """The node must give up leading if its disk is stuck for an election timeout."""
+    """The node must give up leading if its disk alone is stuck for an election timeout."""
     disk, usual_s = scene.disk(rng), scene.sync_s
     disk.sync_s = usual_s * rng.choice((10, 100, 1000))
     scene.later(rng.choice((0.5, 2.0, 5.0)), lambda: setattr(disk, "sync_s", usual_s))

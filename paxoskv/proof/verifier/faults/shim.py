@@ -8,11 +8,12 @@ import time
 from collections.abc import AsyncIterator, Callable
 from random import Random
 
+from paxoskv import PaxoskvError, connect
 from paxoskv.node.runtime.exits import JOURNAL_FAILED
 from paxoskv.proof.testbed.shim.library import Page
 from paxoskv.proof.verifier.expiries import Skew
 from paxoskv.proof.verifier.faults.base import Lane, Need, fault, in_background
-from paxoskv.proof.verifier.stage import Stage
+from paxoskv.proof.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
 
 SHIM = (Need.SHIM,)
 
@@ -30,6 +31,32 @@ async def _slow_fsync(stage: Stage, random: Random) -> AsyncIterator[str]:
     page.sync(delay_ms=delay_ms)
     yield f"node {node}, {delay_ms} ms"
     page.sync()
+
+
+@fault(
+    "slow-fsync-kill",
+    "every sync of all nodes takes 250 ms to 2 s more, and the leader is killed meanwhile",
+    "R10 R1 P18 P19",
+    Lane.NODES,
+    needs=SHIM,
+    is_long=True,
+)
+async def _slow_fsync_kill(stage: Stage, random: Random) -> AsyncIterator[str]:
+    cluster, delay_ms = stage.cluster, random.choice((250, 500, 2000))
+    for node in cluster.nodes:
+        page_of(stage, node).sync(delay_ms=delay_ms)
+    await asyncio.sleep(random.uniform(1, 3))
+    await cluster.kill(victim := stage.leader_or_any(random))
+    try:
+        if cluster.minority:
+            async with connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv:
+                await kv.sync()
+    except PaxoskvError as error:
+        stage.surprise(f"with syncs of {delay_ms} ms, node {victim} got no successor: {error}")
+    yield f"node {victim}, {delay_ms} ms"
+    for node in cluster.nodes:
+        page_of(stage, node).sync()
+    await stage.bring_back(victim)
 
 
 @fault(

@@ -1,0 +1,114 @@
+"""Long links and slow disks, with a client that demands progress while they last (I14)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from random import Random
+from statistics import median
+
+from paxoskv.client.client import Client
+from paxoskv.errors import PaxoskvError
+from paxoskv.proof.simulator.cluster import CLIENT_PORT
+from paxoskv.proof.simulator.faults.catalogue import fault
+from paxoskv.proof.simulator.plan import FaultEvent, Plan
+from paxoskv.proof.simulator.process import Process
+from paxoskv.proof.simulator.scene import Scene
+
+SLOWNESS = "slowness"
+HOST = 90
+ROUND_TRIPS_S = (0.0, 0.002, 0.03, 0.15)
+SYNCS_S = (0.0, 0.0, 0.25, 0.5, 1.0, 2.0)
+CALLS = 12
+SLACK_S = 0.015
+
+
+def slow_plan(usual: Plan) -> Plan:
+    """Return a run with default settings and only this fault. Every third seed has its usual faults, on long links."""
+    if usual.seed % 3 == 0:
+        return replace(usual, mood={**usual.mood, "base_s": usual.settings["election_timeout_s"] / 10})
+    events = (FaultEvent(1.0, SLOWNESS, usual.ending),)
+    return Plan(usual.seed, usual.nodes, safety_s=2.0, programs=1, habits={"operations_max": 0}, events=events)
+
+
+@fault(SLOWNESS, "S3 S18 I14", "links are long, disks are slow, and progress is demanded; only if named alone")
+def slowness(scene: Scene, rng: Random) -> None:
+    """Nothing may fail or be elected, and the leader is killed at the end."""
+    process = Process(scene.world, scene.network, HOST, "impatient client")
+
+    def on_exit(error: BaseException | None) -> None:
+        scene.demanding = None
+        if error is not None:
+            scene.world.fail("bug", f"the impatient client ended: {error!r}")
+
+    process.on_exit = on_exit
+    scene.demanding = process
+    process.start(_Demands(scene, rng).run())
+
+
+class _Demands:
+    """A client that knows how long its calls may take."""
+
+    def __init__(self, scene: Scene, rng: Random) -> None:
+        self._scene = scene
+        self._rng = rng
+        self._trip_s, self._sync_s = rng.choice(ROUND_TRIPS_S), rng.choice(SYNCS_S)
+
+    async def run(self) -> None:
+        scene = self._scene
+        for link in scene.network.links(scene.ids):
+            link.mood = replace(link.mood, base_s=self._trip_s / 2)
+        try:
+            async with Client([f"127.0.0.1:{CLIENT_PORT + node}" for node in scene.ids], 60.0, 64) as client:
+                await self._serve_slowly(client)
+                await self._fail_over(client)
+        except PaxoskvError as error:
+            self._demand(False, f"a call failed: {error!r}")
+        for disk in scene.cluster.disks.values():
+            disk.throttle_s = 0.0
+
+    async def _serve_slowly(self, client: Client) -> None:
+        """Work beside a lease with the default TTL. A write may wait for a sync that is under way, but no read may."""
+        scene, trip_s = self._scene, 1.2 * self._trip_s
+        async with client.lease(), client.lease(60) as lease:
+            await asyncio.sleep(self._rng.uniform(4.0, 8.0))
+            ballots = self._promises()
+            for disk in scene.cluster.disks.values():
+                disk.throttle_s = self._sync_s * self._rng.uniform(0.8, 1.0)
+            write_s = 2.1 * (self._sync_s + self._trip_s) if self._sync_s else trip_s
+            await asyncio.gather(
+                *(self._time("a put", lambda: self._put(client), write_s) for _ in range(3)),
+                *(self._time("a get", lambda: client.get("~key"), trip_s) for _ in range(2)),
+                self._time("a renewal", lambda: client.keep_alive(lease.id), write_s),
+            )
+            self._demand(self._promises() == ballots, "there was an election")
+
+    async def _time(self, what: str, call: Callable[[], Awaitable[object]], allowed_s: float) -> None:
+        world, times_s = self._scene.world, []
+        for _ in range(CALLS):
+            await asyncio.sleep(self._rng.uniform(0, allowed_s / 2))
+            began_s = world.now
+            await call()
+            times_s.append(world.now - began_s)
+        self._demand(median(times_s) <= allowed_s + SLACK_S, f"{what} usually takes {median(times_s):.3f} s")
+        self._demand(max(times_s) <= 3 * (allowed_s + SLACK_S), f"{what} took {max(times_s):.3f} s")
+
+    async def _fail_over(self, client: Client) -> None:
+        world, leader = self._scene.world, self._scene.leader()
+        assert leader is not None, "a call has just succeeded"
+        leader.kill()
+        began_s = world.now
+        await self._put(client)
+        took_s = world.now - began_s
+        self._demand(took_s <= 1.0 + 10 * (self._trip_s + self._sync_s), f"a failover took {took_s:.1f} s")
+
+    async def _put(self, client: Client) -> None:
+        await client.put("~key", f"~{self._rng.getrandbits(64)}")  # the model knows a write by its value
+
+    def _promises(self) -> list[object]:
+        return [node.replica and node.replica.promised for node in self._scene.cluster.nodes.values()]
+
+    def _demand(self, holds: bool, otherwise: str) -> None:
+        if not holds:
+            self._scene.world.fail("I14", f"round trips of {self._trip_s} s, syncs of {self._sync_s} s: {otherwise}")
