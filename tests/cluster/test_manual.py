@@ -49,7 +49,7 @@ class Reader:
         """Put our ports and directories in the place of the manual's."""
         text = re.sub(r"\b73(\d\d)\b", lambda match: str(self._base + int(match[1])), text)
         text = re.sub(r"\b77(\d\d)\b", lambda match: str(self._five_base + int(match[1])), text)
-        text = re.sub(r"\b7801\b", str(self._five_base + 101), text)
+        text = re.sub(r"\b7451\b", str(self._five_base + 101), text)
         text = re.sub(r"/tmp/(\w+)", rf"{self._directory}/\1", text)
         return text.replace("$PWD/.venv/bin", str(BINARIES))
 
