@@ -56,9 +56,17 @@ def servers_of(made: Cluster) -> Servers:
 
 
 class Etcd:
-    """The members of an etcd, with the methods that `Cluster` has for its nodes."""
+    """The members of an etcd, with the methods that `Cluster` has for its nodes.
 
-    def __init__(self, directory: Path, command: Sequence[str], ports: Callable[[], int]) -> None:
+    certificates: a directory of `paxoskv certs`. Peers then use TLS, and each member has a second client port with TLS.
+    tls_endpoints: those ports, by the member's plain endpoint.
+    """
+
+    def __init__(
+        self, directory: Path, command: Sequence[str], ports: Callable[[], int], certificates: Path | None = None
+    ) -> None:
+        self._certificates = certificates
+        self.tls_endpoints: dict[str, str] = {}
         self.directory, self._command, self._ports = directory, command, ports
         self.endpoints: dict[int, str] = {}
         self._peers: dict[int, str] = {}
@@ -67,9 +75,12 @@ class Etcd:
     def found(self, nodes: int) -> None:
         """Start the first members."""
         self.endpoints = {node: f"{LOOPBACK}:{self._ports()}" for node in range(1, nodes + 1)}
-        self._peers = {node: f"http://{LOOPBACK}:{self._ports()}" for node in self.endpoints}
+        self._peers = {node: self._new_peer_url() for node in self.endpoints}
         for node in self.endpoints:
             self.start(node)
+
+    def _new_peer_url(self) -> str:
+        return f"{'https' if self._certificates else 'http'}://{LOOPBACK}:{self._ports()}"
 
     def data(self, node: int) -> Path:
         """Return the data directory of a member."""
@@ -84,6 +95,11 @@ class Etcd:
         client, peer = f"http://{self.endpoints[node]}", self._peers[node]
         members = ",".join(f"n{one}={url}" for one, url in self._peers.items())
         command = [*self._command, f"--name=n{node}", f"--data-dir={self.data(node)}", f"--initial-cluster={members}"]
+        if self._certificates:
+            self.tls_endpoints[self.endpoints[node]] = endpoint = f"{LOOPBACK}:{self._ports()}"
+            client, own = f"{client},https://{endpoint}", self._certificates / f"node-{node}"
+            tls = f"cert-file={own}.pem", f"key-file={own}.key", f"trusted-ca-file={own.with_name('ca.pem')}"
+            command += [prefix + flag for prefix in ("--", "--peer-") for flag in (*tls, "client-cert-auth")]
         command += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", "--log-level=warn"]
         command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", *flags]
         with (self.directory / f"n{node}.log").open("ab") as log:
@@ -103,7 +119,7 @@ class Etcd:
         self.stop(old)
         del self.endpoints[old], self._peers[old]
         other = next(iter(self.endpoints.values()))
-        self.endpoints[new], self._peers[new] = f"{LOOPBACK}:{self._ports()}", f"http://{LOOPBACK}:{self._ports()}"
+        self.endpoints[new], self._peers[new] = f"{LOOPBACK}:{self._ports()}", self._new_peer_url()
         wait_for("etcd to remove a member", lambda: call(other, "cluster/member/remove", ID=member))
         wait_for("etcd to add a member", lambda: call(other, "cluster/member/add", peerURLs=[self._peers[new]]))
         self.start(new, "--initial-cluster-state=existing")
@@ -116,14 +132,19 @@ class Etcd:
 
 @contextmanager
 def etcd_cluster(
-    parent: Path, binary: str, nodes: int, ports: Sequence[int] = (), flags: Sequence[str] = ()
+    parent: Path,
+    binary: str,
+    nodes: int,
+    ports: Sequence[int] = (),
+    flags: Sequence[str] = (),
+    certificates: Path | None = None,
 ) -> Iterator[Servers]:
     """Run etcd below `parent`, and wait for a leader. ports: those for clients, then for peers."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=".etcd-", dir=parent)))
         reserved = Ports()
         stack.callback(reserved.release)
-        made = Etcd(directory, [binary, *flags], iter(ports).__next__ if ports else reserved.take)
+        made = Etcd(directory, [binary, *flags], iter(ports).__next__ if ports else reserved.take, certificates)
         stack.callback(made.close)
         made.found(nodes)
         endpoints = list(made.endpoints.values())

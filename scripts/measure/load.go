@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	"go.etcd.io/etcd/pkg/transport"
 )
 
 var (
@@ -27,6 +28,9 @@ var (
 	connections = flag.Int("connections", 8, "clients of etcd that the goroutines share")
 	valueSize   = flag.Int("value-size", 256, "bytes of a value")
 	keys        = flag.Int("keys", 10000, "number of keys; a range reads all of them")
+	caFile      = flag.String("ca", "", "the CA's certificate; with it, the clients use TLS")
+	certFile    = flag.String("cert", "", "the certificate of the clients, which names their user")
+	keyFile     = flag.String("key", "", "the key of that certificate")
 
 	ctx   = context.Background()
 	value string
@@ -143,8 +147,14 @@ func prepare() (pool []*clientv3.Client) {
 	noise := make([]byte, *valueSize)
 	rand.Read(noise)
 	value = string(noise)
+	config := clientv3.Config{Endpoints: strings.Split(*endpoints, ",")}
+	if *caFile != "" {
+		var err error
+		config.TLS, err = transport.TLSInfo{TrustedCAFile: *caFile, CertFile: *certFile, KeyFile: *keyFile}.ClientConfig()
+		check(err)
+	}
 	for i := 0; i < *connections; i++ {
-		c, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(*endpoints, ",")})
+		c, err := clientv3.New(config)
 		check(err)
 		check(put(c, 0))
 		pool = append(pool, c)

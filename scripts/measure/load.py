@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 import uvloop
 
-from paxoskv import Client, Watch, connect
+from paxoskv import Client, Watch, connect, tls_context
 
 if TYPE_CHECKING:
     from paxoskv.cli.proof import bench_operations
@@ -111,11 +111,12 @@ class Load:
 async def main(given: argparse.Namespace) -> None:
     """Connect, and obey the lines on stdin until it ends."""
     load = Load(given.op, given.keys, given.value_size)
+    context = tls_context(given.ca, given.cert, given.key) if given.ca else None
     async with AsyncExitStack() as stack:
         pool: list[Any] = [
             await bare.Client().connect(given.bare_port)
             if given.bare_port
-            else await stack.enter_async_context(connect(given.endpoints, timeout_s=TIMEOUT_S))
+            else await stack.enter_async_context(connect(given.endpoints, timeout_s=TIMEOUT_S, ssl=context))
             for _ in range(given.connections)
         ]
         if given.op in ("get", "range"):
@@ -138,7 +139,7 @@ def _answer(line: str) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("--endpoints", "--op"):
+    for name in ("--endpoints", "--op", "--ca", "--cert", "--key"):
         parser.add_argument(name)
     for name in ("--bare-port", "--clients", "--connections", "--keys", "--value-size"):
         parser.add_argument(name, type=int)

@@ -51,7 +51,8 @@ COMPARISONS = {
         rival="etcd",
         uses_etcd_api=False,
         rounds=4,
-        rows="put:1 put:64 put:1000 put:64:10000 put:8:1000000 get:1 get:64 txn:64 lease:64 range:8 watch:8",
+        rows="put:1 put:64 put:1000 put:64:tls put:64:10000 put:8:100000 put:8:1000000"
+        " get:1 get:64 get:64:tls txn:64 lease:64 range:8 watch:8",
     ),
 }
 
@@ -77,8 +78,8 @@ def measure(comparison: Comparison, options: Options) -> Table:
     labels = {OURS: OURS}
     if options.has_rival and not options.counts_instructions:
         labels[comparison.rival] = etcd_label(options.etcd) if comparison.rival == "etcd" else "bare"
-    if "bare" in labels and any(work.op != "put" for work in rows):
-        raise click.UsageError("The bare pipeline only puts. Choose rows of put, or add --no-rival.")
+    if "bare" in labels and any(work.op != "put" or work.is_secured for work in rows):
+        raise click.UsageError("The bare pipeline only puts, without TLS. Choose such rows, or add --no-rival.")
     if options.beside:
         labels["beside"] = "other build"
     table = Table(labels, counts_instructions=options.counts_instructions)

@@ -16,11 +16,12 @@ from typing import NamedTuple
 import click
 
 from paxoskv.launcher.ports import Ports
-from scripts.cluster import NODES, cluster
-from scripts.etcd.servers import Servers, etcd_cluster, servers_of
+from scripts.cluster import NODES, cluster, http_endpoint, wait_for
+from scripts.etcd.servers import Servers, etcd_cluster
 from scripts.etcd.tools import compile_go
 from scripts.measure.meters import Callgrind, Stopwatch, settle
 from scripts.measure.results import Figures
+from scripts.measure.secured import enforce, secured_etcd
 
 HERE = Path(__file__).resolve().parent
 CLIENTS_PER_CONNECTION = 8
@@ -41,27 +42,30 @@ class Work(NamedTuple):
     op: str
     clients: int
     value_bytes: int = USUAL_BYTES
+    is_secured: bool = False
+    """The cluster uses TLS, and enforces permissions."""
 
     @classmethod
     def parse(cls, text: str) -> Work:
-        """Read OP:CLIENTS or OP:CLIENTS:BYTES. Raises: ValueError."""
-        op, *numbers = text.split(":")
+        """Read OP:CLIENTS or OP:CLIENTS:BYTES, with an optional :tls at the end. Raises: ValueError."""
+        op, *numbers = text.removesuffix(":tls").split(":")
         if op not in OPERATIONS or len(numbers) not in (1, 2) or not all(map(str.isdecimal, numbers)):
             raise ValueError(f"{text!r} is not OP:CLIENTS or OP:CLIENTS:BYTES. OP is one of {', '.join(OPERATIONS)}.")
-        work = cls(op, *map(int, numbers))
+        work = cls(op, int(numbers[0]), int(numbers[1]) if numbers[1:] else USUAL_BYTES, text.endswith(":tls"))
         if not (1 <= work.clients <= 10_000 and work.value_bytes <= 1 << 20):
             raise ValueError(f"{text!r} needs 1 to 10,000 clients, and values of at most 1 MiB.")
         return work
 
     def __str__(self) -> str:
-        return f"{self.op}:{self.clients}:{self.value_bytes}"
+        return f"{self.op}:{self.clients}:{self.value_bytes}{':tls' * self.is_secured}"
 
     def title(self) -> str:
         """Return the row in words. The usual size of a value is left out."""
         power = (len(str(self.value_bytes)) - 1) // 3
         size = f", {self.value_bytes / 1000**power:g} {('B', 'kB', 'MB')[power]}"
         value = "" if self.value_bytes == USUAL_BYTES else size
-        return f"{OPERATIONS[self.op]}, {self.clients:,} client{'s' * (self.clients > 1)}{value}"
+        security = ", TLS and users" if self.is_secured else ""
+        return f"{OPERATIONS[self.op]}, {self.clients:,} client{'s' * (self.clients > 1)}{value}{security}"
 
     def flags(self) -> list[str]:
         """Return the flags of load.py and load.go. The keys hold at most 10 MB, but there are at least 50."""
@@ -116,25 +120,34 @@ class Rig:
 def paxoskv_rig(parent: Path, work: Work, python: str, uses_etcd_api: bool, counts: bool) -> Iterator[Rig]:
     """Run the paxoskv that `python` has installed. counts: measure instructions instead of processor time."""
     python = str(Path(python).absolute())
-    with cluster(parent, build=(python, "-P", "-m", "paxoskv")) as made:
+    with cluster(parent, *["--tls"] * work.is_secured, build=(python, "-P", "-m", "paxoskv")) as made:
+        flags = work.flags() + (enforce(made) if work.is_secured else [])
         meter = Callgrind(made.directory) if counts else Stopwatch()
         if counts:
             made.stop(*NODES)
             for node in NODES:
                 made.start(node, "--election-timeout-s=2", wrapper=meter.wrapper)
-        running = servers_of(made)
+            wait_for("three healthy nodes", lambda: all(row["healthy"] for row in made.status()["nodes"]))
+        leader = made.leader()
+        pids = [made.pid(node) for node in sorted(NODES, key=lambda node: node != leader)]
+        endpoints = [http_endpoint(node, made.base_port) for node in NODES]
         own_load = [*meter.wrapper, python, str(HERE / "load.py"), f"--endpoints={made.endpoints}"]
-        with _process(*(_go_load(running.endpoints) if uses_etcd_api else own_load), *work.flags()) as load:
-            yield Rig(_leader_first(running), load, meter, counts_load=not (counts and uses_etcd_api))
+        with _process(*(_go_load(endpoints) if uses_etcd_api else own_load), *flags) as load:
+            yield Rig(pids, load, meter, counts_load=not (counts and uses_etcd_api))
 
 
 @contextmanager
 def etcd_rig(parent: Path, work: Work, binary: str, spreads: bool) -> Iterator[Rig]:
     """Run etcd. spreads: the load goes to all nodes, and not only to the leader."""
-    with (
-        etcd_cluster(parent, binary, len(NODES)) as running,
-        _process(*_go_load(running.endpoints if spreads else [running.leader]), *work.flags()) as load,
-    ):
+    with ExitStack() as stack:
+        if work.is_secured:
+            running, login = stack.enter_context(secured_etcd(parent, binary))
+        else:
+            running, login = stack.enter_context(etcd_cluster(parent, binary, len(NODES))), []
+        assert running.etcd is not None, "it is etcd"
+        plain = running.endpoints if spreads else [running.leader]
+        endpoints = [running.etcd.tls_endpoints[one] for one in plain] if work.is_secured else plain
+        load = stack.enter_context(_process(*_go_load(endpoints), *work.flags(), *login))
         yield Rig(_leader_first(running), load, Stopwatch())
 
 

@@ -7,6 +7,7 @@ import os
 import random
 import subprocess
 import time
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import pairwise
@@ -20,23 +21,24 @@ from paxoskv.etcd.client import call
 from paxoskv.etcd.methods import Method, Request, Response
 from paxoskv.grpc.client import Channel, connect
 from paxoskv.launcher.process import THIS
+from paxoskv.node.state.checkpointer import IDLE_S
 from scripts.cluster import NODES, Cluster, cluster, http_endpoint, wait_for
 from scripts.etcd import servers
 from scripts.etcd.tools import program
 from scripts.measure.loads import etcd_label
 from scripts.measure.meters import processor_s, resident_mb
-from scripts.measure.results import OURS, Figures, Table
+from scripts.measure.results import OURS, Table
 
 KEYS = 200_000
 VALUE_BYTES = 5_000
-ROUNDS = 1
+ROUNDS = 3
+ROUND_SHARE = 5
+"""A fifth of the keys is overwritten before each failure, so three rounds span the time between two checkpoints."""
 WRITERS = 16
 TXN_PUTS = 100
 PREFIX, PREFIX_END = b"data/", b"data0"
 
 PATIENCE_S = 1_800.0
-REST_S = 15.0
-"""The pause after the overwrites. An idle node begins a checkpoint in it, which must not count for the next step."""
 QUIET_S = 1.0
 QUIET_SHARE = 0.04
 """A node has finished its work when it uses less than this share of a core during QUIET_S."""
@@ -49,31 +51,35 @@ class Run:
     """
 
     def __init__(self, made: Cluster | servers.Etcd, keys: int) -> None:
-        self.figures: Figures = {}
+        self.figures: defaultdict[str, list[float]] = defaultdict(list)
         self._made, self._keys = made, keys
         self._data_mb = keys * VALUE_BYTES / 1e6
         self._nodes = list(NODES)
         self._node = next(node for node in NODES if self._endpoint(node) != self._leader())
 
-    def measure(self) -> Figures:
-        """Take all steps in turn."""
+    def measure(self, rounds: int) -> dict[str, list[float]]:
+        """Take all steps in turn. rounds: how often a follower is restarted, and how often one is replaced."""
         self._write(self._keys)
-        for step in (self._overwrite, self._back_up, self._restart, self._replace, self._read_all, self._delete_all):
-            self._settle(*self._nodes)
+        failures = [self._restart] * rounds + [self._replace] * rounds
+        for step in (self._overwrite, *failures, self._back_up, self._read_all, self._delete_all):
+            if step == self._back_up:
+                time.sleep(IDLE_S + QUIET_S)  # The checkpoint of an idle node must not count for the backup.
+            if step not in failures:
+                self._settle(*self._nodes)
             click.echo(f"{self._data_mb:,g} MB: {step.__doc__}", err=True)
-            known = len(self.figures)
             step()
-            for name, value in list(self.figures.items())[known:]:  # a large run takes long, and may be interrupted
-                click.echo(f"  {name}: {value:.3g}", err=True)
         return self.figures
+
+    def _record(self, name: str, value: float) -> None:
+        self.figures[name].append(value)
+        click.echo(f"  {name}: {value:.3g}", err=True)  # A large run takes long, and may be interrupted.
 
     def _overwrite(self) -> None:
         """Overwrite every key twice."""
         pause_s, disk_mb = self._write(2 * self._keys, is_measured=True)
-        self.figures["longest pause of overwrites, s"] = pause_s
-        self.figures["peak disk under overwrites, MB"] = disk_mb
-        self.figures["peak memory under overwrites, MB"] = max(map(self._peak_mb, self._nodes))
-        time.sleep(REST_S)
+        self._record("longest pause of overwrites, s", pause_s)
+        self._record("peak disk under overwrites, MB", disk_mb)
+        self._record("peak memory under overwrites, MB", max(map(self._peak_mb, self._nodes)))
 
     def _back_up(self) -> None:
         """Take a backup from a follower."""
@@ -83,23 +89,25 @@ class Run:
             _run(*made.build, "backup", str(file), f"--endpoints=127.0.0.1:{made.base_port + self._node}")
         else:
             _run(*self._etcdctl(), "snapshot", "save", str(file))
-        self.figures["backup, processor s"] = self._processor_s() - before_s
+        self._record("backup, processor s", self._processor_s() - before_s)
         file.unlink()
 
     def _restart(self) -> None:
-        """Restart a follower."""
+        """Kill a follower right after writes, and restart it."""
+        self._write(self._keys // ROUND_SHARE, is_measured=True)
         self._made.stop(self._node)
         self._made.start(self._node)
         self._await_catch_up()
-        self.figures["restart, processor s"] = self._processor_s()
+        self._record("restart, processor s", self._processor_s())
 
     def _replace(self) -> None:
-        """Replace a follower."""
+        """Replace a follower right after writes."""
+        self._write(self._keys // ROUND_SHARE, is_measured=True)
         made, old = self._made, self._node
         self._node = made.verb("replace", str(old))["node"] if isinstance(made, Cluster) else made.replace(old)
         self._nodes[self._nodes.index(old)] = self._node
         self._await_catch_up()
-        self.figures["joining as a replacement, processor s"] = self._processor_s()
+        self._record("joining as a replacement, processor s", self._processor_s())
 
     def _read_all(self) -> None:
         """Read all keys from a follower."""
@@ -107,7 +115,7 @@ class Run:
         Path(f"/proc/{self._made.pid(self._node)}/clear_refs").write_text("5")
         before_mb = self._peak_mb(self._node)
         _run(*self._etcdctl(), "get", "--prefix", PREFIX.decode())
-        self.figures["further memory to list all keys, MB"] = self._peak_mb(self._node) - before_mb
+        self._record("further memory to list all keys, MB", self._peak_mb(self._node) - before_mb)
 
     def _delete_all(self) -> None:
         """Delete all keys, and defragment one node."""
@@ -118,7 +126,7 @@ class Run:
         if isinstance(self._made, servers.Etcd):
             self._settle(self._node)  # each member compacts in the background
         _ask(self._endpoint(self._node), methods.DEFRAGMENT, m.Empty())
-        self.figures["disk after deleting all and defragmenting, MB"] = self._disk_mb(self._node)
+        self._record("disk after deleting all and defragmenting, MB", self._disk_mb(self._node))
 
     def _write(self, puts: int, is_measured: bool = False) -> tuple[float, float]:
         """Return the longest time without an acknowledgement, and the largest directory, in MB.
@@ -210,15 +218,15 @@ def require_programs() -> None:
 
 
 def measure(parent: Path, keys: int, rounds: int, etcd: str | None) -> Table:
-    """Measure a new cluster for each side and round. The name of a row ends with its unit."""
+    """Measure a new cluster for each side. The name of a row ends with its unit."""
     require_programs()
     labels = {OURS: OURS} | ({} if etcd is None else {"etcd": etcd_label(etcd)})
     table = Table(labels, title=f"{keys * VALUE_BYTES / 1e6:,g} MB of data")
-    for side in [*table.labels] * rounds:
+    for side in table.labels:
         with _cluster(parent, keys, None if side == OURS else etcd) as made:
-            figures = Run(made, keys).measure()
-        for name, value in figures.items():
-            table.rows.setdefault(name, {}).setdefault(side, []).append({"value": round(value, 3)})
+            figures = Run(made, keys).measure(rounds)
+        for name, values in figures.items():
+            table.rows.setdefault(name, {})[side] = [{"value": round(value, 3)} for value in values]
     return table
 
 
