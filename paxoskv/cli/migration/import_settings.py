@@ -211,6 +211,8 @@ def _plan(
     others = [name for name in stored if name not in wanted]
     # Only null or an object stands for a folder. The keys under `workers = 4` may be another program's data.
     folders = [name for name, raw in wanted.items() if is_whole or raw == b"null" or raw.startswith((b"{}", b'{"'))]
+    if not is_whole:  # The keys under an unchanged value were put there to override it.
+        folders = [name for name in folders if stored.get(name) != wanted[name]]
     overriding = layout.find_overriding({name.removeprefix(layout.IN_WHOLE) for name in folders}, others)
     kept = [] if overwrite else differing + overriding * is_whole
     deleted = sorted(set(others if delete else overriding * overwrite) - set(kept))

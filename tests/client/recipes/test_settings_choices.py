@@ -66,7 +66,7 @@ def test_a_running_replica_holds_back_no_more_than_it_must(history, settings, he
 
 
 def test_a_fault_without_a_single_key_names_the_changes():
-    assert replayed("name=a low=8,high=5")[0].faults == ((None, "wrong, after changes of high, low"),)
+    assert replayed("name=a low=8,high=5")[0].faults == ((None, "wrong, after changes of high, low", ()),)
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,8 @@ from contextlib import suppress
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from paxoskv.client.recipes.settings.fields import Fault, Fields, Invalid
+from paxoskv.client.recipes.settings.parts import without_faults
+from paxoskv.client.recipes.settings.shapes import Path
 from paxoskv.untrusted import prose
 
 T = TypeVar("T")
@@ -126,46 +128,58 @@ def _blame(fields: Fields[T], stored: Stored, held: Mapping[str, int] | None) ->
     """Find the keys at fault. Running and new replicas both use this, so they report the same."""
     # The newest change need not be the bad one, so without a history no key is more suspect than another.
     suspects = dict.fromkeys(stored.values, 0) if held is None else held
-    faults: dict[str, Fault] = {}
+    faults: dict[tuple[str, Path], Fault] = {}
+    values = stored.values
+    tried: set[tuple[str, bytes | None]] = set()
     while True:
-        values = with_writes(stored.values, dict.fromkeys(faults))
         try:
             return _Blame(tuple(faults.values()), _without(fields.build(values), values, stored))
         except Invalid as error:
             invalid = error
-        own = {fault.key: fault for fault in reversed(invalid.faults) if fault.key and fault.key in suspects}
+        own = sorted(invalid.keys & suspects.keys())
         if not own:
             break
-        faults |= sorted(own.items())
+        for key in own:
+            found = [fault for fault in invalid.faults if fault.key == key]
+            for fault in found:
+                faults.setdefault((key, fault.part), fault)
+            rest = without_faults(fields, values, key, found)
+            values = with_writes(
+                values, {key: None if (key, rest) in tried else rest}
+            )  # A default may be rejected too.
+            tried.add((key, rest))
     check = invalid.faults[0]
     message = check.message if check.key is None else f"{check.key}: {check.message}"
     if faults and held is None:  # the check may fail only for lack of those values, and the other keys be valid
         return _Blame(tuple(faults.values()), None)
-    suspects = {key: revision for key, revision in suspects.items() if key not in faults}
+    suspects = {key: revision for key, revision in suspects.items() if key in values or key not in stored.values}
     cures = _cures(fields, values, suspects)
     if len(cures) == 1:
-        [(key, settings)] = cures.items()
-        rest = _without(settings, with_writes(values, {key: None}), stored)
-        return _Blame((*faults.values(), Fault(key, message)), rest)
+        [(key, choice)] = cures.items()
+        return _Blame((*faults.values(), Fault(key, message)), _without(choice.settings, choice.used, stored))
     only = next(iter(suspects)) if len(suspects) == 1 else None
     if held and not only:
         message = prose(f"{message}, after changes of {', '.join(sorted(held))}")
     return _Blame(tuple(faults.values()) or (Fault(only, message),), None)
 
 
-def _cures(fields: Fields[T], values: Mapping[str, bytes], suspects: Mapping[str, int]) -> dict[str, T]:
+def _cures(fields: Fields[T], values: Mapping[str, bytes], suspects: Mapping[str, int]) -> dict[str, Choice[T]]:
     """Return up to two keys without each of which the values are valid, of the newest revision that has any."""
-    cures: dict[str, T] = {}
+    cures: dict[str, Choice[T]] = {}
     for key in sorted(suspects.keys() & values.keys(), key=suspects.__getitem__, reverse=True):
         if len(cures) > 1 or (cures and suspects[key] < suspects[next(iter(cures))]):
             break
-        with suppress(Invalid):
-            cures[key] = fields.build(with_writes(values, {key: None}))
+        for rest in dict.fromkeys([without_faults(fields, values, key, [Fault(key, "")]), None]):
+            with suppress(Invalid):
+                used = with_writes(values, {key: rest})
+                cures[key] = Choice(fields.build(used), used, {})
+                break
     return cures
 
 
 def _without(settings: T, used: Mapping[str, bytes], stored: Stored) -> Choice[T]:
-    return Choice(settings, used, {key: stored.modified[key] for key in stored.values if key not in used})
+    held = {key: stored.modified[key] for key, value in stored.values.items() if used.get(key) != value}
+    return Choice(settings, used, held)
 
 
 def with_writes(values: Mapping[str, bytes], writes: Mapping[str, bytes | None]) -> dict[str, bytes]:

@@ -20,10 +20,11 @@ DEPTH_MAX = 32
 
 
 class Fault(NamedTuple):
-    """key: the one whose value is rejected, or None if a class rejects a combination."""
+    """key: the one whose value is rejected, or None if a class rejects a combination. part: where in it."""
 
     key: str | None
     message: str
+    part: Path = ()
 
 
 class Invalid(Exception):
@@ -115,7 +116,7 @@ class Fields(Generic[T]):
         for key, place in places.items():
             try:
                 value = values[key].decode().strip() if key in as_text else place.parse(values[key])
-                self._insert(tree, place, value, environment)
+                _set(self._folder(tree, place, environment), place.shapes[-2], place.path[-1], value)
             except ValueError as error:
                 faults.append(Fault(key, prose(str(error))))
             except Exception as error:  # noqa: BLE001 - a program's `default_factory` may raise anything
@@ -137,8 +138,8 @@ class Fields(Generic[T]):
             raise Invalid(Fault(None, prose(f"{type(error).__name__}: {error}"))) from error
         return built
 
-    def _insert(self, tree: Folder, place: Place, value: Any, environment: Callable[[Shape], dict[str, Any]]) -> None:
-        """Set one part. The folders on the way begin with their value in the environment, or else their default."""
+    def _folder(self, tree: Folder, place: Place, environment: Callable[[Shape], dict[str, Any]]) -> Folder:
+        """Return the folder of a place. New folders begin with their value in the environment, or their default."""
         outside: Any = MISSING
         for at, name in enumerate(place.path[:-1]):
             members = place.shapes[at].members_for(tree)
@@ -155,7 +156,23 @@ class Fields(Generic[T]):
                     inner = Folder(inner if isinstance(inner, dict) else {})
                 _set(tree, place.shapes[at], name, inner)
             tree = inner
-        _set(tree, place.shapes[-2], place.path[-1], value)
+        return tree
+
+    def _defaults_in(self, path: Path, environment: Callable[[Shape], dict[str, Any]]) -> Folder:
+        """Return the parts that a folder of keys at this path would begin with."""
+        shapes = [self._shape]
+        for name in path:
+            if not isinstance(name, str) or (child := shapes[-1].child(name)) is None:
+                return Folder()
+            shapes.append(child)
+        return self._folder(Folder(), Place((*map(str, path), ""), tuple(shapes)), environment)
+
+    def default_part(self, place: Place, part: Path) -> Any:
+        """Return as JSON what the default of a key's field has in place of one part of the key's value, or MISSING."""
+        with suppress(Exception):  # It has no such part, or none that JSON can express, or its factory fails.
+            default = self._defaults_in((*place.path, *part[:-1]), models.read_environment)[part[-1]]
+            return texts.to_json(default.value, place.shapes[-1].is_pydantic)
+        return MISSING
 
     def _default(self, owner: Shape, path: Path, name: str) -> Any:
         if (field := owner.field(name)) is None:
@@ -166,7 +183,7 @@ class Fields(Generic[T]):
     # Names that have no effect
 
     def ignored(self, key: str, raw: bytes, keys: Collection[str]) -> list[str]:
-        """Return what has no effect in a key and its value, each with the reason. keys: all that are stored."""
+        """Return a warning for each name in a key, or default, that has no effect. keys: all that are stored."""
         place = self.place(key)
         if place is None:
             is_marker = not raw and key[-1:] in "/"  # Consul stores its folders as empty keys
@@ -176,10 +193,28 @@ class Fields(Generic[T]):
                 break
             if alias in keys:
                 return [f"is ignored: {shown(alias)} sets the same field"]
+        reasons = []
         with suppress(ValueError, RecursionError):  # `build` reports that
             names = _unknown(place.shapes[-1], place.parse(raw), ())
-            return [f"has the name {shown('/'.join(map(str, name)))}, which is no field" for name in names]
-        return []
+            reasons += [f"has the name {shown('/'.join(map(str, name)))}, which is no field" for name in names]
+        with suppress(Exception):  # A default that cannot be made or compared does not matter: the table replaces it.
+            lost = self._replaced(place.shapes[-1], place.parse(raw), place.path) if place.is_exact else ()
+            if listed := ", ".join(shown(name) for name in lost if name not in keys):
+                reasons.append(f"replaces its field's default, which changes {listed}: add them to the file")
+        return reasons
+
+    def _replaced(self, shape: Shape, table: Any, path: tuple[str, ...]) -> Iterator[str]:
+        """Yield the parts of a default object that change because a table does not name them."""
+        if not isinstance(table, dict):
+            return
+        owner = next((member for member in shape.members_for(Folder(table)) if member.is_folder), shape)
+        for name, part in self._defaults_in(path, lambda _: {}).items():
+            is_absent = isinstance(part, Default) and table.keys().isdisjoint(_names(owner, name))
+            if is_absent and part.value != self._default(owner, path, name):
+                yield "/".join((*path, name))
+        for name, inner in table.items():
+            if child := shape.child(name):
+                yield from self._replaced(child, inner, (*path, name))
 
     def _aliases(self, place: Place) -> list[str]:
         """Return the keys in the same folder that set the same field, the preferred one first."""
@@ -298,7 +333,8 @@ def _fault(problem: Problem, keys: Mapping[Path, str], folders: Collection[Path]
     ends = () if path in folders else range(len(path), 0, -1)
     end = next((end for end in ends if path[:end] in keys), 0)
     where = "/".join(map(str, path[end:]))
-    return Fault(keys.get(path[:end]), prose(f"{where}: {problem.message}" if where else problem.message))
+    message = prose(f"{where}: {problem.message}" if where else problem.message)
+    return Fault(keys.get(path[:end]), message, path[end:] if end else ())
 
 
 def _unknown(shape: Shape, value: Any, path: Path) -> Iterator[Path]:

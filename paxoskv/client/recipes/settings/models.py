@@ -114,15 +114,15 @@ def is_required(shape: Shape, field: Field) -> bool:
 
 def has_validators(shape: Shape, field: Field) -> bool:
     """Whether code of the program sees the input of a model's field."""
+    return _sees_inputs(shape) or _has_own_validators(shape, field)
+
+
+def _has_own_validators(shape: Shape, field: Field) -> bool:
     decorators = shape.bare.__pydantic_decorators__
-    return (
-        _sees_inputs(shape)
-        or any(
-            {field.attribute, "*"} & set(one.info.fields)
-            for one in (*decorators.field_validators.values(), *decorators.validators.values())
-        )
-        or any(hasattr(one, "func") for one in pydantic_fields(shape.bare)[field.attribute].metadata)
-    )
+    return any(
+        {field.attribute, "*"} & set(one.info.fields)
+        for one in (*decorators.field_validators.values(), *decorators.validators.values())
+    ) or any(hasattr(one, "func") for one in pydantic_fields(shape.bare)[field.attribute].metadata)
 
 
 def _sees_inputs(shape: Shape) -> bool:
@@ -136,7 +136,8 @@ class Model:
 
     pydantic takes no defaults from outside, so a copy of that result is passed as input, or replaces the new result if
     validators would see or refuse that input. The checks of a class could notice either. So for a class with checks,
-    pydantic runs the factory itself as long as that gives the same result.
+    pydantic runs the factory itself as long as that gives the same result. If the new result cannot be replaced, the
+    model is built a second time, with the input.
     """
 
     def __init__(self, shape: Shape) -> None:
@@ -155,34 +156,46 @@ class Model:
 
     def build(self, values: Folder, environment: Callable[[], Mapping[Any, Any]]) -> Any:
         """Return the model. Raises: Rejected; whatever a factory raises."""
-        has_checks, passed, kept = self._shape.has_checks, Folder(values), {}
+        has_checks, kept = self._shape.has_checks, list[Field]()
         for field in self._shape.fields or ():
             if field.factory is None or any(name in values or name in environment() for name, *_ in field.paths):
                 continue
             default = self.default(field)
             if not has_checks or (field.factory() == default) is not True:
-                kept[field.attribute] = default
-                if field.attribute in self._inputs:
-                    passed[field.paths[0][0]] = default
-        model = build(self._shape, passed)
-        given: set[str] = getattr(model, "__pydantic_fields_set__", set())
-        for name, default in kept.items():
-            may_be_changed = has_checks and not isinstance(default, Hashable)
-            if name in self._inputs:
-                given.discard(name)
-            elif name not in given and not may_be_changed and type(getattr(model, name)) is type(default):
-                object.__setattr__(model, name, default)
+                kept.append(field)
+        passable = [field for field in kept if field.attribute in self._inputs]
+        model, changed = self._build(values, kept, [] if _sees_inputs(self._shape) else passable)
+        if needed := [field for field in passable if field in changed]:
+            with suppress(Rejected):  # A validator may refuse an input that it does not expect.
+                model, _ = self._build(values, kept, needed)
         return model
+
+    def _build(self, values: Folder, kept: list[Field], passed: list[Field]) -> tuple[Any, list[Field]]:
+        """Return the model, and the fields whose new default was converted or checked, and so cannot be replaced."""
+        model = build(self._shape, Folder(values | {field.paths[0][0]: self.default(field) for field in passed}))
+        given: set[str] = getattr(model, "__pydantic_fields_set__", set())
+        changed = []
+        for field in kept:
+            if field in passed:
+                given.discard(field.attribute)
+            elif field.attribute not in given:
+                default = self.default(field)
+                may_be_changed = self._shape.has_checks and not isinstance(default, Hashable)
+                if may_be_changed or type(getattr(model, field.attribute)) is not type(default):
+                    changed.append(field)
+                else:
+                    object.__setattr__(model, field.attribute, default)
+        return model, changed
 
     def _can_pass(self, field: Field, value: Any) -> bool:
         """Whether a field treats a value as input as it does as its default."""
         own = pydantic_fields(self._shape.bare)[field.attribute]
-        if len(field.paths[0]) > 1 or _sees_inputs(self._shape):
+        if len(field.paths[0]) > 1:
             return False
         by_default = pydantic_config(self._shape.bare).get("validate_default")
         if by_default if own.validate_default is None else own.validate_default:
             return True
         with suppress(Rejected):
             shape = Shape(Annotated[field.annotation, None, *own.metadata], True)
-            return not has_validators(self._shape, field) and (build(shape, fresh(value)) == value) is True
+            return not _has_own_validators(self._shape, field) and (build(shape, fresh(value)) == value) is True
         return False

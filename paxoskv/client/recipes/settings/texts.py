@@ -27,7 +27,7 @@ from paxoskv.client.recipes.settings import models, plain
 from paxoskv.client.recipes.settings.scalars import ADDRESSES, FROM_TEXT
 from paxoskv.client.recipes.settings.shapes import MISSING, Path, Rejected, Shape
 
-_EXACT = b"@json "
+EXACT = b"@json "
 _FLAGS = {re.ASCII: "a", re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VERBOSE: "x"}
 
 
@@ -36,7 +36,7 @@ def parse(shape: Shape, raw: bytes, *, is_in_folder: bool = False, is_exact: boo
     kinds = [member.bare for member in shape.members]
     is_binary = bytes in kinds and all(kind in (bytes, NoneType) for kind in kinds) and not shape.constraints
     is_open = len(kinds) > 1 or shape.is_any
-    value = _json(raw.removeprefix(_EXACT)) if is_open and raw.startswith(_EXACT) else MISSING
+    value = _json(raw.removeprefix(EXACT)) if is_open and raw.startswith(EXACT) else MISSING
     if is_exact:
         value = json.loads(raw)  # which also reads the infinity of TOML
     if value is not MISSING:
@@ -98,12 +98,12 @@ def spell(shape: Shape, value: Any, *, is_in_folder: bool = False) -> bytes:
             if parse(shape, value) == value:
                 return bytes(value)
         if parse(shape, b"\0") == b"\0":
-            return _EXACT + msgspec.json.encode(value.decode())
+            return EXACT + msgspec.json.encode(value.decode())
     wanted = to_json(value, shape.is_pydantic)
     encoded = json.dumps(wanted, ensure_ascii=False).encode()
     if isinstance(wanted, str) and not _accepts(shape, wanted):  # the field reads it as it would if it were typed
         return wanted.encode()
-    for raw in (wanted.encode() if isinstance(wanted, str) else encoded, _EXACT + encoded):
+    for raw in (wanted.encode() if isinstance(wanted, str) else encoded, EXACT + encoded):
         read = parse(shape, raw, is_in_folder=is_in_folder)
         if type(read) is type(wanted) and read == wanted:
             return raw
