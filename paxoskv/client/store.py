@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from types import TracebackType
+from typing import Self
 
+from paxoskv.client import access
 from paxoskv.client.arguments import to_bytes, to_timeout_s
 from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.browsing import BrowsingCalls
@@ -24,7 +28,48 @@ class Store(View, BrowsingCalls, LeaseCalls, ClusterCalls):
 
     Keys and values are bytes; str is sent as UTF-8. Besides the errors named, every call may raise Unavailable,
     Overloaded, BadRequest and TooLarge, and every write OutcomeUnknown: see `paxoskv.errors`.
+
+    `async with` on a view opens its client, unless that is open. The last such block then closes the client.
     """
+
+    _client: Store | None = None  # The client of a view. The client keeps the following state for all its views.
+    _view_blocks = 0
+    _is_opened_by_view = False
+    _view_lock: asyncio.Lock
+
+    async def __aenter__(self) -> Self:
+        client = self._client
+        assert client is not None, "a client has a method of its own"
+        if not client._view_blocks:  # A lock belongs to one event loop, and the client may have moved to another.
+            client._view_lock = asyncio.Lock()
+        client._view_blocks += 1
+        try:
+            async with client._view_lock:
+                if self._state.loop is None or access.why_closed(self):
+                    await client.__aenter__()
+                    client._is_opened_by_view = True
+        except BaseException:
+            await self.__aexit__(None, None, None)
+            raise
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        client = self._client
+        assert client is not None, "a client has a method of its own"
+        try:
+            if client._view_blocks == 1 and client._is_opened_by_view:
+                client._is_opened_by_view = False
+                async with client._view_lock:
+                    await client.__aexit__(kind, error, traceback)
+        finally:
+            client._view_blocks -= 1
+
+    def _view(self, prefix: bytes, timeout_s: float, guards: tuple[Compare, ...]) -> Store:
+        view = Store(self._state, prefix, timeout_s, guards)
+        view._client = self._client or self
+        return view
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of the keys that begin with {self._prefix!r}>"
@@ -41,11 +86,11 @@ class Store(View, BrowsingCalls, LeaseCalls, ClusterCalls):
 
     def scoped(self, prefix: Text) -> Store:
         """Return a view in which every key is relative to `prefix`, on the way in and on the way out."""
-        return Store(self._state, self._prefix + to_bytes("prefix", prefix), self._timeout_s, self._guards)
+        return self._view(self._prefix + to_bytes("prefix", prefix), self._timeout_s, self._guards)
 
     def with_timeout(self, timeout_s: float) -> Store:
         """Return a view with a different timeout per call, including retries."""
-        return Store(self._state, self._prefix, to_timeout_s(timeout_s), self._guards)
+        return self._view(self._prefix, to_timeout_s(timeout_s), self._guards)
 
     def guarded(self, *guards: Compare) -> Store:
         """Return a view whose key writes fail with GuardFailed unless all guards are true.
@@ -54,7 +99,7 @@ class Store(View, BrowsingCalls, LeaseCalls, ClusterCalls):
         guarded. The view refuses `compact` and changes to leases.
         """
         whole = scoped_compares(to_compares("guards", guards), self._prefix)
-        return Store(self._state, self._prefix, self._timeout_s, (*self._guards, *whole))
+        return self._view(self._prefix, self._timeout_s, (*self._guards, *whole))
 
     def typed(self, codec: Codec[T] | type[T]) -> TypedStore[T]:
         """Return a view whose values are Python values.
