@@ -53,7 +53,7 @@ def delete_command(
 ) -> int:
     """Delete KEY. The exit code is 1 if it does not exist.
 
-    A range of keys is deleted at one revision, whatever its size.
+    A range of keys is deleted at one revision, whatever its size. An empty prefix matches every key.
 
     \b
       paxoskv delete config/color
@@ -68,6 +68,10 @@ def delete_command(
         result = perform(client, lambda kv: kv.delete(where["key"], previous=previous))
         return _print_one(client, where["key"], result, previous, is_raw)
     several = perform(client, lambda kv: kv.delete_range(**where, limit=limit or 0, previous=previous))
+    if several.deleted and not any(where.values()):  # In a script, this is often a variable that was not set.
+        what = f"the first {several.deleted} of all keys were" if several.more else "every key was"
+        earlier = f"Until the history is compacted, `get --revision {several.revision - 1}` reads the old values"
+        print_message(f"warning: KEY is empty, so {what} deleted. {earlier}")
     return _print_several(client, several, previous)
 
 

@@ -180,3 +180,12 @@ async def test_range_says_more_if_the_next_key_comes_after_empty_pages(shell):
     shell.seed({b"x/a": b"", b"x/z": b""})
     document = (await shell("range", "x/", "--modified-since", "4201", "--limit", "1", "-o", "json")).document
     assert (document["count"], document["more"]) == (1, True)
+
+
+async def test_deleting_with_an_empty_prefix_warns(shell: Shell) -> None:
+    shell.seed({b"a": b"1", b"b": b"2", b"c": b"3"})
+    assert (await shell("delete", "a", "--prefix")).err == ""
+    assert "the first 1 of all keys" in (await shell("delete", "", "--range", "", "--limit", "1")).err
+    done = await shell("delete", "", "--prefix")
+    assert (done.code, "every key was deleted" in done.err, shell.keys(b"")) == (0, True, [])
+    assert (await shell(*done.err.split("`")[1].split(), "c")).out.strip() == b"3"
