@@ -18,6 +18,7 @@ from pathlib import Path
 from paxoskv import Entry, PaxoskvError, Store, connect
 from paxoskv.interpreter import module_command
 from paxoskv.launcher.nodes import deadline, poll
+from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed.cluster import Cluster
 
 PREFIX = "recipes/"
@@ -25,6 +26,7 @@ TTL_S = 2.0
 WORKERS = 2
 PATIENCE_S = 120.0
 HOLDERS = ("lock", "election")
+_WORKER = "paxoskv.proof.verifier.recipe_worker"
 
 
 class RecipeWorkers:
@@ -35,14 +37,20 @@ class RecipeWorkers:
         self.flaws: list[str] = []
         self.writes = 0
         self._cluster = cluster
+        self._other_build = None if cluster.build == THIS else cluster.build
+        self._other_worker = ""
         self._names = map(f"{seed}.{{}}".format, count(1))
         self._notes, self._log = root / "recipes.notes", root / "recipes.log"
 
     async def start(self) -> None:
-        """Start workers until there are enough."""
+        """Start workers until there are enough. If the nodes began with another version, one worker has it too."""
         while len(self.processes) < WORKERS:
             name = next(self._names)
-            command = [*module_command("paxoskv.proof.verifier.recipe_worker"), ",".join(self._cluster.endpoints), name]
+            program = module_command(_WORKER)
+            if self._other_build and self._other_worker not in self.processes:
+                self._other_worker = name
+                program = (*self._other_build[:-1], _WORKER)
+            command = [*program, ",".join(self._cluster.endpoints), name]
             with self._notes.open("ab") as notes, self._log.open("ab") as log:
                 self.processes[name] = process = subprocess.Popen(  # noqa: ASYNC220 - `kill` reaps it without awaiting
                     command, stdin=subprocess.PIPE, stdout=notes, stderr=log, bufsize=0, start_new_session=True
