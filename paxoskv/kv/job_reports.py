@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Literal, NamedTuple
 
+from msgspec.structs import replace
+
 from paxoskv.kv import jobs
-from paxoskv.kv.job_runs import FOLDER, LAST, JobRun, parse_run
+from paxoskv.kv.job_runs import FOLDER, LAST, TIME_S_MAX, JobRun, parse_run
 
 LINE = b"/.job/"
 """Follows the name of a job in the keys of its lock."""
@@ -93,6 +96,10 @@ class StoredJob(NamedTuple):
     def _report(self, record: jobs.JobRecord | None, now_s: float) -> Report:
         if record is None:
             return Report("unknown", "failed", "its record is damaged: forget the job")
+        if _is_fixed(record.schedule):
+            record = self._with_unrecorded_runs(record, now_s)
+        elif self._is_outdated(record):
+            return self._report_without_record()
         state = record.state(self.holder, now_s)
         error = "its runner vanished" if record.attempt or not record.last_failure else record.last_failure.error
         return Report(
@@ -106,6 +113,30 @@ class StoredJob(NamedTuple):
             last_failure=record.last_failure,
         )
 
+    def _with_unrecorded_runs(self, record: jobs.JobRecord, now_s: float) -> jobs.JobRecord:
+        """Workers before 0.5.0 leave the record alone, but store the number of the last period that is done."""
+        with suppress(KeyError, ValueError, OverflowError):  # The number is absent or damaged.
+            length_s = float(record.schedule)
+            end_s = (int(self.values[self.name + FOLDER + record.schedule.encode()]) + 1) * length_s
+            attempt = record.attempt
+            is_later = attempt is not None and (attempt.token == self.holder or attempt.end_s > end_s)
+            failure = record.last_failure if record.has_failed else None
+            is_news = end_s > (failure.started_s if failure else record.due_s)
+            if is_news and not is_later and end_s < min(now_s + 2 * length_s, TIME_S_MAX):
+                record = replace(record, due_s=end_s, slack_s=length_s, attempt=None, retry_s=None, has_failed=False)
+                if (last := self._last_run()) and last.schedule == record.schedule:
+                    failed = replace(record, last_failure=last, has_failed=True)
+                    return failed if last.error else replace(record, last_success=last)
+        return record
+
+    def _is_outdated(self, record: jobs.JobRecord) -> bool:
+        """Whether a worker before 0.5.0 has run the job since the record was written, as after a rollback."""
+        last = self._last_run()
+        if last is None or _is_fixed(last.schedule) or record.is_paused:
+            return False
+        runs = record.last_success, record.last_failure, record.attempt.run if record.attempt else None
+        return last.started_s > max([record.since_s, *(run.started_s for run in runs if run)])
+
     def _report_without_record(self) -> Report:
         """Clients before 0.5.0 do not say when a job is due, so it is never hung or overdue."""
         state: jobs.State = "waiting" if self.holder is None else "running"
@@ -117,6 +148,11 @@ class StoredJob(NamedTuple):
             return Report(_in_words(last.schedule), state, last_success=last)
         report = Report(_in_words(last.schedule), state, last_failure=last)
         return report._replace(state="failed", error=last.error) if self.holder is None else report
+
+
+def _is_fixed(schedule: str) -> bool:
+    """Whether a schedule is a length without a time zone."""
+    return " " not in schedule
 
 
 def _in_words(schedule: str) -> str:

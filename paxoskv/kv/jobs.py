@@ -44,6 +44,7 @@ class JobRecord(msgspec.Struct, frozen=True):
     attempts: how many have begun in the period without a success. pause_s: follows the latest one if that fails. It is
     None for the last one that is allowed. retry_s: when that pause ends.
     request: the revision of the latest request for another run that was taken up.
+    slack_s: how long after `due_s` the next run may begin, if something else starts it. Clients of 0.5.0 leave it out.
     """
 
     schedule: str
@@ -59,6 +60,7 @@ class JobRecord(msgspec.Struct, frozen=True):
     last_failure: JobRun | None = None
     has_failed: bool = False
     is_paused: bool = False
+    slack_s: Seconds | None = None
 
     @property
     def next_s(self) -> float:
@@ -70,10 +72,17 @@ class JobRecord(msgspec.Struct, frozen=True):
         """How late a run may be before it is overdue."""
         return min(max(self.period_s, GRACE_S_MIN), GRACE_S_MAX)
 
+    def is_late(self, run: JobRun | None) -> bool:
+        """Whether a run began later in its period than a schedule would have started it."""
+        return run is not None and run.started_s > run.due_s + self.grace_s
+
     def state(self, holder: int | None, now_s: float) -> State:
         """Return the job's state. holder: the creation revision of the oldest key in `NAME/.job/`, if there is one."""
         attempt = self.attempt
-        late_s = now_s - self.next_s - self.grace_s
+        slack_s = self.slack_s
+        if slack_s is None:
+            slack_s = self.period_s if self.is_late(attempt.run if attempt else self.last_success) else 0.0
+        late_s = now_s - self.next_s - slack_s - self.grace_s
         if attempt is not None and attempt.token == holder:
             if attempt.time_limit_s is not None:
                 return "hung" if now_s > attempt.run.started_s + attempt.time_limit_s else "running"

@@ -49,12 +49,17 @@ class Metrics:
     job_counts: Mapping[State, int] = field(default_factory=dict)
     recount_s: float = 0.0
 
-    async def measure(self) -> dict[Metric, Any]:
-        """Return a copy of all values as they are now."""
-        self.footprint = await asyncio.to_thread(footprint, self.config.directory)
+    async def count_jobs(self) -> Mapping[State, int]:
+        """Return how many jobs are in each state."""
         if time.monotonic() >= self.recount_s:
             self.job_counts = await self.service.scheduler.scans.run(jobs.count(self.service.engine.machine))
             self.recount_s = time.monotonic() + sum(self.job_counts.values()) // COUNTED_JOBS_PER_S
+        return self.job_counts
+
+    async def measure(self) -> dict[Metric, Any]:
+        """Return a copy of all values as they are now."""
+        self.footprint = await asyncio.to_thread(footprint, self.config.directory)
+        await self.count_jobs()
         self.status = self.service.status.report()
         return {metric: _fixed(metric.read(self)) for metric in METRICS}
 

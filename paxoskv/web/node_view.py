@@ -73,7 +73,7 @@ class Members:
 # Builds the page's summary of the cluster
 
 
-def overview(survey: Survey, node: int) -> dict[str, Any]:
+def overview(survey: Survey, node: int, has_bad_jobs: bool = False) -> dict[str, Any]:
     """Return the overview that the page of `node` shows.
 
     failure_tolerance: the number of arbitrary voters that can fail now without stopping the cluster, or None if it is
@@ -82,7 +82,7 @@ def overview(survey: Survey, node: int) -> dict[str, Any]:
     found = advice.problems(survey)
     return {
         "node": node,
-        "verdict": advice.verdict(survey, found),
+        "verdict": advice.verdict(survey, found, has_bad_jobs),
         "summary": _summary(survey),
         "failure_tolerance": survey.failure_tolerance,
         "failure_tolerance_max": survey.failure_tolerance_max,

@@ -62,3 +62,9 @@ def test_a_job_without_values_does_not_exist():
 def test_an_action_deletes_only_the_keys_that_it_concerns(more, action, deleted):
     writes = stored({"job 60.0": JobRecord("60.0", 1020), "60.0": 16, "starts": {}, **more}).writes(*action)
     assert {key.partition(FOLDER)[2] for key, value in writes.items() if value is None} == deleted
+
+
+@pytest.mark.parametrize(("done", "state"), [(15, "failed"), (16, "waiting"), (10**400, "failed"), ("x", "failed")])
+def test_a_run_of_an_earlier_release_ends_a_failure_only_of_its_period(done, state):
+    record = JobRecord("60.0", 960, last_failure=FAILURE, has_failed=True)
+    assert [report.state for report in stored({"job 60.0": record, "60.0": done}).reports(1010)] == [state]

@@ -102,8 +102,17 @@ async def test_doctor_names_the_bad_jobs_and_metrics_count_them(node):
     assert found["notes"][-3:] == [
         "failed jobs: 'a/damaged', 'b/old', 'b/vanished'. See `paxoskv jobs`",
         "hung jobs: 'a/hung'. See `paxoskv jobs`",
-        "overdue jobs: 'a/left'. See `paxoskv jobs`",
+        "overdue jobs: 'a/left'. See `paxoskv jobs`. Remove a retired job or schedule with `paxoskv jobs forget`",
     ]
+
+
+async def test_the_page_and_doctor_give_one_verdict(node, monkeypatch):
+    kv, visitor, say = node
+    monkeypatch.setattr("paxoskv.client.admin.advice.problems", lambda _: [])  # A busy machine can cause a problem.
+    for verdict in "The cluster is well, but not every job", "All is well":
+        for _, text in await visitor.get("/page/overview"), await say("doctor", "-o", "json"):
+            assert json.loads(text)["verdict"] == verdict
+        await kv.delete_range("")
 
 
 async def test_a_job_is_paused_resumed_rerun_and_forgotten(node):

@@ -45,7 +45,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     jobs = asyncio.run(_job_notes(target, client.timeout_s)) if survey.serves else []
     if client.as_json:
         problems = [problem._asdict() for problem in found]
-        verdict, notes = advice.verdict(survey, found), _notes(survey, found)
+        verdict, notes = advice.verdict(survey, found, _has_bad_jobs(jobs)), _notes(survey, found)
         print_document({"verdict": verdict, "problems": problems, "notes": notes + jobs, **survey.document()})
     else:
         click.echo(text_of(survey, found, jobs))
@@ -79,7 +79,8 @@ async def _job_notes(target: Target, timeout_s: float) -> list[str]:
     for state in BAD_STATES:
         if names := [shown(name) for name, report in reports if report.state == state]:
             more = f" and {len(names) - JOBS_SHOWN} more" if len(names) > JOBS_SHOWN else ""
-            notes.append(f"{state} jobs: {', '.join(names[:JOBS_SHOWN])}{more}. See `paxoskv jobs`")
+            retired = ". Remove a retired job or schedule with `paxoskv jobs forget`" if state == "overdue" else ""
+            notes.append(f"{state} jobs: {', '.join(names[:JOBS_SHOWN])}{more}. See `paxoskv jobs`{retired}")
     return notes
 
 
@@ -87,10 +88,11 @@ def text_of(survey: Survey, found: list[Problem], job_notes: Sequence[str] = ())
     """Return the verdict and key facts, followed by two lines for each problem, and the notes."""
     problems = [f"{one.severity}: {one.what}\n    {one.remedy}" for one in found]
     notes = [f"note: {note}" for note in (*job_notes, *_notes(survey, found))]
-    heading = advice.heading(survey, found)
-    if any(not note.startswith(_UNCHECKED) for note in job_notes):
-        heading = heading.replace("All is well", "The cluster is well, but not every job")
-    return "\n".join([heading, *problems, *notes])
+    return "\n".join([advice.heading(survey, found, _has_bad_jobs(job_notes)), *problems, *notes])
+
+
+def _has_bad_jobs(job_notes: Sequence[str]) -> bool:
+    return any(not note.startswith(_UNCHECKED) for note in job_notes)
 
 
 def _notes(survey: Survey, found: list[Problem]) -> list[str]:

@@ -90,14 +90,14 @@ def problems(survey: Survey) -> list[Problem]:
     return sorted(found, key=lambda problem: problem.severity)
 
 
-def heading(survey: Survey, found: list[Problem]) -> str:
+def heading(survey: Survey, found: list[Problem], has_bad_jobs: bool = False) -> str:
     """Return the verdict with the facts that matter, in a line."""
     leads = "no leader is known" if survey.leader is None else f"node {survey.leader} leads"
     margin = tolerated(survey) if survey.serves else None
-    return ", ".join(filter(None, (f"{verdict(survey, found)}: {leads}", headcount(survey), margin)))
+    return ", ".join(filter(None, (f"{verdict(survey, found, has_bad_jobs)}: {leads}", headcount(survey), margin)))
 
 
-def verdict(survey: Survey, found: list[Problem]) -> str:
+def verdict(survey: Survey, found: list[Problem], has_bad_jobs: bool = False) -> str:
     """Return the cluster's condition in a few words."""
     if is_unknown(survey):
         return "It is unknown whether the cluster accepts writes"
@@ -106,7 +106,7 @@ def verdict(survey: Survey, found: list[Problem]) -> str:
     if quota.is_full(survey):
         return "The store is full"
     if not found:
-        return "All is well"
+        return "The cluster is well, but not every job" if has_bad_jobs else "All is well"
     return (
         "It works, with one thing to look at" if len(found) == 1 else f"It works, with {len(found)} things to look at"
     )

@@ -58,6 +58,8 @@ async def change_job(kv: Client, name: bytes, action: Action, schedule: str | No
         job, modified = await _read(kv, name)
         writes = job.writes(action, schedule)
         unchanged = [ops.modified(key, "=", modified.get(key, 0)) for key in writes]
+        # A record that a new schedule has just added would miss a pause.
+        unchanged.append(ops.modified(ops.keys(name + FOLDER), "<", max(modified.values()) + 1))
         then = [ops.delete(key) if value is None else ops.put(key, value) for key, value in writes.items()]
         if await kv.txn(compare=[*idle, *unchanged], then=then):
             return

@@ -26,7 +26,7 @@ from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import InvalidValue
 from paxoskv.kv.job_runs import FOLDER, LAST, TIME_S_MAX, JobRun, parse_run
-from paxoskv.kv.jobs import AGAIN, RECORD, STARTS, JobRecord, parse_record, rerun
+from paxoskv.kv.jobs import AGAIN, RECORD, STARTS, JobRecord, name_of, parse_record, rerun
 from paxoskv.untrusted import shown
 
 T = TypeVar("T")
@@ -88,6 +88,8 @@ class Records:
         """Write the job's record and more, unless the records have changed since they were read."""
         own = _record_of(schedule)
         unchanged = [ops.modified(self.key(one), "=", self._modified(one)) for one in (own, STARTS, AGAIN)]
+        if self.entry(own) is None:  # A new record takes its pause from the others.
+            unchanged.append(ops.modified(ops.keys(self.key(RECORD)), "<", self.revision + 1))
         writes = list(more)
         if 0 <= record.due_s < TIME_S_MAX:  # `finish` also takes the numbers of periods that have no date.
             writes.append(ops.put(self.key(own), msgspec.json.encode(record)))
@@ -98,6 +100,12 @@ class Records:
         last = self.last_run
         is_replaced = last is not None and last.schedule != schedule.name and not isinstance(schedule, Fixed)
         return None if is_replaced else self.value(f"since {schedule.name}", float)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the job is paused under any of its schedules."""
+        records = (parse_record(entry.value) for key, entry in self._entries.items() if name_of(key))
+        return any(record and record.is_paused for record in records)
 
     @property
     def request(self) -> int:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from paxoskv.client.arguments import to_int, to_seconds
 from paxoskv.client.recipes import periods
 from paxoskv.client.recipes.job_records import Records
-from paxoskv.client.recipes.schedules import Schedule, Span
+from paxoskv.client.recipes.schedules import Cron, Schedule, Span
 from paxoskv.errors import BadRequest
 from paxoskv.kv.job_runs import JobRun
 from paxoskv.kv.jobs import Attempt, JobRecord
@@ -102,7 +102,8 @@ def _adopt(records: Records, caller: Caller, now_s: float) -> JobRecord:
     if record is None:
         since_s = records.since_s(schedule)
         is_missed = since_s is not None and since_s <= period.start_s
-        return JobRecord(schedule.name, period.start_s if is_missed else period.end_s, since_s=caller.began_s)
+        due_s = period.start_s if is_missed else period.end_s
+        return JobRecord(schedule.name, due_s, since_s=caller.began_s, is_paused=records.is_paused)
     if record.schedule == schedule.name:
         return record
     was_due = record.due_s <= caller.began_s or record.retry_s is not None
@@ -148,6 +149,14 @@ def begin(record: JobRecord, attempt: Attempt, limits: Limits) -> JobRecord:
     pause_s = None if is_last else max(limits.retry_delay_s, min(doubled_s, LONGEST_S))
     due_s = record.due_s if record.due_s <= attempt.run.started_s else attempt.run.due_s
     return replace(record, attempt=attempt, attempts=attempts, pause_s=pause_s, retry_s=None, due_s=due_s)
+
+
+def slack_s(record: JobRecord, schedule: Schedule, run: JobRun) -> float:
+    """Return how late the next run may begin if no schedule keeps the job. Only a cron expression promises a time."""
+    if isinstance(schedule, Cron) and not record.is_late(run):
+        return 0.0
+    following = schedule.after(schedule.at(run.started_s))
+    return following.end_s - following.start_s
 
 
 def fail(record: JobRecord, run: JobRun, now_s: float) -> JobRecord:

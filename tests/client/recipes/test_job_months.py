@@ -1,6 +1,7 @@
 """Real schedulers keep a job for months, through every ending, kills, outages and changed schedules.
 
 The wall clock skips the idle hours. Each period is done once, repeated only for a recorded reason, or reported.
+A healthy job raises no alarm, however it is run.
 """
 
 from __future__ import annotations
@@ -12,11 +13,14 @@ from collections import Counter
 from dataclasses import dataclass
 from random import Random
 
+import msgspec
 import pytest
 
 from paxoskv import client
+from paxoskv.client.admin.jobs import change_job
 from paxoskv.client.recipes import periods, timetable
 from paxoskv.client.recipes.schedules import to_schedule
+from paxoskv.kv.job_reports import StoredJob
 from paxoskv.kv.jobs import parse_record
 from tests import virtual_time
 
@@ -31,6 +35,11 @@ SETTLE_S = 100
 class Try:
     ending: str
     started_s: float
+
+
+async def states(kv, now_s):
+    values = {entry.key: entry.value async for entry in kv.scan("name/.job.done/")}
+    return [report.state for report in StoredJob(b"name", values, None).reports(now_s)]
 
 
 class World:
@@ -142,7 +151,7 @@ class World:
         assert not self.problems
         if self.is_owed:
             assert successes in ([True], [False, True], [False, False, True], [False] * 3), self.tries
-            assert record.state(None, self.now_s()) == ("waiting" if successes[-1] else "failed")
+            assert await states(self.kv, self.now_s()) == ["waiting" if successes[-1] else "failed"]
             assert (record.last_success if successes[-1] else record.last_failure).started_s == self.tries[-1].started_s
         else:
             assert not self.tries
@@ -170,3 +179,70 @@ async def test_each_period_is_done_once_or_repeated_for_a_recorded_reason_or_rep
         for one in list(world.replicas):
             await world.stop(one, is_orderly=False)
     assert set(world.seen) == {*GOOD, *BAD}
+
+
+SCHEDULES = {
+    "length": {"period_s": 86_400},
+    "days": {"period_s": 86_400, "timezone": ZONE},
+    "cron": {"cron": "0 5 * * 1,4", "timezone": ZONE},
+}
+
+
+async def run_by(way, job, kv):
+    """Run the present period. `lock --once-per` and `lock --cron` take the same path as `run`."""
+    before = [entry async for entry in kv.scan("name/.job.done/job")]
+    if way == "block":
+        async with job:
+            await job.finish(job.period)
+    elif way == "schedule" and before:
+        running = asyncio.create_task(job.run_forever(list))
+        await asyncio.sleep(2)
+        running.cancel()
+        await asyncio.wait([running])
+    else:
+        await job.run(list)
+    if way == "0.4.0":  # It writes all keys but the record.
+        for entry in before:
+            await kv.put(entry.key, entry.value)
+    elif way == "0.5.0":
+        async for entry in kv.scan("name/.job.done/job"):
+            await kv.put(entry.key, msgspec.json.encode(msgspec.json.decode(entry.value) | {"slack_s": None}))
+
+
+@pytest.mark.parametrize("kind", SCHEDULES)
+@pytest.mark.parametrize("way", ["run", "block", "schedule", "0.4.0", "0.5.0"])
+async def test_a_healthy_job_raises_no_alarm_until_it_stops(node, kv, monkeypatch, way, kind):
+    world = World(node, kv, 1)
+    monkeypatch.setattr(periods, "now_s", world.now_s)
+    job = client.PeriodicJob(kv, "name", **SCHEDULES[kind])
+    for number in range(12):
+        period = job._schedule.after(job._schedule.at(world.now_s()))
+        has_any_time = kind != "cron" and way != "0.5.0"
+        late_s = 1 if way == "schedule" else world.random.choice([1 if has_any_time else 100, 12_600, 80_000])
+        world.skipped_s += period.start_s + late_s - world.now_s()
+        assert await states(kv, world.now_s()) == ["waiting"] * bool(number)
+        await run_by(way, job, kv)
+        assert await job.is_done(period.number)
+    missed_s = period.end_s if way == "schedule" else job._schedule.after(period).end_s + 86_400 * (kind == "cron")
+    is_unknown = way == "0.4.0" and kind != "length"
+    assert await states(kv, missed_s + 61) == ["waiting" if is_unknown else "overdue"]
+
+
+async def test_a_job_that_cron_starts_at_its_times_is_overdue_after_a_minute(kv, monkeypatch):
+    monkeypatch.setattr(periods, "now_s", lambda: 86_401.0)
+    await client.PeriodicJob(kv, "name", cron="@daily").run(list)
+    assert await states(kv, 2 * 86_400 + 61) == ["overdue"]
+
+
+@pytest.mark.parametrize("kind", SCHEDULES)
+async def test_a_pause_survives_a_changed_schedule(kv, kind):
+    await client.PeriodicJob(kv, "name", 60).run(list)
+    job = client.PeriodicJob(kv, "name", **SCHEDULES[kind])
+    await job.reset()
+    await change_job(kv, b"name", "pause")
+    assert not await job.run(list)
+    await run_by("schedule", job, kv)
+    await change_job(kv, b"name", "forget", "every 60 s")
+    assert await states(kv, periods.now_s()) == ["paused"]
+    await change_job(kv, b"name", "resume")
+    assert await job.run(list)
