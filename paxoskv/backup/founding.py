@@ -101,9 +101,9 @@ def whole_or_nothing(directory: Path, command: str) -> Iterator[None]:
     existed = directory.is_dir()
     if existed:
         check_finished(directory)
-        if (found := next(directory.iterdir(), None)) is not None:
+        if found := _contents(directory):
             raise NotEmpty(
-                f"{directory} is not empty: it contains {found.name}. Choose another directory, or remove this one"
+                f"{directory} is not empty: it contains {found[0].name}. Choose another directory, or remove this one"
             )
     make_directory(directory)
     try:
@@ -118,7 +118,12 @@ def whole_or_nothing(directory: Path, command: str) -> Iterator[None]:
         raise
 
 
+def _contents(directory: Path) -> list[Path]:
+    """Return what a directory holds, apart from the folder that a freshly formatted volume has. Raises: OSError."""
+    return [path for path in directory.iterdir() if path.name != "lost+found"]
+
+
 def _clear(directory: Path) -> None:
     """Empty a directory, and remove its unfinished mark last. Raises: OSError."""
-    for path in sorted(directory.iterdir(), key=lambda path: path.name == UNFINISHED_NAME):
+    for path in sorted(_contents(directory), key=lambda path: path.name == UNFINISHED_NAME):
         rmtree(path) if path.is_dir() else path.unlink()

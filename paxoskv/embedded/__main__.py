@@ -62,7 +62,8 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
     def on_serving(node: NodeApi) -> None:
         replica.keep(config)
         if options.me:
-            node.resizer.follow(options.me, options.members, is_surplus=options.is_surplus)
+            token = options.given.get("cluster_token", "")
+            node.resizer.follow(options.me, options.members, is_surplus=options.is_surplus, token=token)
         _check_members(node, config.node, options)
         greet()
 

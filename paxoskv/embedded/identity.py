@@ -2,6 +2,7 @@
 
 directory/pledge.json     the cluster that this replica has agreed to found (P59)
 directory/founded.json    the same file, once the journal exists
+directory/restored.json   the cluster that `paxoskv restore` has made the journal for
 directory/joined.json     see `paxoskv.node.process.joining`; it takes precedence
 """
 
@@ -21,11 +22,13 @@ import msgspec
 from paxoskv.embedded.control import Options
 from paxoskv.embedded.founding import Outcome
 from paxoskv.net.node_names import UNKNOWN_NODE
-from paxoskv.net.offers import OTHER_TOKEN, TOKEN_PREFIX_CHARS
+from paxoskv.net.offers import TOKEN_PREFIX_CHARS
+from paxoskv.net.phrases import OTHER_TOKEN
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.members.waits import State, Unready, reminding
 from paxoskv.node.peers.roster import read_joined
+from paxoskv.node.process.charter import RESTORED_NAME, Charter, read_charter, save_charter
 from paxoskv.node.process.joining import completed, join
 from paxoskv.node.process.obsolete import is_obsolete
 from paxoskv.node.process.preflight import check_settings
@@ -33,7 +36,7 @@ from paxoskv.node.runtime.credentials import check_certificates
 from paxoskv.node.runtime.exits import NOT_YET, QUARANTINED, NodeFailure
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.creation import create_journal
-from paxoskv.storage.directory import replace_file, sync, usable
+from paxoskv.storage.directory import sync, usable
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.lockfile import DirectoryLock
 from paxoskv.storage.precheck import has_journal
@@ -44,14 +47,6 @@ PLEDGE_NAME = "pledge.json"
 FOUNDED_NAME = "founded.json"
 
 
-class Charter(msgspec.Struct, frozen=True):
-    """The settings that identify a founding member. They stay the same when `members` changes."""
-
-    node: int
-    cluster: dict[int, str]
-    cluster_token: str
-
-
 def former_address(directory: Path) -> str:
     """Return the peer address with which a directory became a member, or "". Raises: ConfigError, NodeFailure."""
     try:
@@ -60,7 +55,7 @@ def former_address(directory: Path) -> str:
         raise NodeFailure(QUARANTINED, str(error)) from None
     if joined is not None:
         return str(completed({"directory": directory}, settings())["listen_peer"])
-    charter = _read(directory / FOUNDED_NAME) or _read(directory / PLEDGE_NAME)
+    charter = read_charter(directory / FOUNDED_NAME) or read_charter(directory / PLEDGE_NAME)
     return "" if charter is None else charter.cluster.get(charter.node, "")
 
 
@@ -116,14 +111,24 @@ class Replica:
             with usable(directory):
                 (directory / PLEDGE_NAME).rename(directory / FOUNDED_NAME)
                 sync(directory)
-        charter = _read(directory / FOUNDED_NAME)
-        # Without a charter, `paxoskv restore` or `paxoskv node` has made the journal. The node checks that it fits.
+        charter = read_charter(directory / FOUNDED_NAME) or self._restored()
+        # Without a charter, `paxoskv node` or a restore by 0.5.0 has made the journal. The node checks that it fits.
         return self._founder if charter is None else made({**self._values, **msgspec.structs.asdict(charter)})
 
     def keep(self, config: NodeConfig) -> None:
         """Save the charter of a journal that another command has made, once it has proved to fit."""
         if not config.has_joined and not (self._directory / FOUNDED_NAME).exists():
-            _write(self._directory / FOUNDED_NAME, config)
+            save_charter(self._directory / FOUNDED_NAME, config)
+
+    def _restored(self) -> Charter | None:
+        """Return the charter of a restored directory. Raises: ConfigError if it is another replica's; NodeFailure."""
+        charter = read_charter(self._directory / RESTORED_NAME)
+        if charter is not None and (address := charter.cluster.get(charter.node)) != self._me:
+            raise ConfigError(
+                f"{self._directory} was restored as node {charter.node} at {address}, but this replica is {self._me}:"
+                " correct me, or restore it again with the right --node and --cluster"
+            )
+        return charter
 
     def _is_empty(self) -> bool:
         return read_joined(self._directory) is None and not has_journal(self._directory)
@@ -132,11 +137,11 @@ class Replica:
         return replace(self._founder, cluster_token=f"{self._founder.cluster_token[:TOKEN_PREFIX_CHARS]}-{nonce}")
 
     def _pledge(self, nonce: str) -> None:
-        _write(self._directory / PLEDGE_NAME, self._with_nonce(nonce))
+        save_charter(self._directory / PLEDGE_NAME, self._with_nonce(nonce))
 
     def _saved_pledge(self) -> str:
         """Return the nonce of the saved pledge, or "" if there is none for the present member list and number."""
-        charter, founder = _read(self._directory / PLEDGE_NAME), self._founder
+        charter, founder = read_charter(self._directory / PLEDGE_NAME), self._founder
         if charter is None or (charter.node, charter.cluster) != (founder.node, founder.cluster):
             return ""
         return charter.cluster_token.rpartition("-")[2]
@@ -220,17 +225,3 @@ class Replica:
                 check_certificates(replace(founder.tls, node=UNKNOWN_NODE))
             except BadCertificates as error:
                 raise ConfigError(f"no TLS: {error}") from None
-
-
-def _read(file: Path) -> Charter | None:
-    try:
-        return msgspec.json.decode(file.read_bytes(), type=Charter)
-    except FileNotFoundError:
-        return None
-    except (OSError, msgspec.MsgspecError) as error:
-        remedy = "Put the original back, or replace this node"
-        raise NodeFailure(QUARANTINED, f"{file} cannot be read: {error}. {remedy}") from None
-
-
-def _write(file: Path, config: NodeConfig) -> None:
-    replace_file(file, msgspec.json.encode(Charter(config.node, dict(config.cluster), config.cluster_token)))

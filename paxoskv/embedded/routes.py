@@ -11,7 +11,8 @@ from paxoskv.embedded.attachment import Attachment
 from paxoskv.embedded.control import Options
 from paxoskv.errors import PaxoskvError, Unavailable
 from paxoskv.launcher.ports import PEER_PORT_OFFSET
-from paxoskv.net.offers import OTHER_TOKEN, is_other_token
+from paxoskv.net.offers import digest_token, is_other_token
+from paxoskv.net.phrases import OTHER_TOKEN
 
 _LOOPBACK_OF = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 _PORTS = range(1, 65_536)
@@ -50,7 +51,7 @@ class ReplicaRoutes(Routes):
             raise Unavailable(f"{endpoint}: this node belongs to a cluster with other members")
         token = self._options.given.get("cluster_token")
         voters = {member.get("address") for member in status["members"] if member.get("part") == "voter"}
-        if not token or self._options.me in voters:
+        if not token or self._options.me in voters or status.get("given_token_digest") == digest_token(token):
             return
         if digest := status.get("cluster_token_digest"):
             if is_other_token(digest, token):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from paxoskv.net.phrases import WRONG_LENGTH
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.untrusted import Fields, prose, shown
 
@@ -46,5 +47,5 @@ def words(raw: Any) -> str:
 def items(raw: Any, count: int | None = None) -> Fields:
     """Return `raw` if it is an array, of `count` items where given. Raises: ProtocolError."""
     if type(raw) is not tuple or (count is not None and len(raw) != count):
-        raise ProtocolError(f"expected an array of {'any length' if count is None else count}, got {shown(raw)}")
+        raise ProtocolError(f"{WRONG_LENGTH} {'any length' if count is None else count}, got {shown(raw)}")
     return raw

@@ -4,7 +4,7 @@
 
 The answer is a refusal, or the "not yet" of `paxoskv.net.peering`. Once the replica is added, its request to join
 succeeds. 0.3.0 refuses an offer, and 0.4.0 ignores the digest, which is optional. `paxoskv.node.members.resizing` has
-the rule.
+the rule. If the replica is a member already and its token is accepted, the "not yet" has the words `SAME_TOKEN`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ OFFER = "offer"
 
 TOKEN_PREFIX_CHARS = 60
 """Replicas found a cluster with this much of their `cluster_token` and a nonce, which together fit that setting."""
-OTHER_TOKEN = "its cluster has another cluster_token: correct members or cluster_token"
 
 
 class Offer(NamedTuple):

@@ -75,9 +75,6 @@ JOIN = "join"
 REJOIN = "rejoin"
 ADDRESSES = "addresses"
 
-NO_MEMBER = "no member has"
-"""How the refusal of a request begins if the cluster has no place for the node."""
-
 NAME_CHARS_MAX = 64
 """The limit for cluster ids, incarnations and feature names. The first two have at most 32 characters."""
 ENDPOINT_CHARS_MAX = 300

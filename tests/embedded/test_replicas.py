@@ -152,7 +152,6 @@ async def test_a_wiped_majority_waits_and_a_backup_restores_it(replicas: Replica
     for index in range(3):
         flags = ("--node", str(index + 1), "--cluster", cluster, "--cluster-token", "second")
         await replicas.command("restore", backup, "--dir", replicas.root / str(index), *flags)
-    replicas.settings["cluster_token"] = "second"
     await replicas.start(0, 1, 2)
     assert (await replicas.kv[1].get("k")).value == b"kept"
     await replicas.stop(0, wipe=True)

@@ -16,7 +16,7 @@ from paxoskv.embedded import __main__ as process, attachment, client, founding_p
 from paxoskv.embedded.control import Greeting, to_options
 from paxoskv.embedded.founding import Founding
 from paxoskv.net.founding import Question
-from paxoskv.net.offers import OTHER_TOKEN
+from paxoskv.net.phrases import OTHER_TOKEN
 from paxoskv.node.members import waits
 from paxoskv.node.members.waits import Reminder, State, Unready
 from paxoskv.node.peers.handshake import REMOVED_REMEDY, rolled_back
@@ -110,7 +110,7 @@ def test_a_list_may_omit_me_only_for_a_member(tmp_path, form):
     with pytest.raises(paxoskv.ConfigError, match=r"not in members.*initial_cluster_state"):
         form.serve(tmp_path, me=B, members=[A])
     form.serve(tmp_path, me=B, members=[A], initial_cluster_state="existing")
-    identity._write(tmp_path / identity.FOUNDED_NAME, to_options(tmp_path, B, [A, B], {}).provisional())
+    identity.save_charter(tmp_path / identity.FOUNDED_NAME, to_options(tmp_path, B, [A, B], {}).provisional())
     form.serve(tmp_path, me=B, members=[A])
     with pytest.raises(paxoskv.ConfigError, match=f"not in members.*a member as {B}"):
         form.serve(tmp_path, me=C, members=[A], initial_cluster_state="existing")
@@ -151,6 +151,12 @@ async def test_a_client_with_another_token_does_not_use_a_cluster_whose_members_
         await eventually(kv.ready, PATIENCE_S)
         await check("production")
         await check(None)
+        with pytest.raises(paxoskv.Unavailable, match=OTHER_TOKEN):
+            await check("staging")
+    async with serve(data, members, me=members[0], cluster_token="later") as kv:
+        await eventually(kv.ready, PATIENCE_S)
+        await check("production")
+        await check("later")
         with pytest.raises(paxoskv.Unavailable, match=OTHER_TOKEN):
             await check("staging")
 

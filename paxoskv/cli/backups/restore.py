@@ -21,6 +21,7 @@ from paxoskv.cli.common.signals import interruptible
 from paxoskv.cli.local import layout as files, startup
 from paxoskv.environment.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.node.config import ConfigError, NodeConfig, load
+from paxoskv.node.process.charter import RESTORED_NAME, save_charter
 
 COMMAND = "paxoskv restore"
 
@@ -77,6 +78,7 @@ def restore_command(
             config = _founder(backup, {"dir": None if directory is None else str(directory), **founder}, file)
             with whole_or_nothing(config.directory, COMMAND):
                 asyncio.run(_found(backup, without_users, config))
+                save_charter(config.directory / RESTORED_NAME, config)
             made, what = {"directory": str(config.directory), "node": config.node}, f"node {config.node}"
             following = "when all nodes are restored, start them without --bootstrap"
         else:
@@ -107,7 +109,8 @@ def _local(
 def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) -> NodeConfig:
     """Return the configuration of a founding member. Raises: Failure if it could match the old cluster."""
     try:
-        config = load(flags, os.environ, file)
+        # A restore opens no port, so it needs no TLS. A file is checked in full, because the node will start with it.
+        config = load({**flags, "insecure": file is None}, os.environ, file)
     except ConfigError as error:
         where = "" if file else ". Settings without a flag here come from --config FILE"
         raise UsageFailure(f"{error}{where}") from None

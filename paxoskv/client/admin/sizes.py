@@ -10,6 +10,7 @@ from paxoskv.client.transport import answers
 from paxoskv.errors import BadRequest
 from paxoskv.kv.commands import NUMBER_MAX
 from paxoskv.net import protocol
+from paxoskv.net.phrases import UNKNOWN_REQUEST
 
 
 class Child(NamedTuple):
@@ -41,7 +42,7 @@ async def sizes(
         try:
             page = await kv._read(answers.sizes_answer, protocol.SIZES, mode, prefix, start, most - len(found))
         except BadRequest as error:
-            if "unknown request kind" not in str(error):
+            if UNKNOWN_REQUEST not in str(error):
                 raise
             return None
         found += [Child(row.name, row.keys, row.is_folder, row.size_bytes) for row in page.rows]

@@ -12,6 +12,7 @@ from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.net.phrases import UNKNOWN_REQUEST
 
 
 class BrowsingCalls(Calls):
@@ -80,7 +81,7 @@ class BrowsingCalls(Calls):
         try:
             return await self._read(parse, kind, *fields)
         except BadRequest as error:
-            if "unknown request kind" not in str(error):
+            if UNKNOWN_REQUEST not in str(error):
                 raise
             raise BadRequest(
                 f"the node runs paxoskv 0.2.0 or older, which has no `{protocol.KINDS[kind]}`: upgrade the nodes"

@@ -18,6 +18,7 @@ from paxoskv.kv.gate import admit_own
 from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
+from paxoskv.net.phrases import REMOVED
 from paxoskv.node import features
 from paxoskv.node.answers import Callback, Done, Refusal, Waiter
 from paxoskv.node.config import NodeConfig
@@ -132,7 +133,7 @@ class MemberChanges:
                 # Its disk came back too late. The quarantine lets `rejoin` take the place that is kept for it.
                 self._supervisor.fail(Quarantined(f"node {own.node} was replaced at its own address: {REMOVED_REMEDY}"))
             else:
-                self._supervisor.fail(Removed(f"node {own.node} was removed from the cluster"))
+                self._supervisor.fail(Removed(f"node {own.node} {REMOVED}"))
         elif self._engine.leads and not self._is_asking:
             able = {member.node for member in last.members if is_able(self._engine, member.node)}
             if request := tidying(last.members, able):

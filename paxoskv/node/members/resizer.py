@@ -15,8 +15,9 @@ import msgspec
 from paxoskv.kv.members import FORMER, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
-from paxoskv.net.offers import OTHER_TOKEN, is_other_token
-from paxoskv.net.peering import NO_MEMBER, PEER_MAGIC, REJOIN, Refused
+from paxoskv.net.offers import digest_token, is_other_token
+from paxoskv.net.peering import PEER_MAGIC, REJOIN, Refused
+from paxoskv.net.phrases import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN
 from paxoskv.node import features
 from paxoskv.node.answers import Refusal
 from paxoskv.node.config import NodeConfig
@@ -81,6 +82,7 @@ class Resizer:
         self._supervisor = supervisor
         self._current_ms = 1000 * max(CURRENT_S, 2 * config.election_timeout_s)
         self._token = config.cluster_token
+        self._given_digest = ""
         self._reminder = Reminder()
         self._address = ""
         self._is_surplus = False
@@ -103,8 +105,13 @@ class Resizer:
         mesh.on(Disconnected, lambda peer, _: self._reports.pop(peer, None))
         mesh.on(Volunteer, self._on_volunteer)
 
-    def follow(self, address: str, listed: Iterable[str], is_surplus: bool = False) -> None:
-        """Take the list of this replica. address: its own entry. is_surplus: its application has omitted that."""
+    def follow(self, address: str, listed: Iterable[str], is_surplus: bool = False, token: str = "") -> None:
+        """Take the list of this replica. address: its own entry. is_surplus: its application has omitted that.
+
+        token: the `cluster_token` that its application gives. New replicas may name it, even if the cluster was founded
+        or restored with another.
+        """
+        self._given_digest = digest_token(token)
         self._is_surplus = is_surplus
         self._address, self._listed, self._is_active = address, frozenset(listed), True
         self._note_removals()
@@ -216,15 +223,17 @@ class Resizer:
         """Take the next step towards adding a replica. It asks again until the cluster has a place for it."""
         inbound, (address, has_been_member, token_digest) = volunteer
         roster, picture = self._mesh.handshake.roster, self._picture()
+        is_member = any(member.address == address for member in picture.members)
+        why_not = why_no_address(address) or resizing.why_not_welcome(picture, address, has_been_member)
         if stranger := inbound.is_not(roster.latest.highest + 1):
             inbound.refuse_peer(stranger)
-        elif is_other_token(token_digest, self._token):
+        elif token_digest != self._given_digest and is_other_token(token_digest, self._token):
             inbound.refuse_peer(Refused(f"{NO_MEMBER} the address {address}, and {OTHER_TOKEN}"))
-        elif why_not := why_no_address(address) or resizing.why_not_welcome(picture, address, has_been_member):
+        elif why_not and not is_member:
             remedy = f"`paxoskv member add {address}` adds it"
             inbound.refuse_peer(Refused(f"{NO_MEMBER} the address {address}, and {why_not}: {remedy}"))
         else:
-            progress = self._admit(picture, address)
+            progress = SAME_TOKEN if is_member else self._admit(picture, address)
             leader = roster.addresses.get(self._engine.replica.leader or 0, "")
             inbound.send(protocol.encode(PEER_MAGIC, REJOIN, progress, leader))
             inbound.close(progress)
@@ -265,12 +274,16 @@ class Resizer:
     # The gates of a deploy
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
-        """Return the status fields about deploys. Each is a reason, or None.
+        """Return the status fields about deploys. The first two are a reason, or None.
 
         why_not_ready: this node does not vote, or is not current. why_not_arrived: the part of that which only holds
-        until a replica has taken its place after its start.
+        until a replica has taken its place after its start. given_token_digest: see `follow`.
         """
-        return {"why_not_ready": self.why_not_ready, "why_not_arrived": self._why_not_arrived}
+        return {
+            "why_not_ready": self.why_not_ready,
+            "why_not_arrived": self._why_not_arrived,
+            "given_token_digest": lambda: self._given_digest,
+        }
 
     def why_not_ready(self) -> str | None:
         """Return why a deploy must not count on this node, or None if it votes and is current."""

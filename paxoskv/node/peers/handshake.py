@@ -11,6 +11,7 @@ from paxoskv.kv.founding import Founding
 from paxoskv.kv.machine import Machine
 from paxoskv.net.dialling import retrieve_error
 from paxoskv.net.peering import Hello, InitialState, Life, Refused, RosterSnapshot
+from paxoskv.net.phrases import COPY, OTHER_CLUSTER, OTHER_INCARNATION, REMOVED, SAME_NUMBER
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.features import FEATURES
 from paxoskv.node.peers.announcements import Announcements
@@ -29,7 +30,7 @@ REPLACE_REMEDY = (
 )
 
 REMOVED_REMEDY = (
-    "it was removed from the cluster permanently, and its directory is obsolete. To add a new member, run `paxoskv"
+    f"it {REMOVED} permanently, and its directory is obsolete. To add a new member, run `paxoskv"
     " member add` and start it with an empty directory"
 )
 
@@ -39,6 +40,8 @@ log = logging.getLogger(__name__)
 
 SAVE_S = 5.0
 """The interval at which peers' sequence numbers are saved. A few seconds of them are lost if all nodes die at once."""
+SAVE_SHARE_MAX = 1 / 30
+"""Votes wait behind a save. So on a slow disk the interval grows, until saving takes this share of the time."""
 
 Save = Callable[[Mapping[int, PeerRecord]], Awaitable[None]]
 
@@ -237,11 +240,11 @@ class Handshake:
         me = self._identity
         if hello.cluster != me.cluster:
             raise Refused(
-                f"this is cluster {me.cluster}, not {prose(hello.cluster)}: check --cluster and its token, and the"
+                f"{OTHER_CLUSTER} {me.cluster}, not {prose(hello.cluster)}: check --cluster and its token, and the"
                 " other cluster-wide settings: phase-2 quorum, session idle time, leases"
             )
         if hello.node == me.node:
-            raise Refused(f"both ends call themselves node {me.node}: check the node numbers and addresses")
+            raise Refused(f"{SAME_NUMBER} node {me.node}: check the node numbers and addresses")
         if self.roster.was_removed(hello.node):
             raise Refused(REMOVED_REMEDY, hello.life)
         if hello.node not in self.roster:
@@ -264,7 +267,7 @@ class Handshake:
         known = self.incarnation(hello.node)
         if known is not None and known != hello.incarnation:
             remedy = self._remedy_for(hello.node)
-            raise Refused(f"node {hello.node} is known here in another incarnation: {remedy}", hello.life)
+            raise Refused(f"node {hello.node} is known here {OTHER_INCARNATION}: {remedy}", hello.life)
         seen = self.memory.seen(hello.node) if self.memory.incarnation(hello.node) == hello.incarnation else 0
         if expected is None and hello.seq < seen:
             raise Refused(rolled_back(hello.node, hello.seq, seen), hello.life)
@@ -282,7 +285,7 @@ class Handshake:
         if own.incarnation != me.incarnation:
             if self.roster.incarnation(me.node) == me.incarnation:  # the peer is behind, and gets our member list
                 return
-            self.on_forgotten(hello.node, f"it is known there in another incarnation: {self._remedy_for(me.node)}")
+            self.on_forgotten(hello.node, f"it is known there {OTHER_INCARNATION}: {self._remedy_for(me.node)}")
             raise Refused(f"node {me.node} has lost its directory and is stopping")
         who = hello.node, hello.incarnation
         if own.seq <= self.seq():
@@ -290,7 +293,7 @@ class Handshake:
             self._refused_by.discard(hello.node)
         elif who in self._vouchers:
             raise Refused(
-                f"node {hello.node} remembers more progress of node {me.node} than it ever made. It is a copy of node"
+                f"node {hello.node} remembers more progress of node {me.node} than it ever made. It {COPY} node"
                 f" {hello.node}, or has been in contact with a copy. Stop all nodes that run on copied directories"
             )
         else:
@@ -369,9 +372,12 @@ class PeerMemory:
 
     async def run(self) -> None:
         """Save the sequence numbers periodically, until cancelled. Raises: StorageError."""
+        clock, took_s = asyncio.get_running_loop().time, 0.0
         while True:
-            await asyncio.sleep(SAVE_S)
+            await asyncio.sleep(max(SAVE_S, took_s / SAVE_SHARE_MAX))
+            began_s = clock()
             await self.save()
+            took_s = clock() - began_s
 
     async def save(self) -> None:
         """Save the numbers that have grown. On a full disk they are saved later. Raises: StorageError."""

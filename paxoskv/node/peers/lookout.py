@@ -20,6 +20,7 @@ from paxoskv.net.dialling import Dialler
 from paxoskv.net.exchange import exchange
 from paxoskv.net.founding import Question, decode_answer
 from paxoskv.net.peering import Refused
+from paxoskv.net.phrases import COPY, OTHER_CLUSTER, SAME_NUMBER
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.standing import Standing, decode_standing
 from paxoskv.node.config import NodeConfig
@@ -207,12 +208,12 @@ class Lookout:
                 f"this is node {node} of cluster {cluster}, but node {hello.node} of cluster {prose(hello.cluster)}"
                 f" takes it for its node {hello.to_node}"
             )
-        elif reason.startswith("this is cluster") and hello is None:
-            theirs = reason.removeprefix("this is ").partition(",")[0]
+        elif reason.startswith(OTHER_CLUSTER) and hello is None:
+            theirs = "cluster" + reason.removeprefix(OTHER_CLUSTER).partition(",")[0]
             self._report(f"{self._members.get(peer)} is the address of node {peer}, but {theirs} answers there")
-        elif reason.startswith("both ends call themselves"):
+        elif reason.startswith(SAME_NUMBER):
             self._report(f"two nodes call themselves node {node} of cluster {cluster}")
-        elif "is a copy of" in reason:
+        elif COPY in reason:
             self._report(f"node {node if hello is None else hello.node} of cluster {cluster} runs twice, on copies")
 
     def _report(self, sighting: str) -> None:

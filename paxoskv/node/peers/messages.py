@@ -83,7 +83,7 @@ class StateRequest(PeerMessage, tag=26):
 
 
 class StatePart(PeerMessage, tag=27):
-    """A part of a checkpoint file. It is sent behind the queued values, and a peer asks for one at a time."""
+    """A part of a checkpoint file. It is sent behind the queued values, perhaps before the peer asks for it."""
 
     slot: Number
     offset: Number

@@ -15,7 +15,8 @@ from typing import Any, Protocol
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import is_wildcard
-from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, Request
+from paxoskv.net.peering import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, Request
+from paxoskv.net.phrases import NO_MEMBER
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound
 from paxoskv.paxos.ballot import NodeId

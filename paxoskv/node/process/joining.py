@@ -26,8 +26,9 @@ from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.exchange import exchange
-from paxoskv.net.offers import OTHER_TOKEN, Offer, digest_token, is_other_token
-from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
+from paxoskv.net.offers import Offer, digest_token, is_other_token
+from paxoskv.net.peering import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
+from paxoskv.net.phrases import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN, WRONG_LENGTH
 from paxoskv.net.protocol import ProtocolError, decode, encode
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
 from paxoskv.node.config_fields import REJOIN_DELAY_S
@@ -44,8 +45,6 @@ from paxoskv.storage.lockfile import DirectoryLock
 from paxoskv.storage.precheck import has_journal
 
 RETRY_S = 0.5
-_TOO_LONG = "expected an array of"
-"""How earlier versions refuse a request that names an incarnation."""
 
 
 class JoinRequest(NamedTuple):
@@ -109,7 +108,7 @@ def join(
         quota_bytes = min(values.get("quota_bytes") or safe_bytes, safe_bytes)
         wanted = wanted._replace(is_replica=is_replica, token=token, is_surplus=is_surplus)
         wanted = wanted._replace(incarnation=next_incarnation(directory), quota_bytes=quota_bytes)
-        if not wanted.has_lost:  # after a restart, it could not ask for another number
+        if not wanted.has_lost:  # A node that was just added cannot ask for another number after a restart.
             reserve_incarnation(directory, wanted.incarnation)
         joined = asyncio.run(_wait(wanted, values, report, waiting))
         if joined is not None:
@@ -234,7 +233,7 @@ async def _wait_for_answer(
             if not (is_early and wanted.founded_at):  # a node that was just added has no disk to wait for
                 request = wanted._replace(has_lost=False) if is_early else wanted
                 joined = await _ask_for_own_place(dialler, request)
-                if not _is_other_cluster(wanted, joined):
+                if not await _is_other_cluster(dialler, wanted, joined):
                     return None if has_come() else joined
                 # Each further request would make that cluster add this replica again.
                 strangers |= {member, *(address for _, _, address, _ in joined.roster.members)}
@@ -252,11 +251,20 @@ async def _wait_for_answer(
     return None
 
 
-def _is_other_cluster(wanted: JoinRequest, joined: Joined) -> bool:
-    """Return whether a cluster has added a new replica despite its token, as a leader of 0.4.0 does."""
+async def _is_other_cluster(member: Dialler, wanted: JoinRequest, joined: Joined) -> bool:
+    """Return whether a cluster has added a new replica despite its token, as a leader of 0.4.0 does.
+
+    The members may have been given that token after the founding, so `member` is asked. Raises: as `_ask`.
+    """
     if not wanted.token or any((part, at) == (VOTER, wanted.address) for _, part, at, _ in joined.roster.members):
         return False
-    return is_other_token(digest_token(wanted.token), str(joined.cluster_settings.get("cluster_token")))
+    if not is_other_token(digest_token(wanted.token), str(joined.cluster_settings.get("cluster_token"))):
+        return False
+    try:
+        reasons = await _offer(member, wanted)
+    except _NotYet as answer:
+        return str(answer) != SAME_TOKEN
+    raise Refused("".join(reasons) or OTHER_TOKEN)  # a deploy may still give the token to this member
 
 
 def in_words(error: Exception) -> str:
@@ -332,14 +340,14 @@ async def _ask_for_own_place(member: Dialler, wanted: JoinRequest) -> Joined:
     if kind is _NoPlace and wanted.is_surplus:
         reasons = [f"{NO_MEMBER} the address {wanted.address}, and me is not in members"]
     elif kind is _NoPlace and wanted.is_replica:
-        reasons = await _offer(member, Offer(wanted.address, wanted.is_obsolete, digest_token(wanted.token))) or reasons
+        reasons = await _offer(member, wanted) or reasons
     raise kind(reasons[-1] if kind is _NoPlace and wanted.node else "; ".join(dict.fromkeys(reasons)))
 
 
-async def _offer(member: Dialler, offer: Offer) -> list[str]:
+async def _offer(member: Dialler, wanted: JoinRequest) -> list[str]:
     """Ask to be added. Return why only an operator can do that, unless the member is older. Raises: as `_ask`."""
     try:
-        await _ask(member, offer)
+        await _ask(member, Offer(wanted.address, wanted.is_obsolete, digest_token(wanted.token)))
     except Refused as refused:
         return [str(refused)] if str(refused).startswith(NO_MEMBER) else []
     raise ProtocolError("it has answered an offer with a number")
@@ -367,7 +375,7 @@ async def _ask(member: Dialler, wanted: JoinRequest | Offer) -> Joined:
     try:
         return _decode_answer(await exchange(member, wanted.encode))
     except Refused as refused:
-        if isinstance(wanted, Offer) or not (wanted.incarnation and str(refused).startswith(_TOO_LONG)):
+        if isinstance(wanted, Offer) or not (wanted.incarnation and str(refused).startswith(WRONG_LENGTH)):
             raise
         return await _ask(member, wanted._replace(incarnation=""))
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+from paxoskv.net.phrases import OTHER_INCARNATION, REMOVED
 from paxoskv.storage.directory import QUARANTINE_NAME, make_directory, reason_of_quarantine, sync, usable
 from paxoskv.storage.precheck import JOURNAL_NAME
 
@@ -22,7 +23,7 @@ def is_final(reason: str) -> bool:
 
     A new node is in another incarnation if a member of an earlier release has given out its number twice.
     """
-    return "was removed from the cluster" in reason or "in another incarnation" in reason
+    return REMOVED in reason or OTHER_INCARNATION in reason
 
 
 def is_obsolete(directory: Path) -> bool:

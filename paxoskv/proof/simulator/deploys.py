@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection
 from random import Random
 
 from paxoskv.kv.members import VOTER
+from paxoskv.net.phrases import REMOVED
 from paxoskv.node.members import resizing
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.replication.membership import ADD, PROMOTE, REMOVE, ChangeRequest
@@ -28,6 +29,8 @@ SKIPPED_TO = 1000
 """A node's number is also that of its host, and clients have hosts up to 200. So new nodes come after this one."""
 LOOK_S = 0.02
 PATIENCE_S = 90.0
+NOTICE_S = 2.0
+"""A replica without a quorum stops being ready within this time."""
 KILLS_SHARE = 0.15
 _STOPPED = "the orchestrator has stopped it"
 
@@ -66,7 +69,7 @@ class Machine:
     @property
     def is_obsolete(self) -> bool:
         """Whether its node has learned that it was removed."""
-        return self.node is not None and "was removed" in self.node.retired
+        return self.node is not None and REMOVED in self.node.retired
 
     @property
     def is_surplus(self) -> bool:
@@ -109,7 +112,8 @@ class Machine:
         elif (server := node.server) is not None and node.process is not None and server is not self._told:
             self._told = server
             if self._is_replica:
-                node.process.report(server.resizer.follow, self.address, {*self.listed, self.address}, self.is_surplus)
+                listed = {*self.listed, self.address}
+                node.process.report(server.resizer.follow, self.address, listed, self.is_surplus, self._token)
 
     async def _join(self) -> None:
         through = tuple(address for address in self.listed if address != self.address)
@@ -280,9 +284,23 @@ class Orchestrator:
     def _roll(self, machines: list[Machine], is_fresh: bool) -> None:
         for machine in self._rng.sample(machines, len(machines)):
             self._stop(machine)
-            if is_fresh:
+            if is_emptied := is_fresh and self._can_spare_disk(machine):
                 machine.wipe()
-            self._launch(machine, is_fresh=is_fresh)
+            self._launch(machine, is_fresh=is_emptied)
+
+    def _can_spare_disk(self, stopped: Machine) -> bool:
+        """Return whether the cluster survives without the disk of a replica that has just stopped.
+
+        A StatefulSet stops a pod even while others are not ready, but it never empties a volume. Whoever does that has
+        to see first that the others stay ready, because a fault can end the wait of a stop. Here the check is made only
+        while a second member is gone, so that the other replacements follow their stop at once.
+        """
+        members = self._members()
+        others = [one for one in self._machines if one.address in members and one is not stopped]
+        if all(one.listed for one in others):
+            return True
+        self._wait(lambda: False, NOTICE_S)
+        return all(one.is_ready for one in others if one.listed)
 
     def _launch(self, *machines: Machine, is_fresh: bool = False) -> None:
         """Start replicas, and wait until they are ready. One may be killed on its way."""

@@ -20,6 +20,12 @@ def test_a_cluster_follows_its_lists_through_many_replacements(replacements: int
     assert result.operations > replacements
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [111, 116])
+def test_a_move_survives_two_faults(seed: int) -> None:
+    assert run_plan(draw_deploys(seed, 12)).violation == ""
+
+
 def test_a_replica_that_is_ready_too_early_is_seen(monkeypatch) -> None:
     monkeypatch.setattr(deploys, "PATIENCE_S", 10.0)
     monkeypatch.setattr(Resizer, "why_not_ready", lambda self: None)

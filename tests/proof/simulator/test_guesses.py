@@ -70,6 +70,32 @@ def test_only_a_replica_with_the_token_of_the_cluster_is_added(play):
     assert play(story) == ""
 
 
+def test_a_cluster_that_got_its_token_later_grows_and_keeps_strangers_out(play):
+    def story(self):
+        for machine in (*self._running, *self._spare):
+            machine._token = "later"
+        self._roll(self._running, is_fresh=False)
+        self._launch(self._take_spare(True))
+        self._intrude(True)
+
+    assert play(story) == ""
+
+
+def test_a_replica_with_a_later_token_waits_until_the_members_have_it(play):
+    def story(self):
+        old, new = list(self._running), self._take_spare(True)
+        self._operate(ChangeRequest(ADD, 0, new.address), lambda: new.address in self._members())
+        new._token = "later"
+        new.start(self._addresses)
+        assert not self._wait(lambda: new.node, 1)
+        for machine in old:
+            machine._token = "later"
+        self._roll(old, is_fresh=False)
+        self._add(new)
+
+    assert play(story) == ""
+
+
 def test_a_member_replaces_its_directory_whatever_token_it_names(play):
     def story(self):
         self._running[0]._token = "another"
@@ -88,6 +114,30 @@ def test_a_replica_stays_out_of_an_older_cluster_that_ignores_its_token(play, mo
         stranger.kill()
 
     monkeypatch.setattr(resizer, "is_other_token", lambda *_: False)
+    monkeypatch.setattr(resizer, "SAME_TOKEN", "a change of members is under way")
+    assert play(story) == ""
+
+
+def test_a_move_without_faults_can_empty_every_disk(play):
+    def story(self):
+        before = {machine.node for machine in self._running}
+        self._move(is_fresh=True)
+        assert before.isdisjoint(machine.node for machine in self._running)
+
+    assert play(story) == ""
+
+
+def test_a_replica_that_stops_while_the_quorum_is_lost_keeps_its_disk(play):
+    def story(self):
+        self._spare.append(old := self._running.pop())
+        self._launch(self._take_spare(True))
+        old.kill()
+        needed, node = self._running[0], self._running[0].node
+        needed.kill()
+        self._roll([needed], is_fresh=True)
+        assert needed.node is node
+        self._roll(self._running[1:2], is_fresh=False)
+
     assert play(story) == ""
 
 
