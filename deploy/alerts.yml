@@ -5,9 +5,10 @@
 #     - job_name: paxoskv
 #       scheme: https
 #       tls_config: {ca_file: /etc/prometheus/paxoskv-ca.pem}
-#       static_configs: [{targets: ["10.0.0.1:7501", "10.0.0.2:7502", "10.0.0.3:7503"]}]
+#       static_configs: [{targets: ["10.0.0.1:7501", "10.0.0.2:7501", "10.0.0.3:7501"]}]
 #
 # ca_file is the nodes' ca.pem. No client certificate is needed. For nodes without TLS, omit scheme and tls_config.
+# These are the targets of `paxoskv docs deployment`. The header of each file for Compose or Kubernetes has its own.
 
 groups:
   - name: paxoskv

@@ -1,12 +1,35 @@
 # Three nodes on one machine, to try paxoskv in containers. This setup does not survive the loss of that machine.
-#
-#   podman build -t localhost/paxoskv -f deploy/Containerfile .
-#   PAXOSKV_BOOTSTRAP=true podman compose -f deploy/compose.yaml up -d      the first time
-#   podman compose -f deploy/compose.yaml up -d                             afterward
-#   paxoskv put greeting hello                                              from the host
-#
 # The nodes communicate without TLS on a private network, and are reachable only from this machine. A node that loses
 # its volume rejoins automatically, as a new member with a new number.
+#
+# Build the image in a checkout:
+#   podman build -t localhost/paxoskv -f deploy/Containerfile .
+#
+# Run all other commands in deploy/. Found the cluster, once only:
+#   PAXOSKV_BOOTSTRAP=true podman compose up -d --wait
+#
+# Later starts omit that variable. Do this now too, so that a node with an empty volume never founds a second cluster:
+#   podman compose up -d --wait
+#
+# Commands need no flags, either on the host or in a container:
+#   paxoskv put greeting hello
+#   podman compose exec node1 paxoskv get greeting
+#
+# The service `backup` saves a backup when it starts and then every day, and keeps each for two weeks. `down --volumes`
+# deletes the backups too, so copy them out:
+#   podman compose cp backup:/data/. backups
+#
+# To restore the backup monday.db, delete the volumes of the nodes and fill new ones. Keep .env afterward:
+#   podman compose down
+#   podman volume rm --force deploy_node1 deploy_node2 deploy_node3
+#   echo PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16) >> .env
+#   for n in 1 2 3; do podman compose run --rm -T node$n restore - --node $n < monday.db; done
+#   podman compose up -d --wait
+#
+# Prometheus on the host scrapes the nodes like this:
+#   scrape_configs:
+#     - job_name: paxoskv
+#       static_configs: [{targets: ["127.0.0.1:7501", "127.0.0.1:7502", "127.0.0.1:7503"]}]
 
 x-node: &node
   image: localhost/paxoskv    # never pulled from a public registry
@@ -20,12 +43,18 @@ x-node: &node
     interval: 10s
     start_period: 60s
 
+x-client: &client
+  PAXOSKV_ENDPOINTS: node1:7300,node2:7300,node3:7300
+
 x-settings: &settings
+  <<: *client
   PAXOSKV_DIR: /data
   PAXOSKV_CLUSTER: 1=node1:7400,2=node2:7400,3=node3:7400
+  PAXOSKV_CLUSTER_TOKEN: ${PAXOSKV_CLUSTER_TOKEN:-paxoskv}
   PAXOSKV_LISTEN_PEER: 0.0.0.0:7400
   PAXOSKV_LISTEN_CLIENT: 0.0.0.0:7300
   PAXOSKV_LISTEN_HTTP: 0.0.0.0:7500
+  PAXOSKV_HTTP_HOSTS: node1,node2,node3
   PAXOSKV_INSECURE: "true"
   PAXOSKV_REJOIN: "true"
   PAXOSKV_BOOTSTRAP: ${PAXOSKV_BOOTSTRAP:-false}
@@ -58,5 +87,22 @@ services:
       PAXOSKV_ADVERTISE_HTTP: 127.0.0.1:7503
     ports: ["127.0.0.1:7303:7300", "127.0.0.1:7503:7500"]
     volumes: ["node3:/data"]
+  backup:
+    image: localhost/paxoskv
+    pull_policy: never
+    restart: unless-stopped
+    init: true
+    working_dir: /data
+    entrypoint: [sh, -c]
+    # Old backups are deleted only after a new one has succeeded.
+    command:
+      - |
+        while true; do
+          until paxoskv backup --timeout 60 $$(date -u +%FT%H%M%S).db; do sleep 60; done
+          find . -maxdepth 1 -name '20*.db' -mtime +13 -delete
+          sleep 86400
+        done
+    environment: *client
+    volumes: ["backups:/data"]
 
-volumes: {node1: {}, node2: {}, node3: {}}
+volumes: {backups: {}, node1: {}, node2: {}, node3: {}}

@@ -1,12 +1,39 @@
 # Three replicas of an application that embeds its nodes, in containers on one machine. The image is yours. Here it holds
-# the FastAPI example of `paxoskv docs frameworks`, and paxoskv with the extra `certs`. Its user must own /data.
+# embedded-app.py as app.py, and paxoskv with the extra `certs`. Its user must own /data.
 #
 # Found the cluster, once only:
+#   export COMPOSE_FILE=embedded-compose.yaml
 #   echo PAXOSKV_SECRET=$(openssl rand -hex 32) >> .env
-#   CLUSTER_STATE=new docker compose -f embedded-compose.yaml up --wait
+#   CLUSTER_STATE=new docker compose up --wait
 #
 # Deploy one replica at a time. Do that now too, so that a replica with an empty volume never founds a second cluster:
-#   for n in 0 1 2; do docker compose -f embedded-compose.yaml up --wait app-$n || break; done
+#   for n in 0 1 2; do docker compose up --wait app-$n || break; done
+#
+# Commands in a container need no flags:
+#   docker compose exec app-0 paxoskv put greeting hello
+#
+# The service `backup` saves a backup when it starts and then every day, and keeps each for two weeks. `down --volumes`
+# deletes the backups too, so copy them out:
+#   docker compose cp backup:/data/. backups
+#
+# Restore the backup monday.db. Any old data stays on the volumes, as /data/old-TIME:
+#   docker compose down
+#   token=$(openssl rand -hex 16)
+#   for n in 0 1 2; do
+#     docker compose run --rm -T app-$n sh -ec "test ! -e /data/node || mv /data/node /data/old-$(date +%s)
+#       paxoskv restore - --dir /data/node --node $((n + 1)) --cluster-token $token \
+#         --cluster 1=app-0:7401,2=app-1:7401,3=app-2:7401" < monday.db
+#   done
+#   docker compose up --wait
+#
+# Prometheus on the host needs the CA that follows from the secret. This command writes it to certs/ca.pem:
+#   (set -a && . ./.env && paxoskv certs init --from-secret)
+# Install that file as the ca_file of this job:
+#   scrape_configs:
+#     - job_name: paxoskv
+#       scheme: https
+#       tls_config: {ca_file: /etc/prometheus/paxoskv-ca.pem}
+#       static_configs: [{targets: ["127.0.0.1:7501", "127.0.0.1:7502", "127.0.0.1:7503"]}]
 
 x-replica: &replica
   image: localhost/app    # never pulled from a public registry
@@ -16,15 +43,20 @@ x-replica: &replica
   mem_limit: 1g
   stop_grace_period: 30s    # a replica waits up to 25 s while the quorum needs it, and the default is 10 s
   healthcheck:
-    test: [CMD, python3, -c, "import urllib.request as u; u.urlopen('http://127.0.0.1:8000/ready', timeout=3)"]
+    test: [CMD-SHELL, "python3 -c 'import urllib.request as u; u.urlopen(\"http://127.0.0.1:8000/ready\", timeout=3)'"]
     interval: 5s
     start_period: 300s
 
+x-client: &client
+  PAXOSKV_ENDPOINTS: app-0:7301,app-1:7301,app-2:7301
+  PAXOSKV_SECRET: ${PAXOSKV_SECRET:?see the head of this file}
+
 x-settings: &settings
+  <<: *client
   DATA: /data/node
   MEMBERS: app-0:7401,app-1:7401,app-2:7401
   CLUSTER_STATE: ${CLUSTER_STATE:-existing}
-  PAXOSKV_SECRET: ${PAXOSKV_SECRET:?see the head of this file}
+  LISTEN_HTTP: 0.0.0.0:7501
 
 # Do not add depends_on between the replicas, because none is healthy without the others.
 services:
@@ -33,21 +65,38 @@ services:
     environment:
       <<: *settings
       ME: app-0:7401
-    ports: ["127.0.0.1:8000:8000"]
+    ports: ["127.0.0.1:8000:8000", "127.0.0.1:7501:7501"]
     volumes: ["app-0:/data"]
   app-1:
     <<: *replica
     environment:
       <<: *settings
       ME: app-1:7401
-    ports: ["127.0.0.1:8001:8000"]
+    ports: ["127.0.0.1:8001:8000", "127.0.0.1:7502:7501"]
     volumes: ["app-1:/data"]
   app-2:
     <<: *replica
     environment:
       <<: *settings
       ME: app-2:7401
-    ports: ["127.0.0.1:8002:8000"]
+    ports: ["127.0.0.1:8002:8000", "127.0.0.1:7503:7501"]
     volumes: ["app-2:/data"]
+  backup:
+    image: localhost/app
+    pull_policy: never
+    restart: unless-stopped
+    init: true
+    working_dir: /data
+    entrypoint: [sh, -c]
+    # Old backups are deleted only after a new one has succeeded.
+    command:
+      - |
+        while true; do
+          until paxoskv backup --timeout 60 $$(date -u +%FT%H%M%S).db; do sleep 60; done
+          find . -maxdepth 1 -name '20*.db' -mtime +13 -delete
+          sleep 86400
+        done
+    environment: *client
+    volumes: ["app-backups:/data"]
 
-volumes: {app-0: {}, app-1: {}, app-2: {}}
+volumes: {app-backups: {}, app-0: {}, app-1: {}, app-2: {}}

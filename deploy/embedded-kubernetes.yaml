@@ -1,5 +1,5 @@
 # Three replicas of an application that embeds its nodes, on three Kubernetes machines. The image is yours. Here it holds
-# the FastAPI example of `paxoskv docs frameworks`, and paxoskv with the extra `certs`.
+# embedded-app.py as app.py, and paxoskv with the extra `certs`.
 #
 # Found the cluster, once only:
 #   kubectl create secret generic app --from-literal=secret=$(openssl rand -hex 32)
@@ -10,6 +10,44 @@
 #
 # To grow, extend MEMBERS and raise `replicas`.
 # To shrink, apply twice: shorten MEMBERS, wait for the rollout, and only then lower `replicas`.
+# Keep PAXOSKV_CLUSTER equal to MEMBERS. Only a restore reads it.
+#
+# The CronJob saves a backup every day, and keeps each for two weeks. Before you enforce permissions, give it a
+# PAXOSKV_USER and a PAXOSKV_PASSWORD that may take backups.
+# To take a backup now, and to see that the CronJob works:
+#   kubectl create job backup-now --from=cronjob/app-backup
+#   kubectl wait --for=condition=complete --timeout=10m job/backup-now && kubectl delete job/backup-now
+#
+# Fetch the newest backup. This needs no running node:
+#   kubectl scale deploy/app-backups --replicas=1 && kubectl rollout status deploy/app-backups
+#   kubectl exec deploy/app-backups -c reader -- sh -c 'cat "$(ls /backups/*.db | tail -1)"' > monday.db
+#   kubectl scale deploy/app-backups --replicas=0
+#
+# Restore monday.db. In a new Kubernetes cluster, found an empty cluster as above first. While the config map
+# exists, the pods wait in their container `restore`. Any old data stays on the volumes, as /data/old-TIME:
+#   token=$(openssl rand -hex 16)
+#   kubectl create configmap app-restoring --from-literal=RESTORING=true && kubectl delete pod -l app=app
+#   for n in 0 1 2; do
+#     until kubectl exec app-$n -c restore -- true; do sleep 2; done
+#     kubectl exec app-$n -c restore -- sh -c 'test ! -e /data/node || mv /data/node /data/old-$(date +%s)'
+#     kubectl exec app-$n -c restore -i -- paxoskv restore - --node $((n + 1)) --cluster-token $token < monday.db
+#   done
+# When all three restores have succeeded, start the pods:
+#   kubectl delete configmap app-restoring && kubectl delete pod -l app=app
+#   kubectl rollout status statefulset/app
+#
+# Prometheus needs the CA that follows from the secret. This command writes it to certs/ca.pem:
+#   PAXOSKV_SECRET=$(kubectl get secret app -o 'jsonpath={.data.secret}' | base64 -d) paxoskv certs init --from-secret
+# Install that file as the ca_file of this job, and replace `default` with the namespace of the pods:
+#   scrape_configs:
+#     - job_name: paxoskv
+#       scheme: https
+#       tls_config: {ca_file: /etc/prometheus/paxoskv-ca.pem}
+#       static_configs:
+#         - targets:
+#             - app-0.app-peers.default.svc.cluster.local:7501
+#             - app-1.app-peers.default.svc.cluster.local:7501
+#             - app-2.app-peers.default.svc.cluster.local:7501
 
 apiVersion: v1
 kind: Service
@@ -23,6 +61,7 @@ spec:
   ports:
     - {name: peer, port: 7401}
     - {name: client, port: 7301}
+    - {name: metrics, port: 7501}
 ---
 # Users reach only the replicas that are ready.
 apiVersion: v1
@@ -67,6 +106,27 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: app}
+      initContainers:
+        # This container ends at once, except during a restore. Then it keeps the pod from starting.
+        - name: restore
+          image: localhost/app:latest
+          imagePullPolicy: IfNotPresent
+          command: [sh, -c, '[ -z "$RESTORING" ] || { trap "exit 1" TERM; sleep infinity & wait; }']
+          env:
+            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: DOMAIN, value: "app-peers.$(NAMESPACE).svc.cluster.local"}
+            - {name: PAXOSKV_CLUSTER, value: "1=app-0.$(DOMAIN):7401,2=app-1.$(DOMAIN):7401,3=app-2.$(DOMAIN):7401"}
+            - {name: PAXOSKV_DIR, value: /data/node}
+            # `restore -` keeps a copy of its input here.
+            - {name: TMPDIR, value: /data}
+          envFrom:
+            - configMapRef: {name: app-restoring, optional: true}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
       containers:
         - name: app
           # The prefix "localhost" prevents pulling from a public registry.
@@ -80,6 +140,8 @@ spec:
             - {name: DOMAIN, value: "app-peers.$(NAMESPACE).svc.cluster.local"}
             - {name: ME, value: "$(POD).$(DOMAIN):7401"}
             - {name: MEMBERS, value: "app-0.$(DOMAIN):7401,app-1.$(DOMAIN):7401,app-2.$(DOMAIN):7401"}
+            - {name: LISTEN_HTTP, value: "0.0.0.0:7501"}
+            - {name: PAXOSKV_ENDPOINTS, value: "$(POD).$(DOMAIN):7301"}
             - {name: DATA, value: /data/node}
             - {name: CLUSTER_STATE, valueFrom: {configMapKeyRef: {name: app-cluster, key: state}}}
             - {name: PAXOSKV_SECRET, valueFrom: {secretKeyRef: {name: app, key: secret}}}
@@ -87,6 +149,7 @@ spec:
             - {name: http, containerPort: 8000}
             - {name: peer, containerPort: 7401}
             - {name: client, containerPort: 7301}
+            - {name: metrics, containerPort: 7501}
           # The port opens when the node has loaded its data.
           startupProbe:
             tcpSocket: {port: http}
@@ -116,3 +179,78 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: app-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 10Gi}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: app-backup
+spec:
+  schedule: "0 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      activeDeadlineSeconds: 3600
+      template:
+        spec:
+          restartPolicy: Never
+          enableServiceLinks: false
+          securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+          containers:
+            - name: backup
+              image: localhost/app:latest
+              imagePullPolicy: IfNotPresent
+              command: [sh, -ec]
+              # Old backups are deleted only after a new one has succeeded.
+              args:
+                - |
+                  paxoskv backup --timeout 60 /backups/$(date -u +%FT%H%M%S).db
+                  find /backups -maxdepth 1 -name '20*.db' -mtime +13 -delete
+              env:
+                - {name: PAXOSKV_ENDPOINTS, value: "app-0.app-peers:7301,app-1.app-peers:7301,app-2.app-peers:7301"}
+                - {name: PAXOSKV_SECRET, valueFrom: {secretKeyRef: {name: app, key: secret}}}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: backups, mountPath: /backups}
+          volumes:
+            - {name: backups, persistentVolumeClaim: {claimName: app-backups}}
+---
+# This pod runs only while you fetch a backup, because the volume can be attached to one machine at a time.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: app-backups
+spec:
+  replicas: 0
+  selector:
+    matchLabels: {app: app-backups}
+  template:
+    metadata:
+      labels: {app: app-backups}
+    spec:
+      terminationGracePeriodSeconds: 1
+      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+      containers:
+        - name: reader
+          image: localhost/app:latest
+          imagePullPolicy: IfNotPresent
+          command: [sleep, infinity]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: backups, mountPath: /backups, readOnly: true}
+      volumes:
+        - {name: backups, persistentVolumeClaim: {claimName: app-backups}}

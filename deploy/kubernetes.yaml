@@ -1,16 +1,21 @@
 # Three nodes with TLS on three Kubernetes machines. Give clients in the same namespace all three addresses, so that they
 # can start while any pod is down:
 #   PAXOSKV_ENDPOINTS=paxoskv-0.paxoskv:7300,paxoskv-1.paxoskv:7300,paxoskv-2.paxoskv:7300
+# Clients in other namespaces use a Service. Replace `default` with the namespace of the nodes, here and below:
+#   PAXOSKV_ENDPOINTS=paxoskv-client.default.svc:7300
 #
 # Build the image from a checkout. Copy it to the machines, or push it to your registry and change the name below:
 #   podman build -t localhost/paxoskv -f deploy/Containerfile .
 #
 # Create the certificates in a private directory, and keep ca.key there. All nodes share one certificate:
 #   paxoskv certs init --name paxoskv
-#   paxoskv certs node any --host paxoskv-0.paxoskv --host paxoskv-1.paxoskv --host paxoskv-2.paxoskv
+#   paxoskv certs node any --host={paxoskv-client,paxoskv-{0,1,2}.paxoskv}{,.default.svc,.default.svc.cluster.local}
 #   paxoskv certs client admin
+#   paxoskv certs client backup
 #   kubectl create secret generic paxoskv-certs \
 #     --from-file=certs/ca.pem --from-file=certs/node-any.pem --from-file=certs/node-any.key
+#   kubectl create secret generic paxoskv-backup-certs \
+#     --from-file=certs/ca.pem --from-file=certs/client-backup.pem --from-file=certs/client-backup.key
 #
 # Bootstrap the cluster, once only:
 #   kubectl create configmap paxoskv-founding --from-literal=PAXOSKV_BOOTSTRAP=true
@@ -23,9 +28,41 @@
 #   kubectl delete pvc/data-paxoskv-1 pod/paxoskv-1
 # Wait until that pod is ready before you replace the next volume.
 #
-# Take a backup. Once permissions are enforced, that also needs a login:
-#   kubectl exec paxoskv-0 -- paxoskv backup - --endpoints paxoskv-0.paxoskv:7300 \
-#     --ca /certs/ca.pem --cert /certs/node-any.pem --key /certs/node-any.key > monday.db
+# The CronJob saves a backup every day, and keeps each for two weeks. Before you enforce permissions, create the user
+# `backup` as `paxoskv docs backup` shows.
+# To take a backup now, and to see that the CronJob works:
+#   kubectl create job backup-now --from=cronjob/paxoskv-backup
+#   kubectl wait --for=condition=complete --timeout=10m job/backup-now && kubectl delete job/backup-now
+#
+# Fetch the newest backup. This needs no running node:
+#   kubectl scale deploy/paxoskv-backups --replicas=1 && kubectl rollout status deploy/paxoskv-backups
+#   kubectl exec deploy/paxoskv-backups -c reader -- sh -c 'cat "$(ls /backups/*.db | tail -1)"' > monday.db
+#   kubectl scale deploy/paxoskv-backups --replicas=0
+#
+# Restore monday.db. In a new Kubernetes cluster, create the secrets and apply this file first. While the config map
+# exists, the pods wait in their container `restore`. Any old data stays on the volumes, as /data/old-TIME:
+#   kubectl delete secret paxoskv-token --ignore-not-found
+#   kubectl create secret generic paxoskv-token --from-literal=PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16)
+#   kubectl create configmap paxoskv-restoring --from-literal=RESTORING=true && kubectl delete pod -l app=paxoskv
+#   for n in 0 1 2; do
+#     until kubectl exec paxoskv-$n -c restore -- true; do sleep 2; done
+#     kubectl exec paxoskv-$n -c restore -- sh -c 'test ! -e /data/node || mv /data/node /data/old-$(date +%s)'
+#     kubectl exec paxoskv-$n -c restore -i -- paxoskv restore - --node $((n + 1)) < monday.db
+#   done
+# When all three restores have succeeded, start the pods:
+#   kubectl delete configmap paxoskv-restoring && kubectl delete pod -l app=paxoskv
+#   kubectl rollout status statefulset/paxoskv
+#
+# Prometheus scrapes the nodes from any namespace, with certs/ca.pem as its ca_file:
+#   scrape_configs:
+#     - job_name: paxoskv
+#       scheme: https
+#       tls_config: {ca_file: /etc/prometheus/paxoskv-ca.pem}
+#       static_configs:
+#         - targets:
+#             - paxoskv-0.paxoskv.default.svc:7500
+#             - paxoskv-1.paxoskv.default.svc:7500
+#             - paxoskv-2.paxoskv.default.svc:7500
 
 apiVersion: v1
 kind: Service
@@ -41,6 +78,16 @@ spec:
     - {name: client, port: 7300}
     - {name: peer, port: 7400}
     - {name: http, port: 7500}
+---
+# This Service leads to any node that is ready. A node passes writes on to the leader.
+apiVersion: v1
+kind: Service
+metadata:
+  name: paxoskv-client
+spec:
+  selector: {app: paxoskv}
+  ports:
+    - {name: client, port: 7300}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -77,6 +124,27 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: paxoskv}
+      initContainers:
+        # This container ends at once, except during a restore. Then it keeps the pod from starting.
+        - name: restore
+          image: localhost/paxoskv:latest
+          imagePullPolicy: IfNotPresent
+          command: [sh, -c, '[ -z "$RESTORING" ] || { trap "exit 1" TERM; sleep infinity & wait; }']
+          env:
+            - &cluster
+              {name: PAXOSKV_CLUSTER, value: "1=paxoskv-0.paxoskv:7400,2=paxoskv-1.paxoskv:7400,3=paxoskv-2.paxoskv:7400"}
+            - {name: PAXOSKV_DIR, value: /data/node}
+            # `restore -` keeps a copy of its input here.
+            - {name: TMPDIR, value: /data}
+          envFrom:
+            - configMapRef: {name: paxoskv-restoring, optional: true}
+            - secretRef: {name: paxoskv-token, optional: true}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
       containers:
         - name: node
           # The prefix "localhost" prevents pulling from a public registry.
@@ -85,8 +153,10 @@ spec:
           command: [sh, -c]
           args:
             - exec paxoskv node --node $((${HOSTNAME##*-} + 1)) --advertise-client $HOSTNAME.paxoskv:7300
+              --http-hosts $HOSTNAME.paxoskv.$NAMESPACE.svc,$HOSTNAME.paxoskv.$NAMESPACE.svc.cluster.local
           env:
-            - {name: PAXOSKV_CLUSTER, value: "1=paxoskv-0.paxoskv:7400,2=paxoskv-1.paxoskv:7400,3=paxoskv-2.paxoskv:7400"}
+            - *cluster
+            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: PAXOSKV_DIR, value: /data/node}
             - {name: PAXOSKV_LISTEN_CLIENT, value: "0.0.0.0:7300"}
             - {name: PAXOSKV_LISTEN_PEER, value: "0.0.0.0:7400"}
@@ -98,6 +168,8 @@ spec:
             - {name: PAXOSKV_LOG_FORMAT, value: json}
           envFrom:
             - configMapRef: {name: paxoskv-founding, optional: true}
+            # A restore creates this secret, and the nodes need it from then on.
+            - secretRef: {name: paxoskv-token, optional: true}
           ports:
             - {name: client, containerPort: 7300}
             - {name: peer, containerPort: 7400}
@@ -136,3 +208,82 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: paxoskv-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 10Gi}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: paxoskv-backup
+spec:
+  schedule: "0 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      activeDeadlineSeconds: 3600
+      template:
+        spec:
+          restartPolicy: Never
+          enableServiceLinks: false
+          securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+          containers:
+            - name: backup
+              image: localhost/paxoskv:latest
+              imagePullPolicy: IfNotPresent
+              command: [sh, -ec]
+              # Old backups are deleted only after a new one has succeeded.
+              args:
+                - |
+                  paxoskv backup --timeout 60 /backups/$(date -u +%FT%H%M%S).db
+                  find /backups -maxdepth 1 -name '20*.db' -mtime +13 -delete
+              env:
+                - {name: PAXOSKV_ENDPOINTS, value: "paxoskv-0.paxoskv:7300,paxoskv-1.paxoskv:7300,paxoskv-2.paxoskv:7300"}
+                - {name: PAXOSKV_CA, value: /certs/ca.pem}
+                - {name: PAXOSKV_CERT, value: /certs/client-backup.pem}
+                - {name: PAXOSKV_KEY, value: /certs/client-backup.key}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: backups, mountPath: /backups}
+                - {name: certs, mountPath: /certs, readOnly: true}
+          volumes:
+            - {name: backups, persistentVolumeClaim: {claimName: paxoskv-backups}}
+            - {name: certs, secret: {secretName: paxoskv-backup-certs, defaultMode: 0440}}
+---
+# This pod runs only while you fetch a backup, because the volume can be attached to one machine at a time.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: paxoskv-backups
+spec:
+  replicas: 0
+  selector:
+    matchLabels: {app: paxoskv-backups}
+  template:
+    metadata:
+      labels: {app: paxoskv-backups}
+    spec:
+      terminationGracePeriodSeconds: 1
+      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+      containers:
+        - name: reader
+          image: localhost/paxoskv:latest
+          imagePullPolicy: IfNotPresent
+          command: [sleep, infinity]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: backups, mountPath: /backups, readOnly: true}
+      volumes:
+        - {name: backups, persistentVolumeClaim: {claimName: paxoskv-backups}}

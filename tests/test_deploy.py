@@ -252,6 +252,7 @@ def started(arguments: list[str], environment: dict[str, str]) -> NodeConfig:
 
 def test_the_composed_nodes_have_valid_configurations_that_agree() -> None:
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text(encoding="utf-8"))["services"]
+    del services["backup"]
     configs = {}
     for name, service in services.items():
         environment = service["environment"] | {"PAXOSKV_BOOTSTRAP": "false"}
@@ -267,17 +268,20 @@ def test_the_composed_nodes_have_valid_configurations_that_agree() -> None:
     assert len({config.cluster_id for config in configs.values()}) == 1
 
 
+def manifest() -> list[dict[str, Any]]:
+    return list(yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text(encoding="utf-8")))
+
+
 @pytest.fixture(scope="module")
 def resources() -> dict[str, dict[str, Any]]:
-    """What is in kubernetes.yaml, by kind."""
-    documents = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text(encoding="utf-8"))
-    return {document["kind"]: document for document in documents}
+    """The resources of the nodes themselves, by kind."""
+    return {document["kind"]: document for document in manifest() if document["metadata"]["name"] == "paxoskv"}
 
 
 def test_kubernetes_knows_every_field(resources) -> None:
     assert resources.keys() == {"Service", "PodDisruptionBudget", "StatefulSet"}
     for version in ("1.27", kubernetes_validate.latest_version()):
-        for resource in resources.values():
+        for resource in manifest():
             kubernetes_validate.validate(resource, version, strict=True)
 
 
@@ -299,7 +303,7 @@ def test_each_pod_starts_its_own_node(resources, ordinal, tmp_path) -> None:
     printed = subprocess.run(
         [*container["command"], *container["args"]], env=pod, check=True, capture_output=True, text=True
     )
-    config = started(printed.stdout.splitlines(), {item["name"]: item["value"] for item in container["env"]})
+    config = started(printed.stdout.splitlines(), {item["name"]: item.get("value", "") for item in container["env"]})
     assert config.node == ordinal + 1
     assert config.cluster[config.node] == f"paxoskv-{ordinal}.paxoskv:7400"
     assert len(config.cluster) == resources["StatefulSet"]["spec"]["replicas"]
@@ -339,7 +343,7 @@ def test_the_image_copies_what_its_build_needs() -> None:
     build = tomllib.loads((DEPLOY.parent / "pyproject.toml").read_text(encoding="utf-8"))
     wheel = build["tool"]["hatch"]["build"]["targets"]["wheel"]
     needed = {
-        *wheel["packages"],
+        *(pattern.split("/")[1] for pattern in wheel["include"]),
         *wheel["force-include"],
         build["project"]["readme"],
         *build["project"]["license-files"],

@@ -6,9 +6,17 @@ from collections.abc import Callable
 
 import click
 
-from scripts.deploy import alerts, systemd
+from scripts.deploy import alerts, containers, machine, systemd
 
-STEPS: dict[str, Callable[[], None]] = {"download": systemd.download, "systemd": systemd.run, "alerts": alerts.run}
+STEPS: dict[str, Callable[[], None]] = {
+    "download": machine.download,
+    "systemd": systemd.unit,
+    "backups": systemd.backups,
+    "image": containers.image,
+    "compose": containers.compose,
+    "embedded-compose": containers.embedded_compose,
+    "alerts": alerts.run,
+}
 
 
 @click.command()
@@ -17,11 +25,15 @@ def main(steps: tuple[str, ...]) -> None:
     """Run the named steps, or all. Downloads and logs go into build/deploy.
 
     \b
-    download  fetch a Debian system and the packages that a node needs
-    systemd   follow the header of the unit in a virtual machine
-    alerts    let Prometheus watch a healthy cluster under load
+    download          fetch a Debian system for the virtual machine
+    systemd           follow the header of the unit in that machine
+    backups           run the timer there, and the manual's restores
+    image             build the image there with podman
+    compose           follow the header of compose.yaml with that image
+    embedded-compose  do the same with embedded-compose.yaml
+    alerts            let Prometheus watch a healthy cluster under load
 
-    The first two need root on x86-64 Linux. On Debian, the programs come with
+    All but the last need root on x86-64 Linux. On Debian, the programs come with
     `apt install mmdebstrap qemu-system-x86 e2fsprogs prometheus`.
     """
     for name in steps or STEPS:

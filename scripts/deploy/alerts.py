@@ -21,7 +21,7 @@ import click
 import paxoskv
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from scripts.cluster import NODES, Cluster, cluster, free_base, http_endpoint, wait_for
-from scripts.deploy.files import BUILD, DEPLOY, header_blocks, record
+from scripts.deploy.files import BUILD, DEPLOY, header_blocks, recording
 from scripts.etcd.tools import program
 
 RULES = "alerts.yml"
@@ -46,6 +46,7 @@ def run() -> None:
     BUILD.mkdir(parents=True, exist_ok=True)
     base_port = free_base(len(NODES))
     with (
+        recording(RULES),
         cluster(MEMORY if MEMORY.is_dir() else BUILD, "--tls", base_port=base_port) as made,
         _prometheus(server, _configuration(rules, made, base_port)) as url,
     ):
@@ -65,7 +66,6 @@ def run() -> None:
             made.verb("kill", str(node))
         wait_for("PaxoskvNoLeader", lambda: "PaxoskvNoLeader" in _fired(url), 120)
         click.echo("ok  PaxoskvNoLeader fires when the quorum is lost")
-    record(RULES, rules)
 
 
 def _configuration(rules: str, made: Cluster, base_port: int) -> str:

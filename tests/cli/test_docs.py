@@ -33,7 +33,7 @@ def test_a_page_is_printed_as_it_is(call: Call) -> None:
 
 def test_every_file_for_deployments_is_printed(call: Call) -> None:
     """The manual recommends these as templates for operators."""
-    files = sorted(file for file in (ROOT / "deploy").iterdir())
+    files = sorted(file for file in (ROOT / "deploy").glob("[!.]*") if file.is_file() and file.suffix != ".db")
     assert [call("docs", file.name).out == file.read_bytes() for file in files] == [True] * len(files)
 
 

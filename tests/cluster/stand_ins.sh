@@ -30,11 +30,19 @@ in_background() (
 
 stop_node() { kill "$(cat "$ROOT/run/pid")" && flock "$ROOT/run/running" rm "$ROOT/run/pid"; }
 
+run_backup_unit() (
+    set -a && . "$ROOT/etc/paxoskv/backup.env"
+    eval "$(sed -n "/^ExecStart=/{s///; s#/opt/#$ROOT&#; s#\([\$%]\)\1#\1#g; p}" \
+        "$ROOT/etc/systemd/system/paxoskv-backup.service")"
+)
+
 # Starts the command of the installed unit, with the directory and the link that DynamicUser gives it.
 systemctl() {
     local unit=${!#}
     local node=${unit#paxoskv@} state=$ROOT/var/lib command
     case $* in
+        "enable --now paxoskv-backup.timer") test -s "$ROOT/etc/systemd/system/$unit"; return ;;
+        "start paxoskv-backup.service") run_backup_unit; return ;;
         stop*) [ ! -f "$ROOT/run/pid" ] || stop_node; return ;;
         "enable --now"*) ;;
         *) return 1 ;;

@@ -64,7 +64,7 @@ class Pod:
     def start(self, more: dict[str, str]) -> None:
         """Start the container. more: from the ConfigMap of the founding."""
         self.volume.mkdir(exist_ok=True)
-        given = {item["name"]: self._here(item["value"]) for item in self._container["env"]}
+        given = {item["name"]: self._here(item.get("value", "default")) for item in self._container["env"]}
         patience = {
             flag.lstrip("-").replace("-", "_").upper(): value
             for flag, value in zip(PATIENCE[::2], PATIENCE[1::2], strict=True)

@@ -21,7 +21,7 @@ import paxoskv
 from paxoskv.launcher.detached import lives
 from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S, port_of
-from tests.manual import blocks
+from tests.manual import read
 from tests.support import PortLease, eventually, processes_with
 
 pytestmark = [pytest.mark.cluster, pytest.mark.linux]
@@ -51,7 +51,7 @@ class Application:
     """Replicas of the application, by their index. acknowledged: the visits that were answered with success."""
 
     def __init__(self, root: Path, members: list[str], ports: PortLease) -> None:
-        [text] = [block.text for block in blocks("docs/frameworks.md") if "FastAPI(" in block.text]
+        text = read("deploy/embedded-app.py")
         (root / "app.py").write_text(text)
         (root / "probe.py").write_text(PROBE)
         self.root, self.members, self.ports, self.mark = root, members, ports.take(len(members)), uuid.uuid4().hex

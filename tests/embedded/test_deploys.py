@@ -27,7 +27,7 @@ from paxoskv.storage.lockfile import holder
 from scripts.upgrade import PREVIOUS_RELEASE, checked_out
 from tests.embedded.conftest import PATIENCE_S, SECRET, port_of
 from tests.embedded.templates import Template, pod, service
-from tests.manual import ROOT, blocks
+from tests.manual import ROOT, read
 from tests.support import PortLease, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.linux]
@@ -50,7 +50,7 @@ class Orchestrator:
     """Starts and stops replicas, and sends visits to those that have been ready. visits: the acknowledged numbers."""
 
     def __init__(self, root: Path, ports: PortLease, session: aiohttp.ClientSession) -> None:
-        [text] = [block.text for block in blocks("docs/frameworks.md") if "FastAPI(" in block.text]
+        text = read("deploy/embedded-app.py")
         (root / "app.py").write_text(text)
         (root / "earlier").mkdir()  # 0.4.0 lacks one argument
         (root / "earlier/app.py").write_text(re.sub(r"initial_cluster_state=.*?\),?", "", text))
@@ -69,6 +69,7 @@ class Orchestrator:
         template = self.template(0, "existing" if self.clusters else "new")
         flags = f"--host 127.0.0.1 --port {port} --workers {workers} --timeout-worker-healthcheck 600 --no-access-log"
         given = {"DATA": str(directory), "ME": address, "MEMBERS": ",".join(listed), "PYTHONPATH": str(release)}
+        given["LISTEN_HTTP"] = port_of(address, 100)
         with (self.root / "log").open("a") as log:
             command = [sys.executable, "-m", *template.command, *flags.split()]
             folder = self.root if release == ROOT else self.root / "earlier"

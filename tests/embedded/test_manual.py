@@ -37,13 +37,13 @@ async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members,
 
     def example(word, number):
         text = shown("docs/embedding.md", word).replace('me="app-1', f'me="app-{number}')
-        text = text.replace("--node 1", f"--node {number}").replace("/var/lib/app", f"{tmp_path}/data/{number}")
+        text = text.replace("--node $N", f"--node {number}").replace("/var/lib/app", f"{tmp_path}/data/{number}")
         return re.sub(r"app-(\d):7401", lambda host: sorted(members[:3])[int(host[1]) - 1], text)
 
-    async def start(stack, keywords=""):
+    async def start(stack):
         clients = []
         for number in (1, 2, 3):
-            exec(example("paxoskv.serve(", number).replace("secret=", f"{keywords}secret="), names := {})
+            exec(example("paxoskv.serve(", number), names := {})
             clients.append(await stack.enter_async_context(names["kv"]))
         stack.push_async_callback(lambda: asyncio.gather(*(kv.close() for kv in clients)))  # or each waits for the rest
         for kv in clients:
@@ -55,23 +55,22 @@ async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members,
         assert await kv.with_timeout(PATIENCE_S).put("greeting", "hello")
         if not restores:
             return
-        await kv.backup(tmp_path / "FILE")
+        await kv.backup(tmp_path / "monday.db")
     shutil.rmtree(tmp_path / "data")
-    monkeypatch.setenv("PAXOSKV_CLUSTER_TOKEN", "second")
+    monkeypatch.setenv("TOKEN", "second")
     for number in (1, 2, 3):
         command = await asyncio.create_subprocess_shell(example("paxoskv restore", number), cwd=tmp_path)
         assert await command.wait() == 0
     async with AsyncExitStack() as stack:
-        kv = await start(stack, 'cluster_token="second", ')
+        kv = await start(stack)
         assert (await kv.with_timeout(PATIENCE_S).get("greeting")).value == b"hello"
 
 
 @pytest.mark.long
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 def test_the_lines_that_start_the_fastapi_application(tmp_path, ports):
-    (tmp_path / "app.py").write_text(shown("docs/frameworks.md", "FastAPI("))
     base = ports.base(3)
-    script = shown("docs/frameworks.md", "uvicorn app:app").replace("--timeout 30", f"--timeout {PATIENCE_S}")
+    script = shown("docs/embedding.md", "uvicorn app:app").replace("--timeout 30", f"--timeout {PATIENCE_S}")
     for digits, first in (("740", base + 100), ("800", base + 300)):
         script = re.sub(rf"\b{digits}(\d|\$n)", rf"$(({first} + \1))", script)
     given = {"PAXOSKV_ENDPOINTS": f"127.0.0.1:{base + 1}", "no_proxy": "*", "UNDER_TEST": str(tmp_path)}

@@ -1,17 +1,6 @@
-#!/bin/bash
-# Runs as root in the virtual machine of systemd.py. install.sh, tls.sh and bootstrap.sh hold the commands from the
-# header of the unit, which are written for node 2. The cluster has two nodes, so that one alone has no quorum.
-set -euo pipefail
-exec >/dev/ttyS1 2>&1
-cd "$(dirname "$0")"
+# install.sh, tls.sh and bootstrap.sh hold the commands from the header of the unit, which are written for node 2.
+# The cluster has two nodes, so that one alone has no quorum.
 export PAXOSKV_ENDPOINTS=127.0.0.1:7301,127.0.0.1:7302
-
-report() {
-    (($? == 0)) && return
-    echo "FAILED: $BASH_COMMAND"
-    journalctl --no-pager --lines=60 --unit='paxoskv@*'
-}
-trap report EXIT
 
 for_node() { sed "s/2/$1/g" "$2" | bash -e; }  # a node, and a part of the header
 client() { paxoskv --timeout 60 "$@"; }
@@ -81,7 +70,7 @@ fill() {  # under the limit that node 1 has now
 }
 
 [[ $(</proc/1/comm) == systemd ]]
-source install.sh
+source <(sed 1d install.sh)  # its first line has run before the boot
 cp /etc/paxoskv/node2.toml example.toml
 echo "ok  installed under $(systemctl --version | sed -n 1p)"
 PAXOSKV_CA=certs/ca.pem PAXOSKV_CERT=certs/client-admin.pem PAXOSKV_KEY=certs/client-admin.key try tls
@@ -90,4 +79,3 @@ try plain
 limit system-paxoskv.slice MemoryMax=600M $((150 << 20))
 limit paxoskv@1 MemoryMax=400M $((75 << 20))
 fill
-echo "all steps passed"

@@ -1,0 +1,71 @@
+"""Builds the image with podman in the virtual machine, and follows the headers of both Compose files there."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from pathlib import Path
+
+import click
+
+from scripts.deploy import machine
+from scripts.deploy.files import BUILD, DEPLOY, ROOT, recording, save_header
+from scripts.etcd.tools import output
+
+IMAGES = BUILD / "images.disk"
+"""The storage of podman after the build. Each trial of a Compose file begins with a copy."""
+APP_IMAGE = """\
+FROM localhost/paxoskv
+COPY . /app
+WORKDIR /app
+ENV PYTHONPATH=/app PATH=/app/bin:$PATH
+"""
+
+
+def image() -> None:
+    """Build the image of paxoskv from a clone that holds secrets, and one of an application. Raises: ClickException."""
+    draft = IMAGES.with_stem("unfinished")
+    draft.unlink(missing_ok=True)
+    with recording("Containerfile"), machine.running("image.sh", draft) as trial:
+        files = output("git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard").splitlines()
+        (trial / "clone").mkdir()
+        output("env", "-C", ROOT, "cp", "--parents", *files, trial / "clone")
+        save_header("Containerfile", trial, "build.sh")
+        _pack_base(trial / "base.tar")
+        machine.before_boot(trial, "pip install --target app fastapi uvicorn")
+        shutil.copy(DEPLOY / "embedded-app.py", trial / "app/app.py")
+        (trial / "app/Containerfile").write_text(APP_IMAGE)
+    draft.rename(IMAGES)
+
+
+def _pack_base(archive: Path) -> None:
+    """Pack the stand-in for the base image. Like the real one, it has no bytecode. Its pip needs no network."""
+    with tempfile.TemporaryDirectory(dir=BUILD) as root:
+        omitted = ("__pycache__", "./dev/*", "./usr/share/doc", "./usr/share/locale", "./usr/share/man", "gconv")
+        output("tar", *(f"--exclude={pattern}" for pattern in omitted), "-xf", machine.BASE, "-C", root)
+        shutil.copytree(machine.WHEELS, Path(root, "wheels"))
+        Path(root, "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
+        output("tar", "-cf", archive, "-C", root, ".")
+
+
+def compose() -> None:
+    """Follow the header of compose.yaml. Raises: ClickException."""
+    _follow("compose", "build.sh found.sh start.sh use.sh copy.sh restore.sh prometheus.yml")
+
+
+def embedded_compose() -> None:
+    """Follow the header of embedded-compose.yaml. Raises: ClickException."""
+    _follow("embedded-compose", "found.sh roll.sh use.sh copy.sh restore.sh ca.sh prometheus.yml")
+
+
+def _follow(stem: str, blocks: str) -> None:
+    if not IMAGES.exists():
+        raise click.ClickException(f"{IMAGES} is missing: run `python -m scripts.deploy image` first")
+    name = f"{stem}.yaml"
+    with recording(name), tempfile.TemporaryDirectory(dir=BUILD) as directory:
+        output("cp", "--sparse=always", IMAGES, directory)
+        with machine.running(f"{stem}.sh", Path(directory, IMAGES.name)) as trial:
+            (trial / "deploy").mkdir()
+            shutil.copy(DEPLOY / name, trial / "deploy")
+            save_header(name, trial / "deploy", blocks)
+            machine.before_boot(trial, "pip install cryptography")
