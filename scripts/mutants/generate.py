@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tokenize
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import chdir, suppress
 from importlib import import_module
 from importlib.util import find_spec
@@ -29,6 +29,9 @@ ROOT = Path(__file__).parents[2]
 COPY = ROOT / "build/mutmut"
 HUNK = re.compile(r"^@@ \S+ \+(?P<first>\d+)(?:,(?P<count>\d+))? @@", re.MULTILINE)
 NOTICED = {"killed", "timeout"}
+UNNOTICED = {"survived", "no tests"}
+FIRST_LIMIT, SECOND_LIMIT = 3.0, 9.0
+"""How many times as long as usual the tests of a mutant may take."""
 
 
 def changed_lines(diff: str) -> set[int]:
@@ -47,7 +50,7 @@ def spare_other_lines(source: str, lines: set[int]) -> str:
     return "\n".join(rows)
 
 
-def _copy_checkout(files: Sequence[str], tests: Sequence[str], since: str | None) -> None:
+def _copy_checkout(files: Sequence[str], since: str | None) -> None:
     shutil.rmtree(COPY, ignore_errors=True)
     Workplace(ROOT, COPY)
     if since is not None:
@@ -55,6 +58,9 @@ def _copy_checkout(files: Sequence[str], tests: Sequence[str], since: str | None
             lines = changed_lines(output("git", "-C", ROOT, "diff", "--unified=0", since, "--", file))
             source = (ROOT / file).read_text(encoding="utf-8")
             (COPY / file).write_text(spare_other_lines(source, lines), encoding="utf-8")
+
+
+def _configure(files: Sequence[str], tests: Sequence[str], limit: float) -> None:
     settings = {
         "source_paths": ["paxoskv"],
         "only_mutate": files,
@@ -64,19 +70,20 @@ def _copy_checkout(files: Sequence[str], tests: Sequence[str], since: str | None
         "pytest_add_cli_args_clean_run": ["--collect-only"],
         # The first kind changes the wording of messages, and the type checker finds most of the others.
         "disable_mutation_types": ["string", "argument"],
-        "timeout_multiplier": 3.0,
+        "timeout_multiplier": limit,
         "use_git_change_detection": False,
         # Each mutant starts from a process in which no test has left a thread or a loop.
         "process_isolation": "forkserver",
     }
-    with (COPY / "pyproject.toml").open("a", encoding="utf-8") as toml:
-        toml.write("\n[tool.mutmut]\n" + "".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()))
+    project = (COPY / "pyproject.toml").read_text(encoding="utf-8").partition("\n[tool.mutmut]")[0]
+    lines = "".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items())
+    (COPY / "pyproject.toml").write_text(f"{project}\n[tool.mutmut]\n{lines}", encoding="utf-8")
 
 
-def _run(jobs: int, seconds: float | None) -> dict[str, str]:
-    """Return the status of each mutant. Raises: ClickException."""
+def _run(jobs: int, seconds: float | None, names: Sequence[str] = ()) -> dict[str, str]:
+    """Run the named mutants, or all, and return the status of each. Raises: ClickException."""
     mutmut = sys.executable, "-m", "mutmut"
-    with subprocess.Popen([*mutmut, "run", f"--max-children={jobs}"], stdout=sys.stderr) as process:
+    with subprocess.Popen([*mutmut, "run", f"--max-children={jobs}", *names], stdout=sys.stderr) as process:
         with suppress(subprocess.TimeoutExpired):
             process.wait(seconds)
         process.send_signal(signal.SIGINT)
@@ -85,11 +92,31 @@ def _run(jobs: int, seconds: float | None) -> dict[str, str]:
     return dict(re.findall(r"^\s*(\S+): (.+)$", output(*mutmut, "results", "--all=true"), re.MULTILINE))
 
 
+def judge(files: Sequence[str], tests: Sequence[str], jobs: int, seconds: float | None) -> dict[str, str]:
+    """Return the status of each mutant. One that times out runs again, because the machine may have been busy."""
+    _configure(files, tests, FIRST_LIMIT)
+    statuses = _run(jobs, seconds)
+    if slow := [name for name, status in statuses.items() if status == "timeout"]:
+        click.echo(f"{len(slow)} timed out. Each runs again, alone and with a longer limit.")
+        _configure(files, tests, SECOND_LIMIT)
+        again = _run(1, seconds, slow)
+        statuses |= {name: again[name] for name in slow}
+    return statuses
+
+
+def summary(statuses: Mapping[str, str]) -> str:
+    """Return the counts, and the share of survivors. A mutant that no test reaches has survived too."""
+    counts = Counter(statuses.values())
+    text = ", ".join(f"{count} {status}" for status, count in counts.most_common())
+    survivors, judged = (sum(counts[status] for status in kinds) for kinds in (UNNOTICED, UNNOTICED | NOTICED))
+    return f"{text}\n{survivors} of {judged} judged mutants survive: {survivors / judged:.1%}" if judged else text
+
+
 @click.command()
 @click.argument("paths", nargs=-1, required=True)
 @click.option("--tests", multiple=True, required=True, metavar="PATH", help="Tests that should notice; repeatable.")
 @click.option("--since", metavar="COMMIT", help="Only the lines that have changed since this commit.")
-@click.option("--seconds", type=click.FloatRange(1), help="Stop after this time. The quickest mutants come first.")
+@click.option("--seconds", type=click.FloatRange(1), help="The limit of each round. Quick mutants come first.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=2, show_default=True, help="Mutants judged at a time.")
 def main(paths: tuple[str, ...], tests: tuple[str, ...], since: str | None, seconds: float | None, jobs: int) -> None:
     """Mutate the files and folders PATHS, and print the survivors. Exit with 1 unless the tests notice every mutant."""
@@ -99,15 +126,15 @@ def main(paths: tuple[str, ...], tests: tuple[str, ...], since: str | None, seco
     files = [file for file in output("git", "-C", ROOT, *listing, "--", *paths).splitlines() if file.endswith(".py")]
     if not files:
         raise click.UsageError(f"git knows no {'changed ' if since else ''}Python file in {', '.join(paths)}")
-    _copy_checkout(files, tests, since)
+    _copy_checkout(files, since)
     with chdir(COPY):
-        statuses = _run(jobs, seconds)
+        statuses = judge(files, tests, jobs, seconds)
         diff_of = import_module("mutmut.mutation.diff_apply").get_diff_for_mutant
         for name in (name for name, status in statuses.items() if status == "survived"):
             click.echo("\n".join([name, *re.findall(r"^[-+] .*$", diff_of(name), re.MULTILINE)]))
     for function in sorted({name.partition("__mutmut_")[0] for name in statuses if statuses[name] == "no tests"}):
         click.echo(f"{function}: none of these tests calls it")
-    click.echo(", ".join(f"{count} {status}" for status, count in Counter(statuses.values()).most_common()))
+    click.echo(summary(statuses))
     sys.exit(not NOTICED.issuperset(statuses.values()))
 
 

@@ -7,13 +7,13 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from queue import SimpleQueue
 from tempfile import TemporaryDirectory
 
 from scripts.mutants.mutant import DoesNotApply, Mutant
-from scripts.mutants.workplace import TIMEOUT, BrokenRun, Finding, Seeds, Workplace
+from scripts.mutants.workplace import HANGS_S, TIMEOUT, BrokenRun, Finding, Seeds, Workplace
 
 SUITES = ("tests/paxos", "tests/paper", "tests/kv", "tests/net", "tests/scripts/fuzz", "tests/storage", "tests/node")
 LAST_SUITES = ("tests/client",)
@@ -30,6 +30,7 @@ class Verdict:
             does not run, or the tests did not come to an end. A test that hangs, by contrast, has seen something.
     test, message: the first test that failed, or why there is no verdict.
     seeds: None if the simulated world was not asked.
+    timed_out: the verdict rests on a time limit alone, which a busy machine can exceed too.
     """
 
     mutant: Mutant
@@ -38,6 +39,7 @@ class Verdict:
     message: str
     seeds: Seeds | None
     wall_s: float
+    timed_out: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,12 +50,20 @@ class Limits:
     seeds: int  # lives in the simulated world, 0 for none
     seeds_s: float  # for all of them
     total_s: float = math.inf  # no mutant is begun after this time
+    hangs_s: float = HANGS_S  # for one test
+
+    def doubled(self) -> Limits:
+        """Return the limits for the second run of a mutant that has timed out."""
+        return replace(self, timeout_s=2 * self.timeout_s, seeds_s=2 * self.seeds_s, hangs_s=2 * self.hangs_s)
 
 
 def judge_all(
     repository: Path, mutants: Sequence[Mutant], limits: Limits, jobs: int, told: Callable[[Verdict], None]
 ) -> list[Verdict]:
-    """Return a verdict for each mutant that there was time for, in order; `told` hears of each at once."""
+    """Return a verdict for each mutant that there was time for, in order; `told` hears of each at once.
+
+    A mutant that only timed out is judged again after all others, alone and with longer limits.
+    """
     deadline_s = time.monotonic() + limits.total_s
     places: SimpleQueue[Workplace] = SimpleQueue()
 
@@ -65,7 +75,12 @@ def judge_all(
             verdict = judge(place, mutant, limits)
         finally:
             places.put(place)
-        told(verdict)
+        if not verdict.timed_out:
+            told(verdict)
+        return verdict
+
+    def judge_again(mutant: Mutant) -> Verdict:
+        told(verdict := judge(everywhere[0], mutant, limits.doubled()))
         return verdict
 
     with ExitStack() as stack:
@@ -78,7 +93,8 @@ def judge_all(
         for place in everywhere:
             stack.callback(place.stop)  # an interrupted run does not wait for its tests
         stack.callback(pool.shutdown, wait=False, cancel_futures=True)
-        return [verdict for verdict in pool.map(judge_here, mutants) if verdict is not None]
+        first = list(filter(None, pool.map(judge_here, mutants)))
+        return [judge_again(one.mutant) if one.timed_out else one for one in first]
 
 
 def judge(place: Workplace, mutant: Mutant, limits: Limits) -> Verdict:
@@ -88,32 +104,33 @@ def judge(place: Workplace, mutant: Mutant, limits: Limits) -> Verdict:
     """
     began_s = time.monotonic()
     seeds: Seeds | None = None
-    status, test, message = INVALID, "", ""
+    status, test, message, timed_out = INVALID, "", "", False
     try:
         with place.inhabited_by(mutant):
-            finding = place.first_failure(mutant.tests, limits.timeout_s)
+            finding = place.first_failure(mutant.tests, limits.timeout_s, limits.hangs_s)
             if mutant.simulated and limits.seeds:
                 seeds = place.seeds_to_kill(limits.seeds, limits.seeds_s)
             seed = seeds.failed if seeds is not None else None
             if finding is None and seed is None:
-                finding = place.first_failure((*SUITES, *LAST_SUITES), limits.timeout_s)
+                finding = place.first_failure((*SUITES, *LAST_SUITES), limits.timeout_s, limits.hangs_s)
         if finding is not None:
-            test, message = finding.test, finding.message
+            test, message, timed_out = finding.test, finding.message, finding.timed_out
             status = KILLED if _passes(place, finding, limits) else INVALID
-        elif seed is not None:
+        elif seeds is not None and seed is not None:
+            timed_out = seeds.timed_out
             status = KILLED if _survives_to(place, seed, limits) else INVALID
         else:
             status = SURVIVED
     except (DoesNotApply, SyntaxError, BrokenRun) as error:
         message = str(error)
-    return Verdict(mutant, status, test, message, seeds, time.monotonic() - began_s)
+    return Verdict(mutant, status, test, message, seeds, time.monotonic() - began_s, timed_out)
 
 
 def _passes(place: Workplace, finding: Finding, limits: Limits) -> bool:
     """Whether the test passes in the place as it is, with all of its parameters."""
     if finding.test == TIMEOUT:
         return False
-    again = place.first_failure([finding.test.partition("[")[0]], limits.timeout_s)
+    again = place.first_failure([finding.test.partition("[")[0]], limits.timeout_s, limits.hangs_s)
     if again is not None:
         raise BrokenRun(f"without the mutant {again.test} fails as well: {again.message}")
     return True

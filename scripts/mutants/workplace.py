@@ -46,6 +46,7 @@ class Finding:
 
     test: str
     message: str
+    timed_out: bool = False
 
 
 class Seeds(NamedTuple):
@@ -54,6 +55,7 @@ class Seeds(NamedTuple):
     failed: int | None
     tried: int
     message: str
+    timed_out: bool = False
 
 
 class Workplace:
@@ -85,7 +87,7 @@ class Workplace:
                 _replace(path, text)
             shutil.rmtree(self.root / ".hypothesis", ignore_errors=True)
 
-    def first_failure(self, tests: Sequence[str], timeout_s: float) -> Finding | None:
+    def first_failure(self, tests: Sequence[str], timeout_s: float, hangs_s: float = HANGS_S) -> Finding | None:
         """Run tests until one fails; return it, None if none does. Files that do not exist are left out.
 
         Raises: BrokenRun.
@@ -93,10 +95,10 @@ class Workplace:
         present = [path for path in tests if (self.root / path.partition("::")[0]).exists()]
         if not present:
             return None
-        settings = [*SETTINGS, "-o", f"faulthandler_timeout={HANGS_S:g}"]
+        settings = [*SETTINGS, "-o", f"faulthandler_timeout={hangs_s:g}"]
         code, output = self.run(["-c", _PYTEST, *settings, *present], timeout_s)
         if code is None:
-            return Finding(TIMEOUT, f"the tests did not end within {timeout_s:g} s")
+            return Finding(TIMEOUT, f"the tests did not end within {timeout_s:g} s", timed_out=True)
         if code in (0, FOUND_NOTHING):
             return None
         found = _FIRST_FAILURE.search(output)
@@ -104,7 +106,7 @@ class Workplace:
             return Finding(found.group(1), found.group(2) or "")
         hung = _IN_A_TEST.findall(output) if "Timeout (" in output else []  # faulthandler ended the run
         if hung:
-            return Finding("::".join(hung[-1]), f"hung for {HANGS_S:g} s")
+            return Finding("::".join(hung[-1]), f"hung for {hangs_s:g} s", timed_out=True)
         raise BrokenRun(f"pytest ended with {code}:\n{output[-2000:]}")
 
     def seeds_to_kill(self, count: int, timeout_s: float) -> Seeds:
@@ -113,7 +115,7 @@ class Workplace:
         lines = output.splitlines()
         tried = sum(line.startswith("seed ") for line in lines)
         if code is None:
-            return Seeds(tried, tried, "a seed did not come to an end")
+            return Seeds(tried, tried, "a seed did not come to an end", timed_out=True)
         verdict = lines[-1] if lines else ""
         if code == 0:
             return Seeds(None, tried, "")

@@ -257,17 +257,29 @@ def test_a_mutant_that_does_not_run_is_invalid_not_dead(repository: Path, tmp_pa
     assert verdict.message
 
 
-def test_a_hanging_test_kills_a_mutant_but_a_timed_out_run_is_invalid(
-    repository: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_hanging_test_kills_a_mutant_but_a_timed_out_run_is_invalid(repository: Path, tmp_path: Path) -> None:
     hangs = replace(mutant("hangs", ""), edits=(Edit("adder.py", ("return a + b",), ("while True: pass",)),))
     place = Workplace(repository, tmp_path / "place")
     slow = judge(place, hangs, replace(LIMITS, timeout_s=1.0))
     assert (slow.status, slow.message) == (INVALID, "the tests did not end within 1 s")
-    monkeypatch.setattr(workplace, "HANGS_S", 1.0)
     (place.root / "pyproject.toml").write_text("[tool.pytest.ini_options]\nfaulthandler_exit_on_timeout = true\n")
-    hung = judge(place, hangs, LIMITS)
+    hung = judge(place, hangs, replace(LIMITS, hangs_s=1.0))
     assert (hung.status, hung.test, hung.message) == (KILLED, "tests/test_add.py::test_add", "hung for 1 s")
+
+
+@pytest.mark.parametrize(("hangs", "status", "message"), [(1, SURVIVED, ""), (2, KILLED, "hung for 2 s")])
+def test_a_mutant_that_timed_out_is_judged_again_after_the_others(repository, tmp_path, hangs, status, message) -> None:
+    (repository / "pyproject.toml").write_text("[tool.pytest.ini_options]\nfaulthandler_exit_on_timeout = true\n")
+    lines = (
+        f"import time; calls = open({str(tmp_path / 'calls')!r}, 'ab', 0); calls.write(b'x')",
+        f"time.sleep(600 if calls.tell() <= {hangs} else 0)",
+        "return a + b",
+    )
+    slow = replace(mutant("slow", ""), edits=(Edit("adder.py", ("return a + b",), lines),))
+    told: list[Verdict] = []
+    verdicts = judge_all(repository, [slow, mutant("wrong", "a - b")], replace(LIMITS, hangs_s=1.0), 1, told.append)
+    assert (verdicts[0].status, verdicts[0].message) == (status, message)
+    assert told == verdicts[::-1]
 
 
 def test_a_workplace_is_restored_after_each_mutant(repository: Path, tmp_path: Path) -> None:
