@@ -169,6 +169,17 @@ async def test_a_caller_that_has_lost_its_place_keeps_its_guard_until_it_acquire
     assert await me(lock.contenders) == []
 
 
+async def test_a_holder_cannot_enter_again_and_its_release_reports_a_loss(world, lock, kv):
+    me = world.caller()
+    await me(world.enter, lock)
+    with pytest.raises(RuntimeError, match="not reentrant"):
+        await me(lock.acquire)
+    await kv.delete(lock.key)
+    await eventually(lambda: lock.is_lost)
+    with pytest.raises(LeaseLost, match="lost before it was released"):
+        await me(lock.release)
+
+
 async def test_a_refused_subtask_does_not_inherit_the_lock(kv):
     async def ask():
         assert not await lock.acquire(blocking=False)
