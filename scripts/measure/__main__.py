@@ -54,8 +54,8 @@ def _comparison_command(name: str, comparison: loads.Comparison) -> None:
         "rows",
         type=Work.parse,
         multiple=True,
-        metavar="OP:CLIENTS[:BYTES]",
-        help=f"Repeatable. OP: {', '.join(OPERATIONS)}. Default: {comparison.rows}.",
+        metavar="OP:CLIENTS[:BYTES][:tls]",
+        help=f"Repeatable. OP: {', '.join(OPERATIONS)}. tls adds TLS and users. Default: {comparison.rows}.",
     )
     @click.option(
         "--beside",
@@ -112,7 +112,7 @@ def locks_command(rounds: int | None, output: str, **options: Any) -> None:
 @dir_option
 @output_option
 def size_command(keys: int, has_rival: bool, rounds: int | None, etcd: str, parent: Path, output: str) -> None:
-    """Measure clusters that hold many values of 5 kB."""
+    """Measure clusters that hold many values of 5 kB. The rounds repeat the restart and the joining."""
     _show(size.measure(parent, keys, rounds or size.ROUNDS, etcd if has_rival else None), output)
 
 
@@ -131,19 +131,27 @@ def distance_command(has_rival: bool, rounds: int | None, etcd: str, output: str
 @main.command("page")
 @click.option("--stored", is_flag=True, help=f"Measure nothing. Write the page from {page.RESULTS}.")
 @click.option("--resume", "resumes", is_flag=True, help="Take only the steps that an interrupted run has left.")
+@click.option(
+    "--only",
+    "names",
+    type=click.Choice(list(page.HEADINGS)),
+    multiple=True,
+    help="Repeatable. Measure only these tables, and keep the others.",
+)
 @keys_option
 @rounds_option
 @seconds_option
 @etcd_option
 @dir_option
-def page_command(stored: bool, resumes: bool, keys: int, **options: Any) -> None:
-    """Measure for about 30 minutes, and write all figures of docs/speed.md, its chart, and the README's claim.
+def page_command(stored: bool, resumes: bool, names: tuple[str, ...], keys: int, **options: Any) -> None:
+    """Measure for about 35 minutes, and write all figures of docs/speed.md, its chart, and the README's claim.
 
     The run stops if other programs use the machine. An interrupted run changes none of those files, and leaves its
     finished steps in build/measure.json.
     """
     if not stored:
-        page.store(whole_run.measure(loads.Options(**options), keys, resumes), page.ROOT / page.RESULTS)
+        results = whole_run.measure(loads.Options(**options), keys, resumes, names or page.HEADINGS)
+        page.store(results, page.ROOT / page.RESULTS)
     for path, text in page.files(page.read(page.ROOT / page.RESULTS), page.ROOT).items():
         path.write_text(text, encoding="utf-8")
         click.echo(f"wrote {path}", err=True)

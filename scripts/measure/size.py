@@ -43,6 +43,18 @@ QUIET_S = 1.0
 QUIET_SHARE = 0.04
 """A node has finished its work when it uses less than this share of a core during QUIET_S."""
 
+SENTENCES = {
+    "longest pause of overwrites, s": "writes to {data} pause for up to {times} times as long as with etcd",
+    "peak disk under overwrites, MB": "a node with {data} needs {times} times etcd's disk space",
+    "peak memory under overwrites, MB": "a node with {data} needs {times} times etcd's memory",
+    "restart, processor s": "restarting a node with {data} takes {times} times etcd's CPU time",
+    "joining as a replacement, processor s": "adding a node with {data} takes {times} times etcd's CPU time",
+    "backup, processor s": "a backup of {data} takes {times} times etcd's CPU time",
+    "further memory to list all keys, MB": "listing {data} takes {times} times etcd's memory",
+    "disk after deleting all and defragmenting, MB": "an emptied node keeps {times} times etcd's disk space",
+}
+"""How the README quotes each row, if that is the weakest result."""
+
 
 class Run:
     """A cluster that is filled and then goes through all steps. figures: what they measured, by the name of the row.

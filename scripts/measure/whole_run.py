@@ -1,9 +1,9 @@
-"""The one run that measures all figures of docs/speed.md. It keeps each finished step, so that it can be resumed."""
+"""The run that measures the figures of docs/speed.md. It keeps each finished step, so that it can be resumed."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import click
 
-from scripts.measure import busy, loads, locks, page, recovery, size
+from scripts.measure import busy, distance, loads, locks, page, recovery, size
 from scripts.measure.results import Results, Table
 from scripts.measure.rigs import Work, go_program
 
@@ -40,22 +40,27 @@ def steps(options: loads.Options, keys: int) -> Iterator[Step]:
             yield Step(name, str(work), partial(loads.measure, comparison, replace(options, rows=[work])))
     yield Step("locks", None, partial(locks.measure, parent, rounds or locks.ROUNDS, options.seconds, etcd))
     yield Step("recovery", None, partial(recovery.measure, parent, rounds or recovery.ROUNDS))
-    yield Step("size", None, partial(size.measure, parent, keys, size.ROUNDS, etcd))
+    yield Step("size", None, partial(size.measure, parent, keys, rounds or size.ROUNDS, etcd))
+    yield Step("distance", None, partial(distance.measure, parent, rounds or distance.ROUNDS, etcd))
 
 
-def measure(options: loads.Options, keys: int, resumes: bool) -> Results:
-    """Take all steps, or with `resumes` those that the last run has left. Raises: ClickException."""
-    _require_programs(options.etcd)
+def measure(options: loads.Options, keys: int, resumes: bool, names: Collection[str]) -> Results:
+    """Measure the tables with these names, and return them with the stored figures of the other tables.
+
+    resumes: take only the steps that the last run has left. Raises: ClickException.
+    """
+    _require_programs(options.etcd, names)
     unfinished, results = page.ROOT / UNFINISHED, Results(page.machine(options.seconds))
     if resumes:
         earlier = page.read(unfinished)
         if changed := [name for name, fact in results.machine.items() if earlier.machine.get(name) != fact]:
             raise click.ClickException(f"the run in {unfinished} had another {changed[0]}. Leave out --resume")
         results = earlier
+    kept = _stored_tables(set(page.HEADINGS) - set(names), results.machine)
     busy.require_idle()
     began_s = time.monotonic()
     for step in steps(options, keys):
-        if step.is_in(results):
+        if step.table not in names or step.is_in(results):
             continue
         try:
             with busy.undisturbed():
@@ -67,12 +72,31 @@ def measure(options: loads.Options, keys: int, resumes: bool) -> Results:
         results.tables.setdefault(step.table, table).rows.update(table.rows)
         page.store(results, unfinished)
         click.echo(f"{page.markdown(table)}{time.monotonic() - began_s:.0f} s so far\n")
-    return results
+    tables = kept | {name: results.tables[name] for name in names}
+    return Results(results.machine, {name: tables[name] for name in page.HEADINGS if name in tables})
 
 
-def _require_programs(etcd: str) -> None:
+def _stored_tables(names: Collection[str], machine: dict[str, str]) -> dict[str, Table]:
+    """Return stored tables, each with its commit. Raises: ClickException, if the page would describe them wrongly."""
+    if not names:
+        return {}
+    stored = page.read(page.ROOT / page.RESULTS)
+    for name, fact in machine.items():
+        if name != "commit" and stored.machine.get(name) != fact:
+            raise click.ClickException(f"the other tables were measured with another {name}. Leave out --only")
+    for table in stored.tables.values():
+        table.commit = table.commit or stored.machine["commit"]
+    return {name: table for name, table in stored.tables.items() if name in names}
+
+
+def _require_programs(etcd: str, names: Collection[str]) -> None:
     """Fail now if a late step would lack a program. Raises: ClickException."""
     loads.etcd_label(etcd)
-    locks.require_programs(locks.RIVALS)
-    size.require_programs()
-    go_program()
+    if "locks" in names:
+        locks.require_programs(locks.RIVALS)
+    if "size" in names or "compare" in names:  # Both use etcdctl.
+        size.require_programs()
+    if "distance" in names:
+        distance.require_programs()
+    if any(name in names for name in page.COMPARED):
+        go_program()

@@ -13,6 +13,7 @@ from paxoskv.kv.rights import HARD_PASSWORDS
 from paxoskv.net import protocol
 from paxoskv.net.checks import blob, items, number, text
 from paxoskv.net.passwords import VERIFIER_BYTES
+from paxoskv.net.phrases import UNKNOWN_REQUEST
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act
 from paxoskv.node.admin import Backup, ChangeRequest, MemberList
@@ -68,7 +69,7 @@ class Requests:
         handler = self._handlers.get(kind) if type(kind) is int else None
         waiter = Waiter(connection, request[1])
         if handler is None:
-            waiter.fail(protocol.BAD_REQUEST, f"unknown request kind {shown(kind)}: is the client newer?", 0)
+            waiter.fail(protocol.BAD_REQUEST, f"{UNKNOWN_REQUEST} {shown(kind)}: is the client newer?", 0)
             return None
         return handler(request, waiter, connection)
 
