@@ -7,7 +7,9 @@ import random
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
+from threading import Thread
 
 import click
 
@@ -16,18 +18,34 @@ from scripts.etcd.tools import output
 ROOT = Path(__file__).parents[2]
 LOGS = ROOT / "build/release"
 PYTEST = "PAXOSKV_LONG_TESTS=1 python -m pytest -n 4 --dist worksteal -o faulthandler_timeout=600 --durations=20"
-STEPS = {
+FIRST_SEED = random.randrange(10**7, 10**9)
+SLOW_SYNCS = "paxoskv verify --seconds 30 --faults slow-fsync-kill"
+
+SIMULATED = {
+    "deploys": "nice -n 19 python -m scripts.deploy.seeds 100",
+    "slowness": f"nice -n 19 paxoskv simulate --seeds 60 --faults slowness --first-seed {FIRST_SEED}",
+    "seeds": f"nice -n 19 paxoskv simulate --seeds 1000 --first-seed {FIRST_SEED}",
+}
+"""These run on virtual time, so they can use the processor time that the waiting steps leave. They begin first, because
+they are the most likely to need a fix, which makes all steps run again."""
+WAITING = {
     "lint": "make lint docs",
-    # The seeds come early, because they are the most likely to need a fix, which makes all steps run again.
-    "seeds": f"paxoskv simulate --seeds 1000 --first-seed {random.randrange(10**7, 10**9)}",
-    "long": f"{PYTEST} -m long",
-    "tests": f"{PYTEST} -m 'not long'",
+    "upgrade": "python -m scripts.upgrade --round-trip-ms 150",
+    "slow-syncs": f"{SLOW_SYNCS} --nodes 3 && {SLOW_SYNCS} --nodes 5",
+    "verify": "paxoskv verify --seconds 30 --nodes 5 && paxoskv verify --seconds 60 --recipes",
+    "hosts": f"{PYTEST} tests/hosts",
+    "etcd": "make etcd SUITES=--no-skip",
+}
+"""These leave processors idle. They run one at a time, because they have real deadlines and some use fixed ports."""
+BUSY = {
+    "long": f"{PYTEST} --ignore=tests/hosts -m long",
+    "tests": f"{PYTEST} --ignore=tests/hosts -m 'not long'",
     "previous": "python -m scripts.release.previous",
     "mutants": "make mutants",
     "fuzz": "make fuzz FUZZ_INPUTS=300000",
-    "verify": "paxoskv verify --seconds 30 --nodes 5 && paxoskv verify --seconds 60 --recipes",
-    "etcd": "make etcd SUITES=--no-skip",
 }
+"""Each of these has the machine to itself."""
+STEPS = SIMULATED | WAITING | BUSY
 
 
 def run_step(name: str, product: str) -> None:
@@ -44,6 +62,22 @@ def run_step(name: str, product: str) -> None:
     click.echo(f"{name}: {'FAILED' if code else 'passed'} after {time.monotonic() - began_s:.0f} s")
     if code == 0:
         stamp.write_text(product)
+
+
+def run_steps(names: Sequence[str], product: str) -> None:
+    """Run the simulated steps beside the waiting ones, and then the others."""
+    # All simulations begin at once, so that none begins after Ctrl-C has ended the others.
+    simulations = [Thread(target=run_step, args=(name, product)) for name in names if name in SIMULATED]
+    for simulation in simulations:
+        simulation.start()
+    for name in names:
+        if name in WAITING:
+            run_step(name, product)
+    for simulation in simulations:
+        simulation.join()
+    for name in names:
+        if name not in SIMULATED | WAITING:
+            run_step(name, product)
 
 
 def open_steps(product: str) -> list[str]:
@@ -63,8 +97,7 @@ def main(steps: tuple[str, ...]) -> None:
         raise click.ClickException("paxoskv/ differs from the last commit; commit the changes first")
     product = output("git", "-C", ROOT, "rev-parse", "HEAD:paxoskv").strip()
     LOGS.mkdir(parents=True, exist_ok=True)
-    for name in steps or open_steps(product):
-        run_step(name, product)
+    run_steps(steps or open_steps(product), product)
     if left := open_steps(product):
         raise click.ClickException(f"not passed yet: {', '.join(left)}")
     click.echo(f"All steps have passed with the package {product[:8]}.")

@@ -2,12 +2,15 @@
 
 import json
 import subprocess
+import tomllib
+from threading import Barrier
 
 import pytest
 from click.testing import CliRunner
 
 from scripts.etcd import __main__ as suites
 from scripts.etcd.tools import program
+from scripts.mutants import generate
 from scripts.mutants.generate import changed_lines, spare_other_lines
 from scripts.release import __main__ as release, branches, previous
 from tests.manual import read
@@ -33,6 +36,19 @@ def test_a_step_runs_until_it_has_passed_with_the_present_package(tmp_path, monk
     assert run() == (1, [])
     shell(commit)
     assert run() == (0, ["one", "two"])
+
+
+def test_simulations_run_beside_the_waiting_steps_and_before_the_busy_ones(monkeypatch):
+    together, ended = Barrier(2, timeout=60), []
+
+    def run_step(name, product):
+        if name != "mutants":
+            together.wait()
+        ended.append(name)
+
+    monkeypatch.setattr(release, "run_step", run_step)
+    release.run_steps(["mutants", "seeds", "etcd"], "")
+    assert ended[2:] == ["mutants"]
 
 
 @pytest.mark.parametrize(("options", "code"), [([], 0), (["--no-skip"], 1)])
@@ -71,6 +87,22 @@ def test_too_few_branches_fail(taken, code):
     files = {"paxoskv/client/recipes/locks.py": {"summary": {"covered_branches": taken, "num_branches": 100}}}
     result = CliRunner().invoke(branches.main, ["-"], input=json.dumps({"files": files}))
     assert (result.exit_code, result.stdout.splitlines()[1]) == (code, f"recipes: {taken} of 100 branches, {taken}.0%")
+
+
+def test_a_generated_mutant_that_timed_out_runs_again_before_it_counts(tmp_path, monkeypatch):
+    first = {"a": "killed", "b": "timeout", "c": "timeout", "d": "no tests", "e": "not checked"}
+    rounds = []
+
+    def run(jobs, seconds, names=()):
+        settings = tomllib.loads((tmp_path / "pyproject.toml").read_text())["tool"]["mutmut"]
+        rounds.append((jobs, settings["timeout_multiplier"], names))
+        return first | {"b": "survived"} if names else dict(first)
+
+    (tmp_path / "pyproject.toml").touch()
+    monkeypatch.setattr(generate, "COPY", tmp_path)
+    monkeypatch.setattr(generate, "_run", run)
+    assert generate.summary(generate.judge([], [], 4, None)).endswith("2 of 4 judged mutants survive: 50.0%")
+    assert rounds == [(4, 3.0, ()), (1, 9.0, ["b", "c"])]
 
 
 def test_mutants_are_generated_for_the_lines_that_have_changed():
