@@ -41,6 +41,7 @@ GROWTH_MAX = 3
 
 _EMPTY_LINK_S_MAX = 0.3
 _MARK_AGAIN_S = 0.2
+_MARKS_PER_WINDOW = 4
 _TICK_S = 0.001
 """The resolution of the event loop's clock."""
 
@@ -109,8 +110,8 @@ class Lane:
 
     @property
     def is_free(self) -> bool:
-        """Whether no parcel waits for the window, and there is room for one."""
-        return not self._waiting and self.has_room()
+        """Whether the answer to the next mark would empty the queue, and there is room for another parcel."""
+        return self.position - self._sent <= self._window.size // _MARKS_PER_WINDOW and self.has_room()
 
     def has_room(self, share: float = 1.0) -> bool:
         """Whether another parcel would be sent soon. share: the part of the limit that this caller may use."""
@@ -168,7 +169,7 @@ class Lane:
         self._sent += len(data)
         write(data)
         unmarked = self._sent - self._marked
-        if unmarked >= MARKED_BYTES_MIN and unmarked >= self._window.size // 4:
+        if unmarked >= MARKED_BYTES_MIN and unmarked >= self._window.size // _MARKS_PER_WINDOW:
             self._mark()
 
     def _mark(self) -> None:

@@ -162,7 +162,7 @@ class PeerLink:
 
     @property
     def is_free(self) -> bool:
-        """Whether the link is up, and no bulk waits for it."""
+        """Whether the link is up, and is about to run out of bulk."""
         return self._lane is not None and self._lane.is_free
 
     def takes(self, key: Hashable) -> bool:

@@ -34,6 +34,8 @@ FAR = Disturbance(delay_ms=75, bytes_per_s=12_500_000)
 WRITERS = 8
 SYNC_S = 0.5
 KEYS, VALUE_BYTES = 1_000, 50_000
+BACKLOGS = {1: "catching up 50 MB", 2: "the same keys written twice", 4: "the same keys written four times"}
+"""The rows by how often each key is written. In the last, paxoskv has trimmed its log, and copies the state."""
 ATTEMPT_S = 0.1
 """etcd's client does not leave a silent node by default. It gets its best case: quick attempts at another node."""
 
@@ -110,7 +112,7 @@ async def _catch_up(made: DistantCluster) -> Rows:
         for number in numbers:
             await made.put(leader, b"large/%d" % (number % KEYS), os.urandom(VALUE_BYTES))
 
-    for passes, row in ((1, "catching up 50 MB"), (2, "the same keys written twice")):
+    for passes, row in BACKLOGS.items():
         leader, _, far = await made.roles()
         made.links.shape([far], Disturbance(refuse=True))
         numbers, last_key = iter(range(passes * KEYS)), row.encode()

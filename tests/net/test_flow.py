@@ -87,6 +87,14 @@ def test_a_long_link_is_filled_within_a_few_round_trips() -> None:
     assert max(pipe.delays_s) < pipe.trip_s + 2 * DELAY_S
 
 
+def test_a_lane_is_free_when_little_is_queued_although_much_is_in_flight() -> None:
+    pipe = Pipe(1e6)
+    pipe.lane.send(cut(bytes(WINDOW_BYTES_START + 100)))
+    assert pipe.lane.is_free
+    pipe.lane.send(cut(bytes(WINDOW_BYTES_START // 2)))
+    assert not pipe.lane.is_free
+
+
 def test_a_link_that_becomes_slow_is_noticed() -> None:
     pipe = Pipe(12.5e6)
     pipe.run(0.5, supply=MIB)
