@@ -204,11 +204,24 @@ async def test_a_failed_journal_refuses_every_later_statement(tmp_path: Path, mo
 
 async def test_a_long_log_is_moved_when_nobody_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P8: not inside a commit, where it would hold up votes."""
+    monkeypatch.setattr(writer_module, "SLOW_S", 1_000)
     monkeypatch.setattr(writer_module, "IDLE_CHECKPOINT_BYTES", 1)
     monkeypatch.setattr(writer_module, "IDLE_S", 0.001)
     async with writing(tmp_path) as (writer, reports):
         writer.submit(1, [vote(1)])
         await eventually(lambda: reports.tickets and writer._journal.unsettled_bytes == 0)
+
+
+@pytest.mark.parametrize(("is_slow", "is_moved"), [(False, True), (True, False)])
+async def test_a_slow_disk_lets_the_log_grow_by_a_share_of_its_own(tmp_path, monkeypatch, is_slow, is_moved):
+    monkeypatch.setattr(writer_module, "SLOW_S", -1 if is_slow else 1_000)
+    monkeypatch.setattr(writer_module, "IDLE_CHECKPOINT_BYTES", 1 << 40)
+    async with writing(tmp_path) as (writer, reports):
+        writer._journal.unsettled_bytes = writer_module.WAL_BYTES_MAX
+        for ticket in (1, 2):
+            writer.submit(ticket, [vote(ticket)])
+            await eventually(lambda ticket=ticket: ticket in reports.tickets)
+        assert (writer._journal.unsettled_bytes < writer_module.WAL_BYTES_MAX) == is_moved
 
 
 async def test_tickets_ascend(tmp_path: Path) -> None:

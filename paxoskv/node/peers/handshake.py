@@ -40,8 +40,8 @@ log = logging.getLogger(__name__)
 
 SAVE_S = 5.0
 """The interval at which peers' sequence numbers are saved. A few seconds of them are lost if all nodes die at once."""
-SAVE_SHARE_MAX = 1 / 30
-"""Votes wait behind a save. So on a slow disk the interval grows, until saving takes this share of the time."""
+SYNC_S_MAX = 2.0
+"""A slower disk does not lengthen that interval any further."""
 
 Save = Callable[[Mapping[int, PeerRecord]], Awaitable[None]]
 
@@ -370,14 +370,15 @@ class PeerMemory:
         await asyncio.wait([meeting])
         meeting.result()
 
-    async def run(self) -> None:
-        """Save the sequence numbers periodically, until cancelled. Raises: StorageError."""
-        clock, took_s = asyncio.get_running_loop().time, 0.0
+    async def run(self, node: int, sync_s: Callable[[], float]) -> None:
+        """Save the sequence numbers periodically, until cancelled. Raises: StorageError.
+
+        Votes wait behind a save. On slow disks it is therefore rarer, and the nodes do it at different times.
+        """
         while True:
-            await asyncio.sleep(max(SAVE_S, took_s / SAVE_SHARE_MAX))
-            began_s = clock()
+            await asyncio.sleep(SAVE_S)
+            await asyncio.sleep((20 + 5 * (node % 8)) * min(sync_s(), SYNC_S_MAX))
             await self.save()
-            took_s = clock() - began_s
 
     async def save(self) -> None:
         """Save the numbers that have grown. On a full disk they are saved later. Raises: StorageError."""
