@@ -20,7 +20,7 @@ from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
 from paxoskv.client.recipes.periodic_job import function_of, has_run
 from paxoskv.client.recipes.timetable import STOP_S
-from paxoskv.client.recipes.work import Work, call_blocking, check_work
+from paxoskv.client.recipes.work import Work, call_blocking, check_work, through_run
 from paxoskv.client.threads import RealLock
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
 from paxoskv.sync.facade import (
@@ -266,8 +266,9 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
         check_work(work, is_blocking=True)
         loop = self._running()
         link = self._client_link()
-        thread: LentThread[BaseException | None] = LentThread(self._aio._kv, work)
-        timetable = self._aio._timetable_of(thread.call, worker=threading.current_thread())
+        run = through_run(self, PeriodicJob, work)
+        thread: LentThread[BaseException | None] = LentThread(self._aio._kv, run or work)
+        timetable = self._aio._timetable_of(thread.call, worker=threading.current_thread(), calls_run=bool(run))
         stop_at_exit(timetable, Kept(loop, STOP_S))
         try:
             error = thread.serve(loop, timetable.run)

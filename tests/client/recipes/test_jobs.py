@@ -170,7 +170,7 @@ async def test_a_plain_function_may_use_the_loop_through_a_helper(kv):
         return start_all()
 
     job = PeriodicJob(kv, "name", 1e7)
-    with pytest.raises(TypeError, match="leave out `in_thread`"):
+    with pytest.raises(TypeError, match="ran in a thread"):
         await job.run(asyncio.get_running_loop, in_thread=True)
     assert [await job.run(work), await job.run(work)] == [True, False]
     assert steps == ["began", "ended", "ended"]

@@ -1,0 +1,56 @@
+"""`run_forever` makes each attempt through the `run` of a subclass, which may decline it or catch its error."""
+
+import asyncio
+
+import paxoskv
+from paxoskv import sync
+
+OPTIONS = {"cron": "@yearly", "ttl_s": 60, "retry_delay_s": 0.01}
+
+
+def test_the_blocking_job_calls_the_run_of_a_subclass(kv):
+    seen = []
+
+    class Job(sync.PeriodicJob):
+        def run(self, work):
+            try:
+                seen.append(bool(seen) and super().run(work))
+            except ZeroDivisionError:
+                seen.append("failed")
+
+    job = Job(kv, "name", **OPTIONS)
+    job.reset()
+    job.run_forever(lambda: (1 / (len(seen) - 1), job.stop()))
+    assert (seen, job.is_done(job.period)) == ([False, "failed", True], True)
+
+
+async def test_the_asyncio_job_calls_the_run_of_a_subclass_and_can_be_cancelled_in_it(node, caplog):
+    seen, waits = [], asyncio.Event()
+
+    class Job(paxoskv.PeriodicJob):
+        async def run(self, work, *, in_thread=False):
+            seen.append(in_thread)
+            if len(seen) == 2:
+                waits.set()
+                await asyncio.Event().wait()
+            return await super().run(work, in_thread=in_thread)
+
+    async with paxoskv.connect(node.endpoint, timeout_s=60) as kv, asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        job = Job(kv, "name", **OPTIONS)
+        await job.reset()
+        running = tasks.create_task(job.run_forever(lambda: 1 / 0, in_thread=True))
+        await waits.wait()
+        running.cancel()
+    assert seen == [True, True]
+    assert "is tried again in 0.01 s: ZeroDivisionError" in caplog.text
+
+
+def test_a_run_that_takes_no_work_is_not_called(kv):
+    class Job(sync.PeriodicJob):
+        def run(self):
+            self.run_forever(self.stop)
+
+    job = Job(kv, "name", **OPTIONS)
+    job.reset()
+    job.run()
+    assert job.is_done(job.period)
