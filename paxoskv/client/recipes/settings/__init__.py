@@ -3,6 +3,7 @@
 `live` follows the keys and writes them. All other modules are pure:
 
 - `changes` decides which stored values are in use, and which are held back.
+- `parts` takes the rejected parts out of a JSON value.
 - `fields` builds the object from keys and values, with `plain` for dataclasses and structs, and `models` for pydantic.
 - `defaults` copies defaults, and `layout` has the rules for keys that all writers share.
 - `texts` converts between stored text and JSON values, and `scalars` knows how people type numbers and times.
