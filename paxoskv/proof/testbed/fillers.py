@@ -10,9 +10,10 @@ from itertools import count
 from typing import NamedTuple
 
 from paxoskv.client import Client, connect
+from paxoskv.client.results import GrantResult, PutResult
 from paxoskv.client.transport import answers
 from paxoskv.errors import LeaseNotFound, PaxoskvError, QuotaExceeded
-from paxoskv.kv import commands, operations
+from paxoskv.kv import commands, operations, replies
 
 PREFIX = b"fill/"
 LEASE_TTL_S = 987_654
@@ -20,40 +21,57 @@ LEASE_TTL_S = 987_654
 _PAUSE_S = 0.2
 
 
+class Written(NamedTuple):
+    """The most that a write changes: the number of keys, and the size of their new and old values."""
+
+    keys: int
+    new_bytes: int = 0
+    old_bytes: int = 0
+
+
 class Way(NamedTuple):
     """A way to fill a store. write: makes the write with a number. writers: how many run at the same time."""
 
-    write: Callable[[Client, int], Awaitable[object]]
+    write: Callable[[Client, int], Awaitable[PutResult | GrantResult]]
     writers: int
+    written: Written
 
 
-async def _leave_session(kv: Client, value_bytes: int) -> None:
+async def _leave_session(kv: Client, value_bytes: int) -> PutResult:
     """Act as a client that is killed after its first write, which asks for the previous value."""
     send, deadline_s = kv._state.writer.write_freely, kv._deadline_s()
     _, reply = await send(deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session())
     put = operations.put_with(PREFIX + b"reply", os.urandom(value_bytes), options=operations.PREVIOUS)
-    await send(deadline_s, answers.write_answer, commands.write(reply[3], 1, 0, put))
+    ballot, reply = await send(deadline_s, answers.write_answer, commands.write(reply[3], 1, 0, put))
+    return PutResult(revision=reply[1], slot=reply[2], ballot=ballot, written=reply[0] == replies.APPLIED)
 
 
-LARGE_VALUES = Way(lambda kv, at: kv.put(PREFIX + b"large/%d" % at, os.urandom(1 << 20)), 16)
+LARGE_VALUES = Way(lambda kv, at: kv.put(PREFIX + b"large/%d" % at, os.urandom(1 << 20)), 16, Written(1, 1 << 20))
 WAYS = {
     "large values": LARGE_VALUES,
-    "tiny keys": Way(lambda kv, at: kv.put_many({PREFIX + b"%d/%d" % (at, one): b"" for one in range(100)}), 8),
-    "leases": Way(lambda kv, _: kv.grant(LEASE_TTL_S), 256),
-    "sessions": Way(lambda kv, _: _leave_session(kv, 0), 256),
-    "kept replies": Way(lambda kv, _: _leave_session(kv, 1 << 19), 16),
-    "history": Way(lambda kv, at: kv.put(PREFIX + b"again/%d" % (at % 600), os.urandom(100_000)), 16),
+    "tiny keys": Way(
+        lambda kv, at: kv.put_many({PREFIX + b"%d/%d" % (at, one): b"" for one in range(100)}), 8, Written(100)
+    ),
+    "leases": Way(lambda kv, _: kv.grant(LEASE_TTL_S), 256, Written(0)),
+    "sessions": Way(lambda kv, _: _leave_session(kv, 0), 256, Written(1)),
+    "kept replies": Way(lambda kv, _: _leave_session(kv, 1 << 19), 16, Written(1, 1 << 19, 1 << 19)),
+    "history": Way(
+        lambda kv, at: kv.put(PREFIX + b"again/%d" % (at % 600), os.urandom(100_000)), 16, Written(1, 100_000, 100_000)
+    ),
 }
 
 
-async def write_forever(endpoints: Sequence[str], way: Way, is_full: asyncio.Event) -> None:
-    """Write until cancelled, whatever the answers are. is_full: set at the first refusal."""
+async def write_forever(
+    endpoints: Sequence[str], way: Way, is_full: asyncio.Event, writes: list[tuple[range, Written]]
+) -> None:
+    """Write until cancelled, whatever the answers are. is_full: set at the first refusal. writes: see `Churn`."""
     numbers = count()
 
     async def write(kv: Client) -> None:
         while True:
             try:
-                await way.write(kv, next(numbers))
+                if (result := await way.write(kv, next(numbers))) and way.written.keys:
+                    writes.append((range(result.revision, result.revision + 1), way.written))
             except PaxoskvError as error:
                 if isinstance(error, QuotaExceeded):
                     is_full.set()

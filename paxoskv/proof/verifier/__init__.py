@@ -12,7 +12,7 @@ once, and never reports a fault as passed if it could not be injected. Its check
 Where to start reading: `run` (the steps of a run).
 
 - Faults: `faults` (the kinds), `nemesis` (timing), `stage` (their targets, and the status of the nodes).
-- Recording: `workload` (clients), `watch_recorder` (watches).
+- Recording: `workload` (clients), `watch_recorder` (watches), `churn` (the writes that may leave a watch behind).
 - Through etcd's API: `etcd_workload`. Through every port, for the fault of memory: `large_answers`, `bystander`.
 - Leases and TTLs: `expiry_workload` (clients), `expiries` (their judge).
 - Locks, elections and queues: `recipes`, `recipe_worker`.

@@ -261,7 +261,7 @@ def verdict_lines(evidence: Evidence, verdict: Verdict) -> Iterator[tuple[bool, 
     yield not verdict.wrong_counters, f"{len(verdict.wrong_counters)} of {len(evidence.counters)} counters wrong"
     yield not verdict.unseen, f"{len(verdict.unseen)} writes that the watches of {len(evidence.news)} keys missed"
     if evidence.compacted:
-        yield True, f"{len(evidence.compacted)} of these watches fell behind the history of the full store, and said so"
+        yield True, f"{len(evidence.compacted)} of these watches ended with Compacted, and were checked up to there"
     yield not verdict.unbalanced, f"{len(verdict.unbalanced)} reads of a torn transaction"
     wrong = len(verdict.wrong_expiries)
     yield not wrong, f"{wrong} leases and TTLs ended early or late, and {_expired(evidence)} were seen to end"

@@ -79,7 +79,7 @@ class Run:
         self._history = HistoryWriter(history)
         self._workload = Workload(self._history, options.seed, make_client)
         self._make_client = make_client
-        self._watch_recorder = WatchRecorder(make_client, CONNECT_TIMEOUT_S, self._is_filling_memory)
+        self._watch_recorder = WatchRecorder(make_client, CONNECT_TIMEOUT_S)
         self._etcd = EtcdWorkload(self._workload, options.seed)
         shared = (self._workload.keys, self._workload.banks) if options.etcd_clients else ()
         self._etcd_watches = [EtcdWatch(keys.prefix, options.seed) for keys in shared]
@@ -121,9 +121,6 @@ class Run:
         elapsed_s = time.monotonic() - self._began_s if self._began_s else 0.0
         return Progress(elapsed_s, tallies.operations, tallies.unknown, leader, faults)
 
-    def _is_filling_memory(self) -> bool:
-        return self._nemesis is not None and "memory" in self._nemesis.current.values()
-
     async def _run_on(
         self, cluster: Cluster, workers: RecipeWorkers | None, faults: list[Fault], reasons: dict[str, str]
     ) -> Evidence:
@@ -142,7 +139,7 @@ class Run:
                 await workers.finish()
             finals = await self._read_back(cluster, stage)
             modified = {key: final.modified for key, final in finals.items()}
-            await self._watch_recorder.settled(last_changes(self._history.operations(), modified))
+            await self._watch_recorder.settled(last_changes(self._history.operations(), modified), stage.churn)
             etcd_unseen = await self._etcd_unseen(cluster)
             states = await agree(cluster)
         operations = self._history.operations()

@@ -12,6 +12,7 @@ from paxoskv.launcher.process import NodeProcess
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.links.disturbance import CLIENTS
 from paxoskv.proof.testbed.links.network import Direction
+from paxoskv.proof.verifier.churn import Churn
 from paxoskv.proof.verifier.expiries import Skew
 from paxoskv.proof.verifier.recipes import RecipeWorkers
 
@@ -41,6 +42,7 @@ class Stage:
         self.workers = workers
         self.surprises: list[str] = []
         self.skews: list[Skew] = []
+        self.churn = Churn()
         cluster.on_end = self._on_end
 
     def surprise(self, what: str) -> None:

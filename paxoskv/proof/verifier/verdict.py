@@ -49,7 +49,7 @@ class Evidence:
     etcd_operations: how many were answered through etcd's API. etcd_unseen: the errors of its watches.
     recipe_writes: how many the workers of recipes had acknowledged. None without them. recipe_flaws: their errors.
     lives: the leases and keys that were left to expire. skews: when clocks ran at a wrong speed.
-    compacted: key -> the last revision of a watch that has fallen behind the short history of a full store.
+    compacted: key -> the revision up to which a watch was complete when it ended with Compacted.
     """
 
     nodes: int

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
@@ -10,10 +11,13 @@ from typing import NamedTuple
 
 from paxoskv import Client, Compacted, PaxoskvError
 from paxoskv.proof.checker import Operation
+from paxoskv.proof.verifier.churn import Churn
 
 SETTLE_TIMEOUT_S = 60.0
 _POLL_S = 0.05
 _PAUSE_S = 0.1
+_NEEDED = re.compile(r"revision (\d+) is compacted")
+"""Only the node knows exactly which revision a watch needed next. With other words, no watch is excused."""
 
 
 class WatchEvent(NamedTuple):
@@ -26,17 +30,14 @@ class WatchEvent(NamedTuple):
 class WatchRecorder:
     """One watch per key. told: the events of each, in order. troubles: a message for each watch that failed.
 
-    has_short_history: whether nodes may now forget a change while a watch starts or reconnects. That is no failure.
-    compacted: the last revision that each of those has delivered.
+    compacted: for each watch that ended with Compacted, the revision up to which it had to deliver everything.
     """
 
-    def __init__(
-        self, make_client: Callable[..., Client], timeout_s: float, has_short_history: Callable[[], bool]
-    ) -> None:
+    def __init__(self, make_client: Callable[..., Client], timeout_s: float) -> None:
         self.told: dict[bytes, list[WatchEvent]] = {}
         self.troubles: list[str] = []
         self.compacted: dict[bytes, int] = {}
-        self._has_short_history = has_short_history
+        self._ended_at: dict[bytes, int] = {}  # the store's revision right after each of those had ended
         self._make_client = make_client
         self._timeout_s = timeout_s
         self._reached: dict[bytes, int] = {}
@@ -58,15 +59,20 @@ class WatchRecorder:
                     reached = (await kv.sync()).revision
                 await asyncio.sleep(_PAUSE_S)
 
-    async def settled(self, finals: Mapping[bytes, int]) -> None:
-        """Wait until the watch of every key has reached its revision, and record those that do not."""
+    async def settled(self, finals: Mapping[bytes, int], churn: Churn) -> None:
+        """Wait until the watch of every key has reached its revision. Record those that fail to without an excuse."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + SETTLE_TIMEOUT_S
         while late := [key for key in finals if key not in self.compacted and self._reached.get(key, 0) < finals[key]]:
             if loop.time() > deadline_s:
                 self.troubles += [f"{key.decode()} was watched only up to {self._reached.get(key, 0)}" for key in late]
-                return
+                break
             await asyncio.sleep(_POLL_S)
+        for key, reached in self.compacted.items():
+            if not churn.exceeds_history(reached + 1, last := self._ended_at[key]):
+                self.troubles.append(
+                    f"the watch of {key.decode()} was compacted only {last - reached} revisions behind"
+                )
 
     async def _watch(self, kv: Client, key: bytes, revision: int) -> None:
         try:
@@ -74,8 +80,11 @@ class WatchRecorder:
                 self.told[key].append(WatchEvent(event.revision, event.value))
                 self._reached[key] = event.revision
         except PaxoskvError as error:
-            if isinstance(error, Compacted) and self._has_short_history():
-                self.compacted[key] = self._reached.get(key, 0)
+            if isinstance(error, Compacted) and (needed := _NEEDED.search(str(error))):
+                self._ended_at[key] = error.revision
+                with suppress(PaxoskvError):  # The earlier revision excuses less.
+                    self._ended_at[key] = (await kv.sync()).revision
+                self.compacted[key] = int(needed[1]) - 1
             else:
                 self.troubles.append(f"the watch of {key.decode()} ended: {type(error).__name__}: {error}")
 

@@ -12,7 +12,7 @@ from paxoskv.errors import PaxoskvError
 from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed import changes
 from paxoskv.proof.testbed.builds import NEXT
-from paxoskv.proof.testbed.fillers import LARGE_VALUES, LEASE_TTL_S, PREFIX, WAYS, Way, empty, write_forever
+from paxoskv.proof.testbed.fillers import LARGE_VALUES, LEASE_TTL_S, PREFIX, WAYS, Way, Written, empty, write_forever
 from paxoskv.proof.verifier import large_answers
 from paxoskv.proof.verifier.bystander import KEY, VALUE, Suffered, bystander
 from paxoskv.proof.verifier.faults.base import Lane, fault, in_background
@@ -53,7 +53,7 @@ async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
             await kv.put(KEY, VALUE)
             for number, (name, way) in enumerate(WAYS.items()):
                 await _fill(stage, way, random, replaces=name == replacing)
-                await _empty(stage, number)
+                await _empty(stage, way, number)
                 await kv.guarded(lock.guard).put(PREFIX, name)
     except (PaxoskvError, TimeoutError, Suffered) as error:
         stage.surprise(f"with a memory limit, during {name}: {type(error).__name__}: {error}")
@@ -64,10 +64,10 @@ async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
 async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
     """Fill the store, and kill or replace a node while the writers go on. Raises: PaxoskvError."""
     cluster, is_full = stage.cluster, asyncio.Event()
-    async with in_background(write_forever(cluster.endpoints, way, is_full)):
+    async with in_background(write_forever(cluster.endpoints, way, is_full, stage.churn.writes)):
         with suppress(TimeoutError):
             await asyncio.wait_for(is_full.wait(), ALONE_S)
-        async with in_background(write_forever(cluster.endpoints, LARGE_VALUES, is_full)):
+        async with in_background(write_forever(cluster.endpoints, LARGE_VALUES, is_full, stage.churn.writes)):
             await asyncio.wait_for(is_full.wait(), CATCH_UP_TIMEOUT_S)
             await asyncio.sleep(FULL_S)
             await _all_catch_up(stage)
@@ -79,7 +79,7 @@ async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
                 await _restart(stage, victim)
 
 
-async def _empty(stage: Stage, number: int) -> None:
+async def _empty(stage: Stage, way: Way, number: int) -> None:
     """Empty the store while clients read and watch it through every port. Raises: PaxoskvError, Suffered."""
     cluster = stage.cluster
     async with connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv:  # it has no session yet
@@ -88,8 +88,15 @@ async def _empty(stage: Stage, number: int) -> None:
         slow = () if number % 2 else large_answers.slow_watchers(cluster, revision)
         async with in_background(*slow, *large_answers.readers(cluster, revision)), bystander(cluster.endpoints):
             await asyncio.sleep(READING_S)
+            stage.churn.quota_bytes = quota_bytes = (await kv.status())["quota_bytes"]
+            first = (await kv.sync()).revision + 1
+            # The last overwrite of each writer was cancelled, and may have taken effect without an answer.
+            unanswered = Written(1, old_bytes=way.writers * way.written.old_bytes)
+            stage.churn.writes.append((range(revision - way.writers, first), unanswered))
             await large_answers.delete(cluster, number)
             await empty(kv)
+            deleting = range(first, (await kv.sync()).revision + 1)
+            stage.churn.writes.append((deleting, Written(1, old_bytes=quota_bytes)))
             await asyncio.sleep(READING_S)
             await kv.put(PREFIX, bytes(1 << 20))
             await kv.revoke((await kv.grant(LEASE_TTL_S)).lease)
