@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import click
 
-from scripts.deploy import alerts, containers, machine, systemd
+from scripts.deploy import alerts, containers, kubernetes, machine, systemd
 
 STEPS: dict[str, Callable[[], None]] = {
     "download": machine.download,
@@ -15,6 +15,7 @@ STEPS: dict[str, Callable[[], None]] = {
     "image": containers.image,
     "compose": containers.compose,
     "embedded-compose": containers.embedded_compose,
+    "kubernetes": kubernetes.run,
     "alerts": alerts.run,
 }
 
@@ -31,10 +32,13 @@ def main(steps: tuple[str, ...]) -> None:
     image             build the image there with podman
     compose           follow the header of compose.yaml with that image
     embedded-compose  do the same with embedded-compose.yaml
+    kubernetes        follow the headers of both Kubernetes files
     alerts            let Prometheus watch a healthy cluster under load
 
     All but the last need root on x86-64 Linux. On Debian, the programs come with
-    `apt install mmdebstrap qemu-system-x86 e2fsprogs prometheus`.
+    `apt install mmdebstrap qemu-system-x86 e2fsprogs prometheus bubblewrap`.
+    KUBERNETES_BIN names a folder with the programs of conda-forge's
+    kubernetes-server and kubernetes-client.
     """
     for name in steps or STEPS:
         click.echo(f"== {name}")

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import faulthandler
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -22,6 +21,7 @@ import click
 import pytest
 
 import paxoskv
+from paxoskv.kv.gate import PREVIOUS_VERSION
 from paxoskv.launcher.detached import lives
 from paxoskv.storage.lockfile import holder
 from scripts.upgrade import PREVIOUS_RELEASE, checked_out
@@ -50,10 +50,7 @@ class Orchestrator:
     """Starts and stops replicas, and sends visits to those that have been ready. visits: the acknowledged numbers."""
 
     def __init__(self, root: Path, ports: PortLease, session: aiohttp.ClientSession) -> None:
-        text = read("deploy/embedded-app.py")
-        (root / "app.py").write_text(text)
-        (root / "earlier").mkdir()  # 0.4.0 lacks one argument
-        (root / "earlier/app.py").write_text(re.sub(r"initial_cluster_state=.*?\),?", "", text))
+        (root / "app.py").write_text(read("deploy/embedded-app.py"))
         self.template = pod
         self.access = {"ssl": paxoskv.tls_context(secret=SECRET), "timeout_s": PATIENCE_S}
         self.root, self.ports, self.session = root, ports, session
@@ -72,10 +69,9 @@ class Orchestrator:
         given["LISTEN_HTTP"] = port_of(address, 100)
         with (self.root / "log").open("a") as log:
             command = [sys.executable, "-m", *template.command, *flags.split()]
-            folder = self.root if release == ROOT else self.root / "earlier"
             environment = os.environ | template.environment | given
             process = subprocess.Popen(
-                command, cwd=folder, env=environment, stdout=log, stderr=log, start_new_session=True
+                command, cwd=self.root, env=environment, stdout=log, stderr=log, start_new_session=True
             )
         self.replicas.append(replica := Replica(address, directory, port, process, template))
         return replica
@@ -256,7 +252,7 @@ async def test_from_the_previous_release_to_this_one(deploys: Orchestrator, memb
     three = members[:3]
     await deploys.gate(*[deploys.start(address, three, release) for address in three])
     statuses = [await deploys.status(one) for one in three]
-    assert not any("previous_release" in status for status in statuses), "the previous release runs"
+    assert all(status["version"].startswith(PREVIOUS_VERSION) for status in statuses), "the previous release runs"
     await deploys.check(three)
     await deploys.roll(three, three, is_fresh)
     await deploys.launch(members[3:], members)

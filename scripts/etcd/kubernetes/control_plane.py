@@ -116,17 +116,22 @@ class ControlPlane:
             if series.startswith("apiserver_watch_cache_initializations_total")
         }
 
-    def _start_controller(self, name: str, api: Api, *flags: str) -> None:
+    def kubeconfig(self, name: str, api: Api) -> Path:
+        """Write the file with which a user reaches an API server, and return its path."""
         configuration = {
             "clusters": [{"name": "test", "cluster": {"server": api.url, "certificate-authority": "ca.pem"}}],
             "users": [{"name": name, "user": {"token": self._tokens[name]}}],
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": name}}],
             "current-context": "test",
         }
-        (self._directory / f"{name}.json").write_text(json.dumps(configuration))
+        (file := self._directory / f"{name}.json").write_text(json.dumps(configuration))
+        return file
+
+    def _start_controller(self, name: str, api: Api, *flags: str) -> None:
+        file = self.kubeconfig(name, api)
         # By default it exits after 10 s without an API server. It must outlive the move, as a kubelet would.
         patience = [f"--leader-elect-renew-deadline={START_S}s", f"--leader-elect-lease-duration={2 * START_S}s"]
-        self._controllers.append(self._spawn(name, f"--kubeconfig={name}.json", "--secure-port=0", *patience, *flags))
+        self._controllers.append(self._spawn(name, f"--kubeconfig={file}", "--secure-port=0", *patience, *flags))
 
     def _spawn(self, name: str, *flags: str) -> subprocess.Popen[bytes]:
         # The environment is empty, because the user's own settings could lead to a real cluster.

@@ -1,0 +1,55 @@
+# What an operator types. kubernetes.py has saved the blocks of each header as scripts, in a folder of their own.
+set -euo pipefail
+source "$(dirname "$0")/guest/checks.sh"
+client() { paxoskv --timeout 60 "$@"; }
+
+kubectl() {  # `kubectl exec POD -c CONTAINER ... -- COMMAND` needs a real kubelet
+    [[ $1 == exec ]] || { command kubectl "$@"; return; }
+    local enter=("$HOME/enter-${2#deploy/}"*"-$4")
+    while [[ $1 != -- ]]; do shift; done
+    "${enter[0]}" "${@:2}"
+}
+
+back_up_and_restore() {  # the name of the StatefulSet
+    client put greeting hello
+    source backup.sh
+    client put greeting later
+    kubectl scale "statefulset/$1" --replicas=0
+    kubectl delete pvc "data-$1-0" "data-$1-1"
+    kubectl scale "statefulset/$1" --replicas=3
+    source fetch.sh
+    source restore.sh
+    source start.sh
+    prints hello client get greeting
+    echo "ok  $1: a backup of the CronJob is restored on two new volumes and an old one"
+}
+
+ordinary_nodes() (
+    cd kubernetes
+    source certs.sh
+    source found.sh
+    export "$(<far.env)" PAXOSKV_CA=certs/ca.pem PAXOSKV_CERT=certs/client-admin.pem PAXOSKV_KEY=certs/client-admin.key
+    kubectl get service "${PAXOSKV_ENDPOINTS%%.*}"
+    local hosts=$(<../hosts)
+    for address in 10.77.0.{1,2,3}; do
+        printf '%s\n' "$hosts" "$address ${PAXOSKV_ENDPOINTS%:*}" >../hosts
+        client put greeting "$address"
+        prints "$address" client get greeting
+    done
+    echo "ok  a client in another namespace writes and reads, whichever pod the Service leads to"
+    scrape
+    back_up_and_restore paxoskv
+    kubectl delete -f kubernetes.yaml
+)
+
+embedded_nodes() (
+    cd embedded-kubernetes
+    source found.sh
+    client() { kubectl exec app-0 -c app -- paxoskv --timeout 60 "$@"; }
+    source ca.sh
+    scrape
+    back_up_and_restore app
+)
+
+ordinary_nodes
+embedded_nodes
