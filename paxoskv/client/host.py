@@ -20,6 +20,8 @@ from contextvars import ContextVar
 from functools import cache, partial
 from typing import Any
 
+from paxoskv.client.threads import is_main_thread, patched_eventlet
+
 Hook = Callable[[], None]
 
 _MASK_BEFORE_FORK: ContextVar[set[int | signal.Signals] | None] = ContextVar("paxoskv_mask", default=None)
@@ -31,7 +33,7 @@ class GuestLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self.pid = os.getpid()
         self._reads, self._reads_at_wakeup = 0, -1
-        super().__init__(_hiding_selector(self) if "eventlet" in sys.modules else None)
+        super().__init__(_hiding_selector(self) if patched_eventlet() else None)
 
     def time(self) -> float:
         """Read a clock that goes on while a test has frozen or replaced `time.monotonic`."""
@@ -92,7 +94,7 @@ def in_uwsgi_workers(function: Hook) -> None:
 @contextmanager
 def on_sigterm(function: Callable[[], object]) -> Iterator[None]:
     """Call `function` at the first SIGTERM, if this is the main thread of a program without a handler of its own."""
-    if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+    if not is_main_thread() or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
         yield
         return
     at_fork(after_in_child=_remove_handler)

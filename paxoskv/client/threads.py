@@ -32,6 +32,19 @@ def patched_gevent() -> Any:
     return sys.modules["gevent"] if monkey is not None and monkey.is_anything_patched() else None
 
 
+def patched_eventlet() -> Any:
+    """Return the module `eventlet` if it has turned this program's threads into greenlets, or else None."""
+    patcher = sys.modules.get("eventlet.patcher")
+    return sys.modules["eventlet"] if patcher is not None and patcher.is_monkey_patched("thread") else None
+
+
+def is_main_thread() -> bool:
+    """Whether signal handlers run in this thread."""
+    if (eventlet := patched_eventlet()) is not None:  # Its `current_thread` never returns the main thread.
+        return eventlet.getcurrent().parent is None and threading.get_native_id() == threading.main_thread().native_id
+    return threading.current_thread() is threading.main_thread()
+
+
 class Outcome(Future[T]):
     """A future that real threads can share. Wait for it with `wait_for`, never in `result`."""
 
@@ -94,8 +107,7 @@ def greenlet_starter() -> Start | None:
     gevent = patched_gevent()
     if gevent is not None and gevent.monkey.is_module_patched("threading") and gevent.get_hub().main_hub:
         return partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
-    eventlet = sys.modules.get("eventlet")
-    return eventlet.spawn if eventlet is not None and eventlet.patcher.is_monkey_patched("thread") else None
+    return getattr(patched_eventlet(), "spawn", None)
 
 
 def in_thread(function: Callable[[], T], start: Start | None = None) -> asyncio.Future[T]:

@@ -16,8 +16,8 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from paxoskv.client import Store, access, host
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.recipes.timetable import Timetable
-from paxoskv.client.recipes.work import Ending, Work, call_blocking, is_main_thread, outwait
-from paxoskv.client.threads import patched_gevent
+from paxoskv.client.recipes.work import Ending, Work, call_blocking, outwait
+from paxoskv.client.threads import is_main_thread, patched_eventlet, patched_gevent
 from paxoskv.errors import OutcomeUnknown
 from paxoskv.sync.thread import Link, LoopThread
 
@@ -32,12 +32,12 @@ def ending_of(work: Work) -> Ending:
     try:
         call_blocking(work)
     except BaseException as error:  # noqa: BLE001 - `outcome_of` decides
-        return Ending(error, is_main_thread() or (patched_gevent() is not None and _is_from_signal(error)))
+        return Ending(error, is_main_thread() or (bool(patched_gevent() or patched_eventlet()) and _is_from_signal(error)))
     return Ending()
 
 
 def _is_from_signal(error: BaseException) -> bool:
-    """Whether a signal handler has raised an error. With gevent, it runs in whichever greenlet is computing."""
+    """Whether a signal handler has raised an error. It runs in whichever greenlet is computing."""
     handlers = [signal.getsignal(number) for number in signal.valid_signals()]
     codes = [getattr(one.func if isinstance(one, partial) else one, "__code__", None) for one in handlers]
     frames = traceback.walk_tb(error.__traceback__)

@@ -11,7 +11,7 @@ from paxoskv.client import host
 from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.timetable import STOP_S, Timetable
 from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_of, followed_by
-from paxoskv.client.threads import Start, greenlet_starter, in_thread, patched_gevent
+from paxoskv.client.threads import Start, greenlet_starter, in_thread
 from paxoskv.sync.facade import Part, direct
 from paxoskv.sync.jobs import KEPT, Kept, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
 from paxoskv.sync.recipes import Holding, PeriodicJob
@@ -28,22 +28,25 @@ class _WithThreads(aio.Scheduler):
 
         async def call() -> Ending:
             try:
-                thread = in_thread(partial(_run, followed_by(work, self._after_run)), self.start_work)
+                thread = in_thread(partial(self._run, followed_by(work, self._after_run)), self.start_work)
             except RuntimeError as error:  # The process can start no further thread.
                 return Ending(error)
             return await wait_for_ending(self._kv, thread)
 
         return call
 
+    def _run(self, work: Work) -> Ending:
+        """Call work. If a signal handler ends its greenlet, end the process too, as that would in a view."""
+        error, is_from_signal, _ = ending = ending_of(work)
+        if not (is_from_signal and isinstance(error, KeyboardInterrupt | SystemExit)):
+            return ending
 
-def _run(work: Work) -> Ending:
-    """Call work. If a signal handler ends its greenlet, pass the error to the main one, as gevent does for a view."""
-    ending = ending_of(work)
-    if ending.is_on_main_thread and isinstance(ending.error, KeyboardInterrupt | SystemExit):
-        if (gevent := patched_gevent()) is not None:
-            gevent.kill(gevent.get_hub().parent, ending.error)
-        return Ending(InterruptedError(failure_of(ending.error)))
-    return ending
+        def interrupt() -> None:
+            raise error
+
+        if self.start_work is not None:
+            self.start_work(interrupt)
+        return Ending(InterruptedError(failure_of(error)))
 
 
 class Scheduler(Part[_WithThreads]):

@@ -161,9 +161,10 @@ def test_the_master_of_uwsgi_refuses_to_open_a_client_that_its_workers_could_not
 @pytest.mark.skipif(find_spec("celery") is None, reason="Celery is not installed")
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 def test_celery(server: Server, pool: str) -> None:
-    lines = recipe("celery") if pool == "prefork" else recipe("celery").replace("worker_process_", "worker_")
+    lines = "import paxoskv\n" + recipe("celery").replace("jobs.start()", "client.open()")
+    lines = lines if pool == "prefork" else lines.replace("worker_process_", "worker_")
     flags = f"-m celery -A web worker --pool {pool} --concurrency 1 --max-tasks-per-child 1"
-    server.start(lines + CELERY, sys.executable, *flags.split())
+    server.start(CELERY + lines, sys.executable, *flags.split())
     node = server.node()
     with paxoskv.sync.connect(port_of(server.member, -100), timeout_s=PATIENCE_S) as kv:
         wait_for(lambda: kv.get("shop/visits"), PATIENCE_S)

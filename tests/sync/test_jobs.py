@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
 
@@ -27,15 +28,23 @@ job = jobs["name"]
 """
 THREAD = "threading.Thread(target=job.run_forever, args=[work], daemon=True).start()"
 SIGTERM = "act = lambda: os.kill(os.getpid(), signal.SIGTERM)"
-POOL = "import asyncio; act = lambda: (begun.set(), time.sleep(0.3), asyncio.run(asyncio.to_thread(list)))"
+POOL = """
+from concurrent import futures
+def act():
+    begun.set()
+    time.sleep(0.3)
+    for kind in futures.ThreadPoolExecutor, futures.ProcessPoolExecutor:
+        with kind(1) as pool:
+            pool.submit(list).result()
+"""
+IN_POOL = "import concurrent.futures as f; f.ThreadPoolExecutor().submit"
 ENDS = {
-    "exit": "jobs.start(); begun.wait()",
     "exit beside run_forever": f"{THREAD}; begun.wait()",
-    "exit while the work uses a pool": f"{POOL}; jobs.start(); begun.wait()",
+    "exit while the work imports pools": POOL + "jobs.start(); begun.wait()",
+    "a pool outlasts the main thread": f"jobs.start(); {IN_POOL}(lambda: begun.wait(60) or print('no run'))",
     "a thread outlasts the main one": "jobs.start(); threading.Thread(target=begun.wait, args=[60]).start()",
     "close_all": "jobs.start(); begun.wait(); paxoskv.sync.close_all(); os._exit(0)",
     "the client's block": "with kv: jobs.start(); begun.wait()",
-    "SIGTERM in the foreground": f"{SIGTERM}; jobs.run_forever()",
     "a handler that stops": f"{SIGTERM}; signal.signal(15, lambda *_: job.stop()); job.run_forever(work)",
     "a child that stops": f"{THREAD}; begun.wait()\nif os.fork(): os.wait()\nelse: assert job.stop(1); os._exit(0)",
     "a child": "jobs.start(); begun.wait()\nif os.fork(): os.wait()\nelse: jobs.start(); jobs.stop(); os._exit(0)",
@@ -129,3 +138,50 @@ def test_a_signal_that_hits_a_greenlet_ends_the_process_and_is_no_success(node, 
     end = f"{handlers}; gevent.spawn(job.run_forever, lambda: {work}).join(10); print('goes on')"
     _, output, _ = run(node, end, start="import gevent.monkey; gevent.monkey.patch_all()")
     assert (output, job.is_done(job.period)) == ("goes on\n" * is_done, is_done)
+
+
+@pytest.mark.parametrize(("module", "patch"), [("gevent.monkey", "patch_all"), ("eventlet", "monkey_patch")])
+def test_a_signal_that_hits_a_greenlet_of_the_scheduler_ends_the_process_and_is_no_success(node, job, module, patch):
+    if find_spec(module.partition(".")[0]) is None:
+        pytest.skip(f"{module} is not installed")
+    handler = "signal.signal(15, lambda *_: sys.exit(7)); act = lambda: signal.raise_signal(15)"
+    end = f"{handler}; jobs.start(); threading.Event().wait(60)"
+    code, output, _ = run(node, end, start=f"import {module}; {module}.{patch}()")
+    assert (code, output, job.is_done(job.period), job.contenders()) == (7, "", False, [])
+
+
+IDLE_POOL = """
+from concurrent.futures import ThreadPoolExecutor
+pool = ThreadPoolExecutor()
+pool.submit(list).result()
+
+def act():
+    begun.set()
+    while not jobs._aio._timetable.stopping.is_set():
+        time.sleep(0.01)
+    pool.submit(list).result()
+"""
+
+
+def test_an_idle_pool_does_not_delay_the_stop(node, job):
+    assert run(node, IDLE_POOL + "jobs.start(); begun.wait()") == (0, "1\n", "")
+
+
+CHILDREN = """
+def act():
+    for _ in range(10):
+        if not (child := os.fork()):
+            time.sleep(5)
+            os._exit(0)
+        os.kill(child, signal.SIGTERM)
+        assert os.waitpid(child, 0)[1] == signal.SIGTERM
+    os.kill(os.getpid(), signal.SIGTERM)
+"""
+
+
+@pytest.mark.parametrize(
+    "end", ["jobs.run_forever()", ASYNCIO.format("act()", "await jobs.run_forever()")], ids=["blocking", "asyncio"]
+)
+def test_a_forked_child_does_not_inherit_the_handler_of_sigterm(node, job, end):
+    code, _, errors = run(node, f"{CHILDREN}{end}\nassert signal.getsignal(15) is signal.SIG_DFL")
+    assert (code, errors, job.is_done(job.period)) == (0, "", True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -26,7 +25,7 @@ _NEEDS_LOOP = ("no running event loop", "There is no current event loop")
 class Ending(NamedTuple):
     """How work has ended. The error is a value, because SystemExit in a task would end the event loop.
 
-    is_on_main_thread: with gevent, this includes a greenlet that a signal has hit.
+    is_on_main_thread: this includes a greenlet that a signal has hit.
     was_cut_short: it was cancelled, and may have hidden that.
     """
 
@@ -76,11 +75,6 @@ def call_blocking(work: Work) -> None:
     if asyncio.isfuture(result) and not result.done() and not result.get_loop().is_running():
         raise UnusableWork("the work returned a future whose event loop does not run: await it under `asyncio.run`")
     _refuse_generator(result)
-
-
-def is_main_thread() -> bool:
-    """Whether signal handlers run in this thread."""
-    return threading.current_thread() is threading.main_thread()
 
 
 def followed_by(work: Work, after: Work | None) -> Work:
@@ -166,7 +160,7 @@ class JobCall:
         if self.has_succeeded or self._thread_error is not None:
             return Ending(self._thread_error)
         task = asyncio.current_task()
-        return Ending(error, is_main_thread(), was_cut_short=task is not None and task.cancelling() > 0)
+        return Ending(error, threads.is_main_thread(), was_cut_short=task is not None and task.cancelling() > 0)
 
     def _call_on_loop(self) -> object:
         began_s = time.monotonic()
