@@ -24,11 +24,12 @@ from paxoskv.client.threads import is_main_thread, patched_eventlet
 
 Hook = Callable[[], None]
 
+_MONOTONIC: int = getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)  # `time.monotonic` reads the first on macOS.
 _MASK_BEFORE_FORK: ContextVar[set[int | signal.Signals] | None] = ContextVar("paxoskv_mask", default=None)
 
 
 class GuestLoop(asyncio.SelectorEventLoop):
-    """The loop of blocking clients. It ignores the application's choice of uvloop, which does not survive a fork."""
+    """The loop of our own threads. It ignores the application's choice of uvloop, which does not survive a fork."""
 
     def __init__(self) -> None:
         self.pid = os.getpid()
@@ -37,7 +38,7 @@ class GuestLoop(asyncio.SelectorEventLoop):
 
     def time(self) -> float:
         """Read a clock that goes on while a test has frozen or replaced `time.monotonic`."""
-        return time.clock_gettime(time.CLOCK_MONOTONIC)
+        return time.clock_gettime(_MONOTONIC)
 
     def _write_to_self(self, getpid: Callable[[], int] = os.getpid) -> None:  # The last finalizers find no globals.
         """Wake the loop, unless it has yet to read an earlier wakeup. A forked child never wakes its parent's loop."""
@@ -81,7 +82,7 @@ def is_before_uwsgi_forks() -> bool:
     return hasattr(uwsgi, "worker_id") and uwsgi.worker_id() == 0 and uwsgi.masterpid() in (0, os.getpid())
 
 
-def in_uwsgi_workers(function: Hook) -> None:
+def in_uwsgi_workers(function: Callable[[], object]) -> None:
     """Call `function` in each process that uWSGI forks, after the application's earlier hooks."""
     uwsgi: Any = sys.modules["uwsgi"]
     earlier = getattr(uwsgi, "post_fork_hook", None)

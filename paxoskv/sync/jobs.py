@@ -136,14 +136,27 @@ def on_main_thread_end() -> None:
     """Stop the schedules, unless a thread keeps the process alive. Even then, running work may end with its pools."""
     waited_s = 0.0
     while threads := [one for one in threading.enumerate() if not one.daemon and one is not threading.main_thread()]:
-        ours = [one for one, kept in KEPT.copy().items() if waited_s < kept.timeout_s and not kept.loop.is_inherited]
-        if not any(follower.is_busy for one in ours if not one.is_cut_off for follower in one._followers):
+        if not any(waited_s < kept.timeout_s for kept in _busy()):
             return
         time.sleep(_POLL_S)
         waited_s += _POLL_S
         if all(map(_is_idle_in_pool, threads)):
             break
     stop_jobs()
+
+
+def _busy() -> list[Kept]:
+    ours = {one: kept for one, kept in KEPT.copy().items() if not (one.is_cut_off or kept.loop.is_inherited)}
+    return [kept for one, kept in ours.items() if any(follower.is_busy for follower in one._followers)]
+
+
+def deferred(stop: Callable[[], object]) -> bool:
+    """Give `stop` a greenlet and return True, if a signal handler would block gevent's hub and thus the work."""
+    gevent = patched_gevent()
+    if gevent is None or gevent.getcurrent() is not gevent.get_hub() or not _busy():
+        return False
+    gevent.spawn(stop)
+    return True
 
 
 def _is_idle_in_pool(thread: threading.Thread) -> bool:

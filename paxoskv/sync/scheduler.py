@@ -13,7 +13,7 @@ from paxoskv.client.recipes.timetable import STOP_S, Timetable
 from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_of, followed_by
 from paxoskv.client.threads import Start, greenlet_starter, in_thread
 from paxoskv.sync.facade import Part, direct
-from paxoskv.sync.jobs import KEPT, Kept, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
+from paxoskv.sync.jobs import KEPT, Kept, deferred, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
 from paxoskv.sync.recipes import Holding, PeriodicJob
 from paxoskv.sync.store import Store, asyncio_store
 
@@ -94,6 +94,8 @@ class Scheduler(Part[_WithThreads]):
         timeout_s: by default `stop_timeout_s`. Work that still runs then is treated as at its time limit.
         """
         self._starts_in_workers = False
+        if deferred(partial(self.stop, timeout_s)):
+            return False
         return not self._is_kept() or self._running().call(self._aio.stop(timeout_s))
 
     def run_forever(self) -> None:

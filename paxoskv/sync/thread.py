@@ -24,7 +24,6 @@ NOTICE_S = 0.5
 """Maximum delay in noticing a signal that arrived just before a wait."""
 
 T = TypeVar("T")
-NewLoop = Callable[[], asyncio.AbstractEventLoop]
 
 
 class Call(Generic[T]):
@@ -77,7 +76,7 @@ class LoopThread:
     A forked child inherits the object without the thread. There, every call fails and `stop` does nothing.
     """
 
-    def __init__(self, what: str, new_loop: NewLoop = asyncio.new_event_loop) -> None:
+    def __init__(self, what: str) -> None:
         self._what = what
         self._pid = os.getpid()
         self._stopped = asyncio.Event()
@@ -87,7 +86,7 @@ class LoopThread:
         self._thread_id = 0
         created: Outcome[asyncio.AbstractEventLoop] = Outcome()
         try:
-            self._join = start_thread(partial(self._run, new_loop, created), f"paxoskv {what}")
+            self._join = start_thread(partial(self._run, created), f"paxoskv {what}")
             wait_for(created, NOTICE_S, may_switch=False)  # the caller may hold a `RealLock`
         except BaseException:
             created.add_done_callback(lambda _: created.result().call_soon_threadsafe(self._stopped.set))
@@ -187,10 +186,10 @@ class LoopThread:
             work.close()
             raise
 
-    def _run(self, new_loop: NewLoop, created: Future[asyncio.AbstractEventLoop]) -> None:
+    def _run(self, created: Future[asyncio.AbstractEventLoop]) -> None:
         """Create the loop and run it. With gevent, its sockets belong to the thread that creates them."""
         try:
-            loop = new_loop()
+            loop = host.GuestLoop()
         except Exception as error:  # noqa: BLE001 - the constructor raises it
             created.set_exception(error)
             return
@@ -239,7 +238,7 @@ class SharedLoop:
         host.at_fork(after_in_child=self._on_forked)
         with self._lock:
             if self._thread is None:
-                thread = LoopThread("client", host.GuestLoop)
+                thread = LoopThread("client")
                 self._thread = self._thread or thread
                 if self._thread is not thread:  # A signal handler or a greenlet of eventlet has entered meanwhile.
                     thread.begin_stop()

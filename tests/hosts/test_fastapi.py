@@ -11,16 +11,10 @@ from pathlib import Path
 import pytest
 
 from paxoskv import testing
-from tests.hosts.test_hosts import start, visit
-from tests.manual import blocks
+from tests.hosts.test_hosts import shown, start, visit
 from tests.support import wait_for
 
 pytestmark = pytest.mark.cluster
-
-
-def shown(word):
-    (text,) = (block.text for block in blocks("docs/frameworks.md") if word in block.text)
-    return text
 
 
 @pytest.fixture(autouse=True)

@@ -52,6 +52,12 @@ class Host(NamedTuple):
     exit_code: int = 0
 
 
+def shown(word: str) -> str:
+    """Return the manual's block that contains a word."""
+    (text,) = (block.text for block in blocks("docs/frameworks.md") if word in block.text)
+    return text
+
+
 def program(before: str = "", main: str = "script()", stop: int | None = None) -> Host:
     return Host("python -c " + shlex.quote(f"{before}\nfrom shop.jobs import *\n{main}"), stop)
 
@@ -61,7 +67,7 @@ EVENTLET = "import eventlet; eventlet.monkey_patch()"
 FOREGROUND = {"main": "view(); jobs.run_forever()", "stop": signal.SIGTERM}
 DAEMON = "call(); os.fork() and os._exit(0); os.setsid(); os.closerange(3, 256); os.close(0); script()"
 GUNICORN = "gunicorn -b 127.0.0.1:PORT --timeout 600 --graceful-timeout 600 --no-control-socket"
-UWSGI = "uwsgi --module mysite.wsgi --http-socket 127.0.0.1:PORT --enable-threads --die-on-term --need-app"
+UWSGI = shown("uwsgi --module").replace("\\\n", "").replace("8000", "PORT")
 UVICORN = "uvicorn mysite.asgi:application --port PORT"
 CELERY = "celery -A mysite -b memory:// worker --concurrency 1"
 
@@ -86,10 +92,10 @@ HOSTS = {
     "gunicorn gevent preload": Host(f"{GUNICORN} mysite.wsgi -k gevent --preload"),
     "gunicorn asgi": Host(f"{GUNICORN} mysite.asgi -k asgi"),
     "gunicorn uvicorn": Host(f"{GUNICORN} mysite.asgi -k uvicorn_worker.UvicornWorker"),
-    "uwsgi": Host(f"{UWSGI} --master --processes 2"),
-    "uwsgi threads": Host(f"{UWSGI} --master --threads 2"),
-    "uwsgi lazy": Host(f"{UWSGI} --master --lazy-apps"),
-    "uwsgi without a master": Host(UWSGI, exit_code=30),
+    "uwsgi": Host(UWSGI),
+    "uwsgi threads": Host(f"{UWSGI} --threads 2"),
+    "uwsgi lazy": Host(f"{UWSGI} --lazy-apps"),
+    "uwsgi without a master": Host(UWSGI.partition("--master")[0] + "--die-on-term", exit_code=30),
     "uvicorn": Host(UVICORN, exit_code=-signal.SIGTERM),
     "uvicorn workers": Host(f"{UVICORN} --workers 2 --timeout-worker-healthcheck 600"),
     "celery prefork": Host(CELERY),
@@ -111,8 +117,7 @@ def write_project(root: Path, host: Host) -> None:
         celery.write_text(celery.read_text().replace("worker_process_", "worker_"))
     if "--preload" in host.command:
         wsgi.write_text(wsgi.read_text().replace("jobs.start()", ""))
-        (hook,) = (block.text for block in blocks("docs/frameworks.md") if "post_worker_init" in block.text)
-        (root / "gunicorn.conf.py").write_text(hook)
+        (root / "gunicorn.conf.py").write_text(shown("post_worker_init"))
 
 
 def start(root: Path, command: str, endpoints: str, stack: ExitStack) -> subprocess.Popen:

@@ -150,6 +150,16 @@ def test_a_signal_that_hits_a_greenlet_of_the_scheduler_ends_the_process_and_is_
     assert (code, output, job.is_done(job.period), job.contenders()) == (7, "", False, [])
 
 
+@pytest.mark.parametrize("stop", ["jobs.stop", "kv.close", "paxoskv.sync.close_all"])
+def test_a_signal_handler_that_stops_does_not_block_the_greenlet_of_the_work(node, job, stop):
+    pytest.importorskip("gevent")
+    handler = f"signal.signal(15, lambda *_: ({stop}(), sys.exit()))"
+    act = "act = lambda: gevent.get_hub().loop.run_callback(signal.raise_signal, 15)"
+    end = f"{handler}; {act}; jobs.start(); time.sleep(60)"
+    assert run(node, end, start="import gevent.monkey; gevent.monkey.patch_all()") == (0, "1\n", "")
+    assert (job.is_done(job.period), job.contenders()) == (True, [])
+
+
 IDLE_POOL = """
 from concurrent.futures import ThreadPoolExecutor
 pool = ThreadPoolExecutor()

@@ -3,9 +3,9 @@
 import os
 
 from celery import Celery, signals
+from shop.jobs import jobs
 
 import paxoskv
-from shop.jobs import jobs
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings")
 app = Celery("mysite")
