@@ -34,12 +34,18 @@ FAR = Disturbance(delay_ms=75, bytes_per_s=12_500_000)
 WRITERS = 8
 SYNC_S = 0.5
 KEYS, VALUE_BYTES = 1_000, 50_000
-BACKLOGS = {1: "catching up 50 MB", 2: "the same keys written twice", 4: "the same keys written four times"}
-"""The rows by how often each key is written. In the last, paxoskv has trimmed its log, and copies the state."""
+BACKLOGS = (
+    (1, False, "catching up 50 MB"),
+    (2, False, "the same keys written twice"),
+    (2, True, "the same after a defragmentation"),
+)
+"""How often each key is written, whether the near nodes defragment, and the row. A defragmentation trims the log of
+paxoskv, so that it has to copy the state."""
 ATTEMPT_S = 0.1
 """etcd's client does not leave a silent node by default. It gets its best case: quick attempts at another node."""
 
 Rows = AsyncIterator[tuple[str, float]]
+Scene = Callable[[DistantCluster], Rows]
 Call = Callable[[], Awaitable[object]]
 
 
@@ -58,7 +64,7 @@ def measure(parent: Path, rounds: int, etcd: str | None, scenes: Collection[str]
         table.labels["etcd"], commands["etcd"] = etcd_label(etcd), partial(etcd_command, etcd)
 
     async def play(side: str) -> None:
-        plays = _trips, _catch_up, _syncs, partial(_silence, uses_own_client=side == OURS)
+        plays: list[Scene] = [_trips, _catch_up, _syncs, partial(_silence, uses_own_client=side == OURS)]
         async with distant_cluster(parent, commands[side]) as made:
             for scene in (scene for name, scene in zip(SCENES, plays, strict=True) if name in scenes):
                 async with asyncio.timeout(3 * PATIENCE_S):
@@ -112,12 +118,14 @@ async def _catch_up(made: DistantCluster) -> Rows:
         for number in numbers:
             await made.put(leader, b"large/%d" % (number % KEYS), os.urandom(VALUE_BYTES))
 
-    for passes, row in BACKLOGS.items():
-        leader, _, far = await made.roles()
+    for passes, defragments, row in BACKLOGS:
+        leader, near, far = await made.roles()
         made.links.shape([far], Disturbance(refuse=True))
         numbers, last_key = iter(range(passes * KEYS)), row.encode()
         await asyncio.gather(*(write(leader, numbers) for _ in range(WRITERS)))
         await made.put(leader, last_key)
+        if defragments:
+            await asyncio.gather(made.defragment(leader), made.defragment(near))
         await asyncio.sleep(CALM_S)
         made.links.shape([far], FAR)
         began_s, has_key = time.monotonic(), False

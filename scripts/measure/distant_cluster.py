@@ -15,7 +15,7 @@ import click
 
 from paxoskv.etcd.client import call
 from paxoskv.etcd.messages import PutRequest, RangeRequest
-from paxoskv.etcd.methods import PUT, RANGE
+from paxoskv.etcd.methods import DEFRAGMENT, PUT, RANGE
 from paxoskv.grpc.client import Channel, connect
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from scripts.cluster import NODES
@@ -75,6 +75,10 @@ class DistantCluster:
     async def get(self, node: int, key: bytes = b"key", is_stale: bool = False) -> bool:
         """Read through a node, and return whether the key exists. Raises: RpcError."""
         return bool((await call(self.channels[node], RANGE, RangeRequest(key, serializable=is_stale))).kvs)
+
+    async def defragment(self, node: int) -> None:
+        """Have a node free its disk space. Raises: RpcError."""
+        await self.channels[node].unary(DEFRAGMENT.path, b"")
 
     @contextmanager
     def slow_syncs(self, nodes: Collection[int], sync_s: float) -> Iterator[None]:
