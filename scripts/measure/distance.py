@@ -34,13 +34,13 @@ FAR = Disturbance(delay_ms=75, bytes_per_s=12_500_000)
 WRITERS = 8
 SYNC_S = 0.5
 KEYS, VALUE_BYTES = 1_000, 50_000
-BACKLOGS = (
-    (1, False, "catching up 50 MB"),
-    (2, False, "the same keys written twice"),
-    (2, True, "the same after a defragmentation"),
-)
-"""How often each key is written, whether the near nodes defragment, and the row. A defragmentation trims the log of
-paxoskv, so that it has to copy the state."""
+KEPT, DELETED = b"kept/", b"deleted/"
+BACKLOGS = {
+    "catching up 50 MB": (KEPT,),
+    "the same keys written twice": (KEPT, KEPT),
+    "100 MB, of which half is deleted": (DELETED, KEPT),
+}
+"""The prefixes under which each row writes its keys. In the last, paxoskv trims its log, and has to copy the state."""
 ATTEMPT_S = 0.1
 """etcd's client does not leave a silent node by default. It gets its best case: quick attempts at another node."""
 
@@ -114,18 +114,18 @@ async def _trips(made: DistantCluster) -> Rows:
 async def _catch_up(made: DistantCluster) -> Rows:
     """The time runs from the return of the link, so it includes reconnecting."""
 
-    async def write(leader: int, numbers: Iterator[int]) -> None:
-        for number in numbers:
-            await made.put(leader, b"large/%d" % (number % KEYS), os.urandom(VALUE_BYTES))
+    async def write(leader: int, keys: Iterator[bytes]) -> None:
+        for key in keys:
+            await made.put(leader, key, os.urandom(VALUE_BYTES))
 
-    for passes, defragments, row in BACKLOGS:
+    for row, prefixes in BACKLOGS.items():
         leader, near, far = await made.roles()
         made.links.shape([far], Disturbance(refuse=True))
-        numbers, last_key = iter(range(passes * KEYS)), row.encode()
-        await asyncio.gather(*(write(leader, numbers) for _ in range(WRITERS)))
+        keys, last_key = (b"%b%d" % (prefix, number) for prefix in prefixes for number in range(KEYS)), row.encode()
+        await asyncio.gather(*(write(leader, keys) for _ in range(WRITERS)))
+        if DELETED in prefixes:
+            await made.purge([leader, near], DELETED)
         await made.put(leader, last_key)
-        if defragments:
-            await asyncio.gather(made.defragment(leader), made.defragment(near))
         await asyncio.sleep(CALM_S)
         made.links.shape([far], FAR)
         began_s, has_key = time.monotonic(), False

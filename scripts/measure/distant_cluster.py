@@ -14,8 +14,8 @@ from typing import NamedTuple
 import click
 
 from paxoskv.etcd.client import call
-from paxoskv.etcd.messages import PutRequest, RangeRequest
-from paxoskv.etcd.methods import DEFRAGMENT, PUT, RANGE
+from paxoskv.etcd.messages import DeleteRangeRequest, PutRequest, RangeRequest
+from paxoskv.etcd.methods import DEFRAGMENT, DELETE_RANGE, PUT, RANGE
 from paxoskv.grpc.client import Channel, connect
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from scripts.cluster import NODES
@@ -76,9 +76,10 @@ class DistantCluster:
         """Read through a node, and return whether the key exists. Raises: RpcError."""
         return bool((await call(self.channels[node], RANGE, RangeRequest(key, serializable=is_stale))).kvs)
 
-    async def defragment(self, node: int) -> None:
-        """Have a node free its disk space. Raises: RpcError."""
-        await self.channels[node].unary(DEFRAGMENT.path, b"")
+    async def purge(self, nodes: Sequence[int], prefix: bytes) -> None:
+        """Delete the keys under a prefix, and defragment these nodes. Raises: RpcError."""
+        await call(self.channels[nodes[0]], DELETE_RANGE, DeleteRangeRequest(prefix, prefix + b"\xff"))
+        await asyncio.gather(*(self.channels[node].unary(DEFRAGMENT.path, b"") for node in nodes))
 
     @contextmanager
     def slow_syncs(self, nodes: Collection[int], sync_s: float) -> Iterator[None]:
