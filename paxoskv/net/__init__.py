@@ -8,7 +8,7 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
   added), `standing` (whether two nodes belong together), `codec`.
 - Validation: `checks`, `shapes` (a fast path for common messages).
 - Connections: `stream` (either side), `link` (outgoing, to one peer), `exchange` (one question), `dialling`,
-  `addresses`, `flow` (flow control for large values).
+  `addresses`, `flow` (flow control for large values), `read_ahead` (keeps a long link busy).
 - Security: `tls`, `handshakes`, `node_names` (names in certificates), `tls_connections` (certificate expiry),
   `passwords`.
 """
