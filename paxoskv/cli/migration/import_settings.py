@@ -27,6 +27,7 @@ from paxoskv.untrusted import shown
 FORMAT: Final = "settings"
 BYTES_MAX = 4 << 20
 
+_EMPTY = (b"null", b"{}")
 _NAMED_MAX = 200
 _OF_EXPORTS = frozenset({"key", "key_base64", "value", "value_base64", "entries", "kvs", "header", "error"})
 _OTHER_FORMATS = {
@@ -173,7 +174,8 @@ async def write_settings(
             raise WrongFile(f"the keys {_listed(stray)} hide fields of the stored file: delete them first")
         if is_whole and layout.WHOLE in stored:
             stored |= layout.split(layout.WHOLE, stored.pop(layout.WHOLE))
-        writes, imported = _plan(wanted, stored, is_whole=is_whole, overwrite=overwrite, delete=delete)
+        filled = _find_filled({layout.to_name(prefix, entry.key): entry for entry in own})
+        writes, imported = _plan(wanted, stored, filled, is_whole=is_whole, overwrite=overwrite, delete=delete)
         if delete or is_whole or None in writes.values():
             unchanged = [ops.modified(interval(prefix, None, None), "<", revision + 1)]
         else:
@@ -202,17 +204,33 @@ async def _read(kv: Store, prefix: bytes, keys: list[bytes], needs_all: bool) ->
     return list(found.entries.values()), found.revision
 
 
+def _find_filled(stored: Mapping[str, Entry]) -> set[str]:
+    """Return the empty values under which an import has created keys. It has rewritten them in the same revision."""
+    rewritten = {name: one.modified for name, one in stored.items() if one.value in _EMPTY and one.version > 1}
+    return {
+        name
+        for name, revision in rewritten.items()
+        if any(stored[key].created == revision for key in layout.find_overriding([name], stored))
+    }
+
+
 def _plan(
-    wanted: Mapping[str, bytes], stored: Mapping[str, bytes], *, is_whole: bool, overwrite: bool, delete: bool
+    wanted: Mapping[str, bytes],
+    stored: Mapping[str, bytes],
+    filled: set[str],
+    *,
+    is_whole: bool,
+    overwrite: bool,
+    delete: bool,
 ) -> tuple[dict[str, bytes | None], Imported]:
-    """Return the writes, and what to report. The keys have no prefix."""
+    """Return the writes, and what to report. The keys have no prefix. filled: see `_find_filled`."""
     created = [name for name in wanted if name not in stored]
     differing = [name for name in wanted if name in stored and stored[name] != wanted[name]]
     others = [name for name in stored if name not in wanted]
     # Only null or an object stands for a folder. The keys under `workers = 4` may be another program's data.
     folders = [name for name, raw in wanted.items() if is_whole or raw == b"null" or raw.startswith((b"{}", b'{"'))]
     if not is_whole:  # The keys under an unchanged value were put there to override it.
-        folders = [name for name in folders if stored.get(name) != wanted[name]]
+        folders = [name for name in folders if stored.get(name) != wanted[name] or name in filled]
     overriding = layout.find_overriding({name.removeprefix(layout.IN_WHOLE) for name in folders}, others)
     kept = [] if overwrite else differing + overriding * is_whole
     deleted = sorted(set(others if delete else overriding * overwrite) - set(kept))
@@ -220,6 +238,8 @@ def _plan(
     writes = dict.fromkeys(deleted) | {name: wanted[name] for name in created + differing * overwrite}
     if is_whole:
         writes = layout.join(stored, writes)
+    elif overwrite:  # A return to the earlier file must not look like an unchanged file with overrides.
+        writes |= {key: stored[key] for key in left if stored[key] in _EMPTY and layout.find_overriding([key], created)}
     counts = Counter(created=len(created), unchanged=len(wanted) - len(created) - len(differing))
     counts.update(overwritten=len(differing) * overwrite, kept=len(kept), deleted=len(deleted))
     warnings = [f"these keys are not in the file, and stay in force: {_listed(left)}; see --delete"] if left else []

@@ -144,9 +144,8 @@ def _blame(fields: Fields[T], stored: Stored, held: Mapping[str, int] | None) ->
             for fault in found:
                 faults.setdefault((key, fault.part), fault)
             rest = without_faults(fields, values, key, found)
-            values = with_writes(
-                values, {key: None if (key, rest) in tried else rest}
-            )  # A default may be rejected too.
+            # A default may be rejected too.
+            values = with_writes(values, {key: None if (key, rest) in tried else rest})
             tried.add((key, rest))
     check = invalid.faults[0]
     message = check.message if check.key is None else f"{check.key}: {check.message}"
