@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future
 from contextvars import ContextVar
-from types import FrameType
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 BLOCKED: ContextVar[threading.Thread | None] = ContextVar("paxoskv_blocked_thread", default=None)
 """The thread that is waiting in the blocking client for the current work, if any."""
@@ -25,18 +24,51 @@ Caller = threading.Thread | asyncio.Task[object]
 CallT = TypeVar("CallT", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
+class PoolCall(NamedTuple):
+    """A call that was submitted to a thread pool. pool: "" outside a pool. future: only an executor has one."""
+
+    pool: str = ""
+    future: weakref.ref[Future[object]] | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it is known to be running."""
+        future = self.future() if self.future else None
+        return future is not None and not future.done()
+
+    @property
+    def has_returned(self) -> bool:
+        """Whether it is known to have ended."""
+        return self.future is not None and not self.is_running
+
+
+def _present_call() -> PoolCall:
+    """Only the stack tells the thread of a pool from one that has a similar name."""
+    frame = inspect.currentframe()
+    while frame := frame.f_back if frame else None:
+        module = frame.f_globals.get("__name__")
+        if module in ("multiprocessing.pool", "twisted.python.threadpool"):
+            return PoolCall(module)
+        if module == "concurrent.futures.thread" and (future := getattr(frame.f_locals.get("self"), "future", None)):
+            return PoolCall(threading.current_thread().name.rpartition("_")[0] or module, weakref.ref(future))
+    return PoolCall()
+
+
 class Holder:
     """A task or a thread that acquires locks and similar recipes.
 
     before: the holder that it works for, if that one held anything when this one began to acquire.
     held: its places in waiting lines. The references are weak, so that a forgotten lock is noticed.
     origin: the previous holder in this context, whether or not it held anything, or None.
+    is_worker: it is a thread other than the main one, and so may acquire for other code. call: in which it last asked.
     """
 
-    __slots__ = ("__weakref__", "_caller", "before", "held", "origin")
+    __slots__ = ("__weakref__", "_caller", "before", "call", "held", "is_worker", "origin")
 
     def __init__(self, caller: Caller, origin: Holder | None) -> None:
         self._caller = weakref.ref(caller)
+        self.is_worker = isinstance(caller, threading.Thread) and caller is not threading.main_thread()
+        self.call = PoolCall()
         self.before = _holding(origin)
         self.held: set[weakref.ref[Any]] = set()
         self.origin: Callable[[], Holder | None] = (lambda: None) if origin is None else weakref.ref(origin)
@@ -56,25 +88,6 @@ class Holder:
         """Whether its task or thread has ended, so that only another one can release what it has acquired."""
         caller = self._caller()
         return caller is None or (not caller.is_alive() if isinstance(caller, threading.Thread) else caller.done())
-
-    @property
-    def worker(self) -> threading.Thread | None:
-        """Its thread, unless that is the main thread. Such a thread may acquire on behalf of other code."""
-        caller = self._caller()
-        return caller if isinstance(caller, threading.Thread) and caller is not threading.main_thread() else None
-
-    @property
-    def pool(self) -> str:
-        """The name of its ThreadPoolExecutor, which calls its threads `NAME_0` and so on, or else ""."""
-        name, _, number = (worker.name if (worker := self.worker) else "").rpartition("_")
-        return name if number.isdigit() else ""
-
-    def pool_call(self) -> FrameType | None:
-        """Return a frame that identifies the submitted call which this thread of a pool is running, or None."""
-        frame = sys._current_frames().get(worker.ident or 0) if (worker := self.worker) and self.pool else None
-        while frame is not None and frame.f_globals.get("__name__") != "concurrent.futures.thread":
-            frame = frame.f_back
-        return frame
 
     def may_help(self, other: Holder) -> bool:
         """Whether this holder may have acquired something on behalf of `other`. A running task does not count."""
@@ -98,13 +111,14 @@ def present_holders() -> Iterator[Holder]:
 
 
 def acting_holder(by: Caller | None = None) -> Holder:
-    """Return the holder for a new acquisition, and record it in the context. by: the caller."""
+    """Return the holder for a new acquisition, and record it in the context. by: the current thread."""
     me = by or caller()
-    for holder in present_holders():
-        if holder.is_caller(me):
-            return holder
-    holder = Holder(me, _HOLDER.get())
-    _HOLDER.set(holder)
+    holder = next((holder for holder in present_holders() if holder.is_caller(me)), None)
+    if holder is None:
+        holder = Holder(me, _HOLDER.get())
+        _HOLDER.set(holder)
+    if by and holder.is_worker:
+        holder.call = _present_call()
     return holder
 
 

@@ -7,19 +7,35 @@ health check or a thread of a pool does. docs/recipes.md has the table of a call
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from types import FrameType
 from typing import NamedTuple
 from weakref import WeakKeyDictionary, ref
 
-from paxoskv.client.caller import Holder, caller, present_holders
+from paxoskv.client.caller import Holder, PoolCall, caller, present_holders
 from paxoskv.client.recipes.line import Place
 
 
-class _Refusal(NamedTuple):
-    """When a wait has failed. newest: the number of the object's newest place. call: see `Holder.pool_call`."""
+class _Request(NamedTuple):
+    """A caller's last request. refused_at: the number of the object's newest place when it was refused, or else 0."""
 
-    newest: int
-    call: FrameType | None
+    call: PoolCall
+    refused_at: int = 0
+
+    def was_repeated_by(self, place: Place) -> bool:
+        """Whether a thread has acquired a place since the refusal, and has then left it to other code."""
+        if not 0 < self.refused_at < place.number or self.call.is_running or _is_for_itself(place):
+            return False
+        return place.holder.has_ended or (place.call.has_returned and self.call.pool in ("", place.call.pool))
+
+    def may_release(self, place: Place) -> bool:
+        """Whether the caller, which has no place now, may be releasing this one for its user."""
+        if place.holder.has_ended:
+            return True
+        if not self.refused_at:
+            return place.holder.is_worker and not (self.call.is_running and place.call.is_running)
+        # A pool runs `acquire` and `release` on any of its threads, even on one that was refused in an earlier call.
+        if not place.call.pool or self.call.is_running:
+            return False
+        return place.call.pool == self.call.pool or (place.number > self.refused_at and not place.call.is_running)
 
 
 class Holders:
@@ -31,7 +47,7 @@ class Holders:
     def __init__(self) -> None:
         self.held: tuple[Place, ...] = ()
         self._places: dict[Place, None] = {}
-        self._asked: WeakKeyDictionary[Holder, _Refusal | None] = WeakKeyDictionary()
+        self._asked: WeakKeyDictionary[Holder, _Request] = WeakKeyDictionary()
         self._newest = 0
 
     @property
@@ -43,7 +59,7 @@ class Holders:
         """Add a place."""
         place.number = self._newest = self._newest + 1
         place.holder.held.add(ref(place))
-        self._asked[place.holder] = None
+        self._asked[place.holder] = _Request(place.call)
         self._places[place] = None
 
     def give_turn(self, place: Place) -> None:
@@ -59,7 +75,7 @@ class Holders:
             if place.has_turn:
                 self.held = tuple(other for other in self.held if other is not place)
             else:
-                self._asked[place.holder] = _Refusal(self._newest, place.holder.pool_call())
+                self._asked[place.holder] = _Request(place.call, self._newest)
         return place
 
     def ours(self, places: Iterable[Place]) -> Place | None:
@@ -68,15 +84,16 @@ class Holders:
         That is the place of the current holder, or of a holder that it works for. If there is none, a helper acquired
         it: a pool thread, or a task that has finished. Several such places cannot be told apart. The oldest is the safe
         choice, because its guard fails if it was lost, and the next holder's guard is never handed out. A caller that
-        has asked for itself gets only the place of a helper that it is known to have started.
+        has asked for itself gets only the place of a helper that it has started, or that has repeated its request.
         """
         in_order = sorted(places, key=lambda place: not place.has_turn)
         for holder in present_holders():
             for place in in_order:
                 if place.holder is holder:
                     return place
-            if holder in self._asked:
-                return next((one for one in in_order if any(map(one.holder.may_help, present_holders()))), None)
+            if request := self._asked.get(holder):
+                helped = (one for one in in_order if any(map(one.holder.may_help, (holder, next(present_holders())))))
+                return next(helped, None) or next(filter(request.was_repeated_by, in_order), None)
         return in_order[0] if in_order else None
 
     def to_release(self, places: Sequence[Place], *, ends_block: bool = False) -> Place | None:
@@ -84,25 +101,13 @@ class Holders:
         if place := self.ours(places):
             return place
         held = (place for place in places if place.has_turn and place.is_in_block == ends_block)
-        return next(filter(self._may_be_handed_over, held), None)
-
-    def _may_be_handed_over(self, place: Place) -> bool:
-        """Whether a caller that has asked before, and has no place now, may be releasing this one for its user."""
-        me = next(holder for holder in present_holders() if holder in self._asked)
-        refusal = self._asked[me]
-        if place.holder.has_ended:
-            return True
-        if refusal is None:
-            return place.holder.worker is not None
-        # A pool runs `acquire` and `release` on any of its threads, even on one that was refused in an earlier call.
-        if not place.holder.pool or (refusal.call is not None and refusal.call is me.pool_call()):
-            return False
-        return place.holder.pool == me.pool or place.number > refusal.newest
+        request = next(filter(None, map(self._asked.get, present_holders())), None)
+        return next(filter(request.may_release, held), None) if request else None
 
     def lost_by(self, me: Holder) -> Place | None:
         """Return a lost place that a new acquisition replaces. One that other code may use keeps its failing guard."""
-        own = (place for place in self.held if place.holder is me and (place.is_used or _is_for_itself(place)))
-        return next((place for place in own if place.lease.is_lost), None)
+        lost = (place for place in self.held if place.holder is me and place.lease.is_lost)
+        return next((place for place in lost if place.is_used or place.call.is_running or _is_for_itself(place)), None)
 
     def waits_for_itself(self, me: Holder) -> bool:
         """Whether the caller already has a place, so that waiting for another one would deadlock."""
@@ -114,9 +119,10 @@ class Holders:
 def is_behind_itself(place: Place) -> bool:
     """Whether the holder of a waiting place already holds the same name, through any object."""
     others = (reference() for reference in place.holder.held.copy())
-    return any(one and one.has_turn and one.line == place.line and not one.lease.is_lost for one in others)
+    own = (one for one in others if one and (one.is_in_block or not one.call.has_returned))
+    return any(one.has_turn and one.line == place.line and not one.lease.is_lost for one in own)
 
 
 def _is_for_itself(place: Place) -> bool:
     """Outside a block, a thread of a pool may have acquired its place for code that releases it elsewhere."""
-    return place.is_in_block or place.holder.worker is None
+    return place.is_in_block or not place.holder.is_worker

@@ -67,7 +67,7 @@ class Place(LeasedKey):
     directory: the line's key prefix. suffix: follows the lease number in the key. what: the recipe's name in messages.
     holder: the owning task or thread. has_turn: the wait is over. is_in_block: a `with` block will release it.
     has_left: it was given up. is_used: its holder has looked at it, and so has not merely acquired it for other code.
-    number: counts the places of one recipe object.
+    number: counts the places of one recipe object. call: in which its holder asked for it.
     """
 
     def __init__(
@@ -84,6 +84,7 @@ class Place(LeasedKey):
         self.holder = holder
         self.has_turn = self.is_in_block = self.has_left = self.is_used = False
         self.number = 0
+        self.call = holder.call
         self._directory = directory
         self._what = what
         self._value = value
