@@ -22,6 +22,8 @@ IDLE_WEIGHT = 0.1
 """The cost of a checkpoint counts more while clients compete for the processor, and less while nobody writes."""
 
 GROWTH_BYTES_MIN = 32 << 20
+GROWTH_SCALE_MAX = 4
+"""A log that is quick to replay may reach this many times GROWTH_BYTES_MIN."""
 AMPLE_BYTES = 128 << 20
 """The part of a state beyond this size allows a longer log. All files then take less than 3.5 times the data."""
 SPARE_BYTES = 52 << 20
@@ -78,9 +80,9 @@ def log_bytes_min(facts: Facts) -> int:
 
 
 def log_bytes_max(facts: Facts) -> int:
-    """Return the longest log that the planned disk space and the time of a start allow.
+    """Return the longest log that the planned disk space allows.
 
     Of five times the state, checkpoints and a backup take three, or four for a small state. Two logs share the rest.
     """
     room_bytes = SPARE_BYTES + facts.file_bytes // (1 if facts.is_large else 2) if facts.files else 0
-    return max(log_bytes_min(facts), min(room_bytes, round(START_S_MAX / LOG_BYTE_S)))
+    return max(log_bytes_min(facts), min(room_bytes, GROWTH_SCALE_MAX * GROWTH_BYTES_MIN))
