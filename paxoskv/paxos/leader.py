@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -15,8 +14,8 @@ from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Envelope, Lacks
 from paxoskv.paxos.quorum import Quorums
 
-FILLED_SLOTS = 4
-"""No-ops that one tick adds to reach the first slot of new members. Adding all at once would delay writes."""
+FILLED_SLOTS = 8
+"""No-ops that one step adds to reach the first slot of new members. Adding all at once would delay writes."""
 
 LINK_SHARE_MIN = 0.25
 """Slots overlap only if the links take this share of their time. Otherwise they would only queue at the disks."""
@@ -110,7 +109,7 @@ class Leader:
         """
         slot_s, newest = self.slot_s(now), self._in_flight.get(self.next_slot - 1)
         if newest is None or round_trip_s < LINK_SHARE_MIN * slot_s:
-            return math.inf
+            return float("inf")
         return newest.proposed_s + max(slot_s - round_trip_s, slot_s / self._window) - now
 
     def propose(self, value: Value, now: float, out: Effects, of: Ballot = NO_BALLOT) -> Accept:

@@ -214,8 +214,11 @@ class Replica(Roles):
         assert self._leader is not None, "propose without leading"
         assert self._leader.has_room(), f"propose with a full window before slot {self._leader.next_slot}"
         out = Effects()
-        self._vote_for_own(self._leader.propose(value, now, out), now, out)
-        return self._leader.next_slot - 1, self._finish(now, out)
+        accept = self._leader.propose(value, now, out)
+        self._vote_for_own(accept, now, out)
+        if self._configurations.end(self._ruling.first_slot) is not None:
+            self._go_on(self._leader, now, out, has_proposed=True)
+        return accept.slot, self._finish(now, out)
 
     def announce_commit(self, now: float) -> Effects:
         """Send the next heartbeat now, if this node leads: it tells the followers how much is chosen."""
@@ -256,10 +259,13 @@ class Replica(Roles):
         """
         assert self._leader is not None, "hand over without leading"
         assert successor != self.node, f"node {successor} leads already"
+        out = Effects()
         if successor in self._quorums.members:
+            if self.is_distant:  # this round keeps us in touch until the first one after the silence is answered
+                self._begin_round(now, out)
             slot_s = max(self._leader.slot_s(now), self._connectivity.round_trip_to(successor))
             self._transfer = Transfer(successor, self._timing, slot_s, now)
-        return self._finish(now, Effects())
+        return self._finish(now, out)
 
     def step_down(self, now: float) -> Effects:
         """Give up leading, for instance to shut down. A successor need not wait for a timeout."""

@@ -110,7 +110,7 @@ class Roles(State):
         apply it at the same time.
         """
         self._stalls.add_work(now - began_s, now)
-        if self._leader is None or (self._transfer and self._transfer.is_told):
+        if self._leader is None or (self._transfer and self._transfer.is_silent(now)):
             return []
         is_connected = self.is_in_touch(now - self._stalls.allowance_s)
         beat = Heartbeat(self._leader.ballot, self.log.commit_slot, self._connectivity.round, is_connected)
@@ -157,11 +157,16 @@ class Roles(State):
         held = self._acceptor.on_accept(self.node, accept, out)
         assert held, f"our own ballot {accept.ballot} is below our promise {self.promised}"
 
-    def _go_on(self, leader: Leader, now: float, out: Effects) -> None:
-        """Propose what waits. If a change of members is known, fill the slots before it, even without writes."""
+    def _go_on(self, leader: Leader, now: float, out: Effects, *, has_proposed: bool = False) -> None:
+        """Propose what waits. If a change of members is known, fill the slots before it, even without writes.
+
+        No-ops go into an idle log, or accompany a write. A steady stream of them would keep slots open all the time,
+        and hold up the batches that wait for all earlier slots (P26).
+        """
         end = self._configurations.end(self._ruling.first_slot)
         if end is not None:
-            leader.fill(end)
+            if has_proposed or leader.is_idle():
+                leader.fill(end)
             self._prepare_next_term(leader, end + 1, out)
         self._pump(leader, now, out)
 
@@ -181,7 +186,7 @@ class Roles(State):
 
     def _go_on_with(self, transfer: Transfer, leader: Leader, now: float, out: Effects) -> None:
         """Announce the successor when it is time. Continue to lead if it does not take over (P37)."""
-        if transfer.is_overdue(now):
+        if transfer.is_overdue(now - self._stalls.allowance_s):
             out.note("transfer came to nothing", f"node {transfer.successor} did not take over in time")
             self._transfer = None
             self._begin_round(now, out)
@@ -307,7 +312,7 @@ class Roles(State):
 
     def _begin_round(self, now: float, out: Effects, *, for_reads: bool = False) -> None:
         """Send heartbeats, except while a successor is awaited: they would start a new lease (P24)."""
-        if self._transfer and self._transfer.is_told:
+        if self._transfer and self._transfer.is_silent(now):
             return
         ballot = self._leader.ballot if self._leader else NO_BALLOT
         need = (self._quorums.phase2 if self._leader else self._quorums.phase1) - 1

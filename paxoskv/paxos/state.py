@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from random import Random
 
 from paxoskv.paxos.acceptor import Acceptor
@@ -165,7 +164,7 @@ class State:
 
     def pause_s(self, now: float) -> float:
         """Return how soon a distant leader should propose beside its open slots; infinity if it should not."""
-        return self._leader.pause_s(self.round_trip_s, now) if self._leader else math.inf
+        return self._leader.pause_s(self.round_trip_s, now) if self._leader else float("inf")
 
     def sync_s(self, now: float) -> float:
         """Return how long this node's disk currently needs for a sync."""

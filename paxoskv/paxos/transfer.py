@@ -5,8 +5,8 @@ successor campaigns at once. Its Prepare ends the old leadership like that of an
 that were still in flight in phase 1, as after a crash. If it does not take over, the leader continues under its ballot.
 
 Two leaders never answer reads at the same time. With the announcement the leader gives up its lease. It begins no round
-until it continues, so it gets no new lease meanwhile. The announcement ends the holds for earlier rounds only, however
-late it arrives (P24, P31).
+while it repeats that, so it gets no new lease meanwhile. The announcement ends the holds for earlier rounds only,
+however late it arrives (P24, P31).
 """
 
 from __future__ import annotations
@@ -23,17 +23,19 @@ class Transfer:
     def __init__(self, successor: NodeId, timing: Timing, slot_s: float, now: float) -> None:
         self.successor = successor
         self._timing = timing
-        self._slot_s = slot_s
+        self._slot_s = min(slot_s, timing.repeat_s)
         self._began_s = now
         self._told_s = _NEVER_S
 
-    @property
-    def is_told(self) -> bool:
-        """Whether the successor has been announced, so that it may campaign at any time."""
-        return self._told_s > _NEVER_S
+    def is_silent(self, now: float) -> bool:
+        """Whether the successor is being announced in place of heartbeats. That ends before anybody misses them.
+
+        If the successor still syncs its promise then, its answer to the next heartbeat ends this leadership.
+        """
+        return self._told_s > _NEVER_S and now - self._began_s <= self._timing.repeat_s
 
     def is_overdue(self, now: float) -> bool:
-        """Whether the successor has taken too long for the open slots and its Prepare. Clients wait meanwhile."""
+        """Whether the successor has had enough time to show that it campaigns. Clients wait meanwhile."""
         return now - self._began_s > self._timing.repeat_s + 2 * self._slot_s
 
     def is_time_to_tell(self, is_idle: bool, now: float) -> bool:
@@ -41,8 +43,8 @@ class Transfer:
 
         is_idle: nothing is in flight, which is awaited briefly.
         """
-        if self.is_told:
-            return now - self._told_s >= self._timing.heartbeat_s
+        if self._told_s > _NEVER_S:
+            return self.is_silent(now) and now - self._told_s >= self._timing.heartbeat_s
         return is_idle or now - self._began_s >= self._timing.heartbeat_s
 
     def on_told(self, now: float) -> None:

@@ -158,11 +158,8 @@ class Transfers:
         if self._requests:
             now = self._clock()
             for request in self._take(lambda request: request.until_s < now):
-                request.done(
-                    Refusal(
-                        protocol.UNAVAILABLE, f"no news of the transfer to node {request.successor} for {REQUEST_S:g} s"
-                    )
-                )
+                text = f"no news of the transfer to node {request.successor} for {REQUEST_S:g} s or more"
+                request.done(Refusal(protocol.UNAVAILABLE, text))
 
     async def give_away(self) -> None:
         """Hand over to any peer that can lead. Return when one leads, or when none can."""

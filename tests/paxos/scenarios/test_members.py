@@ -203,7 +203,7 @@ def test_the_next_members_are_asked_once_for_their_promises() -> None:
 
 def test_promises_for_the_next_members_end_with_the_leadership_that_asked_for_them() -> None:
     """P11. Node 1 loses the lead while a change is under way, and leads again, under a ballot that nobody promised."""
-    c = Cluster(4, members=(1, 2, 3), alpha=64)
+    c = Cluster(4, members=(1, 2, 3), alpha=128)
     c.elect(1)
     c.propose(1, change((1, 2, 4), listeners=(3,)))
     c.settle()

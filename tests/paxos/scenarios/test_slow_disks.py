@@ -104,3 +104,14 @@ def test_a_candidate_with_a_dead_disk_holds_up_nobody():
     c = led(5)
     c.crash(1)
     assert time_to_elect(c, (0, 0, 0, 1000), 30) < 1.5
+
+
+def test_a_slow_leader_stays_if_its_successor_does_not_take_over():
+    c = led()
+    ballot = c.replica(1).ballot
+    hang(c, 1, 2, 3)
+    c.tick(2)
+    c.carry_out(c.nodes[1], c.replica(1).hand_over(2, c.now))
+    c.tick(2 * TIMEOUT_S)
+    assert c.replica(1).can_propose()
+    assert [c.replica(node).ballot for node in c.nodes] == [ballot] * 3

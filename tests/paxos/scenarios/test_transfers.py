@@ -300,3 +300,15 @@ def test_a_successor_takes_over_although_it_has_seen_the_leader_exit():
     c.carry_out(c.nodes[2], c.replica(2).on_peer_down(1, c.local_s(2)))
     c.settle()
     assert c.leaders() == [2]
+
+
+def test_a_stall_of_the_machine_does_not_count_against_the_successor() -> None:
+    c = led()
+    hand_over(c, 2)
+    stall_s = TIMING.repeat_s + TICK_S
+    c.now += stall_s
+    c.replica(1).on_stall(stall_s, c.now)
+    c.run_timers()
+    assert c.replica(1).successor == 2
+    c.settle()
+    assert c.leaders() == [2]

@@ -1,0 +1,45 @@
+"""A leader with slow disks still renews leases, and its memory stays bounded (P26, P33)."""
+
+from paxoskv.kv import commands
+from paxoskv.kv.members import VOTER, Member
+from paxoskv.node.replication.engine import BACKLOG_BYTES_MAX
+from tests.node.keys.proposing import ProposalsHarness, lease_of
+from tests.node.lab import OPEN
+
+
+def sync_slowly(harness):
+    """Let every disk take 50 ms for the records that it has now. Later ones wait for the next sync."""
+    begun = {seat.disk: len(seat.disk.waiting) for seat in harness.lab.seats.values()}
+    for disk in begun:
+        disk.is_quick = False
+    harness.pass_time(0.05)
+    for disk, units in begun.items():
+        disk.sync(units)
+
+
+def test_leases_are_renewed_while_no_ops_lead_up_to_new_members():
+    harness = ProposalsHarness(nodes=3)
+    lease, engine = lease_of(harness, harness.session()), harness.lab.engine
+    members = [Member(node, VOTER, f"host{node}:1", "") for node in (1, 2)]
+    engine.propose(commands.encode_batch(0, [commands.change_members(0, 0, members)]))
+    harness.settle()
+    harness.submit(OPEN)
+    harness.lab.end_turn()
+    harness.lab.deliver()
+    for _ in range(6):
+        (number,) = harness.submit(commands.keep_alive([lease]))
+        for _ in range(5):
+            sync_slowly(harness)
+        assert number in harness.answers.got
+    assert engine.replica.members == (1, 2)
+
+
+def test_a_leader_proposes_nothing_while_too_much_waits_for_its_own_disk():
+    harness = ProposalsHarness(nodes=3)
+    harness.lab.disk.backlog_bytes = BACKLOG_BYTES_MAX + 1
+    harness.submit(OPEN)
+    harness.settle()
+    assert harness.batches() == []
+    harness.lab.disk.backlog_bytes = 0
+    harness.on_timer()
+    assert harness.batches() == [1]
