@@ -37,7 +37,7 @@ ordinary_nodes() (
     client put greeting hello
     touch -d '15 days ago' /var/lib/paxoskv-backups/*.db
     local old=(/var/lib/paxoskv-backups/*.db)
-    date --set 'tomorrow 03:30'
+    date --set 'tomorrow 02:59:58'
     eventually test ! -e "${old[0]}"
     prints 1 backups
     echo "ok  on the next day, the timer saves a backup and deletes an old one"
