@@ -32,7 +32,9 @@ def ending_of(work: Work) -> Ending:
     try:
         call_blocking(work)
     except BaseException as error:  # noqa: BLE001 - `outcome_of` decides
-        return Ending(error, is_main_thread() or (bool(patched_gevent() or patched_eventlet()) and _is_from_signal(error)))
+        return Ending(
+            error, is_main_thread() or (bool(patched_gevent() or patched_eventlet()) and _is_from_signal(error))
+        )
     return Ending()
 
 

@@ -48,7 +48,8 @@ class NodeEngine:
         try:
             config = self._config()
             self.endpoints = config.listen_client
-            self._serving = asyncio.create_task(serve(config, self._stop), name="node")
+            loop = asyncio.get_running_loop()  # Its clock goes on if the test freezes `time.monotonic`.
+            self._serving = loop.create_task(serve(config, self._stop, clock=loop.time), name="node")
             try:
                 async with asyncio.timeout(PATIENCE_S):
                     while not await self._leads():

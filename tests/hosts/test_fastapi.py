@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv import testing
-from tests.hosts.test_hosts import shown, start, visit
+from tests.hosts.servers import shown, start, visit
 from tests.support import wait_for
 
 pytestmark = pytest.mark.cluster

@@ -6,28 +6,25 @@ The servers run the manual's project. `PAXOSKV_LONG_TESTS=1 pytest tests/hosts` 
 from __future__ import annotations
 
 import json
-import os
 import re
 import shlex
 import shutil
 import signal
-import socket
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from paxoskv import sync, testing
-from tests.manual import blocks
+from tests.hosts.servers import MARK, shown, start, visit
 from tests.support import processes_with, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.linux]
 
 HERE = Path(__file__).parent
-MARK = "HOST_UNDER_TEST"
 PLACES = ["view", "job", "stopping job"]
 URLS = """
 from django import http, urls
@@ -50,12 +47,6 @@ class Host(NamedTuple):
     command: str
     stop: int | None = signal.SIGTERM
     exit_code: int = 0
-
-
-def shown(word: str) -> str:
-    """Return the manual's block that contains a word."""
-    (text,) = (block.text for block in blocks("docs/frameworks.md") if word in block.text)
-    return text
 
 
 def program(before: str = "", main: str = "script()", stop: int | None = None) -> Host:
@@ -103,7 +94,7 @@ HOSTS = {
 }
 WITHOUT_PROCESS_POOLS = {"eventlet", "eventlet foreground", "celery eventlet", "mocked clock", "celery prefork"}
 """In these hosts, Python's pool of processes hangs or is refused even without paxoskv."""
-SAMPLE = {"script", "daemon", "eventlet", "mocked clock", "gunicorn gevent", "uwsgi", "uvicorn"}
+SAMPLE = {"daemon", "eventlet", "gunicorn gevent", "uwsgi", "uvicorn"}
 
 
 def write_project(root: Path, host: Host) -> None:
@@ -118,32 +109,6 @@ def write_project(root: Path, host: Host) -> None:
     if "--preload" in host.command:
         wsgi.write_text(wsgi.read_text().replace("jobs.start()", ""))
         (root / "gunicorn.conf.py").write_text(shown("post_worker_init"))
-
-
-def start(root: Path, command: str, endpoints: str, stack: ExitStack) -> subprocess.Popen:
-    name, *arguments = shlex.split(command)
-    environment = os.environ | {"PAXOSKV_ENDPOINTS": endpoints, MARK: str(root)}
-    with (root / "log").open("w") as log:
-        options = {"cwd": root, "env": environment, "stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
-        process = subprocess.Popen([Path(sys.executable).with_name(name), *arguments], **options)
-
-    @stack.callback
-    def kill() -> None:
-        process.kill()
-        process.wait()
-        for pid in processes_with(MARK, str(root)):
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        print((root / "log").read_text()[-5000:])  # noqa: T201 - pytest shows it if the test has failed
-
-    return process
-
-
-def visit(port: int) -> bytes | None:
-    with suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port), timeout=90) as connection:
-        connection.sendall(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n")
-        return b"".join(iter(lambda: connection.recv(4096), b""))
-    return None
 
 
 @pytest.mark.parametrize("name", [one if one in SAMPLE else pytest.param(one, marks=pytest.mark.long) for one in HOSTS])
@@ -172,3 +137,17 @@ def test_each_use_works_and_the_stop_is_orderly(name, tmp_path, ports, monkeypat
         assert not re.search(r"Traceback.*\n(?!.*eventlet/patcher)", (tmp_path / "log").read_text())
         if "--master" in host.command:
             assert job.last_run().pid != process.pid
+
+
+FROZEN = """
+import freezegun, paxoskv.testing
+with freezegun.freeze_time("2030-01-01") as clock, paxoskv.testing.node() as node, node.client(timeout_s=60) as kv:
+    job = paxoskv.sync.PeriodicJob(kv, "job", cron="@daily", ttl_s=60)
+    assert job.run(list) and not job.run(list)
+    clock.tick(24 * 3600)
+    assert job.run(list)
+"""
+
+
+def test_a_node_starts_inside_a_test_whose_clock_is_frozen():
+    subprocess.run([sys.executable, "-c", FROZEN], timeout=120, check=True)

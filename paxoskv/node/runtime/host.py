@@ -33,14 +33,14 @@ def boottime() -> float:
     return time.clock_gettime(_BOOT_CLOCK)
 
 
-def clock_for(leases: bool) -> Callable[[], float]:
+def clock_for(leases: bool, monotonic: Callable[[], float] | None = None) -> Callable[[], float]:
     """Return the clock of a node.
 
     leases: the clock must keep running while the machine is suspended, or a lease would outlast the suspension (P24).
     Raises: NodeFailure, if the system has no such clock.
     """
     if not leases:
-        return time.monotonic
+        return monotonic or time.monotonic
     if not hasattr(time, "CLOCK_BOOTTIME"):
         raise NodeFailure(
             USAGE,
