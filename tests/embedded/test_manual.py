@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.embedded.conftest import PATIENCE_S, SECRET
-from tests.manual import blocks
+from tests.manual import blocks, read
 from tests.support import eventually, processes_with, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.linux]
@@ -69,6 +69,7 @@ async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members,
 @pytest.mark.long
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 def test_the_lines_that_start_the_fastapi_application(tmp_path, ports):
+    (tmp_path / "app.py").write_text(read("deploy/embedded-app.py"))
     base = ports.base(3)
     script = shown("docs/embedding.md", "uvicorn app:app").replace("--timeout 30", f"--timeout {PATIENCE_S}")
     for digits, first in (("740", base + 100), ("800", base + 300)):

@@ -19,7 +19,7 @@ has_backup_since() { [[ $(find /var/lib/containers/storage/volumes -name '20*.db
 
 start_podman() {
     mount_at /var/lib/containers
-    systemctl start dbus podman.socket
+    systemctl start podman.socket
     export PATH=/opt/paxoskv/bin:$PATH DOCKER_HOST=unix:///run/podman/podman.sock
     export PODMAN_COMPOSE_WARNING_LOGS=false COMPOSE_ANSI=never
 }
@@ -27,6 +27,7 @@ start_podman() {
 # Compose would take the serial port for a terminal, and expect a keyboard. sed does not wait for leftover processes.
 (
     trap report EXIT
+    systemctl start dbus
     source ./trial.sh
     sync
     echo "all steps passed"
