@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from contextlib import AsyncExitStack
+from contextvars import Context
 from unittest.mock import AsyncMock, MagicMock
 
 import pytest
@@ -221,7 +222,7 @@ async def test_a_chain_of_tasks_does_not_accumulate_inherited_holders(kv: client
         if following is not None:
             await following
 
-    await asyncio.wait_for(asyncio.create_task(visit(10)), PATIENCE_S)
+    await asyncio.wait_for(asyncio.create_task(visit(10), context=Context()), PATIENCE_S)
     assert max(lengths) <= 2
 
 
