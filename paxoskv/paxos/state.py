@@ -167,8 +167,9 @@ class State:
         return self._leader.pause_s(self.round_trip_s, now) if self._leader else float("inf")
 
     def sync_s(self, now: float) -> float:
-        """Return how long this node's disk currently needs for a sync."""
-        return self._disk.lasting_sync_s(now)
+        """Return how long this node's disk currently needs for a sync. One slow sync counts while slots are open."""
+        is_writing = self._leader is not None and not self._leader.is_idle()
+        return self._disk.sync_s(now) if is_writing else self._disk.lasting_sync_s(now)
 
     def can_propose(self) -> bool:
         """Whether `propose` may be called now."""

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
+from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.schema import Command
@@ -81,9 +82,14 @@ class SmallQueue(deque[Submitted]):
         self.may_be_heavy = self.was_full = bool(self)
         return Batch(commands, weight_ms > BATCH_WEIGHT_MS_MAX)
 
-    def take_older(self, before_s: float) -> list[Submitted]:
-        """Take the commands that arrived before this time."""
-        older = _take_older(self, before_s)
+    def take_older(self, before_s: float, renewals_before_s: float) -> list[Submitted]:
+        """Take the commands that arrived before the first time. Renewals must also precede the second one."""
+        older: list[Submitted] = []
+        kept: list[Submitted] = []
+        for one in _take_older(self, before_s):
+            is_kept = one.fields.op == KEEP_ALIVE and one.arrived_s >= renewals_before_s
+            (kept if is_kept else older).append(one)
+        self.extendleft(reversed(kept))
         self.size_bytes -= sum(len(one.command) for one in older)
         return older
 

@@ -18,6 +18,10 @@ from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import ANNOUNCEMENTS, PeerRecord
 
+SLOW_S = 0.5
+PAUSE_S = 8.0
+"""If the first sync of a routine save is slow, the second one waits this long, so that no write waits for both."""
+
 RETRY_S = 5.0
 """The pause after a save has failed on a full disk."""
 
@@ -128,7 +132,13 @@ class Announcements:
         Raises: StorageError.
         """
         self._progress.update({node: peer.seq for node, peer in peers.items()})
+        clock = asyncio.get_running_loop().time
+        began_s = clock()
         await self._save()
+        if clock() - began_s > SLOW_S and peers.keys() <= self._journal.peers.keys():
+            await asyncio.sleep(PAUSE_S)
+            if any(self._progress[node] > peer.seq for node, peer in peers.items()):
+                return  # the save of a shutdown has overtaken this one
         await self._journal.save_peers(peers)
 
     async def _save(self) -> None:

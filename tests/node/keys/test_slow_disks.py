@@ -2,6 +2,8 @@
 
 from paxoskv.kv import commands
 from paxoskv.kv.members import VOTER, Member
+from paxoskv.net import protocol
+from paxoskv.node.keys.proposals import RENEWAL_WAIT_S_MAX, WAIT_S_MAX
 from paxoskv.node.replication.engine import BACKLOG_BYTES_MAX
 from tests.node.keys.proposing import ProposalsHarness, lease_of
 from tests.node.lab import OPEN
@@ -43,3 +45,20 @@ def test_a_leader_proposes_nothing_while_too_much_waits_for_its_own_disk():
     harness.lab.disk.backlog_bytes = 0
     harness.on_timer()
     assert harness.batches() == [1]
+
+
+def test_commands_outlast_the_first_slow_sync_and_renewals_wait_longest():
+    harness = ProposalsHarness(nodes=3)
+    for seat in harness.lab.seats.values():
+        seat.disk.is_quick = False
+    harness.submit(OPEN)
+    harness.settle()
+    renewal, write = harness.submit(commands.keep_alive([1]), OPEN)
+    harness.pass_time(WAIT_S_MAX + 0.1)
+    harness.lab.disk.sync()
+    harness.pass_time(0.1)
+    assert harness.answers.statuses == {}
+    harness.pass_time(WAIT_S_MAX)
+    assert harness.answers.statuses == {write: protocol.OVERLOADED}
+    harness.pass_time(RENEWAL_WAIT_S_MAX - 2 * WAIT_S_MAX)
+    assert harness.answers.statuses[renewal] == protocol.OVERLOADED

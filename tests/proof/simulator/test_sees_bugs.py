@@ -84,13 +84,14 @@ def without_kept_replies(patch: pytest.MonkeyPatch) -> None:
 
 
 def with_reads_that_nobody_confirmed(patch: pytest.MonkeyPatch) -> None:
-    finish = LeaderReads.finish_round
+    finish = LeaderReads.finish_rounds
 
-    def hasty(self: LeaderReads, commit_slot: int, out: Any) -> None:
-        self._acks |= set(range(1, 10))
-        finish(self, commit_slot, out)
+    def hasty(self: LeaderReads, *arguments: Any) -> None:
+        for one in self._rounds:
+            one.acks |= set(range(1, 10))
+        finish(self, *arguments)
 
-    patch.setattr(LeaderReads, "finish_round", hasty)
+    patch.setattr(LeaderReads, "finish_rounds", hasty)
 
 
 def with_time_behind_open_slots(patch: pytest.MonkeyPatch) -> None:
