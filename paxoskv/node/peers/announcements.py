@@ -20,7 +20,7 @@ from paxoskv.storage.records import ANNOUNCEMENTS, PeerRecord
 
 SLOW_S = 0.5
 PAUSE_S = 8.0
-"""If the first sync of a routine save is slow, the second one waits this long, so that no write waits for both."""
+"""If the first sync of a routine save is slow, the second one waits at least this long, so that votes pass."""
 
 RETRY_S = 5.0
 """The pause after a save has failed on a full disk."""
@@ -136,7 +136,7 @@ class Announcements:
         began_s = clock()
         await self._save()
         if clock() - began_s > SLOW_S and peers.keys() <= self._journal.peers.keys():
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(PAUSE_S * (1 + self._journal.identity.node % 8))  # the nodes take turns
             if any(self._progress[node] > peer.seq for node, peer in peers.items()):
                 return  # the save of a shutdown has overtaken this one
         await self._journal.save_peers(peers)

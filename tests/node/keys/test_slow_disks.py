@@ -62,3 +62,13 @@ def test_commands_outlast_the_first_slow_sync_and_renewals_wait_longest():
     assert harness.answers.statuses == {write: protocol.OVERLOADED}
     harness.pass_time(RENEWAL_WAIT_S_MAX - 2 * WAIT_S_MAX)
     assert harness.answers.statuses[renewal] == protocol.OVERLOADED
+
+
+def test_a_write_and_a_renewal_share_the_slot_after_an_advance_of_time():
+    harness = ProposalsHarness(nodes=3)
+    harness.proposals.advance()
+    for command in (OPEN, commands.keep_alive([1])):
+        harness.submit(command)
+        harness.lab.end_turn()
+    harness.settle()
+    assert harness.batches() == [2]

@@ -14,6 +14,7 @@ async def test_only_a_routine_save_pauses_after_a_slow_sync(monkeypatch, peer, p
     monkeypatch.setattr(announcements, "SLOW_S", -1)
     monkeypatch.setattr(announcements, "PAUSE_S", 0.001)
     journal = Mock(peers={2: PeerRecord("a", 1)}, notes={}, save_note=AsyncMock(), save_peers=AsyncMock())
+    journal.identity.node = 1
     known = Announcements(journal=journal, features=frozenset())
     saving = asyncio.create_task(known.save_peers({peer: PeerRecord("a", 2)}))
     await asyncio.sleep(0)
