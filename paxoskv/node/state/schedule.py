@@ -16,10 +16,9 @@ STATE_BYTE_S = 10e-9
 
 START_S_MIN = 0.2
 START_S_MAX = 0.5
-"""A rested node lets the log add START_S_MIN to its start, and a busy one START_S_MAX. Small stores start in 1 s."""
-BUSY_WEIGHT = 2
+"""A rested node lets the log add START_S_MIN to its start, and a busy one up to START_S_MAX."""
 IDLE_WEIGHT = 0.1
-"""The cost of a checkpoint counts more while clients compete for the processor, and less while nobody writes."""
+"""The cost of a checkpoint counts this little while nobody writes."""
 
 GROWTH_BYTES_MIN = 32 << 20
 GROWTH_SCALE_MAX = 4
@@ -62,7 +61,7 @@ def is_due(facts: Facts) -> bool:
     checkpoint_s = STATE_BYTE_S * facts.state_bytes
     if facts.log_bytes >= log_bytes_max(facts):
         return True
-    if facts.log_bytes >= log_bytes_min(facts) and start_s >= min(START_S_MAX, BUSY_WEIGHT * checkpoint_s):
+    if facts.log_bytes >= log_bytes_min(facts) and start_s >= min(START_S_MAX, checkpoint_s):
         return True
     if facts.is_sending or not facts.is_confirmed:  # An early checkpoint must replace none that a peer may need (P49).
         return False

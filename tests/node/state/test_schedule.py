@@ -21,7 +21,16 @@ def due_after_mib(state_mib, put_bytes, **more):
 
 @pytest.mark.parametrize(
     ("state_mib", "put_bytes", "log_mib"),
-    [(1, MIB, 32), (18, MIB, 61), (56, MIB, 108), (100, MIB, 120), (1_000, MIB, 588), (56, 300, 32), (100, 300, 50)],
+    [
+        (1, MIB, 32),
+        (18, MIB, 45),
+        (30, MIB, 67),
+        (56, MIB, 108),
+        (100, MIB, 120),
+        (1_000, MIB, 588),
+        (56, 300, 32),
+        (100, 300, 50),
+    ],
 )
 def test_a_busy_node_keeps_a_longer_log_only_if_that_is_quick_to_replay(state_mib, put_bytes, log_mib):
     assert due_after_mib(state_mib, put_bytes) == log_mib
