@@ -38,7 +38,8 @@ MAY_IMPORT = {
     "storage": {"histogram", "paxos", "untrusted", "version"},
     "backup": {"packing", "storage", "kv", "paxos"},
     "environment": {"errors", "net", "textfiles"},
-    "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "starter", "untrusted"},
+    "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "starter", "untrusted"}
+    | {"version"},
     "ops": {"client"},
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
