@@ -79,6 +79,8 @@ class Server:
 
     def uwsgi(self, *flags: str) -> list[str]:
         usual = f"--module web --http-socket 127.0.0.1:{self.port} --master --processes 2 --die-on-term --need-app"
+        if find_spec("pyuwsgi"):  # At a reload, it would start the Python outside the virtual environment.
+            flags += ("--binary-path", sys.executable)
         return [UWSGI, *usual.split(), "--home", sys.prefix, *flags]
 
     def node(self) -> int:

@@ -26,6 +26,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.linux]
 
 HERE = Path(__file__).parent
 PLACES = ["view", "job", "stopping job"]
+TRACEBACK = re.compile(r"Traceback.*\n(?!.*(eventlet/patcher|gevent/threading|gevent/monkey))")
+"""eventlet prints one of its own when it patches, and gevent at a fork during the exit of Python 3.14."""
 URLS = """
 from django import http, urls
 from shop.jobs import view
@@ -86,7 +88,7 @@ HOSTS = {
     "uwsgi": Host(UWSGI),
     "uwsgi threads": Host(f"{UWSGI} --threads 2"),
     "uwsgi lazy": Host(f"{UWSGI} --lazy-apps"),
-    "uwsgi without a master": Host(UWSGI.partition("--master")[0] + "--die-on-term", exit_code=30),
+    "uwsgi without a master": Host(UWSGI.partition("--master")[0] + "--enable-threads --die-on-term", exit_code=30),
     "uvicorn": Host(UVICORN, exit_code=-signal.SIGTERM),
     "uvicorn workers": Host(f"{UVICORN} --workers 2 --timeout-worker-healthcheck 600"),
     "celery prefork": Host(CELERY),
@@ -134,7 +136,7 @@ def test_each_use_works_and_the_stop_is_orderly(name, tmp_path, ports, monkeypat
             errors = json.loads((tmp_path / place).read_text())
             assert [use for use in errors if errors[use]] == [], place + "".join(errors.values())
         assert (job.is_done(job.period), job.contenders(), sync.Lock(kv, "kept").contenders()) == (True, [], [])
-        assert not re.search(r"Traceback.*\n(?!.*eventlet/patcher)", (tmp_path / "log").read_text())
+        assert not TRACEBACK.search((tmp_path / "log").read_text())
         if "--master" in host.command:
             assert job.last_run().pid != process.pid
 
