@@ -29,6 +29,7 @@ class Learner:
         self._told: dict[Ballot, Slot] = {}
         self._known: dict[NodeId, Slot] = {}
         self._compacted: dict[NodeId, Slot] = {}
+        self._held = range(0)  # The slots that `_last_missing` has checked. Every part would scan them again.
         self._turn = 0
         self._asked_s = float("-inf")
 
@@ -86,8 +87,10 @@ class Learner:
 
     def _last_missing(self, first: Slot, last: Slot) -> Slot:
         """Return `last` without the slots at the end whose chosen values we hold. The peer sends all we ask for."""
+        end = last + 1
         while last > first and (vote := self._log.votes.get(last)) and last <= self._told.get(vote.ballot, 0):
-            last -= 1
+            last = max(first, self._held.start - 1) if last in self._held else last - 1
+        self._held = range(last + 1, end)
         return last
 
     def _next_teacher(self, slot: Slot) -> NodeId:

@@ -295,3 +295,20 @@ def test_nothing_is_learned_that_the_disk_would_have_no_room_for() -> None:
     learner.on_commit(LEADER, NOW, 9, 20.0, out)
     learner.on_learn(PEER, Learn(9, 0, ((3, Vote(OLD, b"c")), (4, Vote(OLD, b"d")))), 20.0, out)
     assert out == Effects(load=[Load(NODE, 3, 3)], chosen=[(3, b"c")])
+
+
+def test_the_votes_after_a_gap_are_not_scanned_again_for_each_part() -> None:
+    vote = Vote(NOW, b"a")
+    learner, log = learner_with(dict.fromkeys(range(10, 1001), vote))
+    learner.on_commit(LEADER, NOW, 1000, 10.0, Effects())
+    looked_up = []
+
+    class Watched(dict):
+        def get(self, slot):
+            looked_up.append(slot)
+            return super().get(slot)
+
+    log.votes, out = Watched(log.votes), Effects()
+    learner.on_learn(LEADER, Learn(1000, 0, ((1, vote),)), 10.0, out)
+    assert out.send_now == [Envelope(LEADER, CatchUp(2, 9))]
+    assert len(looked_up) < 10
