@@ -6,7 +6,7 @@ import asyncio
 import logging
 
 from paxoskv.net.read_ahead import ReadAhead
-from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Marked
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.runtime.supervisor import Supervisor
@@ -31,6 +31,7 @@ class CatchUp:
         self._busy: set[NodeId] = set()
         self._transfers: dict[NodeId, ReadAhead] = {}
         mesh.on(Marked, lambda peer, _: self._resume(peer))
+        mesh.on(Disconnected, lambda peer, _: self._transfers.pop(peer, None))  # The peer may have started over.
 
     def load(self, load: Load) -> None:
         """Send the slots to the node, except those that are on their way to it."""

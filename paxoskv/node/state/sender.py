@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from paxoskv.net.read_ahead import ReadAhead
-from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Marked, StatePart, StateRequest
 from paxoskv.node.state.digests import HEARD_S, Digests
 from paxoskv.node.state.receivers import Receivers
@@ -66,6 +66,7 @@ class StateSender:
         self._wake = asyncio.Event()
         mesh.on(Marked, self._on_marked)
         mesh.on(StateRequest, self._on_request)
+        mesh.on(Disconnected, lambda peer, _: self._transfers.pop(peer, None))  # The peer may have started over.
 
     @property
     def is_sending(self) -> bool:

@@ -254,12 +254,11 @@ class StateTransfer:
                 raise _Unusable(f"node {peer} has no checkpoint of slot {self._needed_slot} or later yet")
             if part.slot != slot:
                 await self._folder.remove(FETCHED)
-                slot, offset = part.slot, 0
+                slot = part.slot
                 await self._make_room(part)
-            if part.offset == offset:
-                await self._folder.append(FETCHED, part.data)
-                offset, size = offset + len(part.data), part.size
-                self._report(CopyProgress(size, offset, 0))
+            await self._folder.append(FETCHED, part.data)
+            offset, size = part.offset + len(part.data), part.size
+            self._report(CopyProgress(size, offset, 0))
 
     async def _make_room(self, first: StatePart) -> None:
         """Refuse a state that would fill the disk and stop the journal (P9). Raises: DiskFull."""
@@ -280,7 +279,7 @@ class StateTransfer:
             self._mesh.broadcast(progress)
 
     async def _part(self, peer: NodeId, slot: Slot, offset: int) -> StatePart:
-        """Return the next part. Raises: _Unusable, if the peer does not answer, or has none."""
+        """Return the next part, or the first of another checkpoint. Raises: _Unusable, if the peer sends neither."""
         for tries in range(TRIES_MAX):
             self._mesh.send(peer, StateRequest(slot, offset))
             if tries and peer not in self._mesh.connected:
@@ -291,7 +290,7 @@ class StateTransfer:
                         part = await self._parts.get()
                         if not part.size or not part.data:
                             raise _Unusable(f"node {peer} has no checkpoint")
-                        if part.slot != slot or part.offset == offset:  # a late answer may be the right one
+                        if part.offset == (offset if part.slot == slot else 0):  # The rest are from earlier attempts.
                             return part
             except TimeoutError:
                 continue

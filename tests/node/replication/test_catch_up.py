@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from paxoskv.node.peers.mesh import Disconnected
 from paxoskv.node.peers.messages import Marked
 from paxoskv.node.replication.catch_up import CatchUp
 from paxoskv.paxos.ballot import Ballot, Vote
@@ -82,3 +83,12 @@ async def test_a_damaged_slot_stops_the_transfer_until_the_next_request(serving)
     assert (await serving.ask(1), serving.reported) == ([1], [2])
     serving.damaged_slot = 0
     assert await serving.ask(2) == [2, 3, 4]
+
+
+async def test_nothing_goes_ahead_on_a_new_connection_until_the_peer_asks(serving):
+    serving.link.is_free = False
+    await serving.ask(1)
+    serving.mesh.receive(2, Disconnected())
+    serving.link.is_free = True
+    serving.mesh.receive(2, Marked(1))
+    assert [await serving.sent(), await serving.ask(2)] == [[], [2, 3, 4]]

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from paxoskv.node.peers.mesh import Disconnected
 from paxoskv.node.peers.messages import Marked, StatePart, StateRequest
 from paxoskv.node.state.sender import StateSender
 from tests.node.lab import FakeMesh
@@ -71,3 +72,11 @@ async def test_a_new_checkpoint_is_offered_once_when_the_old_one_is_gone(sending
     await sending.ask(10)
     sending.slot += 1
     assert [await sending.ask(offset) for offset in (20, 30, 40)] == [[], [], [0]]
+
+
+async def test_nothing_goes_ahead_on_a_new_connection_until_the_peer_asks(sending):
+    sending.link.is_free = False
+    await sending.ask(10)
+    sending.mesh.receive(2, Disconnected())
+    sending.link.is_free = True
+    assert [await sending.offsets_after(Marked(1)), await sending.ask(20)] == [[], [20, 30, 40]]

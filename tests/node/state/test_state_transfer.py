@@ -122,22 +122,29 @@ async def test_repeated_parts_and_those_of_others_change_nothing(peer: Peer, tmp
         await eventually(lambda: one.slot == 30)
 
 
-@pytest.mark.parametrize(("offset", "next_offset"), [(0, 28), (50, 0)])
-async def test_another_state_is_fetched_from_its_start(
-    peer: Peer, tmp_path: Path, offset: int, next_offset: int
-) -> None:
-    """The peer has written a checkpoint meanwhile; perhaps not its first part is the first that comes."""
+async def test_late_parts_of_another_checkpoint_do_not_restart_the_copy(peer: Peer, tmp_path: Path) -> None:
+    """A node that followed them would alternate between the two checkpoints for ever."""
+    await peer.save(20)
+    await peer.save(30)
+    peer.spoil = lambda part: [replace(part, slot=20, offset=PART_BYTES), part]
+    async with transferring(peer, tmp_path / "laggard") as one:
+        await eventually(lambda: one.slot == 30)
+        assert {slot for slot, _ in peer.asked} == {0, 30}
+
+
+async def test_another_state_is_fetched_from_its_start(peer: Peer, tmp_path: Path) -> None:
+    """The peer has written a checkpoint meanwhile."""
     await peer.save(30)
 
     def replaced(part: StatePart) -> list[StatePart]:
         if part.offset == 2 * PART_BYTES:
             peer.checkpoints.heads.clear()
-            return [StatePart(40, offset, 1 << 20, b"a piece of the one of slot 40"[:28])]
+            return [StatePart(40, 0, 1 << 20, b"a piece of the one of slot 40"[:28])]
         return [part]
 
     peer.spoil = replaced
     async with transferring(peer, tmp_path / "laggard") as one:
-        await eventually(lambda: (40, next_offset) in peer.asked)
+        await eventually(lambda: (40, 28) in peer.asked)
         assert one.slot == 0
 
 
