@@ -15,6 +15,7 @@ from paxoskv.cli.security.authority import Authority
 from paxoskv.client.admin.members import ADD, MOVE, change
 from paxoskv.embedded import attachment
 from paxoskv.storage.lockfile import holder
+from tests.certificates import Certificates
 from tests.embedded.conftest import PATIENCE_S
 from tests.support import eventually
 
@@ -244,3 +245,16 @@ async def test_a_wiped_replica_whose_list_is_outdated_finds_the_members_that_dia
     await replicas.start(0, listed=1)
     assert (await replicas.kv[0].get("k")).value == b"kept"
     await replicas.voters_become(0, 2, 3, 4)
+
+
+async def test_a_cluster_with_a_later_token_and_a_certificate_for_each_node_grows(replicas: Replicas) -> None:
+    certificates = Certificates(replicas.root / "certs")
+
+    def serve(node: int, size: int, **token: str):
+        members, settings = replicas.members[:size], replicas.settings | certificates.settings(node) | token
+        return paxoskv.serve(replicas.root / str(node), me=members[node - 1], members=members, **settings)
+
+    async with serve(1, size=1) as founder:
+        await founder.put("key", "value")
+    async with serve(1, size=2, cluster_token="later"), serve(2, size=2, cluster_token="later"):
+        await eventually((replicas.root / "2/joined.json").exists, PATIENCE_S)

@@ -223,17 +223,17 @@ class Resizer:
         """Take the next step towards adding a replica. It asks again until the cluster has a place for it."""
         inbound, (address, has_been_member, token_digest) = volunteer
         roster, picture = self._mesh.handshake.roster, self._picture()
-        is_member = any(member.address == address for member in picture.members)
+        added = roster.find(0, address)
         why_not = why_no_address(address) or resizing.why_not_welcome(picture, address, has_been_member)
-        if stranger := inbound.is_not(roster.latest.highest + 1):
+        if stranger := inbound.is_not(added.node if added else roster.latest.highest + 1):
             inbound.refuse_peer(stranger)
         elif token_digest != self._given_digest and is_other_token(token_digest, self._token):
             inbound.refuse_peer(Refused(f"{NO_MEMBER} the address {address}, and {OTHER_TOKEN}"))
-        elif why_not and not is_member:
+        elif why_not and not added:
             remedy = f"`paxoskv member add {address}` adds it"
             inbound.refuse_peer(Refused(f"{NO_MEMBER} the address {address}, and {why_not}: {remedy}"))
         else:
-            progress = SAME_TOKEN if is_member else self._admit(picture, address)
+            progress = SAME_TOKEN if added else self._admit(picture, address)
             leader = roster.addresses.get(self._engine.replica.leader or 0, "")
             inbound.send(protocol.encode(PEER_MAGIC, REJOIN, progress, leader))
             inbound.close(progress)
