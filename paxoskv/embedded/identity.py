@@ -55,8 +55,8 @@ def former_address(directory: Path) -> str:
         raise NodeFailure(QUARANTINED, str(error)) from None
     if joined is not None:
         return str(completed({"directory": directory}, settings())["listen_peer"])
-    charter = read_charter(directory / FOUNDED_NAME) or read_charter(directory / PLEDGE_NAME)
-    return "" if charter is None else charter.cluster.get(charter.node, "")
+    charters = (read_charter(directory / name) for name in (FOUNDED_NAME, PLEDGE_NAME, RESTORED_NAME))
+    return next((charter.cluster.get(charter.node, "") for charter in charters if charter), "")
 
 
 def check_surplus(options: Options) -> None:
@@ -123,7 +123,7 @@ class Replica:
     def _restored(self) -> Charter | None:
         """Return the charter of a restored directory. Raises: ConfigError if it is another replica's; NodeFailure."""
         charter = read_charter(self._directory / RESTORED_NAME)
-        if charter is not None and (address := charter.cluster.get(charter.node)) != self._me:
+        if charter and self._may_have_peers and (address := charter.cluster.get(charter.node)) != self._me:
             raise ConfigError(
                 f"{self._directory} was restored as node {charter.node} at {address}, but this replica is {self._me}:"
                 " correct me, or restore it again with the right --node and --cluster"
