@@ -26,7 +26,8 @@ def test_the_archives_take_all_files_of_the_project_and_no_others(tmp_path: Path
     """The copy's .gitignore is empty, because the build of the image has none."""
     own = git("ls-files")
     folders = (".", "deploy", "docs", "docs/example", "paxoskv", "scripts", "tests")
-    for name in (*own, "deploy/node1.toml", *(f"{folder}/{stray}" for folder in folders for stray in STRAYS)):
+    edited = ("deploy/node1.toml", "deploy/docker-compose.yaml", "deploy/my-kubernetes.yaml", "deploy/app.service")
+    for name in (*own, *edited, *(f"{folder}/{stray}" for folder in folders for stray in STRAYS)):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
     (tmp_path / "pyproject.toml").write_text(read("pyproject.toml"))
