@@ -9,6 +9,7 @@ from __future__ import annotations
 import _thread
 import asyncio
 import encodings.idna  # noqa: F401 - else the first lookup imports it in the background, and a fork inherits half of it
+import os
 import sys
 import threading
 from collections.abc import Callable
@@ -81,7 +82,7 @@ def wait_for(outcome: Future[Any], notice_s: float, *, may_switch: bool = True) 
         pass
 
 
-def start_thread(run: Callable[[], None], name: str) -> Callable[[], None]:
+def start_thread(run: Callable[[], None], name: str = "paxoskv user code") -> Callable[[], None]:
     """Run a function in a real daemon thread. Return a function that waits for its end. Raises: RuntimeError."""
     gevent = patched_gevent()
     if gevent is None:
@@ -102,15 +103,15 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], None]:
     return lambda: wait_for(ended, threading.TIMEOUT_MAX)
 
 
-def greenlet_starter() -> Start | None:
-    """Return a function with which the loop starts a greenlet beside the caller, if the program's threads are those."""
+def work_starter() -> Start:
+    """Return a function with which the loop starts a thread, or in a patched program a greenlet beside the caller."""
     gevent = patched_gevent()
     if gevent is not None and gevent.monkey.is_module_patched("threading") and gevent.get_hub().main_hub:
         return partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
-    return getattr(patched_eventlet(), "spawn", None)
+    return getattr(patched_eventlet(), "spawn", start_thread)
 
 
-def in_thread(function: Callable[[], T], start: Start | None = None) -> asyncio.Future[T]:
+def in_thread(function: Callable[[], T], start: Start = start_thread) -> asyncio.Future[T]:
     """Call a function in a new thread or by `start`, in the caller's context. Cancelling the future never stops it."""
     outcome: Outcome[T] = Outcome()
     outcome.set_running_or_notify_cancel()
@@ -126,8 +127,8 @@ def in_thread(function: Callable[[], T], start: Start | None = None) -> asyncio.
         else:
             outcome.set_result(result)
 
-    start = start or partial(start_thread, name="paxoskv user code")
-    start(partial(copy_context().run, run))
+    context, pid = copy_context(), os.getpid()  # A forked child inherits a greenlet that has yet to begin.
+    start(lambda: context.run(run) if os.getpid() == pid else None)
     return asyncio.wrap_future(outcome)
 
 

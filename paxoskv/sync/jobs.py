@@ -24,7 +24,6 @@ from paxoskv.sync.thread import Link, LoopThread
 T = TypeVar("T")
 
 _POLL_S = 0.05
-_POOL_WORKER = ("concurrent.futures.thread", "_worker")
 
 
 def ending_of(work: Work) -> Ending:
@@ -32,9 +31,8 @@ def ending_of(work: Work) -> Ending:
     try:
         call_blocking(work)
     except BaseException as error:  # noqa: BLE001 - `outcome_of` decides
-        return Ending(
-            error, is_main_thread() or (bool(patched_gevent() or patched_eventlet()) and _is_from_signal(error))
-        )
+        has_greenlets = bool(patched_gevent() or patched_eventlet())
+        return Ending(error, is_main_thread() or (has_greenlets and _is_from_signal(error)))
     return Ending()
 
 
@@ -163,7 +161,8 @@ def deferred(stop: Callable[[], object]) -> bool:
 
 def _is_idle_in_pool(thread: threading.Thread) -> bool:
     frame = sys._current_frames().get(thread.ident or 0)
-    return frame is not None and (frame.f_globals.get("__name__"), frame.f_code.co_name) == _POOL_WORKER
+    place = frame and (frame.f_globals.get("__name__"), frame.f_code.co_name)
+    return place == ("concurrent.futures.thread", "_worker") or getattr(thread, "pending_work_items", None) == {}
 
 
 def stop_jobs(link: Link | None = None) -> None:

@@ -11,7 +11,7 @@ from paxoskv.client import host
 from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.timetable import STOP_S, Timetable
 from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_of, followed_by
-from paxoskv.client.threads import Start, greenlet_starter, in_thread
+from paxoskv.client.threads import Start, in_thread, start_thread, work_starter
 from paxoskv.sync.facade import Part, direct
 from paxoskv.sync.jobs import KEPT, Kept, deferred, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
 from paxoskv.sync.recipes import Holding, PeriodicJob
@@ -21,7 +21,7 @@ from paxoskv.sync.store import Store, asyncio_store
 class _WithThreads(aio.Scheduler):
     """Runs no code of the user on the loop, which renews the leases of all blocking clients."""
 
-    start_work: Start | None = None
+    start_work: Start
 
     def _call_of(self, job: aio.PeriodicJob, work: Work) -> Call:
         check_work(work, is_blocking=True)
@@ -44,7 +44,7 @@ class _WithThreads(aio.Scheduler):
         def interrupt() -> None:
             raise error
 
-        if self.start_work is not None:
+        if self.start_work is not start_thread:
             self.start_work(interrupt)
         return Ending(InterruptedError(failure_of(error)))
 
@@ -121,7 +121,7 @@ class Scheduler(Part[_WithThreads]):
             self[name]._running()  # In a forked child, this forgets what the parent holds.
         if self._aio._timetable in KEPT and not self._is_kept():
             self._aio._task = None
-        self._aio.start_work = greenlet_starter()
+        self._aio.start_work = work_starter()
         host.before_pools_close(on_main_thread_end)  # This imports modules, which the loop's thread must not do.
         loop.call(self._start(Kept(loop, self._aio._stop_timeout_s, self._client_link())))
 

@@ -161,8 +161,8 @@ def test_a_signal_handler_that_stops_does_not_block_the_greenlet_of_the_work(nod
 
 
 IDLE_POOL = """
-from concurrent.futures import ThreadPoolExecutor
-pool = ThreadPoolExecutor()
+from concurrent import futures
+pool = futures.{}(1)
 pool.submit(list).result()
 
 def act():
@@ -173,8 +173,28 @@ def act():
 """
 
 
-def test_an_idle_pool_does_not_delay_the_stop(node, job):
-    assert run(node, IDLE_POOL + "jobs.start(); begun.wait()") == (0, "1\n", "")
+@pytest.mark.parametrize("pool", ["ThreadPoolExecutor", "ProcessPoolExecutor"])
+def test_an_idle_pool_does_not_delay_the_stop(node, job, pool):
+    assert run(node, IDLE_POOL.format(pool) + "jobs.start(); begun.wait()") == (0, "1\n", "")
+
+
+FORK_BEFORE_THE_RUN = """
+def spawn_and_fork(run, spawn=gevent.spawn):
+    greenlet = spawn(run)
+    if not os.fork():
+        greenlet.rawlink(lambda _: os._exit(0))
+
+gevent.spawn = spawn_and_fork
+act = lambda: (print("begun"), begun.set())
+jobs.start()
+begun.wait(60)
+"""
+
+
+def test_a_forked_child_does_not_begin_a_run_of_its_parent(node, job):
+    pytest.importorskip("gevent")
+    start = "import gevent.monkey; gevent.monkey.patch_all()"
+    assert run(node, FORK_BEFORE_THE_RUN, start) == (0, "begun\n1\n", "")
 
 
 CHILDREN = """
