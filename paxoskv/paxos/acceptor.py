@@ -41,7 +41,7 @@ UNREAD_MAX = 16
 class Acceptor:
     """The memory of one node: the highest ballot it promised, and its votes in `log`.
 
-    promised:  never lowered. It is set in memory first, and reported only when it is durable (P1).
+    promised:  never lowered. It is set in memory first, and reported only when it is durable (P64).
     estranged: the evidence that this node's log conflicts with that of the leader's quorum, or None.
     Source: Paxos Made Simple 2.2 and 2.5.
     """

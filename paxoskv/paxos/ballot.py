@@ -18,10 +18,10 @@ NOOP: Value = b""
 
 
 class Ballot(NamedTuple):
-    """Number of a proposal, never used twice; `node` owns it and breaks ties.
+    """Number of a proposal, never used twice; `node` owns it and breaks ties (P65).
 
     round: grows with every leadership, from 1. node: the one proposer that may use this ballot.
-    Source: Paxos Made Simple 2.5 (unique, totally ordered proposal numbers), P2.
+    Source: Paxos Made Simple 2.5 (unique, totally ordered proposal numbers).
     """
 
     round: int

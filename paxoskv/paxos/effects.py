@@ -65,7 +65,7 @@ class Effects(Struct):
 
     send_now:     needs nothing of ours on disk (Accept, Heartbeat, Rejected, Learn).
     persist:      one unit for the journal; `ticket` numbers it, and comes back in `Replica.on_written`.
-    send_synced:  depends on `persist` and earlier records (Prepare, Promise, Accepted); sent when durable (P1).
+    send_synced:  depends on `persist` and earlier records (Prepare, Promise, Accepted); sent when durable (P64).
     load:         slots to read from the journal for a node that is behind.
     chosen:       (slot, value), contiguous and ascending, for the state machine.
     reads_ready:  read tokens that may be answered from the state as `chosen` has just made it.

@@ -15,7 +15,7 @@ class Implausible(ValueError):
 
 
 class Plausibility:
-    """Checks the messages of peers. highest_round: of all ballots seen, so that our next ballot is higher (P2)."""
+    """Checks the messages of peers. highest_round: of all ballots seen, so that our next ballot is higher (P65)."""
 
     def __init__(self, highest_round: int) -> None:
         self.highest_round = highest_round

@@ -153,7 +153,7 @@ class Roles(State):
         return faster >= max(quorums.phase1, quorums.phase2)
 
     def _vote_for_own(self, accept: Accept, now: float, out: Effects) -> None:
-        """Our own acceptor votes like any other; its Accepted comes back once the vote is durable (P1)."""
+        """Our own acceptor votes like any other; its Accepted comes back once the vote is durable (P64)."""
         held = self._acceptor.on_accept(self.node, accept, out)
         assert held, f"our own ballot {accept.ballot} is below our promise {self.promised}"
 

@@ -10,7 +10,7 @@
     directory/unfinished        exists while a command fills the directory: until it is gone no node starts
     directory/quarantine        why peers refuse this node; it prevents the node from starting
 
-A record is reported as written only once it is on disk (P1). Faults are handled as follows:
+A record is reported as written only once it is on disk (P64). Faults are handled as follows:
 
 - A vote with a bad checksum or a missing row is *faulty*, never absent (P5). The core reports nothing about that slot,
   and rewrites the row from memory or from peers. A node without peers refuses to start. Rows are verified at startup,

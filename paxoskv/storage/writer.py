@@ -49,7 +49,7 @@ class _Unit(Struct):
 class JournalWriter:
     """Owns writing to `journal`; the event loop hands over records and never waits for the disk.
 
-    on_written: called on the loop with the highest ticket up to which everything is durable (P1).
+    on_written: called on the loop with the highest ticket up to which everything is durable (P64).
     on_failed:  called once, when the disk has failed; nothing is written or reported after it (P6).
     on_full:    called with the reason when the disk is full: the reserve is given up for what is queued and for
                 promises, and no more votes may be submitted. Called with None when there is space again (P9).

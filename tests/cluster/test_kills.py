@@ -56,7 +56,7 @@ async def test_a_follower_is_killed(cluster: Cluster) -> None:
 
 
 async def test_all_nodes_are_killed_at_once(cluster: Cluster) -> None:
-    """What a quorum had acknowledged was on its disks (P1)."""
+    """What a quorum had acknowledged was on its disks (P64)."""
     async with Workload(cluster) as load:
         await load.progress(WARM)
         cluster.kill()

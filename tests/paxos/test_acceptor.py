@@ -37,7 +37,7 @@ def prepare(acceptor: Acceptor, ballot: Ballot, from_slot: int = 1) -> tuple[boo
 
 
 def test_a_first_prepare_is_promised_after_the_disk() -> None:
-    """P1: the promise is spoken of in `send_synced`, behind its record."""
+    """P64: the promise is spoken of in `send_synced`, behind its record."""
     acceptor = Acceptor(1, Log(), NO_BALLOT, first_answer=7)
     held, out = prepare(acceptor, MID)
     promise = Promise(MID, 0, 1, 0, 0, (), (), 8, 0)
@@ -94,7 +94,7 @@ def test_a_large_promise_travels_in_parts_of_one_answer(monkeypatch: pytest.Monk
 
 
 def test_a_vote_is_persisted_before_accepted_is_sent() -> None:
-    """P1: Accepted only in `send_synced`, behind the vote."""
+    """P64: Accepted only in `send_synced`, behind the vote."""
     acceptor = Acceptor(1, Log(), MID, 0)
     held, out = accept(acceptor, MID, 1)
     assert held
@@ -141,7 +141,7 @@ def test_the_record_of_a_vote_says_what_was_chosen_before() -> None:
 
 @pytest.mark.parametrize("is_chosen", [False, True])
 def test_two_values_of_one_ballot_in_one_slot_are_refused(is_chosen: bool) -> None:
-    """P2: the other side has lost its memory, and we are none the worse for it."""
+    """P65: the other side has lost its memory, and we are none the worse for it."""
     log = Log()
     acceptor = Acceptor(1, log, MID, 0)
     accept(acceptor, MID, 1, b"a")
@@ -262,7 +262,7 @@ def test_an_absurd_slot_gets_no_vote_and_no_answer(slot: int) -> None:
 
 
 def test_a_promise_raised_by_an_accept_without_room_is_durable_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P1: a late Prepare of that ballot is answered from memory; the record has to be there by then."""
+    """P64: a late Prepare of that ballot is answered from memory; the record has to be there by then."""
     monkeypatch.setattr(log_module, "OPEN_BYTES_MAX", 1)
     log = Log(0, {5: Vote(LOW, b"full")})
     acceptor = Acceptor(1, log, LOW, 0)

@@ -42,7 +42,7 @@ def test_a_quorum_of_promises_elects() -> None:
 
 
 def test_our_own_promise_has_to_be_among_them() -> None:
-    """What we voted for ourselves must be in the reports; and our own ballot must be durable (P2)."""
+    """What we voted for ourselves must be in the reports; and our own ballot must be durable (P65)."""
     one = candidate()
     one.on_promise(2, promise())
     one.on_promise(3, promise())

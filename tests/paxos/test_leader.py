@@ -133,7 +133,7 @@ def test_a_quorum_of_distinct_voters_chooses() -> None:
 
 
 def test_our_own_vote_counts_like_any_other_when_it_is_durable() -> None:
-    """P1: not at the time of the proposal, only when our own Accepted comes back."""
+    """P64: not at the time of the proposal, only when our own Accepted comes back."""
     stage = Stage()
     stage.pump()
     assert not stage.accepted(2, slot=1)

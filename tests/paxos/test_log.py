@@ -256,7 +256,7 @@ def test_a_state_that_is_taken_over_replaces_all_votes_up_to_its_slot(monkeypatc
 
 
 def test_no_chosen_vote_is_above_the_ballot_that_a_state_tells() -> None:
-    """P2: of one round the node tells which is higher."""
+    """P65: of one round the node tells which is higher."""
     log = Log()
     for slot, ballot in enumerate((Ballot(2, 1), Ballot(2, 3), Ballot(2, 2)), 1):
         log.record(slot, vote("x", ballot))

@@ -92,7 +92,7 @@ def test_peers_are_asked_for_their_votes_until_one_knows_the_chosen_value(mender
 
 @pytest.mark.parametrize("order", [(2, 3), (3, 2)])
 def test_the_highest_vote_of_enough_peers_has_the_chosen_value(mender: Mender, order: tuple[int, int]) -> None:
-    """P2b, P2: node 2 has a stale vote of the same round; whoever voted for the choice is node 3, or above it."""
+    """P2b, P65: node 2 has a stale vote of the same round; whoever voted for the choice is node 3, or above it."""
     untaught(mender, 5)
     votes = {2: Vote(Ballot(1, 1), b"stale"), 3: Vote(B1, b"v5")}
     out = Effects()

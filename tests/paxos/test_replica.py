@@ -192,7 +192,7 @@ def test_a_leader_gives_no_consent() -> None:
 
 
 def test_a_quorum_of_consent_makes_a_candidate_with_a_durable_new_ballot() -> None:
-    """P2: the Prepare leaves behind the record of its ballot."""
+    """P65: the Prepare leaves behind the record of its ballot."""
     one = replica(promised=Ballot(6, 3))
     ballot, out = stand(one)
     assert ballot == Ballot(7, 1)
@@ -209,7 +209,7 @@ def test_phase_1_begins_after_what_was_handed_out() -> None:
 
 
 def test_a_new_ballot_is_above_every_ballot_heard_of() -> None:
-    """P2, P19: rejections and acks carry the higher ballot as a hint."""
+    """P65, P19: rejections and acks carry the higher ballot as a hint."""
     one = replica()
     one.on_message(2, HeartbeatAck(NO_BALLOT, 1, Ballot(8, 3)), NOW)
     one.on_message(2, Rejected(Ballot(1, 1), Ballot(9, 3)), NOW)

@@ -1,4 +1,4 @@
-"""Two ballots of one round are two ballots: their node breaks the tie, wherever two are compared (P2).
+"""Two ballots of one round are two ballots: their node breaks the tie, wherever two are compared (P65).
 
 Candidates that stand at the same time use the same round, so this happens in every duel. A node's next ballot has
 another round, and is another one as well.
@@ -72,7 +72,7 @@ def test_a_lower_ballot_of_the_promised_round_is_rejected(message: Message) -> N
 
 @pytest.mark.parametrize("message", [Prepare(HIGH, 1), Accept(HIGH, 1, b"x", 0)])
 def test_a_higher_ballot_of_the_promised_round_is_a_new_promise(message: Message) -> None:
-    """P1: it has to be durable, or a crash takes it back."""
+    """P64: it has to be durable, or a crash takes it back."""
     one, out = acceptor(MID), Effects()
     (one.on_prepare if isinstance(message, Prepare) else one.on_accept)(3, message, out)
     assert out.persist[0] == SavePromise(HIGH)

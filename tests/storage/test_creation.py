@@ -206,7 +206,7 @@ async def test_a_directory_that_cannot_be_made_is_refused_with_the_reason(tmp_pa
 
 
 async def test_a_file_that_cannot_be_flushed_is_a_failed_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P1, P6: what is only in the page cache is not durable yet."""
+    """P64, P6: what is only in the page cache is not durable yet."""
     await written(tmp_path, vote(1))
 
     def broken(fd: int) -> None:

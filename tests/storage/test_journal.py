@@ -1,4 +1,4 @@
-"""What is written comes back: after a restart, in pieces, and for laggards (P1, P4, P6)."""
+"""What is written comes back: after a restart, in pieces, and for laggards (P64, P4, P6)."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ async def test_a_promise_is_never_lowered(tmp_path: Path) -> None:
 
 
 async def test_promises_of_one_round_are_told_apart_by_their_node(tmp_path: Path) -> None:
-    """P2, P1a: a crash after a contested election must not restore the lower promise."""
+    """P65, P1a: a crash after a contested election must not restore the lower promise."""
     async with opened(tmp_path) as journal:
         for node in (2, 3, 1):
             await journal.write([SavePromise(Ballot(7, node))])

@@ -58,7 +58,7 @@ async def test_a_flipped_bit_in_the_middle_is_refused_every_time(crashed: Path, 
 async def test_a_sector_of_the_log_that_cannot_be_read_hides_no_commit(
     crashed: Path, monkeypatch: pytest.MonkeyPatch, after_last: int
 ) -> None:
-    """P1: no later commit reveals the loss of the last one, only the read error. Sectors after it do not matter."""
+    """P64: no later commit reveals the loss of the last one, only the read error. Sectors after it do not matter."""
     last = _frames(crashed) - 1
     with (crashed / "journal.db-wal").open("ab") as file:
         file.write(bytes(6 * FRAME_BYTES))

@@ -1,4 +1,4 @@
-"""The one task that writes: what it reports is durable, and nothing follows a failure (P1, P6, P8, P9, P33)."""
+"""The one task that writes: what it reports is durable, and nothing follows a failure (P64, P6, P8, P9, P33)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Gate:
 async def test_a_ticket_comes_back_when_its_records_are_durable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1: messages that wait for a ticket depend on its records, so it is not reported before the disk answers."""
+    """P64: messages that wait for a ticket depend on its records, so it is not reported before the disk answers."""
     async with writing(tmp_path) as (writer, reports):
         gate = Gate(Disk(monkeypatch))
         writer.submit(1, [vote(1)])
@@ -140,7 +140,7 @@ async def test_a_full_disk_does_not_hold_up_the_end_and_is_not_reported(
 async def test_a_write_lost_to_a_full_disk_at_close_is_not_covered_by_a_later_ticket(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1: a ticket covers all earlier ones. The second unit would fit, because the reserve was released."""
+    """P64: a ticket covers all earlier ones. The second unit would fit, because the reserve was released."""
     async with writing(tmp_path) as (writer, reports):
         disk = Disk(monkeypatch)
         gate = Gate(disk)

@@ -68,7 +68,7 @@ class Agreement:
                 user = (node, self.lives[node])
                 first = self._candidates.get(ballot, user)
                 if first != user and ballot in self._prepares_heard:
-                    self._fail("P2", f"ballot {ballot} of (node, incarnation) {first} is reused by {user}")
+                    self._fail("P65", f"ballot {ballot} of (node, incarnation) {first} is reused by {user}")
                 self._candidates[ballot] = user
             case Promise(ballot=ballot):
                 self.promised[node] = max(self.promised[node], ballot)

@@ -222,13 +222,13 @@ def explain(message: Message) -> Lesson:
     match message:
         case Prepare(ballot, from_slot):
             text = f"Phase 1a. Will you promise ballot {ballot}? One question covers every slot from {from_slot} on."
-            return Lesson(f"prepare {ballot}", PHASE_1, text, ("P12", "P2"))
+            return Lesson(f"prepare {ballot}", PHASE_1, text, ("P12", "P65"))
         case Promise(ballot=ballot, votes=votes):
             found = f"Earlier votes reported: {len(votes)}. They count only if they arrive in time." if votes else ""
             text = (
                 f"Phase 1b. Promised: no vote in any ballot below {ballot}. The promise is on the disk already. {found}"
             )
-            return Lesson(f"promise {ballot}", PHASE_1, text.strip(), ("P1a", "P1", "P2c"))
+            return Lesson(f"promise {ballot}", PHASE_1, text.strip(), ("P1a", "P64", "P2c"))
         case Accept(ballot, slot, value):
             text = f"Phase 2a. The leader of ballot {ballot} asks for votes in slot {slot}, for: {short_value(value)}."
             return Lesson(f"accept {slot}", PHASE_2, text, ("P2c",))
@@ -242,7 +242,7 @@ def explain(message: Message) -> Lesson:
                 f"Phase 2b. A vote in slot {slot}, ballot {ballot}, written to disk before it is sent. "
                 "With the votes of a quorum the value is chosen."
             )
-            return Lesson(f"accepted {slot}", PHASE_2, text, ("P1", "P11"))
+            return Lesson(f"accepted {slot}", PHASE_2, text, ("P64", "P11"))
         case Rejected(ballot, promised):
             text = f"Refused: ballot {ballot} is too low, since {promised} is promised already."
             return Lesson("rejected", TROUBLE, text, ("P1a", "P19"))
@@ -285,5 +285,5 @@ def explain_sign(sign: Turn | Trouble) -> Lesson:
             return Lesson("follows", "", f"{who} steps down. It continues as acceptor and learner.", ("P19",))
     if sign.is_up:
         text = f"{sign.text}. It reads its promises and votes from its disk, and stays bound by them."
-        return Lesson("starts", "", text, ("P1", "I2"))
-    return Lesson("down", TROUBLE, f"{sign.text}. The data on its disk is kept.", ("P1",))
+        return Lesson("starts", "", text, ("P64", "I2"))
+    return Lesson("down", TROUBLE, f"{sign.text}. The data on its disk is kept.", ("P64",))

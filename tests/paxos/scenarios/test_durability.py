@@ -1,4 +1,4 @@
-"""What must survive a crash, and what happens if it does not (P1, P2, P3, P5)."""
+"""What must survive a crash, and what happens if it does not (P64, P65, P3, P5)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def promise_then_restart(c: Cluster) -> None:
 
 
 def test_a_promise_survives_a_restart() -> None:
-    """P1. If node 2 forgot, slot 2 would be chosen twice: "late" by nodes 1 and 2, a no-op by 3 and 2."""
+    """P64. If node 2 forgot, slot 2 would be chosen twice: "late" by nodes 1 and 2, a no-op by 3 and 2."""
     c = Cluster()
     promise_then_restart(c)
     assert c.leaders() == [3]
@@ -48,7 +48,7 @@ def vote_then_restart(c: Cluster) -> None:
 
 
 def test_a_vote_survives_a_restart() -> None:
-    """P1. If node 2 forgot, node 3 would fill the chosen slot with a no-op."""
+    """P64. If node 2 forgot, node 3 would fill the chosen slot with a no-op."""
     c = Cluster()
     vote_then_restart(c)
     assert c.chosen[2] == b"chosen"
@@ -62,7 +62,7 @@ def test_a_forgotten_vote_is_seen() -> None:
 
 
 def test_nothing_is_said_about_a_vote_that_is_not_durable() -> None:
-    """P1: without the disk of node 2 there is no quorum, whatever it holds in memory."""
+    """P64: without the disk of node 2 there is no quorum, whatever it holds in memory."""
     c = Cluster()
     c.elect(1)
     c.crash(3)
@@ -76,7 +76,7 @@ def test_nothing_is_said_about_a_vote_that_is_not_durable() -> None:
 
 
 def test_the_leaders_own_vote_counts_only_when_durable() -> None:
-    """P1: one follower and a leader that could still forget are no quorum."""
+    """P64: one follower and a leader that could still forget are no quorum."""
     c = Cluster()
     c.elect(1)
     c.crash(3)
@@ -104,7 +104,7 @@ def test_a_leader_may_commit_without_its_own_disk_and_recovers_what_it_lost() ->
 
 
 def test_no_prepare_leaves_before_its_ballot_is_durable() -> None:
-    """P2: a ballot lost in a crash may be used again, because nobody has ever heard of it."""
+    """P65: a ballot lost in a crash may be used again, because nobody has ever heard of it."""
     c = Cluster()
     c.tick(0.02)
     c.hold_disk(3)
@@ -118,7 +118,7 @@ def test_no_prepare_leaves_before_its_ballot_is_durable() -> None:
 
 
 def test_a_ballot_whose_prepare_left_is_never_used_again() -> None:
-    """P2: late promises of the earlier life would elect a leader that has not asked this time."""
+    """P65: late promises of the earlier life would elect a leader that has not asked this time."""
     c = Cluster()
     c.campaign(3)
     first = c.replica(3).promised
@@ -133,7 +133,7 @@ def test_a_ballot_whose_prepare_left_is_never_used_again() -> None:
 
 
 def test_a_ballot_known_only_to_the_own_journal_is_not_reused() -> None:
-    """P2. The Prepares of the former life are still under way: nobody but our own journal knows that they left."""
+    """P65. The Prepares of the former life are still under way: nobody but our own journal knows that they left."""
     c = Cluster()
     c.campaign(3)
     first = c.replica(3).promised
@@ -148,7 +148,7 @@ def test_a_ballot_known_only_to_the_own_journal_is_not_reused() -> None:
 
 
 def test_every_try_has_a_ballot_of_its_own() -> None:
-    """P2: also in one life, and if nobody answered the try before."""
+    """P65: also in one life, and if nobody answered the try before."""
     c = Cluster()
     ballots = []
     for _ in range(3):
@@ -161,7 +161,7 @@ def test_every_try_has_a_ballot_of_its_own() -> None:
 @pytest.mark.parametrize("victim", [1, 2, 3])
 @pytest.mark.parametrize("synced", range(4))
 def test_a_crash_at_every_point_around_the_disk(victim: int, synced: int) -> None:
-    """P1: `synced` of the victim's transactions are durable when it dies; no acknowledged write may be lost."""
+    """P64: `synced` of the victim's transactions are durable when it dies; no acknowledged write may be lost."""
     c = Cluster()
     c.elect(1)
     c.hold_disk(victim)

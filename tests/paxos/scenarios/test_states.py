@@ -141,7 +141,7 @@ def test_an_empty_learn_message_triggers_a_state_transfer_only_beyond_the_own_lo
 
 
 def test_a_node_campaigns_above_the_ballot_of_an_installed_state() -> None:
-    """P2: also where nobody has told it of that ballot otherwise."""
+    """P65: also where nobody has told it of that ballot otherwise."""
     replica = Replica(Settings(1, Quorums.of([1]), Timing()), Log(), NO_BALLOT, Random(1), 0.0)
     replica.on_state(50, Ballot(9, 2), 0.0)
     now = 0.0

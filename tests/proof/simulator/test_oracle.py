@@ -168,13 +168,13 @@ def test_a_node_with_a_damaged_disk_is_not_blamed_for_lost_votes() -> None:
 
 
 def test_a_ballot_that_was_heard_of_and_used_again_is_seen() -> None:
-    """P2."""
+    """P65."""
     bench = Bench()
     bench.say(1, Prepare(B1, 1))
     bench.disks[1].promise = B1
     bench.recover(1, promised=B1)
     bench.say(1, Prepare(B1, 1))
-    assert bench.verdict == "P2"
+    assert bench.verdict == "P65"
 
 
 def test_a_ballot_that_nobody_heard_of_may_be_used_again() -> None:
