@@ -12,6 +12,7 @@ import encodings.idna  # noqa: F401 - else the first lookup imports it in the ba
 import os
 import sys
 import threading
+import traceback
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import copy_context
@@ -105,6 +106,8 @@ def start_thread(run: Callable[[], None], name: str = "paxoskv user code") -> Ca
 
 def work_starter() -> Start:
     """Return a function with which the loop starts a thread, or in a patched program a greenlet beside the caller."""
+    if any(frame.f_code.co_qualname == "Arbiter.setup" for frame, _ in traceback.walk_stack(sys._getframe())):
+        return start_thread  # gunicorn's master is preloading. A greenlet would continue in every worker that it forks.
     gevent = patched_gevent()
     if gevent is not None and gevent.monkey.is_module_patched("threading") and gevent.get_hub().main_hub:
         return partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)

@@ -167,11 +167,7 @@ def _is_idle_in_pool(thread: threading.Thread) -> bool:
 
 def stop_jobs(link: Link | None = None) -> None:
     """Stop the schedulers of a connection, or all schedules of this process, and wait for their work."""
-    ours = {
-        timetable: kept
-        for timetable, kept in KEPT.copy().items()
-        if (link is None or link is kept.link) and not timetable.is_cut_off
-    }
+    ours = {one: kept for one, kept in KEPT.copy().items() if link in (None, kept.link) and not one.is_cut_off}
 
     async def stop_on(loop: LoopThread) -> None:
         await asyncio.gather(*(one.stop(kept.timeout_s) for one, kept in ours.items() if kept.loop is loop))

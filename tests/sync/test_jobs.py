@@ -197,6 +197,34 @@ def test_a_forked_child_does_not_begin_a_run_of_its_parent(node, job):
     assert run(node, FORK_BEFORE_THE_RUN, start) == (0, "begun\n1\n", "")
 
 
+PRELOAD = """
+from gunicorn import arbiter
+from gunicorn.app.base import BaseApplication
+
+class Application(BaseApplication):
+    def load_config(self):
+        self.cfg.set("preload_app", True)
+
+    def load(self):
+        jobs.start()
+
+runs = []
+act = lambda: (runs.append(1), time.sleep(0.3), print("goes on"))
+arbiter.Arbiter(Application())
+while not runs:
+    time.sleep(0.01)
+if not os.fork():
+    time.sleep(0.5)
+    os._exit(0)
+"""
+
+
+def test_a_run_in_the_master_of_gunicorn_does_not_continue_in_a_worker(node, job):
+    if not (find_spec("gevent") and find_spec("gunicorn")):
+        pytest.skip("gevent or gunicorn is not installed")
+    assert run(node, PRELOAD, start="import gevent.monkey; gevent.monkey.patch_all()")[:2] == (0, "goes on\n1\n")
+
+
 CHILDREN = """
 def act():
     for _ in range(10):
