@@ -17,7 +17,7 @@
 #
 # The service `backup` saves a backup when it starts and then every day, and keeps each for two weeks. `down --volumes`
 # deletes the backups too, so copy them out:
-#   podman compose cp backup:/data/. backups
+#   mkdir -p -m 700 backups && podman compose cp backup:/data/. backups
 #
 # To restore the backup monday.db, delete the volumes of the nodes and fill new ones. Keep .env afterward:
 #   podman compose down

@@ -14,7 +14,7 @@
 #
 # The service `backup` saves a backup when it starts and then every day, and keeps each for two weeks. `down --volumes`
 # deletes the backups too, so copy them out:
-#   docker compose cp backup:/data/. backups
+#   mkdir -p -m 700 backups && docker compose cp backup:/data/. backups
 #
 # Restore the backup monday.db. Any old data stays on the volumes, as /data/old-TIME:
 #   docker compose down
