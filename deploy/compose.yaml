@@ -19,10 +19,10 @@
 # deletes the backups too, so copy them out:
 #   mkdir -p -m 700 backups && podman compose cp backup:/data/. backups
 #
-# To restore the backup monday.db, delete the volumes of the nodes and fill new ones. Keep .env afterward:
+# To restore the backup monday.db, verify it, delete the volumes of the nodes, and fill new ones. Keep .env afterward:
 #   podman compose down
-#   podman volume rm --force deploy_node1 deploy_node2 deploy_node3
-#   echo PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16) >> .env
+#   paxoskv inspect monday.db && podman volume rm --force deploy_node1 deploy_node2 deploy_node3 &&
+#     echo PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16) >> .env
 #   for n in 1 2 3; do podman compose run --rm -T node$n restore - --node $n < monday.db; done
 #   podman compose up -d --wait
 #

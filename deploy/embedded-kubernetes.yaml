@@ -10,7 +10,7 @@
 #
 # To grow, extend MEMBERS and raise `replicas`.
 # To shrink, apply twice: shorten MEMBERS, wait for the rollout, and only then lower `replicas`.
-# Keep PAXOSKV_CLUSTER equal to MEMBERS. Only a restore reads it.
+# Keep PAXOSKV_CLUSTER equal to MEMBERS. Only a restore reads it, and the loop of that restore must name every pod.
 #
 # The CronJob saves a backup every day, and keeps each for two weeks. Before you enforce permissions, give it a
 # PAXOSKV_USER and a PAXOSKV_PASSWORD that may take backups.
@@ -32,7 +32,7 @@
 #     kubectl exec app-$n -c restore -- sh -c 'test ! -e /data/node || mv /data/node /data/old-$(date +%s)'
 #     kubectl exec app-$n -c restore -i -- paxoskv restore - --node $((n + 1)) --cluster-token $token < monday.db
 #   done
-# When all three restores have succeeded, start the pods:
+# When all restores have succeeded, start the pods:
 #   kubectl delete configmap app-restoring && kubectl delete pod -l app=app
 #   kubectl rollout status statefulset/app
 #
