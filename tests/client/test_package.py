@@ -47,6 +47,6 @@ def test_importing_an_unknown_name_raises_an_error_that_names_it() -> None:
 
 
 def test_type_checkers_find_our_types() -> None:
-    """PEP 561. The wheel is made of the whole package, so what is here is there."""
+    """PEP 561."""
     assert resources.files("paxoskv").joinpath("py.typed").is_file()
-    assert PROJECT["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"] == ["paxoskv"]
+    assert "/paxoskv/**/*.typed" in PROJECT["tool"]["hatch"]["build"]["targets"]["wheel"]["include"]

@@ -1,6 +1,7 @@
 """The page's API when the node is slow, busy or distrusted, and the fields that its scripts rely on."""
 
 import asyncio
+from collections import Counter
 from functools import partial
 from unittest.mock import AsyncMock, Mock
 
@@ -166,7 +167,7 @@ async def test_the_page_learns_whether_there_are_users_and_whether_permissions_c
         served.site.view.members.survey = AsyncMock(
             return_value=Survey((answering(1, keys=0, revision=1, leader_for_s=1),))
         )
-        served.node.api.metrics = Mock(recent=Mock(charts=list))
+        served.node.api.metrics = Mock(recent=Mock(charts=list), count_jobs=AsyncMock(return_value=Counter()))
         for change, expected in (
             (served.node.govern, (False, False)),
             (partial(served.node.govern, (rights.SET_USER, "root", b"", b"s")), (True, False)),

@@ -86,7 +86,7 @@ def test_a_write_that_races_a_revocation_uses_no_new_feature(caplog, revocation)
         race.command("ana", commands.write, ops.txn([], [COUNTER, *large])),
         race.lab.engine.machine.features,
     )
-    race.lab.disk.backlog_bytes = 1 << 30  # a large command waits
+    race.lab.disk.backlog_bytes = 8 << 20  # only a large command waits
     if large:
         got = race.send("ana", command)
     race.revoke()
