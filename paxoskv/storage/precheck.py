@@ -71,7 +71,7 @@ def check_files(directory: Path) -> bool:
 
     Returns whether the whole journal is readable. Unreadable parts of the write-ahead log count as damaged (P5).
 
-    Data that a killed process left in the page cache is durable only once it is flushed (P64). After a failed flush, the
+    Data that a killed process left in the page cache is durable only after a flush (P64). After a failed flush, the
     cache may hold data that never reached the disk (P6). The `journal.open` marker is removed only if the checks pass,
     so that a refusal is permanent. It has to be removed then, because SQLite may checkpoint and remove the log even if
     opening fails later.

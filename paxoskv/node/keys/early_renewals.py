@@ -39,9 +39,11 @@ class EarlyRenewals:
         """Whether one of these commands needs a batch that may carry time. Waiting is cheap on a short link."""
         room_bytes = OWED_BYTES_MAX - self._owed_bytes if is_distant else 0
         for one in commands:
+            if one.fields.op <= CLOSE_SESSION:  # plain puts are the most frequent
+                continue
             if one.fields.op == GOVERN:
                 return True
-            if one.fields.op > CLOSE_SESSION and one.fields.starts_a_ttl():
+            if one.fields.starts_a_ttl():
                 room_bytes -= len(one.command)
                 if room_bytes < 0 or not self._can_renew_again(one.fields):
                     return True
@@ -59,7 +61,7 @@ class EarlyRenewals:
     def add(self, commands: Iterable[Submitted]) -> None:
         """These commands are proposed without the time that has passed before them."""
         for one in commands:
-            if isinstance(fields := one.fields, KeepAlive | Acquire):
+            if one.fields.op > CLOSE_SESSION and isinstance(fields := one.fields, KeepAlive | Acquire):
                 leases = fields.leases if isinstance(fields, KeepAlive) else [fields.lease]
                 encoded, _ = renewal = admit(keep_alive(leases), self._limits, fields.user)
                 self.owed.append(renewal)
