@@ -1,5 +1,6 @@
 # Three replicas of an application that embeds its nodes, in containers on one machine. The image is yours. Here it holds
-# embedded-app.py as app.py, and paxoskv with the extra `certs`. Its user must own /data.
+# embedded-app.py as app.py, and paxoskv with the extra `certs`. Its user must own /data. If it is built on the image of
+# paxoskv, reset the entry point with `ENTRYPOINT []`.
 #
 # Found the cluster, once only:
 #   export COMPOSE_FILE=embedded-compose.yaml

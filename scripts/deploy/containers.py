@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shutil
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import click
@@ -18,12 +20,13 @@ APP_IMAGE = """\
 FROM localhost/paxoskv
 COPY . /app
 WORKDIR /app
+ENTRYPOINT []
 ENV PYTHONPATH=/app PATH=/app/bin:$PATH
 """
 
 
 def image() -> None:
-    """Build the image of paxoskv from a clone that holds secrets, and one of an application. Raises: ClickException."""
+    """Build the image of paxoskv from a clone that holds secrets. Raises: ClickException."""
     draft = IMAGES.with_stem("unfinished")
     draft.unlink(missing_ok=True)
     with recording("Containerfile"), machine.running("image.sh", draft) as trial:
@@ -32,9 +35,6 @@ def image() -> None:
         output("env", "-C", ROOT, "cp", "--parents", *files, trial / "clone")
         save_header("Containerfile", trial, "build.sh")
         _pack_base(trial / "base.tar")
-        machine.before_boot(trial, "pip install --target app fastapi uvicorn")
-        shutil.copy(DEPLOY / "embedded-app.py", trial / "app/app.py")
-        (trial / "app/Containerfile").write_text(APP_IMAGE)
     draft.rename(IMAGES)
 
 
@@ -50,22 +50,30 @@ def _pack_base(archive: Path) -> None:
 
 def compose() -> None:
     """Follow the header of compose.yaml. Raises: ClickException."""
-    _follow("compose", "build.sh found.sh start.sh use.sh copy.sh restore.sh prometheus.yml")
+    with _following("compose") as trial:
+        blocks = "build.sh found.sh start.sh use.sh copy.sh restore.sh prometheus.yml"
+        save_header("compose.yaml", trial / "deploy", blocks)
 
 
 def embedded_compose() -> None:
-    """Follow the header of embedded-compose.yaml. Raises: ClickException."""
-    _follow("embedded-compose", "found.sh roll.sh use.sh copy.sh restore.sh ca.sh prometheus.yml")
+    """Build an image of the example application, and follow embedded-compose.yaml. Raises: ClickException."""
+    with _following("embedded-compose") as trial:
+        blocks = "found.sh roll.sh use.sh copy.sh restore.sh ca.sh prometheus.yml"
+        save_header("embedded-compose.yaml", trial / "deploy", blocks)
+        machine.before_boot(trial, "pip install cryptography")
+        machine.before_boot(trial, "pip install --target app fastapi uvicorn")
+        shutil.copy(DEPLOY / "embedded-app.py", trial / "app/app.py")
+        (trial / "app/Containerfile").write_text(APP_IMAGE)
 
 
-def _follow(stem: str, blocks: str) -> None:
+@contextmanager
+def _following(stem: str) -> Iterator[Path]:
+    """Like `machine.running`, with the image and a Compose file in the machine."""
     if not IMAGES.exists():
         raise click.ClickException(f"{IMAGES} is missing: run `python -m scripts.deploy image` first")
-    name = f"{stem}.yaml"
-    with recording(name), tempfile.TemporaryDirectory(dir=BUILD) as directory:
+    with recording(f"{stem}.yaml"), tempfile.TemporaryDirectory(dir=BUILD) as directory:
         output("cp", "--sparse=always", IMAGES, directory)
         with machine.running(f"{stem}.sh", Path(directory, IMAGES.name)) as trial:
             (trial / "deploy").mkdir()
-            shutil.copy(DEPLOY / name, trial / "deploy")
-            save_header(name, trial / "deploy", blocks)
-            machine.before_boot(trial, "pip install cryptography")
+            shutil.copy(DEPLOY / f"{stem}.yaml", trial / "deploy")
+            yield trial

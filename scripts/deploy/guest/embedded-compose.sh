@@ -1,5 +1,6 @@
 # Follows the header of embedded-compose.yaml, whose blocks are the scripts in deploy/. Docker's client talks to podman.
 start_podman
+podman build --quiet --layers=false -t localhost/app app
 cd deploy
 inside() { docker compose exec -T "$1" paxoskv "${@:2}"; }  # a service, and a command
 

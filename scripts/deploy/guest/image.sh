@@ -1,4 +1,4 @@
-# Builds both images, and leaves them on the second disk. build.sh holds the command from the Containerfile's header.
+# Builds the image, and leaves it on the second disk. build.sh holds the command from the Containerfile's header.
 mkfs.ext4 -q "$VOLUME"
 start_podman
 base=$(sed -n 's/^ARG BASE=//p' clone/deploy/Containerfile)
@@ -8,7 +8,6 @@ echo "ok  $(podman --version) has a stand-in for $base"
 mkdir clone/deploy/certs
 touch clone/deploy/{.env,certs/ca.key,monday.db}
 (cd clone && source ../build.sh)
-podman build --quiet --layers=false -t localhost/app app
 prints "" find /var/lib/containers -name .env -o -name ca.key -o -name monday.db
 echo "ok  the image is built, and no layer has a secret of the clone"
 
