@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import configparser
+import json
 import os
 import re
 import shlex
@@ -90,9 +91,9 @@ def test_the_unit_is_patient_with_what_heals_by_itself(unit: configparser.Config
     assert done.returncode == 0
 
 
-@pytest.mark.parametrize("name", ["paxoskv@.service", "alerts.yml"])
+@pytest.mark.parametrize("name", json.loads(files.RECORD.read_text()))
 def test_a_changed_file_has_been_run_by_its_real_tool(name: str) -> None:
-    """No other test runs systemd or a Prometheus server, and `systemd-analyze` accepts units that cannot start."""
+    """No other test runs systemd, podman or Prometheus, and `systemd-analyze` accepts units that cannot start."""
     assert files.has_passed(name), f"deploy/{name} has changed: run `sudo make test-deploy`, and commit its record"
 
 
