@@ -47,8 +47,8 @@ def in_workers(module: str, tasks: Iterable[object], result_type: type[T], jobs:
             busy.register(worker.stdout, EVENT_READ, (worker, task))
 
         for task in islice(left, jobs):
-            # In its own session, a worker does not receive Ctrl-C.
-            worker = Popen(module_command(module), stdin=PIPE, stdout=PIPE, start_new_session=True)
+            # In its own group, a worker does not receive Ctrl-C. In its own session, Linux could also ignore `nice`.
+            worker = Popen(module_command(module), stdin=PIPE, stdout=PIPE, process_group=0)
             stack.callback(worker.communicate)
             stack.callback(worker.kill)
             assign(worker, task)
