@@ -123,6 +123,8 @@ def test_each_use_works_and_the_stop_is_orderly(name, tmp_path, ports, monkeypat
         process = start(tmp_path, host.command.replace("PORT", str(port)), node.endpoints, stack)
         if "PORT" in host.command:
             assert b" 200 " in wait_for(lambda: visit(port))
+        if "--lazy-apps" in host.command:  # A worker of uWSGI misses a stop while it loads the application.
+            wait_for(lambda: (tmp_path / "log").read_text().count(" ready in ") == 2)
         wait_for((tmp_path / "view").exists)
         job = sync.PeriodicJob(kv, "job", cron="@yearly")
         job.reset()
