@@ -42,12 +42,19 @@ class CatchUp:
             self._supervisor.spawn(self._read_back(load), "reading back of chosen slots")
 
     def _on_request(self, load: Load) -> None:
-        """Continue the peer's transfer, or start over if it asks for a part that has left the link: that was lost."""
+        """Continue the peer's transfer, or start over if it asks for a part that has left the link: that was lost.
+
+        A peer drops parts while its disk is behind, and asks again. Another burst would only be dropped too.
+        """
         transfer, link = self._transfers.get(load.to), self._mesh.links.get(load.to)
+        is_repeated = transfer and transfer.asked == load.from_slot
         part = transfer.on_request(load.from_slot) if transfer else None
         is_on_its_way = part and link and link.carries((Learn, part.start))
         if transfer and (is_on_its_way or transfer.position == load.from_slot):
             transfer.end = load.to_slot + 1
+        elif transfer and part:
+            limit_bytes = 0 if is_repeated else transfer.limit_bytes
+            self._transfers[load.to] = ReadAhead(load.from_slot, load.to_slot + 1, limit_bytes)
         else:
             self._transfers[load.to] = ReadAhead(load.from_slot, load.to_slot + 1)
         self._resume(load.to)

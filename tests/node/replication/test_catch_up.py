@@ -92,3 +92,10 @@ async def test_nothing_goes_ahead_on_a_new_connection_until_the_peer_asks(servin
     serving.link.is_free = True
     serving.mesh.receive(2, Marked(1))
     assert [await serving.sent(), await serving.ask(2)] == [[], [2, 3, 4]]
+
+
+async def test_a_peer_that_has_dropped_parts_gets_no_burst_until_it_has_taken_some(serving, monkeypatch):
+    monkeypatch.setattr("paxoskv.net.read_ahead.REGAINED_SHARE", 1)
+    assert await serving.ask(1) == [1, 2, 3]
+    serving.link.carried.clear()
+    assert [await serving.ask(slot) for slot in (1, 2, 3)] == [[1], [2], [3, 4]]
