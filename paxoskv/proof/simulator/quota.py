@@ -21,7 +21,7 @@ SHARE = 0.2
 
 _QUOTAS_BYTES = (5_000, 8_000)
 
-_KNOBS = {
+QUOTA_KNOBS = {
     "paxoskv.node.config.QUOTA_BYTES_MIN": 1,
     "paxoskv.kv.schema.QUOTA_BYTES_MIN": 1,
     "paxoskv.kv.sessions.SESSION_BYTES": 38,
@@ -49,7 +49,7 @@ def with_quota(plan: Plan, quota_bytes: int) -> Plan:
         plan,
         forced={"quota_bytes": quota_bytes},
         limits={**plan.limits, "quota_bytes": quota_bytes},
-        knobs={**plan.knobs, **_KNOBS},
+        knobs={**plan.knobs, **QUOTA_KNOBS},
         habits={**plan.habits, "fills": 0.2},
     )
 

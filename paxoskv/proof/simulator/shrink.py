@@ -12,6 +12,7 @@ from typing import Any
 
 from paxoskv.node.settings import ConfigError
 from paxoskv.proof.simulator.plan import FaultEvent, Plan
+from paxoskv.proof.simulator.quota import QUOTA_KNOBS
 from paxoskv.proof.simulator.run import Result, run_plan
 
 
@@ -81,11 +82,13 @@ class Shrinker:
 
     def _simpler(self) -> Iterator[Plan]:
         """Yield plans with one thing less. Each starts from the current plan, which the last one may have replaced."""
-        for name in sorted(self.plan.knobs):
+        # A small quota stays whole. With only a part of it, the plan would still fail after the bug is fixed.
+        for name in sorted(self.plan.knobs.keys() - QUOTA_KNOBS.keys()):
             yield replace(self.plan, knobs=_without(self.plan.knobs, name))
         for name in sorted(self.plan.settings):
             yield replace(self.plan, settings=_without(self.plan.settings, name))
-        yield replace(self.plan, forced={})
+        if "quota_bytes" not in self.plan.limits:
+            yield replace(self.plan, forced={})
         for programs in range(1, self.plan.programs):
             yield replace(self.plan, programs=programs)
         yield replace(self.plan, habits={**self.plan.habits, "workers": 1})
