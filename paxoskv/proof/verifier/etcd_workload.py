@@ -17,6 +17,7 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.proof.checker import Step, Txn, TxnOutcome
+from paxoskv.proof.verifier.churn import Churn
 from paxoskv.proof.verifier.watch_recorder import SETTLE_TIMEOUT_S, WatchEvent
 from paxoskv.proof.verifier.workload import OPERATION_TIMEOUTS_S, PAUSE_AFTER_ERROR_S, Workload, accounts_of
 
@@ -221,7 +222,7 @@ class EtcdWatch:
         self._random = Random(f"{seed} watch {prefix!r}")
         self._told: dict[bytes, list[WatchEvent]] = {}
         self._reached = 0
-        self._compacted: list[range] = []
+        self._compacted: dict[range, int] = {}  # skipped revisions -> the revision of the store at that time
         self._errors: list[str] = []
 
     async def run(self, ports: Callable[[], Sequence[int]]) -> None:
@@ -241,6 +242,8 @@ class EtcdWatch:
             while self._random.random() > MOVE_CHANCE:
                 async with asyncio.timeout(SILENCE_S):
                     response = await watch.receive()
+                    if response.compact_revision:  # Such a response does not say how far the store has come.
+                        response.header = (await call(channel, methods.RANGE, m.RangeRequest(b"ready"))).header
                 self.take(response)
                 if response.canceled:
                     return
@@ -250,7 +253,7 @@ class EtcdWatch:
     def take(self, response: m.WatchResponse) -> None:
         """Record a response. Raises: RpcError."""
         if response.compact_revision > self._reached + 1:  # a node that began with a snapshot has no older history
-            self._compacted.append(range(self._reached + 1, response.compact_revision))
+            self._compacted[range(self._reached + 1, response.compact_revision)] = revision_of(response)
             self._reached = response.compact_revision - 1
         elif response.canceled:
             raise RpcError(Code.INTERNAL, f"{response}, after revision {self._reached}")
@@ -261,7 +264,7 @@ class EtcdWatch:
             self._told.setdefault(kv.key, []).append(WatchEvent(kv.mod_revision, None if event.type else kv.value))
             self._reached = kv.mod_revision
 
-    async def compare(self, ours: Mapping[bytes, Sequence[WatchEvent]]) -> list[str]:
+    async def compare(self, ours: Mapping[bytes, Sequence[WatchEvent]], churn: Churn) -> list[str]:
         """Wait until the watch has come as far as our own watches. Return the differences, in words."""
         expected = {key: list(news) for key, news in ours.items() if news and key.startswith(self._prefix)}
         goal = max((news[-1].revision for news in expected.values()), default=0)
@@ -270,6 +273,9 @@ class EtcdWatch:
             return self._reached >= goal or None
 
         await poll(has_arrived, deadline(SETTLE_TIMEOUT_S))
+        for gap, last in self._compacted.items():
+            if churn.writes and not churn.exceeds_history(gap.start, last):
+                self._errors.append(f"etcd's API compacted a watch only {last - gap.start + 1} revisions behind")
         return [*self._errors, *self._differences(expected)]
 
     def _differences(self, expected: Mapping[bytes, Sequence[WatchEvent]]) -> Iterator[str]:

@@ -140,7 +140,7 @@ class Run:
             finals = await self._read_back(cluster, stage)
             modified = {key: final.modified for key, final in finals.items()}
             await self._watch_recorder.settled(last_changes(self._history.operations(), modified), stage.churn)
-            etcd_unseen = await self._etcd_unseen(cluster)
+            etcd_unseen = await self._etcd_unseen(stage)
             states = await agree(cluster)
         operations = self._history.operations()
         if not operations:
@@ -188,10 +188,11 @@ class Run:
             errors = [error for error in errors if not isinstance(error, BadRequest)]
         return list(dict.fromkeys(f"a client received {type(error).__name__}: {error}" for error in errors))
 
-    async def _etcd_unseen(self, cluster: Cluster) -> list[str]:
-        if cluster.build not in (THIS, NEXT) and not self._etcd.answered:  # an older version does not have that API
+    async def _etcd_unseen(self, stage: Stage) -> list[str]:
+        if stage.cluster.build not in (THIS, NEXT) and not self._etcd.answered:  # an older version lacks that API
             return []
-        return [line for watch in self._etcd_watches for line in await watch.compare(self._watch_recorder.told)]
+        ours = self._watch_recorder.told
+        return [line for watch in self._etcd_watches for line in await watch.compare(ours, stage.churn)]
 
     async def _load(self, stage: Stage, nemesis: Nemesis, expiring: ExpiryWorkload) -> tuple[int, int]:
         """Run the clients while faults are injected. Return when the faults began and ended."""

@@ -6,6 +6,7 @@ import pytest
 
 from paxoskv.cli.app import run
 from paxoskv.etcd import messages as m
+from paxoskv.proof.verifier.churn import Churn
 from paxoskv.proof.verifier.etcd_workload import EtcdWatch
 from paxoskv.proof.verifier.watch_recorder import WatchEvent
 
@@ -30,6 +31,8 @@ def test_there_are_no_more_clients_of_etcd_than_clients(capsys):
 )
 async def test_a_watch_may_skip_only_what_was_compacted(oldest, revisions, is_right):
     watch = EtcdWatch(b"k", seed=1)
-    watch.take(m.WatchResponse(created=True, canceled=oldest > 0, compact_revision=oldest))
+    watch.take(
+        m.WatchResponse(m.ResponseHeader(revision=4), created=True, canceled=oldest > 0, compact_revision=oldest)
+    )
     watch.take(m.WatchResponse(events=[m.Event(kv=m.KeyValue(b"k", mod_revision=one)) for one in revisions]))
-    assert (await watch.compare({b"k": [WatchEvent(one, b"") for one in (2, 3, 4)]}) == []) is is_right
+    assert (await watch.compare({b"k": [WatchEvent(one, b"") for one in (2, 3, 4)]}, Churn()) == []) is is_right

@@ -5,8 +5,10 @@ from dataclasses import replace
 import pytest
 
 from paxoskv import connect
+from paxoskv.etcd import messages as m
 from paxoskv.proof.testbed.fillers import LARGE_VALUES, WAYS, Written
 from paxoskv.proof.verifier.churn import Churn
+from paxoskv.proof.verifier.etcd_workload import EtcdWatch
 from paxoskv.proof.verifier.faults.base import in_background
 from paxoskv.proof.verifier.watch_recorder import WatchRecorder
 from tests.support import eventually
@@ -53,3 +55,10 @@ async def test_a_compacted_watch_is_excused_only_beyond_the_promised_history(
     churn = churn_of(Written(1, value_bytes, value_bytes), range(last.revision + 1, filler.revision + 1))
     await recorder.settled({b"key": last.revision}, churn)
     assert (recorder.compacted, recorder.troubles) == ({b"key": 0}, troubles)
+
+
+@pytest.mark.parametrize(("behind", "flaws"), [(2, ["etcd's API compacted a watch only 2 revisions behind"]), (50, [])])
+async def test_a_watch_of_etcd_is_excused_only_beyond_the_promised_history(behind, flaws):
+    watch = EtcdWatch(b"k", seed=1)
+    watch.take(m.WatchResponse(m.ResponseHeader(revision=behind), canceled=True, compact_revision=2))
+    assert await watch.compare({}, churn_of(LARGE_VALUES.written, range(1, 100))) == flaws
