@@ -42,7 +42,7 @@ def measure(parent: Path, rounds: int) -> Table:
     rows = {
         "from `kill -9` of the leader to the next write, s": _failovers_s(parent, rounds),
         "from `import paxoskv` to an embedded node's first write, s": _starts_s(parent, rounds),
-        "start after renewing a lease for a week, processor s": _aged_starts_s(parent, rounds),
+        "start after renewing a lease for a week, CPU seconds": _aged_starts_s(parent, rounds),
     }
     return Table({OURS: OURS}, {name: {OURS: [{"value": one} for one in times]} for name, times in rows.items()})
 

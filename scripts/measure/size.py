@@ -47,9 +47,9 @@ SENTENCES = {
     "longest pause of overwrites, s": "writes to {data} pause for up to {times} times as long as with etcd",
     "peak disk under overwrites, MB": "a node with {data} needs {times} times etcd's disk space",
     "peak memory under overwrites, MB": "a node with {data} needs {times} times etcd's memory",
-    "restart, processor s": "restarting a node with {data} takes {times} times etcd's CPU time",
-    "joining as a replacement, processor s": "adding a node with {data} takes {times} times etcd's CPU time",
-    "backup, processor s": "a backup of {data} takes {times} times etcd's CPU time",
+    "restart, CPU seconds": "restarting a node with {data} takes {times} times etcd's CPU time",
+    "joining as a replacement, CPU seconds": "adding a node with {data} takes {times} times etcd's CPU time",
+    "backup, CPU seconds": "a backup of {data} takes {times} times etcd's CPU time",
     "further memory to list all keys, MB": "listing {data} takes {times} times etcd's memory",
     "disk after deleting all and defragmenting, MB": "an emptied node keeps {times} times etcd's disk space",
 }
@@ -101,7 +101,7 @@ class Run:
             _run(*made.build, "backup", str(file), f"--endpoints=127.0.0.1:{made.base_port + self._node}")
         else:
             _run(*self._etcdctl(), "snapshot", "save", str(file))
-        self._record("backup, processor s", self._processor_s() - before_s)
+        self._record("backup, CPU seconds", self._processor_s() - before_s)
         file.unlink()
 
     def _restart(self) -> None:
@@ -110,7 +110,7 @@ class Run:
         self._made.stop(self._node)
         self._made.start(self._node)
         self._await_catch_up()
-        self._record("restart, processor s", self._processor_s())
+        self._record("restart, CPU seconds", self._processor_s())
 
     def _replace(self) -> None:
         """Replace a follower right after writes."""
@@ -119,7 +119,7 @@ class Run:
         self._node = made.verb("replace", str(old))["node"] if isinstance(made, Cluster) else made.replace(old)
         self._nodes[self._nodes.index(old)] = self._node
         self._await_catch_up()
-        self._record("joining as a replacement, processor s", self._processor_s())
+        self._record("joining as a replacement, CPU seconds", self._processor_s())
 
     def _read_all(self) -> None:
         """Read all keys from a follower."""

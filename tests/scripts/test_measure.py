@@ -261,7 +261,7 @@ def test_tables_can_be_measured_separately_and_the_page_names_the_commit_of_each
 @pytest.mark.parametrize(
     ("name", "row", "times", "words"),
     [
-        ("size", "restart, processor s", 500, "MB of data takes 500 times etcd's CPU time."),
+        ("size", "restart, CPU seconds", 500, "MB of data takes 500 times etcd's CPU time."),
         ("compare", "put:8:1000000", 0.002, '0.0020 times the rate of etcd in the test "put, 8 clients, 1 MB".'),
     ],
 )
