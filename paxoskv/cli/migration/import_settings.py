@@ -27,7 +27,6 @@ from paxoskv.untrusted import shown
 FORMAT: Final = "settings"
 BYTES_MAX = 4 << 20
 
-_EMPTY = (b"null", b"{}")
 _NAMED_MAX = 200
 _OF_EXPORTS = frozenset({"key", "key_base64", "value", "value_base64", "entries", "kvs", "header", "error"})
 _OTHER_FORMATS = {
@@ -118,10 +117,14 @@ def read_settings(file: BinaryIO, path: str = "") -> SettingsFile:
 def _keys(document: Mapping[str, Any], folder: str) -> Iterator[tuple[str, Any]]:
     """Yield a key for each value. An object stays whole if it is empty, or has a name that no key can have."""
     for name, value in document.items():
-        if isinstance(value, dict) and value and all(inner and "/" not in inner for inner in value):
+        if _has_own_keys(value):
             yield from _keys(value, f"{folder}{name}/")
         else:
             yield folder + name, value
+
+
+def _has_own_keys(value: Any) -> bool:
+    return isinstance(value, dict) and bool(value) and all(inner and "/" not in inner for inner in value)
 
 
 def _to_text(value: Any) -> bytes:
@@ -176,6 +179,9 @@ async def write_settings(
             stored |= layout.split(layout.WHOLE, stored.pop(layout.WHOLE))
         filled = _find_filled({layout.to_name(prefix, entry.key): entry for entry in own})
         writes, imported = _plan(wanted, stored, filled, is_whole=is_whole, overwrite=overwrite, delete=delete)
+        leased = {layout.to_name(prefix, entry.key): entry.value for entry in own if entry.lease}
+        # A value that is only written again would lose its TTL.
+        writes = {name: raw for name, raw in writes.items() if (name, raw) not in leased.items()}
         if delete or is_whole or None in writes.values():
             unchanged = [ops.modified(interval(prefix, None, None), "<", revision + 1)]
         else:
@@ -204,13 +210,20 @@ async def _read(kv: Store, prefix: bytes, keys: list[bytes], needs_all: bool) ->
     return list(found.entries.values()), found.revision
 
 
+def _is_unsplit(raw: bytes) -> bool:
+    """Whether a value is null, or an object that an import stores in one key."""
+    with suppress(ValueError, RecursionError):
+        return raw == b"null" or (raw.startswith(b"{") and not _has_own_keys(json.loads(raw)))
+    return False
+
+
 def _find_filled(stored: Mapping[str, Entry]) -> set[str]:
-    """Return the empty values under which an import has created keys. It has rewritten them in the same revision."""
-    rewritten = {name: one.modified for name, one in stored.items() if one.value in _EMPTY and one.version > 1}
+    """Return the values under which an import has written keys. It has rewritten them in the same revision."""
+    rewritten = {name: one.modified for name, one in stored.items() if _is_unsplit(one.value) and one.version > 1}
     return {
         name
         for name, revision in rewritten.items()
-        if any(stored[key].created == revision for key in layout.find_overriding([name], stored))
+        if any(key.startswith(f"{name}/") and revision in (one.created, one.modified) for key, one in stored.items())
     }
 
 
@@ -239,7 +252,8 @@ def _plan(
     if is_whole:
         writes = layout.join(stored, writes)
     elif overwrite:  # A return to the earlier file must not look like an unchanged file with overrides.
-        writes |= {key: stored[key] for key in left if stored[key] in _EMPTY and layout.find_overriding([key], created)}
+        above = (key for key in left if _is_unsplit(stored[key]) and layout.find_overriding([key], created + differing))
+        writes |= {key: stored[key] for key in above}
     counts = Counter(created=len(created), unchanged=len(wanted) - len(created) - len(differing))
     counts.update(overwritten=len(differing) * overwrite, kept=len(kept), deleted=len(deleted))
     warnings = [f"these keys are not in the file, and stay in force: {_listed(left)}; see --delete"] if left else []
