@@ -19,7 +19,7 @@ from paxoskv.kv.limits import COUNT_MAX, Caps
 from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import HEAD, LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, NewerSnapshot, Reading, translated
-from paxoskv.storage.directory import FILE_MODE, drop_cache, flush, sync
+from paxoskv.storage.directory import FILE_MODE, flush, sync, write_through
 from paxoskv.storage.folder import FLUSH_BYTES
 from paxoskv.storage.identity import software
 from paxoskv.storage.pieces import PiecesDamaged, Unframer
@@ -130,7 +130,7 @@ class Draft:
             connection.execute("COMMIT")
             self._close()
         os.truncate(self._draft, self._draft.stat().st_size + padding_bytes)
-        _write_through(self._draft)
+        write_through(self._draft)
         seal(self._draft, self._check_running)
         try:
             backup = check_contents(self._draft, self._check_running)  # `seal` has just read all bytes from the disk
@@ -276,13 +276,3 @@ def _locked(draft: Path) -> int:
 
 def _is_at(fd: int, path: Path) -> bool:
     return path.exists() and os.path.samestat(os.fstat(fd), path.stat())
-
-
-def _write_through(path: Path) -> None:
-    """Sync a file and drop it from the page cache, so that the verification reads from the disk."""
-    fd = os.open(path, os.O_RDONLY)
-    try:
-        flush(fd)
-        drop_cache(fd)
-    finally:
-        os.close(fd)

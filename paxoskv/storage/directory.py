@@ -129,6 +129,16 @@ def drop_cache(fd: int) -> None:
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
+def write_through(path: Path) -> None:
+    """Flush a file and drop it from the page cache, so that a verification reads from the disk. Raises: OSError."""
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        flush(fd)
+        drop_cache(fd)
+    finally:
+        os.close(fd)
+
+
 def is_full(error: OSError) -> bool:
     """Whether the error means a full disk or an exhausted quota."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)

@@ -10,7 +10,7 @@ from pathlib import Path
 from threading import Thread
 
 from paxoskv.storage.connection import translated_os
-from paxoskv.storage.directory import FILE_MODE, drop_cache, flush, sync
+from paxoskv.storage.directory import FILE_MODE, drop_cache, flush, sync, write_through
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.sectors import UNREADABLE
 
@@ -188,12 +188,7 @@ class Folder:
     def _flush(self, name: str) -> None:
         path = self.directory / name
         with translated_os(path):
-            fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-            try:
-                flush(fd)
-                drop_cache(fd)
-            finally:
-                os.close(fd)
+            write_through(path)
 
     def _publish(self, name: str, new_name: str) -> None:
         path = self.directory / name

@@ -6,7 +6,6 @@ import fcntl
 import os
 import time
 from pathlib import Path
-from types import TracebackType
 
 from paxoskv.storage.directory import FILE_MODE, is_full, make_directory, usable
 from paxoskv.storage.errors import DirectoryInUse
@@ -44,9 +43,7 @@ class DirectoryLock:
         self._fd = fd
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         """Release the lock. The file stays: removing it would let two processes lock two files of one name.
 
         Its contents stay too, so that the next holder can overwrite them even if the disk is full by then.
@@ -57,7 +54,7 @@ class DirectoryLock:
 
     def _acquire(self, fd: int) -> None:
         deadline_s = time.monotonic() + _PATIENCE_S
-        while not _try_lock(fd, fcntl.LOCK_EX):
+        while not try_lock(fd, fcntl.LOCK_EX):
             if time.monotonic() > deadline_s:
                 pid = _read_pid(fd)
                 raise DirectoryInUse(
@@ -80,12 +77,13 @@ def holder(directory: Path) -> int | None:
         except FileNotFoundError:
             return None
         try:
-            return None if _try_lock(fd, fcntl.LOCK_SH) else _read_pid(fd)
+            return None if try_lock(fd, fcntl.LOCK_SH) else _read_pid(fd)
         finally:
             os.close(fd)
 
 
-def _try_lock(fd: int, kind: int) -> bool:
+def try_lock(fd: int, kind: int) -> bool:
+    """Take an flock without waiting, and return whether that succeeded. kind: LOCK_EX or LOCK_SH."""
     try:
         fcntl.flock(fd, kind | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -10,6 +10,7 @@ import sys
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol, TextIO
 
@@ -61,6 +62,11 @@ def print_result(as_json: bool, document: Mapping[str, Any], text: object) -> No
 def count_text(number: int, noun: str) -> str:
     """Return `1 key`, `4,000 keys`."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
+def time_text(time_s: float) -> str:
+    """Return a time in the local zone."""
+    return datetime.fromtimestamp(time_s, UTC).astimezone().isoformat(timespec="seconds")
 
 
 def blob_field(name: str, data: bytes) -> dict[str, str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 import sys
-from datetime import UTC, datetime
 from typing import Any, get_args
 
 import click
@@ -19,6 +18,7 @@ from paxoskv.cli.common.output import (
     place,
     print_document,
     print_message,
+    time_text,
 )
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Change, Client, Consistency
@@ -144,9 +144,7 @@ def _document(change: Change) -> dict[str, Any]:
 
 
 def _time(change: Change) -> str | None:
-    if change.time_s is None:
-        return None
-    return datetime.fromtimestamp(change.time_s, UTC).astimezone().isoformat(timespec="seconds")
+    return None if change.time_s is None else time_text(change.time_s)
 
 
 def _kind(change: Change) -> str:

@@ -11,9 +11,9 @@ import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
-from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, table
+from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, table, time_text
 from paxoskv.cli.common.runner import perform
-from paxoskv.cli.data.jobs import last_runs, time_text
+from paxoskv.cli.data.jobs import last_runs
 from paxoskv.client import Client, ops
 from paxoskv.client.recipes.listing import lines_below, lines_of
 from paxoskv.kv.holders import VALUE_BYTES, Line, Party

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-from datetime import UTC, datetime
 from typing import Any, Literal, get_args
 
 import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
-from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table
+from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table, time_text
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client
 from paxoskv.client.admin.jobs import change_job, job_names, job_reports
@@ -108,8 +107,3 @@ def _row(name: bytes, report: Report) -> tuple[str, ...]:
     following = "-" if report.next_s is None else time_text(report.next_s)
     success = time_text(report.last_success.started_s) if report.last_success else "-"
     return escape(name), escape(report.schedule), following, success, escape(state)
-
-
-def time_text(time_s: float) -> str:
-    """Return a time in the local zone."""
-    return datetime.fromtimestamp(time_s, UTC).astimezone().isoformat(timespec="seconds")

@@ -23,7 +23,7 @@ from paxoskv.launcher.process import config_text
 from paxoskv.node.config import NodeConfig, given, made, settings
 from paxoskv.node.process.joining import completed
 from paxoskv.storage.directory import UNFINISHED_NAME
-from paxoskv.storage.lockfile import holder
+from paxoskv.storage.lockfile import holder, try_lock
 
 LOCK_PATIENCE_S = 30.0
 _LOCK_RETRY_S = 0.05
@@ -254,21 +254,13 @@ def _locked(directory: Path) -> Iterator[None]:
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         deadline_s = time.monotonic() + LOCK_PATIENCE_S
-        while not _try_lock(fd):
+        while not try_lock(fd, fcntl.LOCK_EX):
             if time.monotonic() > deadline_s:
                 raise UsageFailure(f"another paxoskv cluster command is running in {directory}: wait for it")
             time.sleep(_LOCK_RETRY_S)
         yield
     finally:
         os.close(fd)
-
-
-def _try_lock(fd: int) -> bool:
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
 
 
 def certify(directory: Path, nodes: Iterable[int]) -> None:

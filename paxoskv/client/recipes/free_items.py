@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from random import Random
-from types import TracebackType
 from typing import Self
 
 from paxoskv.client.recipes.retry import is_over
@@ -128,9 +127,7 @@ class ItemFinder:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         self.invalidate()
 
     def invalidate(self) -> None:

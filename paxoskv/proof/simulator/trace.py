@@ -9,30 +9,8 @@ from contextlib import contextmanager
 from paxoskv.kv import commands
 from paxoskv.kv.gate import as_tuple, decode_command
 from paxoskv.kv.schema import KINDS
+from paxoskv.paxos import messages as m
 from paxoskv.paxos.ballot import NO_BALLOT, Slot, Value, Vote
-from paxoskv.paxos.messages import (
-    Accept,
-    AcceptAgain,
-    Accepted,
-    Ask,
-    CatchUp,
-    Full,
-    Grant,
-    Heartbeat,
-    HeartbeatAck,
-    Lacks,
-    Learn,
-    Message,
-    Prepare,
-    Promise,
-    ReadAnswer,
-    ReadAsk,
-    Recall,
-    Recalled,
-    Rejected,
-    Standing,
-    TakeOver,
-)
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.world import World
 
@@ -64,48 +42,48 @@ _LOG_MARKS: tuple[tuple[str, str, str], ...] = (
 _FIELDS = ("node", "peer", "remote", "reason", "role", "leader", "ballot", "slots")
 
 
-def in_words(message: Message) -> str:
+def in_words(message: m.Message) -> str:
     """Return one line about a message."""
     match message:
-        case Heartbeat(ballot, commit_slot, _, connected):
+        case m.Heartbeat(ballot, commit_slot, _, connected):
             role = "follows" if ballot == NO_BALLOT else f"leads {ballot}"
             return f"Heartbeat: {role}, commit {commit_slot}{'' if connected else ', hears no quorum'}"
-        case HeartbeatAck(ballot, _, promised):
+        case m.HeartbeatAck(ballot, _, promised):
             return f"HeartbeatAck {ballot}, promised {promised}"
-        case Ask() | Grant() | ReadAsk():
+        case m.Ask() | m.Grant() | m.ReadAsk():
             return type(message).__name__
-        case Prepare(ballot, from_slot, held):
+        case m.Prepare(ballot, from_slot, held):
             named = f", holds {{{', '.join(f'{slot}:{of}' for slot, of in held[:_VOTES_SHOWN])}}}" if held else ""
             return f"Prepare {ballot} from slot {from_slot} on{named}"
-        case Standing(ballot):
+        case m.Standing(ballot):
             return f"Standing {ballot}"
-        case Promise(ballot=ballot, part=part, parts=parts, commit_slot=commit_slot, votes=votes, faulty=faulty):
+        case m.Promise(ballot=ballot, part=part, parts=parts, commit_slot=commit_slot, votes=votes, faulty=faulty):
             piece = f" part {part + 1}/{parts}" if parts > 1 else ""
             damage = f", faulty {list(faulty)}" if faulty else ""
             return f"Promise {ballot}{piece}, commit {commit_slot}, votes {_votes(votes)}{damage}"
-        case Accept(ballot, slot, value, commit_slot):
+        case m.Accept(ballot, slot, value, commit_slot):
             return f"Accept {ballot} slot {slot}: {value_in_words(value)}, commit {commit_slot}"
-        case AcceptAgain(ballot, slot, of, commit_slot):
+        case m.AcceptAgain(ballot, slot, of, commit_slot):
             return f"AcceptAgain {ballot} slot {slot}: the value of {of}, commit {commit_slot}"
-        case Recall(slot):
+        case m.Recall(slot):
             return f"Recall slot {slot}"
-        case Recalled(slot, votes):
+        case m.Recalled(slot, votes):
             return f"Recalled slot {slot}: votes {_votes(votes)}"
-        case Lacks(ballot, slot):
+        case m.Lacks(ballot, slot):
             return f"Lacks {ballot} slot {slot}"
-        case Accepted(ballot, slot):
+        case m.Accepted(ballot, slot):
             return f"Accepted {ballot} slot {slot}"
-        case Rejected(ballot, promised):
+        case m.Rejected(ballot, promised):
             return f"Rejected {ballot}, promised {promised}"
-        case CatchUp(from_slot, to_slot):
+        case m.CatchUp(from_slot, to_slot):
             return f"CatchUp slots {from_slot} to {to_slot}"
-        case Learn(commit_slot=commit_slot, votes=votes):
+        case m.Learn(commit_slot=commit_slot, votes=votes):
             return f"Learn {_votes(votes)}, commit {commit_slot}"
-        case TakeOver(ballot, _, commit_slot, successor):
+        case m.TakeOver(ballot, _, commit_slot, successor):
             return f"TakeOver: {ballot} hands over to node {successor}, commit {commit_slot}"
-        case Full(ballot):
+        case m.Full(ballot):
             return f"Full: no votes for {ballot}, because the disk is full"
-        case ReadAnswer(_, ballot, read_slot, commit_slot):
+        case m.ReadAnswer(_, ballot, read_slot, commit_slot):
             return f"ReadAnswer {ballot}: read at slot {read_slot}, commit {commit_slot}"
 
 

@@ -12,7 +12,7 @@ from paxoskv.client.results import Entry
 from paxoskv.client.watch import Watch
 from paxoskv.errors import Compacted, Overloaded, Unavailable
 from paxoskv.node.keys.watches import MISSED
-from paxoskv.proof.simulator.calls.desk import ANY, COUNTERS, KEYS, TEXTS
+from paxoskv.proof.simulator.calls.desk import ANY, COUNTERS, KEYS, TEXTS, record_of
 from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.model import Model
@@ -153,7 +153,7 @@ class WatchCheck:
         for between in range(self.told + 1, revision):
             if self._events(between):
                 self._fail(f"received revision {revision} after {self.told}, and missed {self._events(between)!r:.200}")
-        found = tuple((key, _record(entry), _record(previous)) for key, entry, previous in events)
+        found = tuple((key, record_of(entry), record_of(previous)) for key, entry, previous in events)
         if found != self._events(revision):
             self._fail(f"received {found!r:.200} for revision {revision}, expected {self._events(revision)!r:.200}")
         if self.node not in (0, node):
@@ -193,7 +193,3 @@ class WatchCheck:
 def _why_gone(previous: Record | None) -> Record | None:
     """Return the previous record of an expired key. It is always sent, without the value."""
     return (b"", *previous[1:]) if previous is not None and previous[4] - GONE_BY_ITSELF in DEADLINES else None
-
-
-def _record(entry: Entry | None) -> Record | None:
-    return None if entry is None else (entry.value, entry.created, entry.modified, entry.version, entry.lease)

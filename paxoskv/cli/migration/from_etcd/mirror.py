@@ -22,6 +22,7 @@ from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences, h
 from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
 from paxoskv.client import Client, Entry, Store, ops
 from paxoskv.client.admin.upgrade import lacks
+from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.client.transport import answers
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
 from paxoskv.kv import commands
@@ -85,9 +86,7 @@ class Mirror:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             done.pop().result()
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_all(*tasks)
             await self._source.disconnect()
 
     async def _mirror(self, on_following: Callable[[], None]) -> None:
