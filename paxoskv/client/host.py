@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import gc
 import importlib
 import os
 import selectors
@@ -14,18 +15,21 @@ import signal
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache, partial
+from types import ModuleType
 from typing import Any
 
-from paxoskv.client.threads import is_main_thread, patched_eventlet
+from paxoskv.client.threads import is_main_thread, patched_eventlet, patched_gevent
 
 Hook = Callable[[], None]
 
 _MONOTONIC: int = getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)  # `time.monotonic` reads the first on macOS.
 _MASK_BEFORE_FORK: ContextVar[set[int | signal.Signals] | None] = ContextVar("paxoskv_mask", default=None)
+_RUNS: dict[int, object] = {}
 
 
 class GuestLoop(asyncio.SelectorEventLoop):
@@ -82,14 +86,85 @@ def is_before_uwsgi_forks() -> bool:
     return hasattr(uwsgi, "worker_id") and uwsgi.worker_id() == 0 and uwsgi.masterpid() in (0, os.getpid())
 
 
-def in_uwsgi_workers(function: Callable[[], object]) -> None:
-    """Call `function` in each process that uWSGI forks, after the application's earlier hooks."""
-    uwsgi: Any = sys.modules["uwsgi"]
-    earlier = getattr(uwsgi, "post_fork_hook", None)
-    if earlier is None and uwsgi.masterpid():
-        with suppress(ImportError):  # If the application imported this module later, it would replace our hook.
-            earlier = importlib.import_module("uwsgidecorators").postfork_chain_hook
-    uwsgi.post_fork_hook = function if earlier is None else lambda: (earlier(), function())
+class _Uwsgi(ModuleType):
+    """Keeps the application's hook under another name. uWSGI reads the module's dictionary, and finds ours there."""
+
+    post_fork_hook = property(
+        lambda self: self._application_hook,
+        lambda self, hook: setattr(self, "_application_hook", hook),
+        lambda self: delattr(self, "_application_hook"),
+    )
+
+
+def in_uwsgi_workers(function: Hook) -> None:
+    """Call `function` in each process that uWSGI forks, after the application's hook, whenever that is assigned."""
+    uwsgi = sys.modules["uwsgi"]
+    names = vars(uwsgi)
+    if not isinstance(uwsgi, _Uwsgi):
+        uwsgi.__class__ = _Uwsgi
+        if "post_fork_hook" in names:
+            names["_application_hook"] = names["post_fork_hook"]
+        names["post_fork_hook"] = lambda: (hook := names.get("_application_hook")) and hook()
+    earlier = names["post_fork_hook"]
+
+    def after_fork() -> None:
+        try:
+            earlier()
+        finally:
+            function()
+
+    names["post_fork_hook"] = after_fork
+
+
+@contextmanager
+def kept_from_children() -> Iterator[None]:
+    """Under gevent, this greenlet and those that it spawns are like threads: a child has only the one that forked."""
+    if (gevent := patched_gevent()) is None:
+        yield
+        return
+    at_fork(after_in_child=_suspend_runs)
+    tree = gevent.getcurrent().spawn_tree_locals = {}  # gevent passes it on to each greenlet that this one spawns.
+    _RUNS[id(tree)] = tree
+    try:
+        yield
+    finally:
+        del _RUNS[id(tree)]
+
+
+def _suspend_runs() -> None:
+    """Suspend each greenlet of the parent's runs for good when it wakes. Killing it would run its `finally` blocks."""
+    gevent, runs = patched_gevent(), _RUNS.copy()
+
+    def is_inherited(greenlet: Any) -> bool:
+        return id(getattr(greenlet, "spawn_tree_locals", None)) in runs
+
+    @cache
+    def stop_watching_sockets() -> None:
+        for one in gc.get_objects():  # gevent has no list of its watchers.
+            waiters = getattr(one, "args", None) if type(one).__name__ in ("io", "_multiplexwatcher") else None
+            if waiters and is_inherited(getattr(waiters[0], "greenlet", None)):
+                one.stop()
+
+    def on_switch(event: str, greenlets: tuple[Any, Any]) -> None:
+        if earlier is not None:
+            earlier(event, greenlets)
+        if is_inherited(greenlets[1]):
+            stop_watching_sockets()  # The hub would spin on a descriptor that is ready and that nobody reads.
+            _stop_selecting()
+            sys.call_tracing(gevent.get_hub().switch, ())  # A plain call would leave debuggers switched off.
+
+    if is_inherited(forking := gevent.getcurrent()):
+        forking.spawn_tree_locals = forking.spawn_tree_locals.copy()
+    earlier = sys.modules["greenlet"].settrace(on_switch) if runs else None
+
+
+def _stop_selecting() -> None:
+    """Stop the watchers of the `select` or `poll` in which this greenlet waits."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if frame.f_globals.get("__name__") in ("gevent.select", "gevent.selectors"):
+            of_selector = getattr(frame.f_locals.get("self"), "_active_watchers", {})
+            for watcher in frame.f_locals.get("watchers", of_selector.values()):
+                watcher.stop()
 
 
 @contextmanager

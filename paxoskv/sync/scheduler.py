@@ -37,7 +37,8 @@ class _WithThreads(aio.Scheduler):
 
     def _run(self, work: Work) -> Ending:
         """Call work. If a signal handler ends its greenlet, end the process too, as that would in a view."""
-        error, is_from_signal, _ = ending = ending_of(work)
+        with host.kept_from_children():
+            error, is_from_signal, _ = ending = ending_of(work)
         if not (is_from_signal and isinstance(error, KeyboardInterrupt | SystemExit)):
             return ending
 

@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 from importlib.util import find_spec
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
@@ -78,12 +78,13 @@ def test_settings_of_a_closed_client_raise_an_error_of_both_classes(kv):
 
 def test_a_scheduler_in_the_master_of_uwsgi_starts_after_the_earlier_hook_unless_it_is_stopped(kv, monkeypatch):
     started, stopped, seen = sync.Scheduler(kv), sync.Scheduler(kv), []
-    uwsgi = SimpleNamespace(worker_id=int, masterpid=os.getpid, post_fork_hook=lambda: seen.append(started._is_kept()))
+    uwsgi = ModuleType("uwsgi")
+    vars(uwsgi).update(worker_id=int, masterpid=os.getpid, post_fork_hook=lambda: seen.append(started._is_kept()))
     monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
     started.start()
     stopped.start()
     stopped.stop()
-    uwsgi.post_fork_hook()
+    vars(uwsgi)["post_fork_hook"]()
     assert (seen, started._is_kept(), stopped._is_kept()) == ([False], True, False)
 
 

@@ -243,3 +243,100 @@ def act():
 def test_a_forked_child_does_not_inherit_the_handler_of_sigterm(node, job, end):
     code, _, errors = run(node, f"{CHILDREN}{end}\nassert signal.getsignal(15) is signal.SIG_DFL")
     assert (code, errors, job.is_done(job.period)) == (0, "", True)
+
+
+FORK_DURING_THE_RUN = """
+import multiprocessing, select, selectors, socket, subprocess
+from concurrent import futures
+
+parent, ready = os.getpid(), threading.Event()
+reader, writer = socket.socketpair()
+pipe = os.pipe()
+bystander = gevent.spawn(ready.wait)
+
+def selected(kind):
+    with kind() as selector:
+        selector.register(reader, selectors.EVENT_READ)
+        selector.select()
+
+def sleep():
+    while not ready.is_set():
+        time.sleep(0.01)
+
+def time_out():
+    while not ready.is_set():
+        with gevent.Timeout(0.01, False):
+            time.sleep(60)
+
+WAITS = [
+    sleep,
+    time_out,
+    ready.wait,
+    lambda: reader.recv(1),
+    lambda: gevent.socket.wait_read(reader.fileno()),
+    lambda: select.select([reader], [], []),
+    lambda: selected(selectors.PollSelector),
+    lambda: selected(selectors.DefaultSelector),
+    lambda: subprocess.run(["head", "-c1"], stdin=pipe[0], capture_output=True, check=True),
+]
+
+def watched(wait):
+    try:
+        wait()
+    finally:
+        if os.getpid() != parent:
+            print("the child continued wait", WAITS.index(wait))
+
+def act():
+    with futures.ThreadPoolExecutor(1) as pool:
+        in_pool = pool.submit(watched, sleep)
+        helpers = [gevent.spawn(watched, wait) for wait in WAITS]
+        gevent.idle()
+        in_run()
+        begun.set()
+        watched(ready.wait)
+        gevent.joinall(helpers, raise_error=True)
+        in_pool.result()
+
+def child():
+    ready.set()
+    writer.shutdown(socket.SHUT_WR)
+    os.write(pipe[1], b"x")
+    bystander.join()
+    for _ in range(5):
+        time.sleep(0.02)
+    loop = gevent.get_hub().loop
+    turns = loop.iteration
+    gevent.spawn(time.sleep, 0.1).get()
+    print("idle" if loop.iteration - turns < 20 else "spinning", kv.incr("children").value)
+
+def process():
+    one = multiprocessing.get_context("fork").Process(target=child)
+    one.start()
+    one.join()
+
+def fork():
+    os.waitpid(os.fork() or sys.exit(child()), 0)
+
+in_view = in_run = list
+{}
+jobs.start()
+begun.wait(60)
+in_view()
+ready.set()
+"""
+
+
+@pytest.mark.parametrize("fork", ["in_view = process", "in_view = fork", "in_run = process"])
+def test_a_child_runs_nothing_of_its_parents_run_and_stays_idle(node, job, fork):
+    pytest.importorskip("gevent")
+    start = "import gevent.monkey; gevent.monkey.patch_all()"
+    assert run(node, FORK_DURING_THE_RUN.format(fork), start) == (0, "idle 1\n1\n", "")
+    assert (job.is_done(job.period), job.contenders()) == (True, [])
+
+
+def test_a_signal_handler_of_gevent_waits_for_a_run_that_computes(node, job):
+    pytest.importorskip("gevent")
+    handler = "gevent.signal_handler(15, lambda: (print(jobs.stop()), sys.exit()))"
+    end = f"{handler}; {SIGTERM}; jobs.start(); time.sleep(60)"
+    assert run(node, end, start="import gevent.monkey; gevent.monkey.patch_all()") == (0, "1\nTrue\n", "")
