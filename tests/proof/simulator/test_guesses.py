@@ -129,9 +129,10 @@ def test_a_move_without_faults_can_empty_every_disk(play):
 
 def test_a_replica_that_stops_while_the_quorum_is_lost_keeps_its_disk(play):
     def story(self):
-        self._spare.append(old := self._running.pop())
+        old = self._running.pop()
         self._launch(self._take_spare(True))
         old.kill()
+        self._spare.append(old)
         needed, node = self._running[0], self._running[0].node
         needed.kill()
         self._roll([needed], is_fresh=True)
