@@ -94,8 +94,12 @@ func lease(c *clientv3.Client, _ int) error {
 func watch(pool []*clientv3.Client) func(puts int) {
 	const last = prefix + "last"
 	counts := make(chan int)
+	// Without a revision, a follower that lags would also report the puts that opened the connections.
+	now, err := pool[0].Get(ctx, last)
+	check(err)
+	from := clientv3.WithRev(now.Header.Revision + 1)
 	for i := 0; i < watchers; i++ {
-		changes := pool[i%len(pool)].Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+		changes := pool[i%len(pool)].Watch(ctx, prefix, from, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 		<-changes
 		go func() {
 			count := 0
