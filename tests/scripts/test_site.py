@@ -93,6 +93,7 @@ async def test_a_reader_finds_the_page_about_cron_and_no_page_is_wider_than_a_ph
         assert await tab.run("[...document.querySelectorAll('pre code')].every(c => c.scrollWidth <= c.clientWidth)")
         await tab.go(str(server.make_url("/reference/client.html")), WIDE)
         await tab.sees("timeout_s: float = 5.0")
+        await tab.until("[...document.body.children].some(one => one.shadowRoot?.querySelector('input'))")
         await tab.click(".md-search__button")
         await tab.type("cron")
         await tab.until(f"{RESULTS}.slice(0, 3).some(link => link.href.includes('jobs.html'))")
