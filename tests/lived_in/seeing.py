@@ -18,13 +18,13 @@ from tests.released.contents import retry
 
 # The rows of the table in docs/backup.md.
 KEYS = "Keys, values and TTLs"
-VERSIONS = "Revisions and versions, in which rate limiters count"
+VERSIONS = "Revisions and versions of keys, and the counts of rate limiters"
 LEASES = "Leases and their keys, such as locks"
 USERS = "Users and roles"
 LIMITS = "The limits of `limit set`"
-HOLDERS = "Each holder's host and process"
+HOLDERS = "The host and process of each lock's holder"
 HISTORY = "The history"
-REPLIES = "Replies for retries"
+REPLIES = "The stored replies that let a client retry a write"
 MEMBERS = "Members"
 
 
