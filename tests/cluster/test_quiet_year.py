@@ -9,6 +9,7 @@ import pytest
 import paxoskv
 from paxoskv.kv import deletions, history
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.keys import revision_times
 from paxoskv.node.replication.log_time import LogClock
 from paxoskv.node.state import checkpointer, schedule
 from paxoskv.paxos import log
@@ -58,6 +59,8 @@ async def test_the_second_half_of_a_year_adds_nothing(tmp_path, ports, monkeypat
     monkeypatch.setattr(history, "_SEGMENT_EVENTS_MAX", 4)
     monkeypatch.setattr(deletions, "SPANS_MAX", 16)
     monkeypatch.setattr(log, "TAIL_SLOTS", 16)
+    monkeypatch.setattr(revision_times, "THIN_EVERY", 8)  # A node takes a sample in each real second.
+    monkeypatch.setattr(revision_times, "PRECISION", 2)
     cluster = config_in(tmp_path, ports, 3).cluster
     endpoints = [f"{LOOPBACK}:{port}" for port in ports.take(3)]
     counts = []
