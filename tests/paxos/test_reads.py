@@ -194,6 +194,17 @@ def test_only_an_overdue_question_is_given_up_and_what_waits_may_be_asked_next()
     assert out == Effects(send_now=[Envelope(3, ReadAsk(41)), Envelope(3, ReadAsk(42))], reads_failed=[1])
 
 
+def test_the_reads_of_all_overlapping_questions_fail() -> None:
+    reads, out = FollowerReads(40), Effects()
+    for token in (1, 2, 3):
+        reads.add(token)
+        reads.ask(3, 0.15, 10.0 + token, out)
+    reads.fail_overdue(12.0, out)
+    assert out.reads_failed == [1, 2]
+    reads.fail(out)
+    assert out.reads_failed == [1, 2, 3]
+
+
 def test_a_read_is_given_up_by_a_node_that_does_not_catch_up() -> None:
     """P33: it would be held for as long as the node is behind, whoever has asked in the meantime."""
     reads, out = FollowerReads(40), Effects()

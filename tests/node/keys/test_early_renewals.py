@@ -91,6 +91,24 @@ def test_a_user_renews_early_only_a_lease_that_is_not_shared(busy, owner, waits)
     assert [fields.user for _, fields in renewals.take()] == ["ana"]
 
 
+def test_a_grant_waits_even_behind_a_put(busy):
+    queued = [Submitted(*admit(one, KvLimits()), None, 0.0) for one in (PUT, commands.grant(1, 3, 0, TTL_MS))]
+    assert early_renewals.EarlyRenewals(busy.lab.engine.machine, KvLimits()).must_wait(queued, is_distant=True)
+
+
+def test_the_renewals_that_are_owed_share_one_limit(busy, monkeypatch):
+    renewals = early_renewals.EarlyRenewals(busy.lab.engine.machine, KvLimits())
+    queued = [Submitted(*admit(RENEWAL, KvLimits()), None, 0.0)]
+    monkeypatch.setattr(early_renewals, "OWED_BYTES_MAX", 3 * len(queued[0].command))
+    assert renewals.must_wait(queued, is_distant=False)
+    for _ in range(3):
+        assert not renewals.must_wait(queued, is_distant=True)
+        renewals.add(queued)
+    assert renewals.must_wait(queued, is_distant=True)
+    renewals.take()
+    assert not renewals.must_wait(queued * 3, is_distant=True)
+
+
 def test_a_new_leadership_owes_no_renewal(busy):
     submit_after(busy, PAUSE_S, RENEWAL)
     busy.settle()
