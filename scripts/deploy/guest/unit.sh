@@ -55,6 +55,7 @@ try() {  # "plain" or "tls"
 
 limit() {  # a unit, a limit of its cgroup, and the quota that node 1 must derive from it
     systemctl set-property --runtime "$1" "$2"
+    systemctl reset-failed paxoskv@1  # The unit allows five starts in a minute, and this script makes more.
     systemctl restart paxoskv@1
     [[ $(journalctl --unit=paxoskv@1 | grep 'memory: quota' | tail -1) == *"quota_bytes=$3 "*cgroup* ]]
     echo "ok  with $2 on $1, the quota is $3 bytes"
