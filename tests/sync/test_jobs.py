@@ -259,7 +259,7 @@ def selected(kind):
         selector.register(reader, selectors.EVENT_READ)
         selector.select()
 
-def sleep():
+def sleep():  # A timer and a timeout are two of the waits from which a child must not wake.
     while not ready.is_set():
         time.sleep(0.01)
 
@@ -303,7 +303,7 @@ def child():
     writer.shutdown(socket.SHUT_WR)
     os.write(pipe[1], b"x")
     bystander.join()
-    for _ in range(5):
+    for _ in range(5):  # No event shows that nothing woke, so the inherited timers get time to fire.
         time.sleep(0.02)
     loop = gevent.get_hub().loop
     turns = loop.iteration
@@ -338,5 +338,5 @@ def test_a_child_runs_nothing_of_its_parents_run_and_stays_idle(node, job, fork)
 def test_a_signal_handler_of_gevent_waits_for_a_run_that_computes(node, job):
     pytest.importorskip("gevent")
     handler = "gevent.signal_handler(15, lambda: (print(jobs.stop()), sys.exit()))"
-    end = f"{handler}; {SIGTERM}; jobs.start(); time.sleep(60)"
+    end = f"{handler}; {SIGTERM}; jobs.start(); time.sleep(60)"  # The handler ends this sleep.
     assert run(node, end, start="import gevent.monkey; gevent.monkey.patch_all()") == (0, "1\nTrue\n", "")
