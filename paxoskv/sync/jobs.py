@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
 import threading
@@ -155,7 +156,8 @@ def deferred(stop: Callable[[], object]) -> bool:
     gevent = patched_gevent()
     if gevent is None or gevent.getcurrent() is not gevent.get_hub() or not _busy():
         return False
-    gevent.spawn(stop)
+    stopping, pid = gevent.spawn(stop), os.getpid()
+    host.after_exit_handlers(lambda: stopping.join() if os.getpid() == pid else None)  # Else the exit cuts it off.
     return True
 
 

@@ -230,6 +230,7 @@ class SharedLoop:
         self._thread: LoopThread | None = None
         self._users = 0
         self._inherited: list[LoopThread] = []
+        self.last_stopped: LoopThread | None = None
 
     def acquire(self) -> LoopThread:
         """Return the loop, for use until `release`."""
@@ -265,7 +266,7 @@ class SharedLoop:
             assert thread is self._thread, "the loop that is given back is the one that was acquired"
             self._users -= 1
             if not self._users:
-                self._thread = None
+                self._thread, self.last_stopped = None, thread
             return not self._users
 
     def _on_forked(self) -> None:

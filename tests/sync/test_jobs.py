@@ -335,6 +335,45 @@ def test_a_child_runs_nothing_of_its_parents_run_and_stays_idle(node, job, fork)
     assert (job.is_done(job.period), job.contenders()) == (True, [])
 
 
+CLOSE_IN_A_GREENLET = """
+from gevent.hub import Hub
+destroy, ending = Hub.destroy, []
+
+def destroy_slowly(hub, **options):
+    ending.append(hub)
+    time.sleep(0.3)  # An exit that did not wait would come first.
+    destroy(hub, **options)
+    print("ended")
+
+kv.get("key")
+Hub.destroy = destroy_slowly
+gevent.spawn(kv.close)
+while not ending:
+    gevent.idle()
+"""
+
+
+def test_an_exit_waits_for_the_thread_that_another_greenlet_is_stopping(node):
+    pytest.importorskip("gevent")
+    assert run(node, CLOSE_IN_A_GREENLET, start="import gevent.monkey; gevent.monkey.patch_all()") == (0, "ended\n", "")
+
+
+SLOW_STOP_IN_A_HANDLER = """
+stop = jobs.stop
+jobs.stop = lambda timeout_s: (stop(), time.sleep(0.3), print("stopped"))  # An exit that did not wait would come first.
+signal.signal(15, lambda *_: (stop(), sys.exit()))
+act = lambda: gevent.get_hub().loop.run_callback(signal.raise_signal, 15)
+jobs.start()
+begun.wait(60)
+"""
+
+
+def test_an_exit_waits_for_the_stop_that_a_signal_handler_has_begun(node, job):
+    pytest.importorskip("gevent")
+    start = "import gevent.monkey; gevent.monkey.patch_all()"
+    assert run(node, SLOW_STOP_IN_A_HANDLER, start) == (0, "1\nstopped\n", "")
+
+
 def test_a_signal_handler_of_gevent_waits_for_a_run_that_computes(node, job):
     pytest.importorskip("gevent")
     handler = "gevent.signal_handler(15, lambda: (print(jobs.stop()), sys.exit()))"
