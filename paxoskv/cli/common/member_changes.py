@@ -22,6 +22,8 @@ COPIES_MAX = 5
 
 PATIENCE_S = 60.0
 _POLL_S = 0.2
+_LINK_POLLS_MAX = 5
+"""A voter that is down never reports its link to a new one."""
 _PRINT_S = 5.0
 """Without a terminal, the progress of a copy gets a line this often."""
 
@@ -40,7 +42,13 @@ async def promote(kv: Client, node: int, old: int, patience_s: float) -> Members
     patience_s: how long to wait without progress. Raises: Unavailable.
     """
     await _wait_until_caught_up(kv, node, patience_s)
-    return await change(kv, PROMOTE, node, other=old)
+    found = await change(kv, PROMOTE, node, other=old)
+    # Until the other voters have reported that they reach the new one, `status` and `doctor` warn of a missing link.
+    for _ in range(_LINK_POLLS_MAX):
+        if not any(node in pair for pair in (await kv.status()).get("gaps", ())):
+            break
+        await asyncio.sleep(_POLL_S)
+    return found
 
 
 @contextmanager

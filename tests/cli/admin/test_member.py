@@ -133,3 +133,21 @@ async def test_replace_names_the_old_node_when_it_adds_the_new_one_and_when_it_p
     done = await shell("member", "replace", "2", "a:4", "--endpoints", node.endpoint)
     assert done.code == 0
     assert [unpackb(payload)[2:6] for payload in node.received("change")] == [[ADD, 0, "a:4", 2], [PROMOTE, 4, "", 2]]
+
+
+async def test_add_waits_until_the_other_voters_report_that_they_reach_the_new_one(shell, monkeypatch):
+    monkeypatch.setattr(member_changes, "_POLL_S", 0)
+    node = shell.nodes[0]
+    node.always["change"] = node.always["members"] = with_learner(0)
+    node.plan["status"].extend([reports(gaps=[[2, 4], [3, 4]]), reports(gaps=[[3, 4]])])
+    node.always["status"] = reports(gaps=[[2, 3]])
+    assert (await shell("member", "add", "a:4", "--endpoints", node.endpoint)).code == 0
+    assert len(node.received("status")) == 3
+
+
+async def test_add_succeeds_although_a_dead_voter_never_reaches_the_new_one(shell, monkeypatch):
+    monkeypatch.setattr(member_changes, "_POLL_S", 0)
+    node = shell.nodes[0]
+    node.always["change"] = node.always["members"] = with_learner(0)
+    node.always["status"] = reports(gaps=[[3, 4]])
+    assert (await shell("member", "add", "a:4", "--endpoints", node.endpoint)).code == 0
