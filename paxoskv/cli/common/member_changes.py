@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from paxoskv.cli.common.output import print_message
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import PROMOTE, Copy, Membership
-from paxoskv.errors import Unavailable
+from paxoskv.errors import PaxoskvError, Unavailable
 
 CAUGHT_UP_SLOTS = 64
 """A learner is promoted when it is at most this many slots behind."""
@@ -22,8 +22,8 @@ COPIES_MAX = 5
 
 PATIENCE_S = 60.0
 _POLL_S = 0.2
-_LINK_POLLS_MAX = 5
-"""A voter that is down never reports its link to a new one."""
+_LINKS_S = 2.0
+"""The longest wait for the links of a new voter. A voter that is down never reports its link."""
 _PRINT_S = 5.0
 """Without a terminal, the progress of a copy gets a line this often."""
 
@@ -43,12 +43,19 @@ async def promote(kv: Client, node: int, old: int, patience_s: float) -> Members
     """
     await _wait_until_caught_up(kv, node, patience_s)
     found = await change(kv, PROMOTE, node, other=old)
-    # Until the other voters have reported that they reach the new one, `status` and `doctor` warn of a missing link.
-    for _ in range(_LINK_POLLS_MAX):
-        if not any(node in pair for pair in (await kv.status()).get("gaps", ())):
-            break
-        await asyncio.sleep(_POLL_S)
+    with suppress(TimeoutError, PaxoskvError):  # The change has succeeded, whatever happens to this wait.
+        async with asyncio.timeout(_LINKS_S):
+            await _wait_for_links(kv, node)
     return found
+
+
+async def _wait_for_links(kv: Client, node: int) -> None:
+    """Wait until all voters report that they reach a new one. Before that, `status` and `doctor` warn."""
+    while True:
+        gaps = (await kv.status()).get("gaps", ())
+        if not any(node in pair for pair in gaps):
+            return
+        await asyncio.sleep(_POLL_S)
 
 
 @contextmanager

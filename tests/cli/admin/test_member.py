@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgpack import unpackb
 
 from paxoskv.cli.admin.member import _how_to_start
@@ -136,6 +137,7 @@ async def test_replace_names_the_old_node_when_it_adds_the_new_one_and_when_it_p
 
 
 async def test_add_waits_until_the_other_voters_report_that_they_reach_the_new_one(shell, monkeypatch):
+    monkeypatch.setattr(member_changes, "_LINKS_S", 30)
     monkeypatch.setattr(member_changes, "_POLL_S", 0)
     node = shell.nodes[0]
     node.always["change"] = node.always["members"] = with_learner(0)
@@ -145,9 +147,10 @@ async def test_add_waits_until_the_other_voters_report_that_they_reach_the_new_o
     assert len(node.received("status")) == 3
 
 
-async def test_add_succeeds_although_a_dead_voter_never_reaches_the_new_one(shell, monkeypatch):
-    monkeypatch.setattr(member_changes, "_POLL_S", 0)
+@pytest.mark.parametrize("status", [reports(gaps=[[3, 4]]), refuse(protocol.BAD_REQUEST)], ids=["dead voter", "error"])
+async def test_add_succeeds_although_the_links_of_the_new_voter_are_never_reported(shell, monkeypatch, status):
+    monkeypatch.setattr(member_changes, "_LINKS_S", 0.1)
     node = shell.nodes[0]
     node.always["change"] = node.always["members"] = with_learner(0)
-    node.always["status"] = reports(gaps=[[3, 4]])
+    node.always["status"] = status
     assert (await shell("member", "add", "a:4", "--endpoints", node.endpoint)).code == 0
