@@ -118,6 +118,12 @@ def test_aimed_faults_reach_their_rare_events(kind: str, marks: set[str]) -> Non
     raise AssertionError(f"never seen: {marks - seen}")
 
 
+def test_the_fault_of_a_wrong_state_leaves_a_node_alone_while_it_loads_another_state():
+    result = run_seed(934833040)
+    assert result.passed, result.violation
+    assert result.marks["wrong state replaced"]
+
+
 def test_writes_meet_overdue_keys_if_a_slot_removes_few():
     for seed in range(1, 21):
         result = run_plan(replace(draw(seed, kinds=()), limits={"expiry_keys_max": 1}, safety_s=2.0))

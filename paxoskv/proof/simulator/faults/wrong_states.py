@@ -43,11 +43,11 @@ def _restart_once_noticed(scene: Scene, node: SimulatedNode) -> None:
 
 
 def _spoil_once_noticed(scene: Scene, node: SimulatedNode) -> None:
-    """Make every value wrong, so that the judge notices any answer."""
+    """Make every value wrong, so that the judge notices any answer. A node that loads a state has no values."""
     if not node.disk.has_wrong_state:
         return
-    if node.machine is not None and WRONG in node.disk.files:
-        store = node.machine._store
+    if node.server is not None and WRONG in node.disk.files and not node.server.engine.is_loading:
+        store = node.server.engine.machine._store
         for key in list(store.keys_between(b"", b"")):
             store.put(key, b"what nobody has written")
     scene.later(LOOK_S, lambda: _spoil_once_noticed(scene, node))
