@@ -122,4 +122,4 @@ def test_a_dropped_client_gives_its_connection_and_the_loop_back(node: FakeNode)
     del lock
     gc.collect()
     await_true(lambda: set(threading.enumerate()) <= before and not node.connections)
-    assert len(node.received("close")) == 1
+    assert len(set(node.received("close"))) == 1  # A long collection can delay the answer until the client retries.
