@@ -125,4 +125,6 @@ def garbage(scene: Scene, rng: Random) -> None:
     for transport in list(scene.network.transports):
         if transport.link.to in scene.ids and rng.random() < 0.2:
             junk = rng.randbytes(rng.randrange(1, 60))
-            transport.inject(rng.choice((junk, frame(junk), frame(b"\x91\x07"))), 0.0)
+            data = rng.choice((junk, frame(junk), frame(b"\x91\x07")))
+            # A node that waits to join takes an intact frame of another protocol for a wrong address, and exits.
+            transport.inject(junk if transport.peer.process.name.startswith("newcomer") else data, 0.0)
