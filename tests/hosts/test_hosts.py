@@ -96,7 +96,7 @@ HOSTS = {
 }
 WITHOUT_PROCESS_POOLS = {"eventlet", "eventlet foreground", "celery eventlet", "mocked clock", "celery prefork"}
 """In these hosts, Python's pool of processes hangs or is refused even without paxoskv."""
-SAMPLE = {"daemon", "eventlet", "gunicorn gevent", "uwsgi", "uvicorn"}
+SAMPLE = {"script", "foreground", "mocked clock", "daemon", "eventlet", "gunicorn gevent", "uwsgi", "uvicorn"}
 
 
 def write_project(root: Path, host: Host) -> None:

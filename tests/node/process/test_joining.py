@@ -9,11 +9,13 @@ import socket
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.peering import Refused, RosterSnapshot
+from paxoskv.net.protocol import encode
 from paxoskv.node.config import settings
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.roster import Joined, read_joined, save_joined
@@ -61,6 +63,14 @@ def test_members_are_asked_one_after_the_other(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr(joining, "RETRY_S", 0)
     assert join(values, settings(), told.append)["node"] == 4
     assert told == ["waiting to join through host1:7401: nobody listens there"]
+
+
+def test_an_answer_in_another_protocol_ends_the_wait(tmp_path, monkeypatch):
+    values = {"join": "host1:7401", "listen_peer": "host4:7401", "directory": tmp_path / "node4"}
+    monkeypatch.setattr(joining, "exchange", AsyncMock(side_effect=[encode("another protocol")]))
+    with pytest.raises(ConfigError, match="unexpected answer from host1:7401"):
+        join(values, settings(), print)
+    assert read_joined(values["directory"]) is None
 
 
 def test_a_wrong_address_is_told_before_anybody_is_asked(tmp_path: Path) -> None:
