@@ -21,7 +21,16 @@ HERE = Path(__file__).parent
 
 
 @pytest.mark.parametrize(
-    "name", ["backup-1", "d7ebf96/backup", "d556886b/backup", "95817bd3/backup", "2d90bef5/backup", "6f916c1b/backup"]
+    "name",
+    [
+        "backup-1",
+        "d7ebf96/backup",
+        "d556886b/backup",
+        "95817bd3/backup",
+        "2d90bef5/backup",
+        "6f916c1b/backup",
+        "8d3ec490/backup",
+    ],
 )
 async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name: str, tmp_path: Path) -> None:
     held = json.loads((HERE / f"{name}.json").read_text())

@@ -16,7 +16,9 @@ HERE = Path(__file__).parent
 Surfaces = tuple[dict[str, Any], dict[str, Any]]
 
 
-@pytest.fixture(scope="module", params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3", "2d90bef5", "6f916c1b"])
+@pytest.fixture(
+    scope="module", params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3", "2d90bef5", "6f916c1b", "8d3ec490"]
+)
 def surfaces(request: pytest.FixtureRequest) -> Surfaces:
     """What a released commit offered, and what today's code does."""
     released = json.loads((HERE / request.param / "surface.json").read_text())
