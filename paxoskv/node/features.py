@@ -35,7 +35,7 @@ MEMBER_LISTS: Final = "member lists"
 """The node receives the member lists of embedded replicas."""
 MEMORY_REPORTS: Final = "memory reports"
 """The node can be told that a member is short of memory, and the quota of a node that waits to join."""
-RELEASE: Final = "release 0.6"
+RELEASE: Final = "release 0.7"
 """Nothing waits for this. Nodes notice an upgrade by a change of features, and a release may add no other."""
 
 FEATURES = gate.FEATURES | {
