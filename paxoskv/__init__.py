@@ -16,8 +16,7 @@ This module exports the client (`paxoskv.client`) and its errors (`paxoskv.error
 - `embedded`, which implements `serve`: a client with a node of its own.
 - Support for users' tests: `testing` and `pytest_plugin`.
 - `proof`, which implements the commands `simulate`, `check` and `verify`.
-- Shared code: `errors`, `packing`, `untrusted`, `textfiles`, `histogram`, `garbage`, `scheduler`, `version`,
-  `interpreter`, `launcher`, `starter`, `backlog`, `sockets`.
+- Shared code: `errors`, `version`, `launcher`, and the small modules in `internal`.
 
 Everything is imported on first use. A node does not need the client, and pytest imports this module with the plugin in
 every test run of every project that has paxoskv installed.

@@ -17,7 +17,7 @@ from hashlib import scrypt
 import pytest
 from hypothesis import HealthCheck, settings
 
-from paxoskv.garbage import collect_seldom
+from paxoskv.internal.garbage import collect_seldom
 from tests.loops import close_late_connections, close_patiently
 from tests.support import POLL_S, RESERVED_PORTS, RUNS_LONG_TESTS, PortLease, processes_with
 

@@ -54,6 +54,7 @@ MAY_IMPORT = {
     | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "sync", "testbed"}
     | {"etcd", "grpc", "ops"},
     "proof": set(),
+    "internal": set(),
     "testing": {"", "client", "environment", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},
     "": {"client", "embedded", "errors", "sync", "testing", "version"},  # paxoskv/__init__.py itself
@@ -61,7 +62,7 @@ MAY_IMPORT = {
 }
 """Package -> packages of ours that it may import, itself aside. A new package needs a line, and so a decision.
 
-Those in `proof/` are named without it.
+Those in `proof/` and `internal/` are named without it.
 """
 MAY_IMPORT["cli"] = MAY_IMPORT.keys() - {"proof", "pytest_plugin", "__main__"}
 
@@ -101,7 +102,7 @@ def package_of(path: Path) -> str:
 
 def package_in(parts: Sequence[str]) -> str:
     """Return the package of a module whose name below paxoskv has these parts."""
-    return parts[1] if parts[0] == "proof" and parts[1] in MAY_IMPORT else parts[0]
+    return parts[1] if parts[0] in ("proof", "internal") and parts[1] in MAY_IMPORT else parts[0]
 
 
 def imported(tree: ast.AST) -> Iterator[tuple[int, str, str]]:

@@ -17,10 +17,10 @@ from types import SimpleNamespace
 import click
 import pytest
 
+from paxoskv.internal.sockets import unacknowledged_bytes
 from paxoskv.launcher import detached
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.node.status.recent import footprint
-from paxoskv.sockets import unacknowledged_bytes
 from paxoskv.storage.directory import sync
 from scripts.measure.meters import require_proc
 from tests.support import wait_for

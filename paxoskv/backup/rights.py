@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import msgpack
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv.rights import COPY, NEWER_ACTIONS, SET_USER, Rights, check_held, features_of
-from paxoskv.packing import pack
 
 _FILE = b"backup"
 

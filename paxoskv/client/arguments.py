@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, TypeVar
 
 from paxoskv.errors import BadRequest
+from paxoskv.internal.untrusted import shown
 from paxoskv.net.addresses import split_address
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.protocol import prefix_end
-from paxoskv.untrusted import shown
 
 T = TypeVar("T")
 

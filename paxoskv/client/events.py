@@ -12,10 +12,10 @@ from paxoskv.client.arguments import Interval
 from paxoskv.client.results import Entry
 from paxoskv.client.transport.answers import record_fields
 from paxoskv.errors import PaxoskvError
+from paxoskv.internal.untrusted import Fields
 from paxoskv.kv.records import has_expired
 from paxoskv.net.checks import blob, items, number
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.untrusted import Fields
 
 EVENT_BYTES = 512
 """The approximate memory that an event takes in addition to its key and values."""

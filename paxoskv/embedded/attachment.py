@@ -34,13 +34,13 @@ from paxoskv.embedded.control import (
     to_json,
 )
 from paxoskv.embedded.masters import master_pid, refuse_uwsgi_master
-from paxoskv.interpreter import module_command, search_path, why_no_python
+from paxoskv.internal.interpreter import module_command, search_path, why_no_python
+from paxoskv.internal.starter import SERVE, STARTER_VARIABLE
 from paxoskv.launcher.process import Child, NodeProcess
 from paxoskv.node.process.obsolete import is_final
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE, NodeFailure, as_failure
 from paxoskv.node.runtime.logs import render_text
 from paxoskv.node.settings import ConfigError
-from paxoskv.starter import SERVE, STARTER_VARIABLE
 from paxoskv.storage.directory import FILE_MODE, make_directory, usable
 from paxoskv.storage.errors import StorageError
 

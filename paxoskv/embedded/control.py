@@ -27,10 +27,10 @@ import msgspec
 
 from paxoskv.environment.secret import to_secrets
 from paxoskv.errors import BadRequest
+from paxoskv.internal.untrusted import shown
 from paxoskv.net.addresses import is_wildcard, why_no_address
 from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.settings import ConfigError, parse_address
-from paxoskv.untrusted import shown
 from paxoskv.version import build
 
 DEFAULT_ADDRESS = "127.0.0.1:7401"

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.environment.access import Access, BadEnvironment
-from paxoskv.textfiles import to_utf8
+from paxoskv.internal.textfiles import to_utf8
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 
 from paxoskv.environment import choices
 from paxoskv.environment.access import PASSWORD_VARIABLE, SECRET_VARIABLE, Access, BadEnvironment
-from paxoskv.textfiles import to_utf8
+from paxoskv.internal.textfiles import to_utf8
 
 ENDPOINTS_VARIABLE = "PAXOSKV_ENDPOINTS"
 

@@ -10,11 +10,11 @@ from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
-from paxoskv.backlog import RELAYED_BYTES, Backlog, Reservation
 from paxoskv.etcd import responses
 from paxoskv.etcd.messages import WatchResponse
 from paxoskv.grpc.protobuf import MASK_64, Deferred
 from paxoskv.grpc.protojson import transcode
+from paxoskv.internal.backlog import RELAYED_BYTES, Backlog, Reservation
 from paxoskv.kv.history import Event
 from paxoskv.kv.records import Record, is_deadline
 from paxoskv.node.api import Events

@@ -8,12 +8,12 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
 
-from paxoskv import backlog
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.encodings import JSON, PROTOBUF, Block, Encoding
 from paxoskv.etcd.messages import WatchResponse
 from paxoskv.grpc.protobuf import Deferred, Part, Parts, encode
-from paxoskv.sockets import unacknowledged_bytes
+from paxoskv.internal import backlog
+from paxoskv.internal.sockets import unacknowledged_bytes
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import SnapshotResponse
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code
-from paxoskv.interpreter import module_command
+from paxoskv.internal.interpreter import module_command
 from paxoskv.net import protocol
 from paxoskv.node.admin import PATIENCE_S, Backup
 

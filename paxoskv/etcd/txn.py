@@ -13,6 +13,7 @@ from paxoskv.etcd.messages import Compare, DeleteRangeRequest, PutRequest, Range
 from paxoskv.etcd.ranges import Scan, interval, is_plain_get, overtaken, query_of
 from paxoskv.grpc.protobuf import MASK_64, Part
 from paxoskv.grpc.status import Code
+from paxoskv.internal.packing import pack
 from paxoskv.kv import operations as ops
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.history import Compacted
@@ -21,7 +22,6 @@ from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND, REPLY_TOO_LARGE
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
 from paxoskv.node.api import WriteResult
-from paxoskv.packing import pack
 
 OPERATIONS_MAX = 128
 """In the longest list of a transaction. A nested transaction has what is left."""

@@ -9,7 +9,6 @@ from functools import partial
 from time import monotonic
 from typing import NamedTuple, Self
 
-from paxoskv.backlog import SMALL_BYTES
 from paxoskv.etcd import errors
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.encodings import Encoding, Selection
@@ -18,6 +17,7 @@ from paxoskv.etcd.outbox import Outbox
 from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.internal.backlog import SMALL_BYTES
 from paxoskv.kv.rights import BOUND_BYTES_MAX, READ
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal

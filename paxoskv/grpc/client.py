@@ -13,7 +13,7 @@ from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, MESSAGE_HEAD, frame
 from paxoskv.grpc.inbox import Inbox
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.scheduler import Scheduler
+from paxoskv.internal.scheduler import LoopScheduler
 
 MESSAGE_BYTES_MAX = 512 << 20
 _WINDOW_STEP = 1 << 20
@@ -44,7 +44,7 @@ class Channel(http2.Connection["ClientCall"]):
     """A connection to a server, closed at the end of `async with`. metadata: headers to send with every call."""
 
     def __init__(self, scheme: bytes, authority: bytes) -> None:
-        super().__init__(b"", Scheduler(asyncio.get_running_loop(), time.monotonic))
+        super().__init__(b"", LoopScheduler(asyncio.get_running_loop(), time.monotonic))
         self.metadata: dict[bytes, bytes] = {}
         self._origin = scheme, authority
         self._lost = asyncio.Event()

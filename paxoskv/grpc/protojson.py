@@ -25,7 +25,7 @@ from paxoskv.grpc.protobuf import (
     fields_of,
     varint,
 )
-from paxoskv.untrusted import shown
+from paxoskv.internal.untrusted import shown
 
 _SLICE_BYTES = 32 << 10
 _RANGES = {int: range(-(1 << 63), 1 << 63), UInt64: range(1 << 64), UInt32: range(1 << 32)}

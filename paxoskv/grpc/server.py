@@ -9,13 +9,13 @@ from functools import partial
 from struct import Struct
 from typing import Any
 
-from paxoskv.backlog import SMALL_BYTES, Backlog
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
 from paxoskv.grpc.inbox import Inbox
 from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.scheduler import Budget
+from paxoskv.internal.backlog import SMALL_BYTES, Backlog
+from paxoskv.internal.scheduler import Budget
 
 MESSAGE_BYTES_MAX = 2 << 20
 STREAMS_MAX = 4096

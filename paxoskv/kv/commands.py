@@ -18,6 +18,7 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta
 from msgspec.msgpack import Decoder
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv.members import Member
 from paxoskv.kv.operations import (
     DELETE as DELETE,
@@ -30,7 +31,6 @@ from paxoskv.kv.operations import (
     Operation,
 )
 from paxoskv.kv.rights import Action
-from paxoskv.packing import pack
 
 CAS: Final = 3
 OPEN_SESSION: Final = 4

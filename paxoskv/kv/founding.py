@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping
 from functools import reduce
 from typing import Any, NamedTuple
 
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv import digest
 from paxoskv.kv.limits import RULES, KvLimits
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import BadSnapshot
-from paxoskv.untrusted import shown
 
 
 class Founding(NamedTuple):

@@ -13,9 +13,9 @@ from typing import Any, Final
 from msgpack import unpackb
 from msgspec.msgpack import Ext
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv.quota import REPLY_BYTES
 from paxoskv.kv.replies import Reply
-from paxoskv.packing import pack
 
 SHARED_BYTES_MIN = 128
 """Shorter keys and values take less room in the packed reply than a reference to them."""

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv.snapshot import BadSnapshot
-from paxoskv.untrusted import shown
 
 
 def add(milestones: dict[int, str], slot: int, digest: str, every: int) -> None:

@@ -6,12 +6,12 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from paxoskv.internal.untrusted import Fields
 from paxoskv.kv.kept_replies import KeptReply, Tally, identity, opened
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import EXPIRES, PUT, PUT_WITH
 from paxoskv.kv.quota import REPLY_BYTES, SESSION_BYTES
 from paxoskv.kv.replies import APPLIED, BARE_ITEMS, Reply
-from paxoskv.untrusted import Fields
 
 SESSION_BYTES_MAX = 60 << 20
 """The limit on the replies inside one session of a snapshot. Versions that expect them there read at most 64 MiB."""

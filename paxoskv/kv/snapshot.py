@@ -31,6 +31,8 @@ from typing import Any, Final
 import msgpack
 from msgspec import convert
 
+from paxoskv.internal.packing import pack
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv import digest
 from paxoskv.kv.history import Forgotten
 from paxoskv.kv.kept_replies import opened
@@ -40,8 +42,6 @@ from paxoskv.kv.records import header
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.sessions import Sessions
 from paxoskv.kv.store import Store
-from paxoskv.packing import pack
-from paxoskv.untrusted import shown
 
 FORMAT: Final = 1
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Any, NoReturn
 
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv import access, digest, milestones, queries
 from paxoskv.kv.founding import Founding, digest_of_rules, founding_of
 from paxoskv.kv.gate import FEATURES
@@ -20,7 +21,6 @@ from paxoskv.kv.schema import Origin
 from paxoskv.kv.sessions import Sessions
 from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, NewerSnapshot, Snapshot, translated
 from paxoskv.kv.store import Store
-from paxoskv.untrusted import shown
 
 _COUNTED = ("applied_slot", "batch_slot", "has_resumed", "now_ms")
 _PACKED_LEASE_BYTES = 29

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.untrusted import shown
+from paxoskv.internal.untrusted import shown
 
 _PORT_MAX = 65_535
 _HOST_CHARS_MAX = 253

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from paxoskv.internal.untrusted import Fields, prose, shown
 from paxoskv.net.phrases import WRONG_LENGTH
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.untrusted import Fields, prose, shown
 
 NUMBER_MAX = (1 << 63) - 1
 

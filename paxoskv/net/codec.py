@@ -14,9 +14,10 @@ from msgspec import Meta
 from msgspec.msgpack import Decoder
 from msgspec.structs import astuple
 
+from paxoskv.internal.packing import pack
+from paxoskv.internal.untrusted import Fields
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.packing import pack
 from paxoskv.paxos import ballot
 from paxoskv.paxos.messages import (
     Accept,
@@ -41,7 +42,6 @@ from paxoskv.paxos.messages import (
     Standing,
     TakeOver,
 )
-from paxoskv.untrusted import Fields
 
 Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
 """A natural number of at most 63 bits (H14)."""

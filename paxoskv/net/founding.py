@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from paxoskv.internal.untrusted import shown
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.peering import PEER_MAGIC, decode_hello
 from paxoskv.net.protocol import ProtocolError, decode, encode
-from paxoskv.untrusted import shown
 
 FOUNDING = "founding"
 

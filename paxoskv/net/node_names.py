@@ -13,9 +13,9 @@ import ssl
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from paxoskv.internal.untrusted import prose
 from paxoskv.net.peering import Refused
 from paxoskv.net.tls import BadCertificates
-from paxoskv.untrusted import prose
 
 ANY = "any"
 UNKNOWN_NODE = 0

@@ -60,11 +60,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from paxoskv.internal.untrusted import shown
 from paxoskv.net.addresses import split_address
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.frames import HELLO_FRAME_BYTES_MAX
 from paxoskv.net.protocol import MAGIC, ProtocolError, decode, encode
-from paxoskv.untrusted import shown
 
 PEER_MAGIC = "paxoskv-peer"
 

@@ -136,8 +136,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.packing import pack
-from paxoskv.untrusted import Fields, unpack
+from paxoskv.internal.packing import pack
+from paxoskv.internal.untrusted import Fields, unpack
 
 MAGIC = "paxoskv"
 PROTOCOL = 1

@@ -12,10 +12,10 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 from msgspec.msgpack import Decoder
 
+from paxoskv.internal.packing import pack
+from paxoskv.internal.untrusted import Fields
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
-from paxoskv.packing import pack
-from paxoskv.untrusted import Fields
 
 Messages = tuple[Fields, ...]
 

@@ -13,10 +13,10 @@ from typing import Annotated
 from msgspec import Meta, Struct, ValidationError, convert
 from msgspec.structs import astuple
 
+from paxoskv.internal.untrusted import prose
 from paxoskv.net.codec import Number
 from paxoskv.net.peering import ENDPOINT_CHARS_MAX, NAME_CHARS_MAX, PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError, decode, encode
-from paxoskv.untrusted import prose
 
 STANDING = "standing"
 

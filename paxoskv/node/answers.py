@@ -9,11 +9,11 @@ from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.rights import ADMIN, READ, Need, Rights
 from paxoskv.net import protocol
-from paxoskv.untrusted import shown
 
 RETRY_AFTER_MS = 20
 

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from itertools import groupby, islice
 from typing import NamedTuple
 
-from paxoskv.backlog import SMALL_BYTES
+from paxoskv.internal.backlog import SMALL_BYTES
+from paxoskv.internal.scheduler import Steps
 from paxoskv.kv.history import KeptEvent
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX
 from paxoskv.kv.quota import KEY_BYTES
@@ -16,7 +17,6 @@ from paxoskv.kv.rights import READ, Interval, Rights
 from paxoskv.kv.store import Store
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.view import PAST_KEYS, Expiring, View
-from paxoskv.scheduler import Steps
 
 SEPARATOR = b"/"
 SIZED_KEYS = 1_000

@@ -9,13 +9,13 @@ from heapq import nlargest, nsmallest
 from itertools import chain, islice
 from typing import NamedTuple
 
+from paxoskv.internal.scheduler import Steps
 from paxoskv.kv import lines
 from paxoskv.kv.holders import VALUE_BYTES, Line, Party
 from paxoskv.kv.queries import PAGE_BYTES_MAX
 from paxoskv.kv.records import CREATED, HEADER_BYTES, LEASE, header, is_deadline, value_head
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.browsing import Listing
-from paxoskv.scheduler import Steps
 
 GROUPS = (b"barrier", b"partitioner/members", b"queue/claims")
 """The directories, after `NAME/.`, in which every key with a lease holds something."""

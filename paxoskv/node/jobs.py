@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import get_args
 
+from paxoskv.internal.scheduler import Steps
 from paxoskv.kv.job_reports import LINE, StoredJob
 from paxoskv.kv.job_runs import FOLDER, RECORD_BYTES_MAX
 from paxoskv.kv.jobs import State
@@ -15,7 +16,6 @@ from paxoskv.kv.records import CREATED, header, value_head
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.browsing import SEEK_KEYS
 from paxoskv.node.view import View
-from paxoskv.scheduler import Steps
 
 NAMES = 50
 """The names in one page."""

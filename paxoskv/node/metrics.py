@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from paxoskv.histogram import Histogram
+from paxoskv.internal.histogram import Histogram
 from paxoskv.kv.jobs import State
 from paxoskv.net import protocol
 from paxoskv.net.link import PeerLink

@@ -6,7 +6,8 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
-from paxoskv import backlog
+from paxoskv.internal import backlog
+from paxoskv.internal.scheduler import LoopScheduler
 from paxoskv.kv.replies import Reply
 from paxoskv.node.access.audit import Audit, RightsAudit
 from paxoskv.node.config import NodeConfig
@@ -24,7 +25,6 @@ from paxoskv.node.replication.freshness import Freshness
 from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.node.status.report import Counts, Status
 from paxoskv.paxos.ballot import NodeId, Slot
-from paxoskv.scheduler import Scheduler
 
 CHECK_S = 0.05
 """The interval between checks of timeouts that last tenths of a second or more."""
@@ -35,7 +35,9 @@ log = logging.getLogger(__name__)
 class Service:
     """The parts that serve clients. It implements `EngineEvents` by dispatching to them."""
 
-    def __init__(self, config: NodeConfig, engine: Engine, mesh: Mesh, scheduler: Scheduler, status: Status) -> None:
+    def __init__(
+        self, config: NodeConfig, engine: Engine, mesh: Mesh, scheduler: LoopScheduler, status: Status
+    ) -> None:
         loop, clock = scheduler.loop, scheduler.clock
         self.engine = engine
         self.scheduler = scheduler

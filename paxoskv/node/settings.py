@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
 from paxoskv.errors import PaxoskvError
+from paxoskv.internal.textfiles import NotText, quotes_hint, to_utf8
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv.members import NODE_MAX
 from paxoskv.net.addresses import split_address
-from paxoskv.textfiles import NotText, quotes_hint, to_utf8
-from paxoskv.untrusted import shown
 
 VARIABLE_PREFIX = "PAXOSKV_"
 _TRUE = ("1", "true", "yes", "on")

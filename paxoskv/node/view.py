@@ -12,7 +12,8 @@ from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import NamedTuple
 
-from paxoskv.backlog import SMALL_BYTES, Backlog
+from paxoskv.internal.backlog import SMALL_BYTES, Backlog
+from paxoskv.internal.scheduler import Steps
 from paxoskv.kv import lines
 from paxoskv.kv.execution import holds, holds_for
 from paxoskv.kv.gaps import STEP_KEYS_MAX, GapSearch
@@ -29,7 +30,6 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Refusal
 from paxoskv.node.keys.revision_times import Timekeeper
 from paxoskv.node.replication.freshness import Freshness
-from paxoskv.scheduler import Steps
 
 KEY_BYTES = PAGE_BYTES_MAX // PAGE_KEYS_MAX
 """Sending this many bytes costs about as much as scanning one key."""

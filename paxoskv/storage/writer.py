@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from paxoskv.histogram import Histogram
+from paxoskv.internal.histogram import Histogram
 from paxoskv.paxos.effects import SaveVote, Write
 from paxoskv.storage.errors import DiskFull, JournalFailed, Shortage, StorageError
 from paxoskv.storage.journal import STATEMENT_BYTES_MAX, STATEMENT_ROWS_MAX, WAL_BYTES_MAX, Journal

@@ -21,7 +21,7 @@ from paxoskv.etcd.methods import WATCH, Method
 from paxoskv.grpc.protobuf import Parts, encode
 from paxoskv.grpc.protojson import from_json, transcode
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.scheduler import Budget
+from paxoskv.internal.scheduler import Budget
 from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
 
 BODY_BYTES_MAX = 3 << 20

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from paxoskv.internal.scheduler import Steps
 from paxoskv.kv.records import LEASE, VALUE
 from paxoskv.node.browsing import Change
-from paxoskv.scheduler import Steps
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.reading import State, Work

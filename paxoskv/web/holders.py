@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from paxoskv.internal.scheduler import Steps
 from paxoskv.kv.holders import VALUE_BYTES, Party
 from paxoskv.kv.job_runs import LAST, JobRun
 from paxoskv.kv.leases import LeaseView
@@ -11,7 +12,6 @@ from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Origin
 from paxoskv.node import jobs as stored_jobs
 from paxoskv.node.holders import Holders
-from paxoskv.scheduler import Steps
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import identity, name, readable, to_id, unrounded
 from paxoskv.web.logins import LEASE_MS as LOGIN_LEASE_MS

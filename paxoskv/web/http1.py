@@ -13,7 +13,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from paxoskv.etcd import errors
 from paxoskv.grpc.status import Code
-from paxoskv.untrusted import prose
+from paxoskv.internal.untrusted import prose
 from paxoskv.web import grpc_over_http1
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.gateway import failure

@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping
 from heapq import heappush, heappushpop
 from typing import Any
 
+from paxoskv.internal.scheduler import Steps
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.browsing import Sized
-from paxoskv.scheduler import Steps
 from paxoskv.web import history, holders
 from paxoskv.web.entries import PREVIEW_BYTES, entry, from_id, identity, name, to_id
 from paxoskv.web.reading import ReadRequest, State, Work

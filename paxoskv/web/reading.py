@@ -9,11 +9,11 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from paxoskv.internal.scheduler import Steps
 from paxoskv.node.answers import Caller
 from paxoskv.node.api import NodeApi
 from paxoskv.node.browsing import Listing, Readable
 from paxoskv.node.view import View
-from paxoskv.scheduler import Steps
 from paxoskv.web.node_view import NodeView
 
 SEARCH_S = 1.0

@@ -14,7 +14,7 @@ from paxoskv.etcd.methods import Method
 from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.server import STUCK_S
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.scheduler import Budget
+from paxoskv.internal.scheduler import Budget
 from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
 from paxoskv.web.gateway import METHODS, Gateway, disconnecting, documents, failure, parse, stream_failure
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from random import Random
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, operations
 from paxoskv.kv.gate import FEATURES
 from paxoskv.net import codec, peering, protocol
 from paxoskv.net.flow import MARK, MARKED, PIECE
 from paxoskv.net.peering import Life
 from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, StateDigests
-from paxoskv.packing import pack
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot, Vote
 from paxoskv.paxos.messages import (
     Accept,

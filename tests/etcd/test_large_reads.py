@@ -10,12 +10,12 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv.etcd.methods import COMPACT
+from paxoskv.internal.scheduler import SLICE_S
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, select
 from paxoskv.kv.store import Store
 from paxoskv.node import reader, view
 from paxoskv.node.settings import parse_address
-from paxoskv.scheduler import SLICE_S
 from tests.etcd.conftest import error_of
 from tests.node.lab import Lab
 from tests.support import eventually

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxoskv.backlog import STALLED_CHECKS
 from paxoskv.etcd import messages as m, methods, outbox, watch
 from paxoskv.etcd.encodings import SLICE_BYTES
+from paxoskv.internal.backlog import STALLED_CHECKS
 from paxoskv.kv import operations as ops
 from paxoskv.kv.rights import BOUND_BYTES_MAX
 from paxoskv.net import protocol
@@ -254,7 +254,7 @@ async def test_a_watcher_stays_while_its_full_socket_drains(monkeypatch, buffere
 
 @on_virtual_time
 async def test_slow_watchers_of_a_huge_revision_take_no_turn_from_ordinary_events(monkeypatch):
-    monkeypatch.setattr("paxoskv.backlog.ORDINARY_BYTES", 2 * len(LARGE))
+    monkeypatch.setattr("paxoskv.internal.backlog.ORDINARY_BYTES", 2 * len(LARGE))
     node = await ready()
     node.etcd._backend.encodings.turns = asyncio.Semaphore(1)
     slow, other = [await node.watch(key) for key in (b"a", b"k")]

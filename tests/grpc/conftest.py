@@ -5,10 +5,10 @@ import time
 
 import pytest
 
-from paxoskv.backlog import Backlog
 from paxoskv.grpc.server import Server
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.scheduler import Scheduler
+from paxoskv.internal.backlog import Backlog
+from paxoskv.internal.scheduler import LoopScheduler
 
 
 class Echo(Server):
@@ -19,7 +19,7 @@ class Echo(Server):
             self._dispatch,
             {b"/t/stream", b"/t/unread"},
             Backlog(),
-            Scheduler(asyncio.get_running_loop(), time.monotonic),
+            LoopScheduler(asyncio.get_running_loop(), time.monotonic),
         )
         self.calls, self.cancelled, self.tasks, self.echoed = [], [], [], 0
 

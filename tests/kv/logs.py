@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from random import Random
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.commands import ABSENT, EXPECT_VALUE, REVISION
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import KvLimits
-from paxoskv.packing import pack
 
 LIMITS = KvLimits(
     session_idle_ms=40,

@@ -4,11 +4,11 @@ from random import Random
 
 import pytest
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, gate, machine as machines, operations, rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED
-from paxoskv.packing import pack
 
 LIMITS = KvLimits(session_replies_max=5, session_reply_bytes_max=8, history_events_max=160)
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.commands import BadCommand, encode_batch
 from paxoskv.kv.gate import Decoded, Entry, admit, admit_own, decode_command
@@ -18,7 +19,6 @@ from paxoskv.kv.members import Member
 from paxoskv.kv.operations import NUMBER_MAX, TXN
 from paxoskv.kv.rights import NAME_CHARS_MAX, SECRET_BYTES_MAX
 from paxoskv.kv.schema import OPERATIONS
-from paxoskv.packing import pack
 
 LIMITS = KvLimits(
     key_bytes_max=40,

@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, lines, operations as ops, replies, rights
 from paxoskv.kv.commands import ACQUIRE, RELEASE, BadCommand
 from paxoskv.kv.gate import admit
@@ -14,7 +15,6 @@ from paxoskv.kv.growth import is_essential
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.schema import Origin
 from paxoskv.kv.snapshot import Form, Verification
-from paxoskv.packing import pack
 from tests.kv.driver import Driver, restored
 
 LINE = b"name/.lock/"

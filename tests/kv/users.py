@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from paxoskv.internal.packing import pack
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
@@ -11,7 +12,6 @@ from paxoskv.kv.replies import Reply
 from paxoskv.kv.rights import (
     Action,
 )
-from paxoskv.packing import pack
 
 LIMITS = KvLimits()
 

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from paxoskv.backlog import SMALL_BYTES
+from paxoskv.internal.backlog import SMALL_BYTES
 from paxoskv.kv import commands, operations as ops
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, Total

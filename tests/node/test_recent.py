@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.histogram import Histogram
+from paxoskv.internal.histogram import Histogram
 from paxoskv.node.status.recent import SAMPLES, SYNC_SAMPLES, SYNCS_MIN, Recent, Times
 from tests.support import Clock
 

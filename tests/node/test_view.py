@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from paxoskv.backlog import SMALL_BYTES
+from paxoskv.internal.backlog import SMALL_BYTES
 from paxoskv.kv import operations as ops, rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import PAGE_KEYS_MAX, Query, Shape

@@ -16,6 +16,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import paxoskv
+from paxoskv.internal.packing import pack
 from paxoskv.net import codec, protocol
 from paxoskv.net.peering import Hello, InitialState, Life, RosterSnapshot
 from paxoskv.node.config import NodeConfig
@@ -35,7 +36,6 @@ from paxoskv.node.peers.messages import (
     TransferRequest,
     View,
 )
-from paxoskv.packing import pack
 from paxoskv.paxos import messages
 from paxoskv.paxos.ballot import Ballot, Vote
 from tests.lived_in.filling import live_in

@@ -15,12 +15,12 @@ import paxoskv
 from paxoskv.client.admin import users
 from paxoskv.etcd import messages as m
 from paxoskv.grpc import http2
-from paxoskv.interpreter import module_command
+from paxoskv.internal.interpreter import module_command
+from paxoskv.internal.packing import pack
 from paxoskv.kv import rights
 from paxoskv.net import passwords
 from paxoskv.node.access.logins import sign, verified
 from paxoskv.node.settings import parse_address
-from paxoskv.packing import pack
 from paxoskv.web import server, site
 from tests.node.access.secured import place  # noqa: F401
 from tests.web.nodes import config_in, running

@@ -15,13 +15,13 @@ import pytest
 from hypothesis import given, strategies as st
 
 import paxoskv
-from paxoskv import backlog
 from paxoskv.etcd import client, deadlines, messages as m, methods
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.client import connect
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
+from paxoskv.internal import backlog
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.node.api import NodeApi

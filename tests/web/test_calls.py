@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from paxoskv.backlog import Backlog
 from paxoskv.grpc.protobuf import Parts
+from paxoskv.internal.backlog import Backlog
 from paxoskv.web import calls, websocket
 from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
 

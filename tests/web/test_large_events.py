@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given, strategies as st
 
 import paxoskv
-from paxoskv import backlog
 from paxoskv.etcd import client, encodings, messages as m, methods, outbox, watch as watches_of_etcd
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import from_json, to_json, transcode
+from paxoskv.internal import backlog
 from paxoskv.kv.history import Event
 from paxoskv.node.api import Events
 from paxoskv.node.keys import watch_groups

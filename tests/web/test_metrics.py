@@ -11,7 +11,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 import paxoskv
-from paxoskv.histogram import Histogram
+from paxoskv.internal.histogram import Histogram
 from paxoskv.net import protocol
 from paxoskv.node.metrics import HISTOGRAM, METRICS, Metric
 from paxoskv.web.metrics import PREFIX, expose

@@ -10,11 +10,11 @@ from dataclasses import replace
 import pytest
 
 import paxoskv
-from paxoskv import backlog
 from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.protojson import from_json, to_json
 from paxoskv.grpc.status import RpcError
+from paxoskv.internal import backlog
 from paxoskv.kv.store import Store
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node import reader, view

@@ -13,10 +13,10 @@ import pytest
 
 import paxoskv
 from paxoskv.client.admin import users
+from paxoskv.internal.scheduler import Budget, Steps
 from paxoskv.kv import operations, rights
 from paxoskv.net import passwords, protocol
 from paxoskv.node.answers import Refusal
-from paxoskv.scheduler import Budget, Steps
 from paxoskv.web import edits
 from paxoskv.web.entries import to_id
 from paxoskv.web.logins import LOGIN_S

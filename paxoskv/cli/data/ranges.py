@@ -35,7 +35,7 @@ from paxoskv.client import Client, Continuation, Entry
 from paxoskv.client.ops import ORDERS, Order
 from paxoskv.client.results import CountOfKeys
 from paxoskv.errors import PaxoskvError
-from paxoskv.packing import pack
+from paxoskv.internal.packing import pack
 
 PAGE_ENTRIES = 1000
 _OPENING = '{"entries": ['

@@ -15,8 +15,8 @@ from paxoskv.cli.common.runner import perform
 from paxoskv.cli.data.txn import document, results, text
 from paxoskv.cli.data.txn.fields import Plan
 from paxoskv.errors import BadRequest, TooLarge
+from paxoskv.internal.textfiles import NotText, to_utf8, utf8_lines
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
-from paxoskv.textfiles import NotText, to_utf8, utf8_lines
 
 _JSON = re.compile(rb"\s*+(?:(?:#|//|```).*+\s*+)*+\{")
 """JSON has no comments or fences, but its parser knows best what to say about them."""

@@ -16,12 +16,12 @@ from paxoskv.cli.local.layout import Layout
 from paxoskv.client.admin import survey
 from paxoskv.client.admin.survey import Survey
 from paxoskv.environment.choices import HOST
+from paxoskv.internal.starter import CLUSTER, STARTER_VARIABLE
 from paxoskv.launcher.detached import send, state_of
 from paxoskv.launcher.nodes import poll
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.config import settings
 from paxoskv.node.runtime import exits
-from paxoskv.starter import CLUSTER, STARTER_VARIABLE
 from paxoskv.storage.directory import reason_of_quarantine
 from paxoskv.storage.lockfile import holder
 from paxoskv.storage.precheck import JOURNAL_NAME

@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final
 
-from paxoskv.untrusted import shown
+from paxoskv.internal.untrusted import shown
 
 OURS: Final = "paxoskv"
 CONSUL: Final = "consul"

@@ -20,9 +20,9 @@ from paxoskv.client.recipes.settings import layout
 from paxoskv.client.results import Entry
 from paxoskv.client.typed import is_data
 from paxoskv.errors import PermissionDenied, TooLarge
+from paxoskv.internal.textfiles import NotText, json_hint, quotes_hint, to_utf8, unique_fields
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv.limits import ITEMS_MAX
-from paxoskv.textfiles import NotText, json_hint, quotes_hint, to_utf8, unique_fields
-from paxoskv.untrusted import shown
 
 FORMAT: Final = "settings"
 BYTES_MAX = 4 << 20

@@ -28,7 +28,7 @@ from paxoskv.client import Store, TxnResult, ops
 from paxoskv.client.ops import Operation
 from paxoskv.client.recipes.settings import layout
 from paxoskv.errors import BadRequest, TooLarge
-from paxoskv.textfiles import NotText
+from paxoskv.internal.textfiles import NotText
 
 BATCH_KEYS = 60
 """Keys per transaction. A transaction has at most 128 operations, and each key needs two."""

@@ -26,8 +26,8 @@ from paxoskv.cli.proof.bench_worker import Job, job_line
 from paxoskv.client import Client, Lease, ops
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import LoginFailed, PaxoskvError, PermissionDenied
-from paxoskv.histogram import Histogram
-from paxoskv.interpreter import module_command
+from paxoskv.internal.histogram import Histogram
+from paxoskv.internal.interpreter import module_command
 
 CLIENTS_PER_PROCESS = 64
 CLIENTS_PER_CONNECTION = 8

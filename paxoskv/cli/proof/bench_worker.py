@@ -24,8 +24,8 @@ from paxoskv.cli.proof.bench_operations import OPERATIONS, PREFIX, STAMP_BYTES, 
 from paxoskv.client import Client, Watch, connect
 from paxoskv.environment.access import Access
 from paxoskv.errors import PaxoskvError
-from paxoskv.garbage import collect_seldom
-from paxoskv.histogram import Histogram
+from paxoskv.internal.garbage import collect_seldom
+from paxoskv.internal.histogram import Histogram
 
 
 @dataclass(slots=True)

@@ -16,6 +16,7 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, USAGE, Failure, UsageFail
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import print_document, print_result, table
 from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.internal.textfiles import to_utf8
 from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds, saved
 from paxoskv.proof.simulator.chronicle import Chronicle
 from paxoskv.proof.simulator.marks import never_hit
@@ -25,7 +26,6 @@ from paxoskv.proof.simulator.stories import STORIES
 from paxoskv.proof.simulator.story_page import story_page
 from paxoskv.proof.simulator.story_stage import Stage
 from paxoskv.proof.simulator.swarm import draw_small
-from paxoskv.textfiles import to_utf8
 
 MARKS_DEMANDED_FROM_SEEDS = 1_000
 """A run of this many seeds with all faults fails unless it has seen every mark."""

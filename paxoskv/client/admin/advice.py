@@ -28,9 +28,9 @@ from paxoskv.client.admin.availability import (
 from paxoskv.client.admin.quota import quota_use
 from paxoskv.client.admin.remedies import Row, named, with_restart
 from paxoskv.client.admin.survey import Survey
+from paxoskv.internal.untrusted import prose
 from paxoskv.kv.operations import LARGE_STORE
 from paxoskv.kv.quota import WARNING_SHARE
-from paxoskv.untrusted import prose
 
 SLOW_SYNC_MS = 100
 """Users notice if a write occasionally waits this long for the disk, and it comes close to causing an election."""

@@ -6,11 +6,11 @@ import asyncio
 from typing import Any, NamedTuple
 
 from paxoskv.client.store import Store
+from paxoskv.internal.untrusted import Fields
 from paxoskv.kv.members import FORMER, LEARNER, VOTER
 from paxoskv.net import protocol
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.untrusted import Fields
 
 ADD, PROMOTE, REMOVE, MOVE, QUORUM = range(1, 6)
 """The kinds of changes, as in `paxoskv.node.replication.membership`."""

@@ -8,8 +8,8 @@ from pathlib import PurePath
 from typing import Any, Literal
 
 from paxoskv.client.admin.survey import Survey
-from paxoskv.starter import SERVE, SYSTEMD
-from paxoskv.untrusted import prose
+from paxoskv.internal.starter import SERVE, SYSTEMD
+from paxoskv.internal.untrusted import prose
 
 Row = Mapping[str, Any]
 

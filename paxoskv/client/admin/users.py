@@ -7,11 +7,11 @@ from typing import NamedTuple
 from paxoskv.client.calls.base import Calls
 from paxoskv.client.transport import answers
 from paxoskv.errors import PaxoskvError, PermissionDenied, Refused
+from paxoskv.internal.untrusted import Fields, shown
 from paxoskv.kv import commands, rights
 from paxoskv.kv.replies import Number
 from paxoskv.kv.rights import Action
 from paxoskv.net import protocol
-from paxoskv.untrusted import Fields, shown
 
 
 class User(NamedTuple):

@@ -11,12 +11,12 @@ from paxoskv.client.transport.answers import WriteAnswer, reply_to, result_of
 from paxoskv.client.transport.request import Parse
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import BadRequest, GuardFailed, Unavailable
+from paxoskv.internal.untrusted import Fields, shown
 from paxoskv.kv import commands, operations, replies
 from paxoskv.kv.operations import Compare, Operation
 from paxoskv.kv.schema import OPERATIONS
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX, items
-from paxoskv.untrusted import Fields, shown
 
 Text = str | bytes
 Consistency = Literal["linearizable", "lease", "stale"]

@@ -28,10 +28,10 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import GetAnswer, WriteAnswer
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, NotANumber, NumberOverflow, TooLarge, Unavailable
+from paxoskv.internal.untrusted import Fields, shown
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX, items as array
-from paxoskv.untrusted import Fields, shown
 
 _LARGE_BYTES = 64 << 10
 """A smaller expected value cannot be the reason that a request is too large."""

@@ -21,10 +21,10 @@ from paxoskv.client.steps import range_options, scoped
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import RangeAnswer
 from paxoskv.errors import BadRequest, Unavailable
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv import commands, operations
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
-from paxoskv.untrusted import shown
 
 _ANY: Revisions = (0, 0)
 

@@ -15,8 +15,8 @@ from paxoskv.client.events import Event
 from paxoskv.client.results import Continuation, Entries, Entry
 from paxoskv.client.watch import Watch
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
+from paxoskv.internal.untrusted import shown
 from paxoskv.net import protocol
-from paxoskv.untrusted import shown
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.line import to_store
 from paxoskv.client.store import Store
 from paxoskv.errors import NotANumber
-from paxoskv.untrusted import shown
+from paxoskv.internal.untrusted import shown
 
 
 class Counter:

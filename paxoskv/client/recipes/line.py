@@ -24,9 +24,9 @@ from paxoskv.errors import (
     LeaseLost,
     LeaseNotFound,
 )
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv import lines
 from paxoskv.kv.lines import NEAR_MAX
-from paxoskv.untrusted import shown
 
 
 def to_store(given: object) -> Store:

@@ -13,10 +13,10 @@ from paxoskv.client.recipes.waiters import waiters_now
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS
 from paxoskv.errors import BadRequest, PermissionDenied
+from paxoskv.internal.untrusted import Fields
 from paxoskv.kv import lines
 from paxoskv.kv.holders import Line, Party
 from paxoskv.net import protocol
-from paxoskv.untrusted import Fields
 
 
 class _Page(answers.Read):

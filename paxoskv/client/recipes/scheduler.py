@@ -17,7 +17,7 @@ from paxoskv.client.recipes.timetable import STOP_S, Timed, Timetable
 from paxoskv.client.recipes.work import Call, Work, check_work, followed_by
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest
-from paxoskv.untrusted import shown
+from paxoskv.internal.untrusted import shown
 
 WorkT = TypeVar("WorkT", bound=Work)
 

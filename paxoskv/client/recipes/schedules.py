@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from paxoskv.client.recipes.periods import now_s, to_period_s
 from paxoskv.errors import BadRequest
-from paxoskv.untrusted import shown
+from paxoskv.internal.untrusted import shown
 
 _DAY_S = 24 * 3600
 _EPOCH = datetime(1970, 1, 1)  # on the wall clock of any zone

@@ -30,6 +30,7 @@ from paxoskv.errors import (
     TooManyLeaseKeys,
     TooManyLeases,
 )
+from paxoskv.internal.untrusted import Fields, prose, shown
 from paxoskv.kv import replies
 from paxoskv.kv.commands import ACQUIRE
 from paxoskv.kv.limits import LIFT, KvLimits
@@ -40,7 +41,6 @@ from paxoskv.net import protocol
 from paxoskv.net.checks import number, words
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Columns
-from paxoskv.untrusted import Fields, prose, shown
 
 WriteAnswer = tuple[Ballot, replies.Reply]
 """The reply is the state machine's (code, revision, slot, ...). The first three fields are checked."""

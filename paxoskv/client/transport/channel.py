@@ -21,12 +21,12 @@ from paxoskv.client.transport.outage import Outage
 from paxoskv.client.transport.request import Parse, Request, backoff_s
 from paxoskv.client.transport.watch_streams import WatchStreams
 from paxoskv.errors import PaxoskvError, TooLarge, Unavailable
+from paxoskv.internal.packing import pack
+from paxoskv.internal.untrusted import Fields
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.shapes import Messages
-from paxoskv.packing import pack
-from paxoskv.untrusted import Fields
 
 _REFUSALS_BEFORE_LEAVING = 3
 """The client leaves a node that has answered this many attempts of one request with "unavailable"."""

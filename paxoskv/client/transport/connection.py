@@ -15,13 +15,13 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.login import PLAIN, Login, Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
+from paxoskv.internal.untrusted import Fields, shown
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX, items, lease_number, number, text, words
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, Patience
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import FLUSH_BYTES, FrameStream
-from paxoskv.untrusted import Fields, shown
 
 WRITE_BYTES_MAX = 1 << 20
 """Above this many buffered bytes the connection asks for a pause (P41), so it never reaches its hard limit."""

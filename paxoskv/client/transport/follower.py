@@ -19,8 +19,8 @@ from paxoskv.client.transport.channel import Channel
 from paxoskv.client.transport.connection import Connection
 from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS, TOKENS
 from paxoskv.errors import BadRequest, LoginFailed, PaxoskvError
+from paxoskv.internal.untrusted import Fields
 from paxoskv.net import protocol
-from paxoskv.untrusted import Fields
 
 DELAY_S = 0.02
 """A lease is followed from this age on, so that a lock that is held briefly costs no further request."""

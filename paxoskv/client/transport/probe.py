@@ -15,9 +15,9 @@ from paxoskv.client.transport.connection import Connection, Listener, dial
 from paxoskv.client.transport.login import Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, DiskFull, Overloaded, PaxoskvError, PermissionDenied, Unavailable
+from paxoskv.internal.untrusted import Fields
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
-from paxoskv.untrusted import Fields
 
 _ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
     protocol.BAD_REQUEST: BadRequest,

@@ -24,8 +24,8 @@ from paxoskv.errors import (
     TooLarge,
     Unavailable,
 )
+from paxoskv.internal.untrusted import Fields
 from paxoskv.net import protocol
-from paxoskv.untrusted import Fields
 
 FIRST_S = 0.01
 LONGEST_S = 0.1

@@ -15,9 +15,9 @@ from paxoskv.client.transport.background import BackgroundTasks
 from paxoskv.client.transport.channel import Channel
 from paxoskv.client.transport.request import Parse, Request, backoff_s
 from paxoskv.errors import InternalError, PaxoskvError, SessionExpired, Unavailable
+from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
-from paxoskv.packing import pack
 
 UNFINISHED_MAX = 1_000
 """The most concurrent writes. A session can keep a few more replies than that. Further writes wait."""

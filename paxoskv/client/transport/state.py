@@ -18,8 +18,8 @@ from paxoskv.client.transport.keeper import LeaseKeeper
 from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.session import Writer
 from paxoskv.errors import PaxoskvError, WrongLoop
+from paxoskv.internal.untrusted import Fields
 from paxoskv.net import protocol
-from paxoskv.untrusted import Fields
 
 QUIET_S = 1.0
 """After watches have received nothing for this long, their node is probed."""

@@ -14,9 +14,9 @@ from paxoskv.client.transport.answers import Refusal
 from paxoskv.client.transport.connection import Connection
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import BadRequest, Compacted, Overloaded, PaxoskvError, PermissionDenied
+from paxoskv.internal.untrusted import Fields
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
-from paxoskv.untrusted import Fields
 
 _REFUSALS_BEFORE_LEAVING = 3
 

@@ -11,6 +11,8 @@ from typing import Any
 from paxoskv.grpc.http2 import PREFACE
 from paxoskv.grpc.server import Server, ServerConnection
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.internal.packing import pack
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv.commands import is_renewal
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX
@@ -24,8 +26,6 @@ from paxoskv.node.api import Events, NodeApi
 from paxoskv.node.client_port.bundles import Bundles
 from paxoskv.node.client_port.reads import Request
 from paxoskv.node.client_port.requests import Requests
-from paxoskv.packing import pack
-from paxoskv.untrusted import shown
 
 log = logging.getLogger(__name__)
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv.rights import HARD_PASSWORDS
 from paxoskv.net import protocol
 from paxoskv.net.checks import blob, items, number, text
@@ -20,7 +21,6 @@ from paxoskv.node.admin import Backup, ChangeRequest, MemberList
 from paxoskv.node.answers import Done, Refusal, Waiter
 from paxoskv.node.api import Login, NodeApi
 from paxoskv.node.client_port.reads import Connection, ReadRequests, Request, fields_of
-from paxoskv.untrusted import shown
 
 T = TypeVar("T")
 

@@ -8,6 +8,7 @@ from functools import partial
 
 from msgspec import Struct
 
+from paxoskv.internal.scheduler import Loop
 from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter, bytes_allowed
 from paxoskv.node.config import NodeConfig
@@ -16,7 +17,6 @@ from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Forwarded
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import NodeId, Slot
-from paxoskv.scheduler import Loop
 
 TIMEOUT_S = 5.0
 """A forwarded write that has no answer after this time counts as lost. A network can drop single frames without

@@ -7,10 +7,10 @@ from functools import partial
 from heapq import heapify, heappop, heappush
 from typing import Any, NamedTuple
 
-from paxoskv.histogram import Histogram
+from paxoskv.internal.histogram import Histogram
+from paxoskv.internal.scheduler import SLICE_S, Budget, Loop
 from paxoskv.node.answers import Callback, Waiter
 from paxoskv.node.replication.engine import Engine
-from paxoskv.scheduler import SLICE_S, Budget, Loop
 
 Serve = Callable[[Waiter], object]
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
+from paxoskv.internal.scheduler import Budget
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv.queries import PAGE_KEYS_MAX
 from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.node.keys.read_gates import ReadGate, RevisionWaits, Scan, Serve, queue_scan
 from paxoskv.node.replication.engine import Engine
-from paxoskv.scheduler import Budget
-from paxoskv.untrusted import shown
 
 LEASES_ARE_OFF = (
     "this cluster does not support lease reads: use linearizable or stale reads. Lease reads need a cluster created"

@@ -12,6 +12,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from paxoskv.internal.packing import pack
+from paxoskv.internal.scheduler import LoopScheduler
 from paxoskv.kv.commands import OPEN_SESSION
 from paxoskv.kv.operations import Operation
 from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED, TOO_MANY_REPLIES
@@ -20,8 +22,6 @@ from paxoskv.net.stream import Act
 from paxoskv.node.answers import Call, Callback, Caller, Done, Refusal, Waiter
 from paxoskv.node.keys.reads import Reads
 from paxoskv.node.replication.engine import Engine
-from paxoskv.packing import pack
-from paxoskv.scheduler import Scheduler
 
 TIMEOUT_S = 7.0
 """How long a request waits for a leader, as in etcd."""
@@ -48,7 +48,7 @@ class Retries:
         self,
         engine: Engine,
         reads: Reads,
-        scheduler: Scheduler,
+        scheduler: LoopScheduler,
         prepare: Callable[[Caller, bytes, Waiter], Act | None],
     ) -> None:
         self.engine = engine

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
-from paxoskv.backlog import Reservation
+from paxoskv.internal.backlog import Reservation
 from paxoskv.kv.gaps import GapSearch
 from paxoskv.kv.history import unpack_event
 from paxoskv.kv.machine import Machine

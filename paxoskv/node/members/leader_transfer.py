@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
+from paxoskv.internal.untrusted import prose
 from paxoskv.net import protocol
 from paxoskv.node import features
 from paxoskv.node.answers import Done, Refusal
@@ -21,7 +22,6 @@ from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import TransferAnswer, TransferRequest
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import Ballot, NodeId
-from paxoskv.untrusted import prose
 
 log = logging.getLogger(__name__)
 

@@ -7,6 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Set
 from typing import NamedTuple
 
+from paxoskv.internal.untrusted import prose
 from paxoskv.kv.founding import Founding
 from paxoskv.kv.machine import Machine
 from paxoskv.net.dialling import retrieve_error
@@ -22,7 +23,6 @@ from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import PeerRecord
-from paxoskv.untrusted import prose
 
 REPLACE_REMEDY = (
     "its directory was emptied, swapped or restored, so its promises are lost. It must not rejoin under this number:"

@@ -13,6 +13,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from paxoskv.internal.untrusted import prose
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import VOTER
 from paxoskv.net.addresses import is_wildcard
@@ -31,7 +32,6 @@ from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.settings import parse_address
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.replica import Replica
-from paxoskv.untrusted import prose
 
 log = logging.getLogger(__name__)
 

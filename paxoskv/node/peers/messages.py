@@ -11,6 +11,7 @@ from typing import Annotated, Any, ClassVar
 
 from msgspec import Meta, Struct, ValidationError, convert
 
+from paxoskv.internal.untrusted import prose, shown
 from paxoskv.kv.machine import MARKS_MAX
 from paxoskv.kv.members import ADDRESS_CHARS_MAX, INCARNATION_CHARS_MAX, MEMBERS_MAX
 from paxoskv.net import checks, flow
@@ -18,7 +19,6 @@ from paxoskv.net.codec import Number
 from paxoskv.net.peering import ENDPOINT_CHARS_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node import features
-from paxoskv.untrusted import prose, shown
 
 FORWARD = 20
 FORWARDED = 21

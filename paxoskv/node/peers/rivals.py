@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from paxoskv.internal.untrusted import prose
 from paxoskv.net.standing import Standing
-from paxoskv.untrusted import prose
 
 
 def are_rivals(one: Standing, other: Standing) -> bool:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, NoReturn
 
-from paxoskv.garbage import collect_seldom
+from paxoskv.internal.garbage import collect_seldom
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.service_manager import ServiceManager
 from paxoskv.node.runtime import memory

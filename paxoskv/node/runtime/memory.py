@@ -11,7 +11,7 @@ import resource
 from pathlib import Path
 from typing import NamedTuple
 
-from paxoskv.garbage import expect_buffers
+from paxoskv.internal.garbage import expect_buffers
 from paxoskv.kv.quota import megabytes
 from paxoskv.node.runtime import cgroups
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY, NodeFailure

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from paxoskv.histogram import Histogram
+from paxoskv.internal.histogram import Histogram
 from paxoskv.kv.quota import Usage
 from paxoskv.storage.checkpoints import NEWEST
 

@@ -7,7 +7,8 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import Any
 
-from paxoskv.histogram import Histogram
+from paxoskv.internal.histogram import Histogram
+from paxoskv.internal.starter import describe_start
 from paxoskv.net import protocol
 from paxoskv.net.offers import digest_token, without_nonce
 from paxoskv.net.stream import Traffic
@@ -18,7 +19,6 @@ from paxoskv.node.runtime.watchdog import Watchdog
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import HeartbeatAck
 from paxoskv.paxos.settings import Role
-from paxoskv.starter import describe_start
 from paxoskv.storage.writer import JournalWriter
 from paxoskv.version import __version__, commit
 

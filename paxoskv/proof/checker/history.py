@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple, TextIO
 
+from paxoskv.internal.textfiles import NotText, utf8_lines
 from paxoskv.proof.checker.events import (
     CAS,
     DELETE,
@@ -29,7 +30,6 @@ from paxoskv.proof.checker.events import (
     event_line,
     parse_event,
 )
-from paxoskv.textfiles import NotText, utf8_lines
 
 Given = bytes | tuple[bytes | None, bytes] | None
 """The argument of a call on a single key. The pair belongs to cas."""

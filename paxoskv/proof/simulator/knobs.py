@@ -37,7 +37,7 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.node.state.sender.PART_BYTES_MAX": (700, 5_000),
     "paxoskv.node.state.checkpointer.VERIFIED_S": (0.1, 3.0),
     "paxoskv.node.state.sender.SERVED_S": (0.1, 2.0),
-    "paxoskv.scheduler.CHECKPOINT_SLICE_S": (0.000001,),
+    "paxoskv.internal.scheduler.CHECKPOINT_SLICE_S": (0.000001,),
     "paxoskv.node.state.state_transfer.KEPT_BYTES_MAX": (1,),
     "paxoskv.node.state.disk_room.SHRINK_BYTES_MIN": (1, 200),
     "paxoskv.node.state.disk_room.SHRINK_DELAY_S": (0.001, 1.0),
@@ -85,7 +85,7 @@ def current_name(saved: str, others: Iterable[str]) -> str:
     """
     saved = saved.replace(".proposals.LARGE_BA", ".queues.LARGE_BA")
     saved = saved.replace(".STRETCH_", ".PAGE_").replace(".TELL_S", ".COMPARE_S").replace(".LOOK_S", ".CHECK_S")
-    saved = re.sub(r".*\.BUSY_S_MIN$", "paxoskv.scheduler.CHECKPOINT_SLICE_S", saved)
+    saved = re.sub(r".*\.(BUSY_S_MIN|CHECKPOINT_SLICE_S)$", "paxoskv.internal.scheduler.CHECKPOINT_SLICE_S", saved)
     saved = re.sub(r"\.checkpointer\.(PART_BYTES_MAX|SERVED_S)$", r".sender.\1", saved)
     saved = saved.replace(".checkpointer.GROWTH_", ".schedule.GROWTH_")
     moved = {re.sub(r"^(paxoskv\.\w+)\.\w+(\.\w+\.\w+)$", r"\1\2", name): name for name in (*KNOBS, *others)}

@@ -9,6 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, cast
 
+from paxoskv.internal.scheduler import LoopScheduler
 from paxoskv.kv.commands import BadBatch
 from paxoskv.kv.gate import Decoded
 from paxoskv.kv.limits import KvLimits
@@ -32,7 +33,6 @@ from paxoskv.proof.simulator.disk import Disk, SimulatedBallast, SimulatedFolder
 from paxoskv.proof.simulator.network import Network
 from paxoskv.proof.simulator.process import Process
 from paxoskv.proof.simulator.world import World
-from paxoskv.scheduler import Scheduler
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.connection import Connection
 from paxoskv.storage.errors import StorageError
@@ -161,7 +161,7 @@ class SimulatedNode:
         rng = Random(f"{self._world.seed}/node {self.node}/{self.life}")
         replica = WatchedReplica(*replica_arguments(config, journal), rng, loop.time(), self._watcher)
         stop = asyncio.Event()
-        runtime = Runtime(supervisor, Scheduler(loop, loop.time), loop.time, process.name, dialler=SimulatedDialler)
+        runtime = Runtime(supervisor, LoopScheduler(loop, loop.time), loop.time, process.name, dialler=SimulatedDialler)
         server = Node(config, Recovered(journal, checkpoints, machine, replica, self.joined), runtime)
         server.status.gauges["journal_bytes"] = lambda: 0  # there is no file
         if self.listed:

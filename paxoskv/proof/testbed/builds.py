@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from paxoskv.client import Client
 from paxoskv.client.transport.answers import reply_to
-from paxoskv.interpreter import module_command
+from paxoskv.internal.interpreter import module_command
 from paxoskv.kv.operations import INCR
 from paxoskv.launcher.process import Build
 from paxoskv.proof.testbed.newer import TALLY

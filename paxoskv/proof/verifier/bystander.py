@@ -13,7 +13,7 @@ from select import select
 from subprocess import PIPE, STDOUT
 
 from paxoskv import Lock, connect
-from paxoskv.interpreter import module_command
+from paxoskv.internal.interpreter import module_command
 
 KEY = "bystander"
 VALUE = bytes(70_000)

@@ -16,7 +16,7 @@ from itertools import count, pairwise
 from pathlib import Path
 
 from paxoskv import Entry, PaxoskvError, Store, connect
-from paxoskv.interpreter import module_command
+from paxoskv.internal.interpreter import module_command
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed.cluster import Cluster

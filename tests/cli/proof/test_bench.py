@@ -12,7 +12,7 @@ from hypothesis import given, strategies as st
 from paxoskv.cli.proof import bench_operations
 from paxoskv.cli.proof.bench import _merge, _shares
 from paxoskv.cli.proof.bench_worker import Job, Tally, _loop
-from paxoskv.histogram import Histogram
+from paxoskv.internal.histogram import Histogram
 from paxoskv.kv import commands
 from paxoskv.net import protocol
 from tests.cli.conftest import Shell

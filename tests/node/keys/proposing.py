@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import count
 
+from paxoskv.internal.scheduler import LoopScheduler
 from paxoskv.kv import commands
 from paxoskv.kv.gate import admit_own
 from paxoskv.kv.limits import KvLimits
@@ -15,7 +16,6 @@ from paxoskv.node.keys.proposals import (
 from paxoskv.node.keys.queues import LARGE_SHARE
 from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.paxos.messages import Accept, Promise
-from paxoskv.scheduler import Scheduler
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 
 IDLE_MS = 1_000
@@ -35,7 +35,7 @@ class ProposalsHarness:
         self.mesh = mesh = self.lab.mesh
         mesh.has_room = self._has_room
         config = configured(kv_limits=kv_limits, bytes_in_flight_max=bytes_max)
-        scheduler = Scheduler(self.lab, lambda: self.lab.now_s - suspended_s)
+        scheduler = LoopScheduler(self.lab, lambda: self.lab.now_s - suspended_s)
         self.proposals = Proposals(config, self.lab.engine, mesh, scheduler, Upgrade(self.lab.engine, mesh.handshake))
         self.lab.seat.listeners.append(self.proposals)
         self.answers = Answers()

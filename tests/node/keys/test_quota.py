@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from paxoskv.internal.untrusted import unpack
 from paxoskv.kv import commands, operations as ops, replies, rights as actions
 from paxoskv.kv.gate import admit_own
 from paxoskv.kv.limits import KvLimits
@@ -18,7 +19,6 @@ from paxoskv.node.keys.quota import LOG_S
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.peers.roster import Roster, RosterSnapshot
 from paxoskv.node.replication.upgrade import Upgrade
-from paxoskv.untrusted import unpack
 from tests.kv.snapshots import reloaded
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from paxoskv.internal.scheduler import LoopScheduler
 from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.founding import Founding
 from paxoskv.kv.limits import KvLimits
@@ -20,7 +21,6 @@ from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.state.divergence import DISPUTE_S, Divergence
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.messages import Accept, Grant
-from paxoskv.scheduler import Scheduler
 from paxoskv.storage.checkpoints import NEWEST, WRONG, Checkpoints
 from paxoskv.storage.directory import check_quarantine
 from paxoskv.storage.errors import JournalCorrupt
@@ -47,7 +47,7 @@ class DivergenceHarness:
         self.mesh = mesh = FakeMesh(1, self.lab.seats)
         self.founders = mesh.handshake.founders = Founders(configured(), self.engine.machine, mesh.handshake.roster)
         clock, config = self.lab.clock, configured(scrub_s=0)
-        scheduler = Scheduler(asyncio.get_running_loop(), clock)
+        scheduler = LoopScheduler(asyncio.get_running_loop(), clock)
         self.checkpointer = Checkpointer(config, self.engine, mesh, journal, self.checkpoints, scheduler)
         self.digests = self.checkpointer.digests
         transfer = SimpleNamespace(on_behind=lambda peer, needed_slot: self.asked.append(peer))
@@ -344,7 +344,7 @@ async def test_the_journal_is_trimmed_to_the_confirmed_slot_or_fully_after_a_lon
     checkpoints.check_room, checkpoints.removable_bytes = check_room, 0
     checkpoints.is_large, checkpoints.make_room, checkpoints.moved_bytes = False, make_room, 0
     journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
-    scheduler = Scheduler(asyncio.get_running_loop(), lambda: 0.0)
+    scheduler = LoopScheduler(asyncio.get_running_loop(), lambda: 0.0)
     checkpointer = Checkpointer(configured(scrub_s=0), engine, FakeMesh(), journal, checkpoints, scheduler)
     checkpointer.digests.hear(2, {20: "a"})
     checkpointer.digests.judge()

@@ -20,9 +20,9 @@ from paxoskv.cli.data.txn import fields
 from paxoskv.cli.data.txn.fields import Plan, Step
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
+from paxoskv.internal.textfiles import json_hint, unique_fields
+from paxoskv.internal.untrusted import shown
 from paxoskv.kv.limits import DEPTH_MAX
-from paxoskv.textfiles import json_hint, unique_fields
-from paxoskv.untrusted import shown
 
 _COMPARE = {"key": bytes, "prefix": bytes, "start": bytes, "end": bytes, "target": str, "relation": str}
 _KINDS = {bytes: "text", str: "text", int: "a number", float: "a number", bool: "true or false"}

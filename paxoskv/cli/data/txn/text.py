@@ -15,9 +15,9 @@ from paxoskv.cli.data.txn import fields
 from paxoskv.cli.data.txn.fields import Plan, Step
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
+from paxoskv.internal.textfiles import check_quotes
+from paxoskv.internal.untrusted import shown
 from paxoskv.net.protocol import prefix_end
-from paxoskv.textfiles import check_quotes
-from paxoskv.untrusted import shown
 
 _ESCAPES = dict(zip(b"ntrabfv0\\\"'", b"\n\t\r\a\b\f\v\0\\\"'", strict=True))
 _ESCAPE = re.compile(

@@ -9,7 +9,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from paxoskv.client.recipes.settings.fields import Fault, Fields, Invalid
 from paxoskv.client.recipes.settings.parts import without_faults
 from paxoskv.client.recipes.settings.shapes import Path
-from paxoskv.untrusted import prose
+from paxoskv.internal.untrusted import prose
 
 T = TypeVar("T")
 

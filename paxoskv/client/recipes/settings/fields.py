@@ -11,7 +11,7 @@ from paxoskv.client.codecs import name_of
 from paxoskv.client.recipes.settings import layout, models, plain, texts
 from paxoskv.client.recipes.settings.defaults import fresh
 from paxoskv.client.recipes.settings.shapes import MISSING, Default, Folder, Path, Problem, Rejected, Shape
-from paxoskv.untrusted import prose, shown
+from paxoskv.internal.untrusted import prose, shown
 
 T = TypeVar("T")
 

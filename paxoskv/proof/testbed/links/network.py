@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from paxoskv.interpreter import module_command
+from paxoskv.internal.interpreter import module_command
 from paxoskv.launcher.ports import Ports
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, Disturbance
 from paxoskv.proof.testbed.links.process import LINE_BYTES_MAX

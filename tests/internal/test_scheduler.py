@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from paxoskv.scheduler import PAGE_SLICE_S, REST_S_MAX, SLICE_S, TURN_S, Scheduler
+from paxoskv.internal.scheduler import PAGE_SLICE_S, REST_S_MAX, SLICE_S, TURN_S, LoopScheduler
 from tests.node.lab import Lab
 
 
@@ -116,7 +116,7 @@ async def test_the_reads_of_all_visitors_of_the_page_take_a_tenth_of_the_time(la
             yield
         return result
 
-    monkeypatch.setattr("paxoskv.scheduler.thread_time", lambda: worked_s[0])
+    monkeypatch.setattr("paxoskv.internal.scheduler.thread_time", lambda: worked_s[0])
     began_s, reads = lab.now_s, asyncio.gather(*(lab.scheduler.page.run(work(number)) for number in range(3)))
     while not reads.done():
         before_s = worked_s[0]
@@ -136,7 +136,7 @@ async def test_work_that_fails_or_is_cancelled_stops_no_other():
             raise error
         return 1
 
-    budget = Scheduler(asyncio.get_running_loop(), time.monotonic).scans
+    budget = LoopScheduler(asyncio.get_running_loop(), time.monotonic).scans
     endless = asyncio.create_task(budget.run(work(itertools.count())))
     await asyncio.sleep(0)
     endless.cancel()
@@ -152,7 +152,7 @@ async def test_cancelled_work_takes_no_further_step():
     def work(name):
         yield taken.append(name)
 
-    budget = Scheduler(asyncio.get_running_loop(), time.monotonic).scans
+    budget = LoopScheduler(asyncio.get_running_loop(), time.monotonic).scans
     cancelled = asyncio.create_task(budget.run(work("cancelled")))
     await asyncio.sleep(0)
     cancelled.cancel()

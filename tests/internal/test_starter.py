@@ -7,9 +7,9 @@ import subprocess
 import pytest
 
 import paxoskv
-from paxoskv import starter
 from paxoskv.client.admin import advice
 from paxoskv.client.admin.survey import Survey, ask
+from paxoskv.internal import starter
 from paxoskv.launcher.process import THIS
 from tests.client.admin.worlds import DEAD, WELL, World, endpoint
 

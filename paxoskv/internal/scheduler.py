@@ -149,7 +149,7 @@ class Budget:
             self._schedule()
 
 
-class Scheduler(Budget):
+class LoopScheduler(Budget):
     """The whole budget of one event loop, and its shares."""
 
     def __init__(self, loop: Loop, clock: Callable[[], float]) -> None:

@@ -17,9 +17,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from operator import itemgetter
 
-from paxoskv.sockets import unacknowledged_bytes
+from paxoskv.internal.sockets import unacknowledged_bytes
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("paxoskv.backlog")  # Users filter logs by this name.
 
 QUOTA_SHARE = 4
 BYTES_MIN, BYTES_MAX = 24 << 20, 512 << 20

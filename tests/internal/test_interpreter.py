@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.interpreter import module_command
+from paxoskv.internal.interpreter import module_command
 
-SOURCES = Path(__file__).parents[1] / "paxoskv"
+SOURCES = Path(__file__).parents[2] / "paxoskv"
 SAFE = {"-P", "-I"}
 """What keeps an interpreter from the current folder."""
 

@@ -5,7 +5,15 @@ import socket
 
 import pytest
 
-from paxoskv.backlog import BYTES_MAX, RELAYED_BYTES, SMALL_BYTES, STALLED_CHECKS, Backlog, budget_bytes, of_node
+from paxoskv.internal.backlog import (
+    BYTES_MAX,
+    RELAYED_BYTES,
+    SMALL_BYTES,
+    STALLED_CHECKS,
+    Backlog,
+    budget_bytes,
+    of_node,
+)
 from tests.support import LOOPBACK, eventually
 
 MIB = 1 << 20

@@ -8,7 +8,7 @@ import pytest
 
 PROGRAM = """
 import resource
-from paxoskv.garbage import expect_buffers
+from paxoskv.internal.garbage import expect_buffers
 
 expect_buffers(2 << 20)
 for round in range(101):

@@ -8,13 +8,21 @@ from typing import Any
 import msgpack
 import pytest
 
+from paxoskv.internal.untrusted import (
+    DEPTH_MAX,
+    PROSE_CHARS_MAX,
+    SHORT_ITEMS_MAX,
+    SHOWN_CHARS_MAX,
+    prose,
+    shown,
+    unpack,
+)
 from paxoskv.kv import commands
 from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import DEPTH_MAX as TXN_DEPTH_MAX, ITEMS_MAX, KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Operation, get, incr, put_with, read_range, txn
 from paxoskv.net import protocol
-from paxoskv.untrusted import DEPTH_MAX, PROSE_CHARS_MAX, SHORT_ITEMS_MAX, SHOWN_CHARS_MAX, prose, shown, unpack
 
 
 def nested(levels: int, inner: bytes = b"\x01", before: bytes = b"") -> bytes:

@@ -6,8 +6,8 @@ import os
 import sys
 from pathlib import Path
 
-_FOLDER = Path(__file__).resolve().parents[1]
-"""The folder that contains this package."""
+_FOLDER = Path(__file__).resolve().parents[2]
+"""The folder that contains the package `paxoskv`."""
 
 
 def module_command(name: str) -> tuple[str, ...]:
