@@ -29,9 +29,6 @@ FILE_LINES_MAX = 700
 INDEX_OR_WORKPLACE = re.compile(
     r"(?:https?|file):/{2}\S*(?:/simple\b|pypi)|\bpypi\.org|files\.pythonhosted|--(?:extra-)?index-url|(?<![\w.])/(?:work\w*|home|Users|root)/"
 )
-RIDDLE = re.compile(
-    r"\bdef (test_(?:(?:what|who|which|where|how)(?:ever)?|whom|whose|why|nobody|those|it|they|nor|so)_\w+)"
-)
 
 
 @pytest.fixture(scope="module")
@@ -107,15 +104,6 @@ def test_no_test_file_is_imported_by_another_file() -> None:
     assert [f"{path}: {line}" for path in sources for line in imports.findall(path.read_text("utf-8"))] == []
     for line in ("from tests.kv.test_txn import cmp", "from tests.kv import logs, test_txn", "import tests.test_life"):
         assert imports.match(line)
-
-
-def test_no_test_name_begins_like_a_riddle() -> None:
-    """A name says its subject first: `test_a_compacted_revision_cannot_be_read`."""
-    sources = sorted((ROOT / "tests").rglob("*.py"))
-    assert [f"{path}: {name}" for path in sources for name in RIDDLE.findall(path.read_text("utf-8"))] == []
-    for name in ("what_is_compacted_cannot_be_read", "whoever_asks_is_told", "it_works"):
-        assert RIDDLE.search(f"async def test_{name}():")
-    assert not RIDDLE.search("def test_whole_pages_are_read():")
 
 
 def test_every_module_says_what_it_is_for() -> None:

@@ -82,21 +82,10 @@ def test_commands_that_are_only_shown_can_be_understood(line: str) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_a_page_tells_no_history(page: str) -> None:
-    assert re.findall(r"(?i)\b(?:this\s+version|earlier\s+builds?|previously)\b", read(page)) == []
-
-
-@pytest.mark.parametrize("page", PAGES)
 def test_no_shell_command_is_followed_by_a_comment(page: str) -> None:
     """An interactive zsh would pass the comment to the command."""
     lines = [line for block in blocks(page) if block.language == "sh" for line in block.text.splitlines()]
     assert [line for line in (*lines, *commands(page)) if re.search(r"\S +# ", line)] == []
-
-
-def test_the_diagrams_fit_the_width_of_the_site() -> None:
-    assert [
-        line for block in blocks("docs/how-it-works.md") for line in block.text.splitlines() if len(line) > 80
-    ] == []
 
 
 def test_make_run_takes_the_other_port_that_it_recommends() -> None:

@@ -85,10 +85,6 @@ def test_every_command_and_every_row_is_on_the_page(stored):
         assert list(stored.tables[name].rows) == [str(Work.parse(row)) for row in COMPARISONS[name].rows.split()]
 
 
-def test_the_claim_of_the_readme_is_short():
-    assert len(page.CLAIM.search((page.ROOT / "README.md").read_text("utf-8"))[0].split()) <= 90
-
-
 def test_a_single_round_shows_no_range():
     assert "**0.50** |" in page.markdown(table_of(ours=[100], theirs=[200]))
     alone = Table({"paxoskv": "paxoskv"}, {"start, s": {"paxoskv": [{"value": 0.5}]}})

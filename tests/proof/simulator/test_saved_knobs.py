@@ -1,7 +1,33 @@
-"""Plans that a release has saved name constants that have moved since."""
+"""A saved plan names constants by their module, and still opens after they have moved."""
 
-from paxoskv.proof.simulator.plan import Plan
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from paxoskv.proof.simulator import Plan
+from paxoskv.proof.simulator.knobs import KNOBS, current_name, turned
 from paxoskv.proof.simulator.saved import read_plan
+from paxoskv.proof.simulator.world import World
+
+
+@pytest.mark.parametrize("knob", KNOBS)
+def test_every_knob_exists(knob: str) -> None:
+    """A constant that was renamed would make a run fail; here it is named."""
+    with turned({knob: KNOBS[knob][0]}, {}, World(seed=1)):
+        pass
+
+
+def test_a_plan_saved_by_the_last_release_opens_with_all_its_knobs() -> None:
+    text = (Path(__file__).parents[2] / "released/d556886b/plan.json").read_text(encoding="utf-8")
+    assert len(read_plan(text).knobs) == len(Plan.from_json(text).knobs) > 30
+
+
+@pytest.mark.parametrize("saved", ["paxoskv.scheduler.CHECKPOINT_SLICE_S", "paxoskv.node.checkpointer.BUSY_S_MIN"])
+def test_a_saved_knob_is_found_in_the_module_that_has_it_today(saved: str) -> None:
+    assert current_name(saved, ()) == "paxoskv.internal.scheduler.CHECKPOINT_SLICE_S"
+    assert current_name(saved, ()) in KNOBS
 
 
 def test_a_released_plan_with_large_values_is_read():
