@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "JSON",
+    "AnotherCluster",
     "AppendResult",
     "BackupResult",
     "BadRequest",

@@ -15,6 +15,7 @@
     GuardFailed      the same, found by the store when it refused a guarded write
     NotHeld          the same, because it was never acquired or was released; also a RuntimeError
     ProtocolMismatch the endpoint is not a node of this cluster: correct the endpoint
+    AnotherCluster   the same, because the cluster was restored or replaced: create a new client
     TlsError         the same, because the TLS handshake failed: see the subclass, and correct the certificates
     LoginFailed      no user has this name and password: correct them, or log in again
     WrongLoop        the client belongs to another event loop: use `paxoskv.sync`, or connect in this one
@@ -166,6 +167,10 @@ class NotHeld(LeaseLost, RuntimeError):
 
 class ProtocolMismatch(PaxoskvError):
     """Something listens at the endpoint, but not the client port of a node of this cluster."""
+
+
+class AnotherCluster(ProtocolMismatch):
+    """The node belongs to another cluster, in which this client's sessions and revisions are meaningless."""
 
 
 class TlsError(ProtocolMismatch):

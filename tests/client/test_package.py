@@ -22,7 +22,7 @@ def test_version_is_the_one_of_the_package() -> None:
 def test_every_public_error_has_the_common_base() -> None:
     exported = [getattr(paxoskv, name) for name in paxoskv.__all__]
     errors = [thing for thing in exported if isinstance(thing, type) and issubclass(thing, Exception)]
-    assert len(errors) == 37
+    assert len(errors) == 38
     assert all(issubclass(error, paxoskv.PaxoskvError) for error in errors)
 
 

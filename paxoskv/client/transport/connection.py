@@ -14,7 +14,7 @@ from paxoskv.client.tls import to_tls_error
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.login import PLAIN, Login, Security
 from paxoskv.client.transport.request import Parse
-from paxoskv.errors import BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
+from paxoskv.errors import AnotherCluster, BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
 from paxoskv.internal.untrusted import Fields, shown
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX, items, lease_number, number, text, words
@@ -278,10 +278,6 @@ class Connection(FrameStream):
     def _decide(self) -> None:
         if not self._decided.done():
             self._decided.set_result(None)
-
-
-class AnotherCluster(ProtocolMismatch):
-    """The node belongs to another cluster, in which this client's sessions and revisions are meaningless."""
 
 
 class LoginDoubted(LoginFailed):

@@ -9,10 +9,10 @@ from random import Random
 
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.transport.channel import Channel
-from paxoskv.client.transport.connection import AnotherCluster, Connection, LoginDoubted, Silence, check_cluster, dial
+from paxoskv.client.transport.connection import Connection, LoginDoubted, Silence, check_cluster, dial
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client.transport.request import backoff_s
-from paxoskv.errors import LoginFailed, PaxoskvError, ProtocolMismatch, Unavailable
+from paxoskv.errors import AnotherCluster, LoginFailed, PaxoskvError, ProtocolMismatch, Unavailable
 from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Dialler, Patience
 
 log = logging.getLogger(__name__)
