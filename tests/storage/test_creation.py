@@ -193,7 +193,7 @@ async def test_a_read_only_directory_is_refused_with_the_reason(tmp_path: Path) 
     await written(tmp_path / "n1", vote(1))
     (tmp_path / "n1").chmod(0o500)
     try:
-        with pytest.raises(DirectoryUnusable, match="Permission denied"):
+        with pytest.raises(DirectoryUnusable, match=r"readonly database.*permissions"):
             await Journal.open(tmp_path / "n1", CLUSTER, NODE)
     finally:
         (tmp_path / "n1").chmod(0o700)

@@ -12,6 +12,7 @@ import pytest
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.main import _fitted
 from paxoskv.node.runtime.exits import USAGE
+from tests.support import PortLease
 
 
 def test_no_node_runs_without_its_invariants(tmp_path: Path) -> None:
@@ -23,9 +24,10 @@ def test_no_node_runs_without_its_invariants(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_the_first_process_of_a_container_ends_at_sigterm(tmp_path: Path) -> None:
+def test_the_first_process_of_a_container_ends_at_sigterm(tmp_path: Path, ports: PortLease) -> None:
     """R36: the kernel spares it every signal for which it has no handler, and a node that waits to join had none."""
-    waiting = ["node", "--join=127.0.0.1:1", "--listen-peer=127.0.0.1:2", f"--dir={tmp_path}"]
+    absent, own = ports.take(2)
+    waiting = ["node", f"--join=127.0.0.1:{absent}", f"--listen-peer=127.0.0.1:{own}", f"--dir={tmp_path}"]
     script = (
         f"import os, sys; os.getpid = lambda: 1; sys.argv[1:] = {waiting}; from paxoskv.__main__ import main; main()"
     )
