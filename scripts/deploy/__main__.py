@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 
 import click
 
-from scripts.deploy import alerts, containers, kubernetes, machine, systemd
+from scripts.deploy import alerts, containers, kubernetes, machine, stamps, systemd
 
 STEPS: dict[str, Callable[[], None]] = {
     "download": machine.download,
@@ -25,6 +26,8 @@ STEPS: dict[str, Callable[[], None]] = {
 def main(steps: tuple[str, ...]) -> None:
     """Run the named steps, or all. Downloads and logs go into build/deploy.
 
+    A trial that passes leaves a stamp in build/release, so `make release` does not repeat it.
+
     \b
     download          fetch a Debian system for the virtual machine
     systemd           follow the header of the unit in that machine
@@ -42,7 +45,8 @@ def main(steps: tuple[str, ...]) -> None:
     """
     for name in steps or STEPS:
         click.echo(f"== {name}")
-        STEPS[name]()
+        with stamps.stamping(name) if name in stamps.TRIED else nullcontext():
+            STEPS[name]()
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ import click
 import paxoskv
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from scripts.cluster import NODES, Cluster, cluster, free_base, http_endpoint, wait_for
-from scripts.deploy.files import BUILD, DEPLOY, header_blocks, recording
+from scripts.deploy.files import BUILD, DEPLOY, header_blocks
 from scripts.etcd.tools import program
 
 RULES = "alerts.yml"
@@ -46,7 +46,6 @@ def run() -> None:
     BUILD.mkdir(parents=True, exist_ok=True)
     base_port = free_base(len(NODES))
     with (
-        recording(RULES),
         cluster(MEMORY if MEMORY.is_dir() else BUILD, "--tls", base_port=base_port) as made,
         _prometheus(server, _configuration(rules, made, base_port)) as url,
     ):

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from scripts.deploy import machine
-from scripts.deploy.files import BUILD, DEPLOY, ROOT, recording, save_header
+from scripts.deploy.files import BUILD, DEPLOY, ROOT, save_header
 from scripts.etcd.tools import output
 
 IMAGES = BUILD / "images.disk"
@@ -29,7 +29,7 @@ def image() -> None:
     """Build the image of paxoskv from a clone that holds secrets. Raises: ClickException."""
     draft = IMAGES.with_stem("unfinished")
     draft.unlink(missing_ok=True)
-    with recording("Containerfile"), machine.running("image.sh", draft) as trial:
+    with machine.running("image.sh", draft) as trial:
         files = output("git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard").splitlines()
         (trial / "clone").mkdir()
         output("env", "-C", ROOT, "cp", "--parents", *files, trial / "clone")
@@ -71,7 +71,7 @@ def _following(stem: str) -> Iterator[Path]:
     """Like `machine.running`, with the image and a Compose file in the machine."""
     if not IMAGES.exists():
         raise click.ClickException(f"{IMAGES} is missing: run `python -m scripts.deploy image` first")
-    with recording(f"{stem}.yaml"), tempfile.TemporaryDirectory(dir=BUILD) as directory:
+    with tempfile.TemporaryDirectory(dir=BUILD) as directory:
         output("cp", "--sparse=always", IMAGES, directory)
         with machine.running(f"{stem}.sh", Path(directory, IMAGES.name)) as trial:
             (trial / "deploy").mkdir()

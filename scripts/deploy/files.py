@@ -1,33 +1,13 @@
-"""The files in deploy/: their headers, and a record of the texts that have passed with their real tools."""
+"""The files in deploy/: where they are, and the commands in their headers and in the manual."""
 
 from __future__ import annotations
 
-import hashlib
-import json
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "deploy"
 BUILD = ROOT / "build" / "deploy"
-RECORD = Path(__file__).with_name("passed.json")
-_PROSE = re.compile(r"^ *#(?!   ).*\n", re.MULTILINE)
-"""Comments do not count, except for the indented commands and examples in a header."""
-
-
-@contextmanager
-def recording(*names: str) -> Iterator[None]:
-    """If the block succeeds, note that these files have passed, with the texts that they had when it began."""
-    digests = {name: _digest((DEPLOY / name).read_text()) for name in names}
-    yield
-    RECORD.write_text(json.dumps(json.loads(RECORD.read_text()) | digests, indent=2, sort_keys=True) + "\n")
-
-
-def has_passed(name: str) -> bool:
-    """Whether the present text of a file has passed."""
-    return bool(json.loads(RECORD.read_text()).get(name) == _digest((DEPLOY / name).read_text()))
 
 
 def header_blocks(text: str) -> list[str]:
@@ -47,7 +27,3 @@ def manual_block(page: str, words: str) -> str:
     blocks: list[str] = re.findall(r"^```\w*\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.DOTALL | re.MULTILINE)
     (found,) = (block for block in blocks if words in block)
     return found
-
-
-def _digest(text: str) -> str:
-    return hashlib.sha256(_PROSE.sub("", text).encode()).hexdigest()

@@ -12,7 +12,7 @@ from pathlib import Path
 import click
 
 import paxoskv
-from scripts.deploy.files import BUILD, DEPLOY, ROOT, recording, save_header
+from scripts.deploy.files import BUILD, DEPLOY, ROOT, save_header
 from scripts.deploy.kubelet import Kubelet, make_network
 from scripts.etcd.kubernetes.control_plane import TESTER, binaries, control_plane
 from scripts.etcd.run import Run
@@ -34,9 +34,8 @@ def run() -> None:
     program("prometheus", "prometheus")
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     apart = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-    with recording(*BLOCKS):
-        if subprocess.call([*apart, sys.executable, "-m", __name__], cwd=ROOT, timeout=TIMEOUT_S):
-            raise click.ClickException(f"the trial did not pass; the logs are in {DIRECTORY}")
+    if subprocess.call([*apart, sys.executable, "-m", __name__], cwd=ROOT, timeout=TIMEOUT_S):
+        raise click.ClickException(f"the trial did not pass; the logs are in {DIRECTORY}")
 
 
 def _trial() -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from scripts.deploy import machine
-from scripts.deploy.files import manual_block, recording, save_header
+from scripts.deploy.files import manual_block, save_header
 from scripts.etcd.tools import output
 
 UNIT = "paxoskv@.service"
@@ -22,7 +22,7 @@ FROM_THE_MANUAL = {
 
 def unit() -> None:
     """Start, use, restart and stop nodes, without and with TLS, and fill one under a limit. Raises: ClickException."""
-    with recording(UNIT), machine.running("unit.sh") as trial:
+    with machine.running("unit.sh") as trial:
         for arguments in ("init --name trial", "node 1 --host 127.0.0.1", "node 2 --host 127.0.0.1", "client admin"):
             output(sys.executable, "-m", "paxoskv", "certs", *arguments.split(), "--dir", trial / "certs")
         save_header(UNIT, trial, "install.sh tls.sh bootstrap.sh")
@@ -30,7 +30,7 @@ def unit() -> None:
 
 def backups() -> None:
     """Back up ordinary and embedded nodes with the timer, and restore them on new volumes. Raises: ClickException."""
-    with recording("paxoskv-backup.service", "paxoskv-backup.timer"), machine.running("backups.sh") as trial:
+    with machine.running("backups.sh") as trial:
         for file, (page, words) in FROM_THE_MANUAL.items():
             (trial / file).write_text(manual_block(page, words))
         save_header("alerts.yml", trial, "prometheus.yml")
