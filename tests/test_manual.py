@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
 import socket
@@ -106,5 +107,7 @@ def test_dead_links_are_seen() -> None:
     assert not is_dead("docs/commands.md", "#exit-codes")
 
 
-def test_the_readme_lists_every_page() -> None:
-    assert set(PAGES) - {"README.md"} <= {link.partition("#")[0] for link in LINK.findall(read("README.md"))}
+def test_the_readme_links_to_the_index_which_lists_every_page() -> None:
+    assert "docs/index.md" in LINK.findall(read("README.md"))
+    listed = {posixpath.normpath(f"docs/{link}") for link in LINK.findall(read("docs/index.md"))}
+    assert set(PAGES) - listed == {"docs/index.md"}

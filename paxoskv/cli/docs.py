@@ -13,7 +13,7 @@ from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import print_document, table
 
-_PACKAGE = Path(paxoskv.__file__).parent
+_PACKAGE = Path(paxoskv.__file__).resolve().parent
 _IN_WHEEL = _PACKAGE / "manual"
 """The wheel's copy of the README and of the files that it links to; see pyproject.toml."""
 
@@ -22,24 +22,38 @@ _ABBREVIATION_MIN = 3
 
 
 class Page(NamedTuple):
-    """A page of the manual, with a short summary."""
+    """A page of the manual, with a short summary. With a heading, it is only that section of the file."""
 
     path: Path
     summary: str
+    heading: str | None = None
+
+    @property
+    def topic(self) -> str:
+        """The name of the file, or the first word of the section's heading."""
+        return (re.split(r"\W", self.heading)[0] if self.heading else self.path.name.removesuffix(".md")).lower()
+
+    def read(self) -> str:
+        text = self.path.read_bytes().decode()
+        if self.heading is None:
+            return text
+        start = f"## {self.heading}\n"
+        return start + text.partition(f"\n{start}")[2].partition("\n## ")[0]
 
 
 def pages() -> dict[str, Page]:
-    """Return the pages by their topics: the README, the pages in its tables, and the files in deploy/."""
+    """Return the pages by their topics: the README, the index and all that it lists, and the files in deploy/."""
     root = _IN_WHEEL if _IN_WHEEL.is_dir() else _PACKAGE.parent
-    readme = root / "README.md"
-    found = [Page(readme, "overview and quick start"), *_listed_in(readme), *_listed_in(root / "docs/deployment.md")]
-    return {page.path.name.removesuffix(".md").lower(): page for page in found}
+    index = root / "docs/index.md"
+    first = Page(root / "README.md", "overview and quick start"), Page(index, "the list of all pages")
+    return {page.topic: page for page in (*first, *_listed_in(index), *_listed_in(root / "docs/deployment.md"))}
 
 
 def _listed_in(index: Path) -> list[Page]:
-    """Return the files that the first column of a page's tables links to."""
-    rows = re.findall(r"^\| \[.+?\]\((.+?)\) \| (.+) \|$", index.read_text(encoding="utf-8"), re.MULTILINE)
-    return [Page(index.parent / link, summary) for link, summary in rows if (index.parent / link).is_file()]
+    """Return the files and sections that the first column of a page's tables links to."""
+    rows = re.findall(r"^\| \[(.+?)\]\((.+?)(#.+?)?\) \| (.+) \|$", index.read_text(encoding="utf-8"), re.MULTILINE)
+    found = (Page(index.parent / file, summary, title if anchor else None) for title, file, anchor, summary in rows)
+    return [page for page in found if page.path.is_file()]
 
 
 @click.command("docs")
@@ -65,11 +79,11 @@ def docs_command(topic: str | None, as_json: bool) -> int:
     if not found:
         raise click.UsageError(f"The manual has no page about {topic!r}. Topics: {', '.join(manual)}.")
     name, *others = found
-    text = manual[name].path.read_bytes()
+    text = manual[name].read()
     if as_json:
-        print_document({"topic": name, "text": text.decode()})
+        print_document({"topic": name, "text": text})
     else:
-        click.echo(text, nl=False)
+        click.echo(text.encode(), nl=False)
         if others:
             click.echo(f"\nThis is the page {name!r}. See also: {', '.join(others[:_OTHERS_MAX])}.", err=True)
     return DONE
@@ -96,7 +110,7 @@ class Match(NamedTuple):
 def _match(page: Page, typed: str) -> Match:
     word = re.compile(rf"(?<!\w){re.escape(typed)}(?:e?s)?(?!\w)", re.IGNORECASE)
     is_abbreviated = any(one.startswith(typed) for one in page.summary.lower().split())
-    text = page.path.read_text(encoding="utf-8")
+    text = page.read()
     headings = re.findall(r"^#+ .+$", text, re.MULTILINE) if page.path.suffix == ".md" else []
     return Match(
         begins_summary=word.match(page.summary) is not None,

@@ -21,7 +21,8 @@ def build(root: Path, project: Path) -> Path:
     source = project / "source"
     pages.copy(root, source)
     shutil.copy(HERE / "site.css", source)
-    navigation = [{"Overview": "README.md"}, *pages.navigation(root), {"Python reference": reference.write(source)}]
+    first = [{"Overview": "README.md"}, {"All pages": "docs/index.md"}]
+    navigation = [*first, *pages.navigation(root), {"Python reference": reference.write(source)}]
     settings = Template((HERE / "site.yml").read_text("utf-8")).substitute(
         navigation=json.dumps(navigation), top=json.dumps(str(root)), extension=json.dumps(str(HERE / "docstrings.py"))
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shutil
 from pathlib import Path
@@ -55,10 +56,11 @@ def _with_links_to_pages(text: str) -> str:
 
 
 def navigation(root: Path) -> list[Section]:
-    """Return a section for each table of pages in the README, which is the manual's one list of contents."""
-    readme = _with_links_to_pages((root / "README.md").read_text("utf-8"))
-    tables = re.findall(r"^\| (.+?) \|.*\n\|[-|]+\n((?:\| \[.+\n)+)", readme, re.MULTILINE)
+    """Return a section for each table of pages in the index, which is the manual's one list of contents."""
+    index = _with_links_to_pages((root / "docs/index.md").read_text("utf-8"))
+    tables = re.findall(r"^\| (.+?) \|.*\n\|[-|]+\n((?:\| \[.+\n)+)", index, re.MULTILINE)
+    whole_page = re.compile(r"^\| \[(.+?)\]\(([^#)]+)\)", re.MULTILINE)
     return [
-        {title: [{name: link} for name, link in re.findall(r"^\| \[(.+?)\]\((.+?)\)", rows, re.MULTILINE)]}
+        {title: [{name: posixpath.normpath(f"docs/{link}")} for name, link in whole_page.findall(rows)]}
         for title, rows in tables
     ]

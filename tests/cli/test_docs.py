@@ -31,6 +31,32 @@ def test_a_page_is_printed_as_it_is(call: Call) -> None:
     assert call("docs", "node.example.toml").out == (ROOT / "deploy/node.example.toml").read_bytes()
 
 
+def test_every_released_topic_stays(call: Call) -> None:
+    released = (
+        "readme tutorial jobs frameworks embedding testing troubleshooting client recipes settings transactions api"
+        " commands etcd export web limits changelog deployment operations members security backup monitoring repairs"
+        " speed how-it-works development proof rules"
+    )
+    assert set(released.split()) <= {topic["topic"] for topic in call("docs", "-o", "json").document["topics"]}
+
+
+@pytest.mark.parametrize(
+    ("topic", "subheading"),
+    [
+        ("transactions", "Leases"),
+        ("export", "Files from other stores"),
+        ("members", "Moving a node"),
+        ("web", "Behind a proxy"),
+        ("repairs", "Damaged checkpoints"),
+    ],
+)
+def test_a_topic_within_a_page_prints_its_own_section(call: Call, topic: str, subheading: str) -> None:
+    text = call("docs", topic).out.decode()
+    (heading,) = re.findall(r"^## (.+)$", text, re.MULTILINE)
+    assert heading.lower().startswith(topic)
+    assert f"\n### {subheading}\n" in text
+
+
 def test_every_file_for_deployments_is_printed(call: Call) -> None:
     """The manual recommends these as templates for operators."""
     files = sorted(file for file in (ROOT / "deploy").glob("[!.]*") if file.is_file() and file.suffix != ".db")

@@ -29,7 +29,7 @@ def test_the_navigation_has_every_page():
     linked = {
         link for section in pages.navigation(ROOT) for rows in section.values() for row in rows for link in row.values()
     }
-    assert linked >= set(PAGES) - {"README.md"}
+    assert linked >= set(PAGES) - {"README.md", "docs/index.md"}
 
 
 @pytest.mark.parametrize("module", [paxoskv, paxoskv.ops, paxoskv.testing], ids=lambda module: module.__name__)

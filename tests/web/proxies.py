@@ -50,7 +50,7 @@ def missing(proxy: str) -> bool:
 
 def shown_for(proxy: str, certificates: Path | None = None) -> str:
     """Return the configuration in the manual; with the addition for nodes with certificates, if there are any."""
-    shown, addition = [block.text for block in blocks("docs/web.md") if block.language == proxy]
+    shown, addition = [block.text for block in blocks("docs/monitoring.md") if block.language == proxy]
     if certificates is None:
         return shown
     shown = shown.replace("proxy_pass http:", "proxy_pass https:")
