@@ -1,0 +1,299 @@
+"""Three real replicas agree in every state that they can reach within small bounds (I1, P14, P15, P64).
+
+A message can be delivered at any time after it was sent, any number of times, or never. That covers loss, duplication
+and reordering. A node can crash between two steps, or in a step before its sync. Only the messages of the two phases
+are delivered. Timers, reads, damaged records and changes of members are left out.
+"""
+
+from collections import deque
+from dataclasses import dataclass
+from functools import cache
+from itertools import product
+from typing import NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
+from paxoskv.paxos.effects import Effects, SavePromise
+from paxoskv.paxos.log import Log
+from paxoskv.paxos.messages import Accept, Accepted, Learn, Prepare, Promise
+from paxoskv.paxos.quorum import Quorums
+from paxoskv.paxos.replica import Replica, Role, Settings
+from paxoskv.paxos.timing import Timing
+from paxoskv.storage.scan import Recovered
+from tests.paxos.exhaustive.search import visit_all
+
+NODES = (1, 2, 3)
+NOW = 1.0
+CAMPAIGN, CRASH = "campaigns", "crashes"
+
+
+class Bounds(NamedTuple):
+    """campaigns: the nodes that campaign, in this order. learns: whether a leader also sends what it has chosen."""
+
+    campaigns: tuple[int, ...]
+    slots: int
+    crashes: int
+    learns: bool = False
+
+
+class Letter(NamedTuple):
+    sender: int
+    to: int
+    message: object
+
+
+class Chosen(NamedTuple):
+    slot: int
+    value: bytes
+
+
+class Proposal(NamedTuple):
+    """crashes: how many there have been, so that a node that uses a ballot again proposes another value."""
+
+    crashes: int
+
+
+class Disk(NamedTuple):
+    promised: Ballot = NO_BALLOT
+    votes: tuple = ()
+    commit_slot: int = 0
+
+    def after(self, write):
+        if isinstance(write, SavePromise):
+            return self._replace(promised=max(self.promised, write.ballot))
+        votes = tuple(sorted((dict(self.votes) | {write.slot: write.vote}).items()))
+        return Disk(max(self.promised, write.vote.ballot), votes, max(self.commit_slot, write.commit_slot))
+
+    def open_votes(self):
+        return {slot: vote for slot, vote in self.votes if slot > self.commit_slot}
+
+
+class NoChance:
+    """Random numbers only tell the lives of a node apart and spread its timers. Neither is needed here."""
+
+    def getrandbits(self, _):
+        return 0
+
+    def uniform(self, low, _):
+        return low
+
+
+class Life:
+    """A replica from its start on. said: the letters and the chosen values of the latest event.
+
+    cut_short: for each sync of that event, the disk before it and what had been said by then.
+    """
+
+    def __init__(self, bounds, number, disk):
+        self.bounds, self.number, self.first_disk, self.disk = bounds, number, disk, disk
+        self.events, self.said, self.cut_short = (), set(), []
+        log = Log(disk.commit_slot, disk.open_votes())
+        self.replica = Replica(Settings(number, Quorums.of(NODES), Timing()), log, disk.promised, NoChance(), NOW)
+
+    def after(self, event):
+        """Return another life that has had the same events, and this one. Replaying is faster than a deep copy."""
+        life = Life(self.bounds, self.number, self.first_disk)
+        life.events = (*self.events, event)
+        for one in life.events:
+            life.said, life.cut_short = set(), []
+            life._carry_out(life._step(one))
+        return life
+
+    def _step(self, event):
+        replica, out = self.replica, Effects()
+        match event:
+            case Letter():
+                return replica.on_message(event.sender, event.message, NOW)
+            case Proposal() if replica.can_propose() and replica.next_slot <= self.bounds.slots:
+                return replica.propose(f"{replica.ballot} {event.crashes}".encode(), NOW)[1]
+            case _ if event == CAMPAIGN:
+                replica._become_follower(NOW, out)
+                replica._become_candidate(NOW, out)
+        return out
+
+    def _carry_out(self, out):
+        """Do what the runtime does. A message to the node itself arrives at once."""
+        assert not self.replica.estranged, self.replica.estranged
+        own = deque(self._send(out.send_now))
+        self.said.update(map(Chosen._make, out.chosen))
+        if self.bounds.learns and self.replica.role is Role.LEADER:
+            lessons = [Learn(slot, 0, ((slot, self.replica.log.votes[slot]),)) for slot, _ in out.chosen]
+            self.said.update(Letter(self.number, to, one) for to in NODES if to != self.number for one in lessons)
+        if out.persist and self.said:
+            self.cut_short.append((self.disk, frozenset(self.said)))
+        for write in out.persist:
+            self.disk = self.disk.after(write)
+        own += self._send(out.send_synced)
+        for message in own:
+            self._carry_out(self.replica.on_message(self.number, message, NOW))
+
+    def _send(self, envelopes):
+        """Send the messages that are within the bounds. Return those for the node itself."""
+        own = []
+        for envelope in envelopes:
+            message = envelope.message
+            if isinstance(message, Promise):  # its number only keeps the parts of long answers apart
+                message = replace(message, answer=0)
+            elif (
+                not isinstance(message, Prepare | Accept | Accepted) or getattr(message, "slot", 0) > self.bounds.slots
+            ):
+                continue
+            if envelope.to == self.number:
+                own.append(message)
+            else:
+                self.said.add(Letter(self.number, envelope.to, message))
+        return own
+
+    def essence(self):
+        """Return all that decides what the replica does with the messages of the two phases."""
+        replica, log = self.replica, self.replica.log
+        candidate, leader = replica._candidate, replica._leader
+        flights = leader and [(slot, one.value, sorted(one.voters)) for slot, one in leader._in_flight.items()]
+        return repr(
+            (
+                (self.number, self.disk, replica.promised, replica._plausibility.highest_round),
+                (sorted(log.votes.items()), log.commit_slot, log.chosen_ballot, sorted(replica._learner._told.items())),
+                candidate and (candidate.ballot, sorted(candidate._reports.items())),
+                leader and (leader.ballot, leader.next_slot, flights),
+            )
+        )
+
+
+class Outcome(NamedTuple):
+    """What an event leads to at one node. crashes: 1 if the node has crashed, else 0."""
+
+    life: Life
+    said: frozenset
+    crashes: int
+
+
+class State(NamedTuple):
+    """said: all letters and chosen values so far. campaigns, crashes: how many there have been."""
+
+    lives: tuple[Life, ...]
+    said: frozenset
+    campaigns: int
+    crashes: int
+
+
+@dataclass
+class Seen:
+    """Which cases a search has met. Without them, it would show little."""
+
+    value_proposed_again: bool = False
+    start_keeps_votes: bool = False
+    start_drops_overruled_vote: bool = False
+
+
+class Cluster:
+    """Finds the states that follow a state. Few states of single nodes make up all of them, so steps are cached."""
+
+    def __init__(self, bounds):
+        self.bounds, self.seen, self._lives, self._sets = bounds, Seen(), {}, {}
+        for name in ("_start", "_outcomes", "_moves", "_inbox", "_union", "_chosen", "_check_start"):
+            setattr(self, name, cache(getattr(self, name)))
+
+    def visit_all(self):
+        first = State(tuple(self._start(number, Disk()) for number in NODES), frozenset(), 0, 0)
+        return visit_all(first, self._successors)
+
+    def _successors(self, state):
+        chosen = self._chosen(state.said)
+        for life, source in product(state.lives, repeat=2):
+            log = source.replica.log
+            self._check_start(life.disk, log.commit_slot, max(source.replica.promised, log.chosen_ballot), chosen)
+        for at, life in enumerate(state.lives):
+            moves = self._moves(life, self._inbox(life.number, state.said), state.crashes)
+            if self.bounds.campaigns[state.campaigns : state.campaigns + 1] == (life.number,):
+                moves = [*moves, *((CAMPAIGN, outcome) for outcome in self._outcomes(life, CAMPAIGN))]
+            for event, outcome in moves:
+                if (crashes := state.crashes + outcome.crashes) <= self.bounds.crashes:
+                    lives = (*state.lives[:at], outcome.life, *state.lives[at + 1 :])
+                    said, campaigns = self._union(state.said, outcome.said), state.campaigns + (event is CAMPAIGN)
+                    yield (life.number, event, outcome.crashes), State(lives, said, campaigns, crashes)
+
+    def _union(self, said, more):
+        """Return one object for all equal sets, which saves most of the memory."""
+        return self._sets.setdefault(both := said | more, both)
+
+    def _inbox(self, number, said):
+        return frozenset(one for one in said if isinstance(one, Letter) and one.to == number)
+
+    def _moves(self, life, inbox, crashes):
+        """Return the events that change anything at a node, other than a campaign, each with an outcome."""
+        events = [one for one in inbox if not _is_repeated_prepare(one.message, life)] + [Proposal(crashes), CRASH]
+        moves = {outcome: event for event in events for outcome in self._outcomes(life, event)}
+        moves.pop(Outcome(life, frozenset(), 0), None)
+        return [(event, outcome) for outcome, event in moves.items()]
+
+    def _outcomes(self, life, event):
+        if event == CRASH:
+            return [Outcome(self._start(life.number, life.disk), frozenset(), 1)]
+        after = life.after(event)
+        crashed = [Outcome(self._start(life.number, disk), said, 1) for disk, said in after.cut_short]
+        return [*crashed, Outcome(self._lives.setdefault(after.essence(), after), frozenset(after.said), 0)]
+
+    def _start(self, number, disk):
+        life = Life(self.bounds, number, disk)
+        return self._lives.setdefault(life.essence(), life)
+
+    def _chosen(self, said):
+        """Check that no two values were handed out as chosen in one slot, and return those that were."""
+        chosen = frozenset(one for one in said if isinstance(one, Chosen))
+        assert len(dict(chosen)) == len(chosen), f"two values are chosen in one slot: {sorted(chosen)}"
+        accepts = {one.message for one in said if isinstance(one, Letter) and isinstance(one.message, Accept)}
+        values = [(accept.slot, accept.value) for accept in accepts if accept.value]
+        self.seen.value_proposed_again |= len(set(values)) < len(values)
+        return chosen
+
+    def _check_start(self, disk, slot, promised, chosen):
+        """A node may start with its disk and any node's checkpoint. The votes that it keeps must be the chosen ones."""
+        votes, ahead = disk.open_votes(), range(disk.commit_slot + 1, slot + 1)
+        if ahead and all(one in votes for one in ahead):
+            journal = Recovered(disk.promised, disk.commit_slot, disk.commit_slot, 0, max(votes), 0, votes, ())
+            are_kept = journal.has_chosen_votes(slot, promised)
+            are_chosen = all((one, votes[one].value) in chosen for one in ahead)
+            assert are_chosen or not are_kept, f"a start keeps an overruled vote: {votes}"
+            self.seen.start_keeps_votes |= are_kept
+            self.seen.start_drops_overruled_vote |= not are_chosen
+
+
+def _is_repeated_prepare(message, life):
+    return isinstance(message, Prepare) and message.ballot == life.replica.promised
+
+
+@pytest.mark.parametrize(
+    "bounds",
+    [
+        Bounds(campaigns=(1, 2), slots=2, crashes=0),
+        pytest.param(Bounds(campaigns=(1, 2), slots=2, crashes=1), marks=pytest.mark.long),
+        pytest.param(Bounds(campaigns=(1, 1), slots=2, crashes=1), marks=pytest.mark.long),
+        pytest.param(Bounds(campaigns=(1, 2), slots=2, crashes=0, learns=True), marks=pytest.mark.long),
+    ],
+    ids=repr,
+)
+def test_the_replicas_agree_in_every_state(bounds):
+    cluster = Cluster(bounds)
+    assert cluster.visit_all() > 10_000
+    assert cluster.seen == Seen(True, True, True)
+
+
+@pytest.mark.parametrize(
+    "bounds",
+    [
+        Bounds(campaigns=(1, 2), slots=1, crashes=1),
+        pytest.param(Bounds(campaigns=(1, 2, 3), slots=1, crashes=1), marks=pytest.mark.long),
+    ],
+    ids=repr,
+)
+def test_no_crash_in_an_election_breaks_an_invariant(bounds):
+    """The first slot of a leader is always a no-op, so here the assertions of the core do the checking."""
+    assert Cluster(bounds).visit_all() > 1_000
+
+
+def test_a_leader_that_ignores_earlier_votes_is_found(monkeypatch):
+    monkeypatch.setattr("paxoskv.paxos.candidate.safe_vote", lambda reports, slot: Vote(NO_BALLOT, NOOP))
+    with pytest.raises(AssertionError, match=r"two values are chosen|do not share a log|keeps an overruled vote"):
+        Cluster(Bounds(campaigns=(1, 2), slots=2, crashes=0)).visit_all()

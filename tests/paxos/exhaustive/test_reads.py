@@ -1,0 +1,134 @@
+"""No read is stale in any state that the real `LeaderReads` and `FollowerReads` can reach on a long link (P23).
+
+Node 1 leads, and chooses one more slot at some time. Node 2 follows it. At any time, the other two nodes may elect
+another leader, whose first write then succeeds without node 1. Reads begin at nodes 1 and 2. A message can be delivered
+at any time after it was sent, any number of times, or never.
+"""
+
+import pickle
+
+import pytest
+from msgspec.msgpack import Encoder
+from msgspec.structs import replace
+
+from paxoskv.paxos.ballot import Ballot
+from paxoskv.paxos.effects import Effects
+from paxoskv.paxos.messages import HeartbeatAck, ReadAnswer, ReadAsk
+from paxoskv.paxos.quorum import Quorums
+from paxoskv.paxos.reads import FollowerReads, LeaderReads
+from tests.paxos.exhaustive.search import visit_all
+
+LEADER, FOLLOWER, THIRD = 1, 2, 3
+OLD, NEW = Ballot(1, LEADER), Ballot(2, THIRD)
+FIRST_SLOT, NEXT_SLOT, RIVALS_SLOT = 1, 2, 3
+ROUND_TRIP_S, NOW = 0.15, 0.0
+
+
+class Cluster:
+    """written_slot: of the last write that has succeeded. needs: for each read, that slot when it began, or 0 once the
+    read is answered. last_round: the last one that began before the other leader was elected, or None.
+    """
+
+    def __init__(self, reads_max):
+        self.reads_max = reads_max
+        self.leader = LeaderReads(LEADER, OLD, Quorums.of((LEADER, FOLLOWER, THIRD)), FIRST_SLOT)
+        self.follower = FollowerReads(0)
+        self.commit_slot = self.written_slot = FIRST_SLOT
+        self.round, self.last_round, self.needs, self.sent = 0, None, [], set()
+
+    def events(self):
+        """Yield each event that may come next, as the name of a method and its arguments."""
+        if len(self.needs) < self.reads_max:
+            yield from (("read", LEADER), ("read", FOLLOWER))
+        if self.commit_slot == FIRST_SLOT:
+            yield ("commit",)
+        if self.last_round is None:
+            yield ("depose",)
+        yield from (("acknowledge", number) for number in range(1, self.round + 1))
+        for message in self.sent:
+            if isinstance(message, ReadAnswer) or self.round <= self.reads_max:  # each copy of an ask begins a round
+                yield "deliver", message
+
+    def read(self, node):
+        (self.leader if node == LEADER else self.follower).add(len(self.needs))
+        self.needs.append(self.written_slot)
+
+    def commit(self):
+        self.commit_slot, self.written_slot = NEXT_SLOT, max(self.written_slot, NEXT_SLOT)
+
+    def depose(self):
+        self.last_round, self.written_slot = self.round, RIVALS_SLOT
+
+    def acknowledge(self, number):
+        """In the worst case, every round that began before the election was answered before it."""
+        is_in_time = self.last_round is None or number <= self.last_round
+        self.leader.on_ack(THIRD, HeartbeatAck(OLD, number, OLD if is_in_time else NEW))
+
+    def deliver(self, message):
+        if isinstance(message, ReadAsk):
+            self.leader.add_ask(FOLLOWER, message.ask)
+        else:
+            self.follower.on_answer(message)
+
+    def finish_step(self):
+        """Do what a replica does after every event, and check the reads that it may answer then."""
+        out = Effects()
+        self.follower.ask(LEADER, ROUND_TRIP_S, NOW, out)
+        self.leader.finish_rounds(self.commit_slot, RIVALS_SLOT, out)
+        if self.leader.wants_round(ROUND_TRIP_S, NOW):
+            self.round += 1
+            self.leader.on_round(self.round, self.commit_slot, NOW)
+        self.sent.update(envelope.message for envelope in out.send_now)
+        self._answer(self.leader, self.commit_slot)
+        for slot in (FIRST_SLOT, NEXT_SLOT):  # the follower may have applied either, so it answers as early as it can
+            self._answer(self.follower, slot)
+
+    def _answer(self, reads, slot):
+        out = Effects()
+        reads.release(slot, out)
+        for token in out.reads_ready:
+            assert slot >= self.needs[token], f"a read at slot {slot} misses the write in slot {self.needs[token]}"
+            self.needs[token] = 0
+
+
+class State:
+    """A cluster that no longer changes. Two states are equal if all their fields are."""
+
+    __slots__ = ("_cluster", "_fields")
+
+    def __init__(self, cluster):
+        parts = {"leader": vars(cluster.leader), "follower": vars(cluster.follower)}
+        self._fields = _encode(vars(cluster) | parts | {"sent": sorted(map(_encode, cluster.sent))})
+        self._cluster = cluster
+
+    def __hash__(self):
+        return hash(self._fields)
+
+    def __eq__(self, other):
+        return self._fields == other._fields
+
+    def successors(self):
+        """Yield each event with its state. The search asks only once, so the cluster is not kept."""
+        events, pickled, self._cluster = self._cluster.events(), pickle.dumps(self._cluster), None
+        for name, *arguments in events:
+            cluster = pickle.loads(pickled)  # noqa: S301 (our own bytes; many times faster than deepcopy)
+            getattr(cluster, name)(*arguments)
+            cluster.finish_step()
+            yield (name, *arguments), State(cluster)
+
+
+_encode = Encoder(enc_hook=list).encode  # the hook is for deques
+
+
+@pytest.mark.parametrize("reads", [2, pytest.param(3, marks=pytest.mark.long)])
+def test_no_read_is_stale_in_any_state(reads):
+    assert visit_all(State(Cluster(reads)), State.successors) > 1_000
+
+
+def test_a_leader_that_ignores_a_higher_promise_is_found(monkeypatch):
+    on_ack = LeaderReads.on_ack
+    monkeypatch.setattr(
+        LeaderReads, "on_ack", lambda reads, sender, ack: on_ack(reads, sender, replace(ack, promised=OLD))
+    )
+    with pytest.raises(AssertionError, match=r"(?s)misses the write in slot 3.*depose"):
+        visit_all(State(Cluster(1)), State.successors)
