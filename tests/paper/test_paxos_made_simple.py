@@ -1,6 +1,7 @@
-"""One test for every sentence of the notes on "Paxos Made Simple" that the core has to keep, quoted on top.
+"""The rules of Paxos, each under its usual name from Lamport's paper "Paxos Made Simple".
 
-One decree of the paper is one slot here; "number" is a ballot, "accept" is to vote.
+Where the paper speaks of a proposal number, we say ballot. To accept a proposal is to vote, and one instance of the
+algorithm is one slot.
 """
 
 from __future__ import annotations
@@ -41,11 +42,11 @@ def fresh(promised: Ballot = NO_BALLOT, votes: dict[int, Vote] | None = None) ->
     return Acceptor(1, Log(0, votes or {}), promised, 0)
 
 
-# Assumptions
+# The model of failures
 
 
-def test_each_agent_can_fail_and_restart() -> None:
-    """ "each agents operate at arbitrary speed, can fail and restart" """
+def test_any_node_can_crash_and_restart() -> None:
+    """The model: any node may crash, and start again with what it has stored."""
     c = Cluster()
     c.elect(1)
     for node in (3, 2, 1):
@@ -57,7 +58,7 @@ def test_each_agent_can_fail_and_restart() -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
-    """ "messages can be delayed, lost, duplicated" """
+    """The model: the network may hold a message back, drop it, or deliver it twice."""
     rng, c = random.Random(seed), Cluster(seed=seed)
     for step in range(600):
         c.now += 0.01
@@ -80,16 +81,16 @@ def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
     assert len(set(c.commit_slots().values())) == 1
 
 
-# The proposer's requirements
+# The invariants
 
 
-def test_p1_an_acceptor_accepts_the_first_proposal_it_receives() -> None:
-    """ "P1. An acceptor must accept the first proposal that it receives." """
+def test_p1_a_new_acceptor_votes_at_once() -> None:
+    """P1: an acceptor that has promised nothing votes as soon as it is asked, or a lone proposal could fail."""
     assert accept(fresh(), LOW) == Accepted(LOW, 1)
 
 
-def test_an_acceptor_may_accept_more_than_one_proposal() -> None:
-    """ "The acceptor must be allowed to accept more than one proposal and the proposal is labeled with number" """
+def test_an_acceptor_votes_again_in_a_higher_ballot() -> None:
+    """A split vote must not block a slot, so a vote in a higher ballot replaces the earlier vote."""
     acceptor = fresh()
     assert accept(acceptor, LOW, b"a") == Accepted(LOW, 1)
     assert accept(acceptor, MID, b"b") == Accepted(MID, 1)
@@ -97,7 +98,7 @@ def test_an_acceptor_may_accept_more_than_one_proposal() -> None:
 
 
 def chosen_then_contested() -> Cluster:
-    """ "v" is chosen by nodes 1 and 2 alone; then node 3, which never heard of it, takes the lead."""
+    """Nodes 1 and 2 alone choose "v"; then node 3, which never heard of it, takes the lead."""
     c = Cluster()
     c.elect(1)
     c.cut(1, 3)
@@ -113,25 +114,23 @@ def chosen_then_contested() -> Cluster:
     return c
 
 
-def test_p2_every_higher_numbered_proposal_that_is_chosen_has_the_chosen_value() -> None:
-    """ "P2. If a proposal with value v is chosen, then every higher-numbered proposal that is chosen has value v." """
+def test_p2_a_higher_ballot_chooses_the_same_value() -> None:
+    """P2: once a value is chosen, no higher ballot chooses a different value."""
     c = chosen_then_contested()
-    assert c.commit_slots()[3] >= 2, "chosen again, under node 3's number"
+    assert c.commit_slots()[3] >= 2, "chosen again, under node 3's ballot"
     assert c.chosen[2] == b"v"
 
 
-def test_p2a_every_higher_numbered_proposal_accepted_has_the_chosen_value() -> None:
-    """ "P2a. If a proposal with value v is chosen, then every higher-numbered proposal accepted by any acceptor has
-    value v" """
+def test_p2a_later_votes_are_for_the_chosen_value() -> None:
+    """P2a: once a value is chosen, no acceptor votes for a different value in a higher ballot."""
     c = chosen_then_contested()
     for node in (2, 3):
         vote = c.nodes[node].journal.votes[2]
         assert (vote.ballot, vote.value) == (c.replica(3).ballot, b"v")
 
 
-def test_p2b_every_higher_numbered_proposal_issued_has_the_chosen_value() -> None:
-    """ "P2b. If a proposal with value v is chosen, then every higher-numbered proposal issued by any proposer has value
-    v." """
+def test_p2b_later_leaders_propose_the_chosen_value() -> None:
+    """P2b: once a value is chosen, no leader proposes a different value in a higher ballot."""
     c = Cluster()
     c.elect(1)
     c.write(1, b"v")
@@ -149,14 +148,13 @@ def test_p2b_every_higher_numbered_proposal_issued_has_the_chosen_value() -> Non
     assert c.chosen[2] == b"v"
 
 
-def test_p2c_a_nobody_in_a_majority_has_accepted_anything() -> None:
-    """ "P2c. ... either (a) no acceptor in S has accepted any proposal numbered less than n" """
+def test_p2c_a_slot_without_a_vote_is_free() -> None:
+    """P2c, first case: if a quorum reports no vote in a slot, the leader is free, and fills the slot with a no-op."""
     assert safe_vote([{}, {2: Vote(LOW, b"elsewhere")}], 1).value == NOOP
 
 
-def test_p2c_b_the_value_of_the_highest_numbered_proposal_among_those_accepted() -> None:
-    """ "(b) v is the value of the highest-numbered proposal among all proposals numbered less than n accepted by the
-    acceptors in S." """
+def test_p2c_the_highest_vote_decides() -> None:
+    """P2c, second case: the reported vote with the highest ballot decides, in whatever order the reports arrive."""
     reports = [{1: Vote(LOW, b"low")}, {1: Vote(MID, b"mid")}, {}]
     assert safe_vote(reports, 1).value == b"mid"
     assert safe_vote(list(reversed(reports)), 1).value == b"mid"
@@ -165,16 +163,16 @@ def test_p2c_b_the_value_of_the_highest_numbered_proposal_among_those_accepted()
 # The algorithm
 
 
-def test_prepare_request_a_a_promise_never_again_to_accept_a_lower_number() -> None:
-    """ "(a) A promise never again to accept a proposal numbered less than n" """
+def test_a_promise_rules_out_lower_ballots() -> None:
+    """Phase 1b: after a promise, the acceptor refuses every lower ballot, in every slot."""
     acceptor = fresh()
     prepare(acceptor, HIGH)
     assert accept(acceptor, MID) == Rejected(MID, HIGH)
     assert accept(acceptor, MID, slot=99) == Rejected(MID, HIGH), "in no slot"
 
 
-def test_prepare_request_b_the_proposal_with_the_highest_number_it_has_accepted() -> None:
-    """ "(b) The proposal with the highest number less than n that it has accepted, if any." """
+def test_a_promise_reports_the_latest_vote() -> None:
+    """Phase 1b: a Promise carries the acceptor's latest vote in each slot, and nothing if it has never voted."""
     acceptor = fresh()
     accept(acceptor, LOW, b"a")
     accept(acceptor, MID, b"b")
@@ -184,9 +182,8 @@ def test_prepare_request_b_the_proposal_with_the_highest_number_it_has_accepted(
     assert prepare(fresh(), LOW) == Promise(LOW, 0, 1, 0, 0, (), (), 1, 0)
 
 
-def test_accept_request_only_after_a_majority_has_answered() -> None:
-    """ "If the proposer receives the requested responses from a majority of the acceptors, then it can issue a
-    proposal" """
+def test_a_candidate_proposes_only_with_a_quorum_of_promises() -> None:
+    """Phase 2a: a candidate sends no Accept until a quorum has promised its ballot."""
     c = Cluster(nodes=5)
     c.campaign(1)
     c.deliver(Prepare, to=2)
@@ -197,8 +194,8 @@ def test_accept_request_only_after_a_majority_has_answered() -> None:
     assert len(c.on_wire(Accept)) == 4
 
 
-def test_accept_request_any_value_if_no_proposals_were_reported() -> None:
-    """ "or is any value selected by the proposer if the responders reported no proposals" """
+def test_a_free_slot_takes_the_value_of_a_client() -> None:
+    """Phase 2a: where nobody has reported a vote, the leader may propose a client's value."""
     c = Cluster()
     c.elect(1)
     slot = c.propose(1, b"the client's")
@@ -207,34 +204,32 @@ def test_accept_request_any_value_if_no_proposals_were_reported() -> None:
 
 
 @pytest.mark.parametrize("promised", [NO_BALLOT, LOW, MID])
-def test_p1a_accepts_unless_a_higher_number_was_promised(promised: Ballot) -> None:
-    """ "P1a. An acceptor can accept a proposal numbered n iff it has not responded to a prepare request having a number
-    greater than n." If:"""
+def test_p1a_an_acceptor_votes_at_or_above_its_promise(promised: Ballot) -> None:
+    """P1a: an acceptor votes in any ballot that is at least as high as its promise."""
     assert accept(fresh(promised), MID) == Accepted(MID, 1)
 
 
-def test_p1a_rejects_if_a_higher_number_was_promised() -> None:
-    """ "... iff ..." Only if:"""
+def test_p1a_an_acceptor_refuses_below_its_promise() -> None:
+    """P1a: an acceptor votes in no ballot that is lower than its promise."""
     assert accept(fresh(HIGH), MID) == Rejected(MID, HIGH)
 
 
 def test_the_loser_of_phase_1_is_told() -> None:
-    """ "if n+1's prepare is accepted, ... ignore n's prepare request": it is answered, for the loser to give up."""
+    """Phase 1b: a Prepare below the promise gets a refusal. Silence would be safe too, but the candidate would wait."""
     acceptor = fresh()
     prepare(acceptor, HIGH)
     assert prepare(acceptor, MID) == Rejected(MID, HIGH)
 
 
-def test_an_answer_may_still_be_given_while_the_higher_number_is_not_promised() -> None:
-    """ "if n hasn't reply n+1's prepare request, it can still response n's accept request" """
+def test_a_promise_does_not_rule_out_its_own_ballot() -> None:
+    """Phase 2b: an acceptor votes in the ballot that it has promised, as long as no higher Prepare has arrived."""
     acceptor = fresh()
     prepare(acceptor, MID)
     assert accept(acceptor, MID) == Accepted(MID, 1)
 
 
 def test_an_acceptor_remembers_its_votes_and_its_promise_across_a_restart() -> None:
-    """ "Acceptor remember only 1. the highest-numbered proposal that it has ever accepted 2. the number of the
-    highest-numbered prepare request to which it has responded." """
+    """An acceptor needs two things on disk: its highest promise, and its latest vote in each slot."""
     c = Cluster()
     c.elect(1)
     slot = c.propose(1, b"v")
@@ -249,9 +244,8 @@ def test_an_acceptor_remembers_its_votes_and_its_promise_across_a_restart() -> N
     assert c.replica(2).log.votes[slot].value == b"v"
 
 
-def test_phase_1a_a_new_number_to_all() -> None:
-    """ "(a) A proposer selects a proposal number n and sends a prepare request with number n to a majority of
-    acceptors." """
+def test_phase_1a_a_candidate_sends_its_ballot_to_all() -> None:
+    """Phase 1a: a candidate picks a ballot of its own, and asks every node for a promise."""
     c = Cluster(nodes=5)
     c.campaign(4)
     [ballot] = {packet.message.ballot for packet in c.on_wire(Prepare) if isinstance(packet.message, Prepare)}
@@ -261,14 +255,12 @@ def test_phase_1a_a_new_number_to_all() -> None:
 
 @pytest.mark.parametrize(("promised", "answers"), [(LOW, True), (MID, True), (HIGH, False)])
 def test_phase_1b_promises_what_is_not_below_its_promise(promised: Ballot, answers: bool) -> None:
-    """ "(b) If an acceptor receives a prepare request with number n greater than that of any prepare request to which
-    it has already responded, then it responds": an equal one is the same proposer's, repeated."""
+    """Phase 1b: an acceptor promises a higher ballot, and also an equal one, which is a repeated Prepare."""
     assert isinstance(prepare(fresh(promised), MID), Promise if answers else Rejected)
 
 
-def test_phase_2a_the_value_of_the_highest_numbered_report_is_sent() -> None:
-    """ "it sends an accept request ... with a value v, where v is the value of the highest-numbered proposal among the
-    responses" """
+def test_phase_2a_the_leader_proposes_the_highest_vote() -> None:
+    """Phase 2a: if the promises report different votes, the leader proposes the one with the highest ballot."""
     c = Cluster(nodes=5)
     first_vote(c, 1, b"low", voter=2)
     first_vote(c, 3, b"high", voter=4)
@@ -291,9 +283,8 @@ def first_vote(c: Cluster, node: NodeId, value: bytes, voter: NodeId) -> None:
     c.wire.clear()
 
 
-def test_phase_2b_accepts_unless_it_promised_a_greater_number() -> None:
-    """ "(b) ... it accepts the proposal unless it has already responded to a prepare request having a number greater
-    than n." """
+def test_phase_2b_a_higher_promise_ends_the_votes_of_a_ballot() -> None:
+    """Phase 2b: the same Accept gets a vote before a higher promise, and a refusal after it."""
     acceptor = fresh()
     prepare(acceptor, MID)
     assert accept(acceptor, MID) == Accepted(MID, 1)
@@ -301,8 +292,8 @@ def test_phase_2b_accepts_unless_it_promised_a_greater_number() -> None:
     assert accept(acceptor, MID) == Rejected(MID, HIGH)
 
 
-def test_the_loser_is_informed_and_abandons_its_proposal() -> None:
-    """ "It should probably inform the proposer, who should then abandon its proposal." """
+def test_a_refused_leader_steps_down() -> None:
+    """A refusal names the higher ballot, so the old leader knows that it has been replaced."""
     c = Cluster()
     c.elect(1)
     c.campaign(3)
@@ -319,9 +310,8 @@ def test_the_loser_is_informed_and_abandons_its_proposal() -> None:
 # Learning, progress, implementation
 
 
-def test_learners_are_informed_by_a_distinguished_one() -> None:
-    """ "the acceptors could respond with their acceptances to some set of distinguished learners, each of which can
-    then inform all the learners when a value has been chosen": the leader."""
+def test_the_leader_tells_the_learners() -> None:
+    """Votes go to the leader alone, which counts them and tells the other nodes what is chosen."""
     c = Cluster()
     c.elect(1)
     slot = c.propose(1, b"v")
@@ -334,7 +324,7 @@ def test_learners_are_informed_by_a_distinguished_one() -> None:
 
 
 def test_chosen_by_a_majority_only() -> None:
-    """ "A value is chosen only when it is accepted by a majority of acceptor" """
+    """Two votes of five choose nothing. The third vote chooses the value."""
     c = Cluster(nodes=5)
     c.elect(1)
     slot = c.propose(1, b"v")
@@ -349,7 +339,7 @@ def test_chosen_by_a_majority_only() -> None:
 
 
 def test_two_proposers_may_outbid_each_other_and_choose_nothing() -> None:
-    """ "if p1 and p2 propse at the same time, ...": the danger is real; safety does not depend on it."""
+    """Paxos alone promises no progress: two candidates can take turns raising the ballot. That is still safe."""
     c = Cluster()
     promised = []
     for node in (1, 3, 1, 3):
@@ -362,8 +352,8 @@ def test_two_proposers_may_outbid_each_other_and_choose_nothing() -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_liveness_by_electing_a_single_distinguished_proposer(seed: int) -> None:
-    """ "liveness can therefore be achieved by electing a single distinguished proposer" """
+def test_a_single_leader_makes_progress(seed: int) -> None:
+    """Progress comes from a single leader, which runs phase 1 once for all its writes."""
     c = Cluster(nodes=5, seed=seed)
     c.tick_until("one leads", leader_in=list(c.nodes))
     c.tick(1.0)
@@ -375,9 +365,8 @@ def test_liveness_by_electing_a_single_distinguished_proposer(seed: int) -> None
     assert set(c.commit_slots().values()) == {51}
 
 
-def test_numbers_are_unique() -> None:
-    """ "safety properties - assuming unique proposal numbers": a node's own part tells them apart, its own promise
-    makes each of its next ones higher."""
+def test_no_ballot_is_used_twice() -> None:
+    """The node's number tells the ballots of two nodes apart, and its stored promise makes its next one higher."""
     assert len({Ballot(1, 1), Ballot(1, 2), Ballot(2, 1)}) == 3
     c = Cluster()
     used = []
@@ -391,8 +380,7 @@ def test_numbers_are_unique() -> None:
 
 
 def test_each_server_applies_the_same_commands_in_the_same_order() -> None:
-    """ "Each server independently implements a deterministic state machine": the core hands the values out in order,
-    each once; the harness checks both at every step."""
+    """State machine replication: each node gets the chosen values in order, once. `Cluster` checks every step."""
     c = Cluster()
     c.elect(1)
     c.write(1, b"a", b"b", b"a")
@@ -401,7 +389,7 @@ def test_each_server_applies_the_same_commands_in_the_same_order() -> None:
 
 
 def test_clients_send_commands_to_the_leader() -> None:
-    """ "Client send cmd to leader.": nobody else takes one."""
+    """Only the leader proposes a client's command, and every node knows who leads."""
     c = Cluster()
     c.elect(2)
     assert [c.replica(node).can_propose() for node in (1, 2, 3)] == [False, True, False]
@@ -411,7 +399,7 @@ def test_clients_send_commands_to_the_leader() -> None:
 
 
 def test_our_own_vote_travels_like_any_other() -> None:
-    """ "One server is the leader": it is an acceptor too, and asks itself by the same messages."""
+    """The leader is an acceptor too, and sends itself the same messages as the other nodes."""
     c = Cluster(nodes=1)
     c.tick_until("the only node leads", leader=1)
     _, out = c.replica(1).propose(b"x", c.now)

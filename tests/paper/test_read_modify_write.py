@@ -1,4 +1,8 @@
-"""One test for every claim of the text that reads Paxos as a read-modify-write, quoted on top."""
+"""Paxos, read as a read-modify-write of a slot.
+
+Phase 1 reads the votes of a quorum, and phase 2 writes a value to a quorum. As with a compare-and-swap, the write fails
+if another leader has read in between.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +17,15 @@ from paxoskv.paxos.replica import Role
 from tests.paxos.world import Cluster
 
 
-def test_terms_are_totally_ordered() -> None:
-    """ "Their own proposals are totally ordered locally ... If we impose a "hard-coded" ordering between Proposers, we
-    get a total ordering of all proposals." """
+def test_ballots_are_totally_ordered() -> None:
+    """Of any two ballots, one is higher: the round decides first, and then the number of the node."""
     order = [NO_BALLOT, Ballot(1, 1), Ballot(1, 2), Ballot(1, 3), Ballot(2, 1), Ballot(10, 1)]
     assert sorted(set(order)) == order
     assert all(low < high for low, high in pairwise(order))
 
 
 def test_each_ballot_belongs_to_exactly_one_leader() -> None:
-    """ "Whenever a Proposer proposes with a term number ... it is the leader for that term." """
+    """A ballot names the one node that may propose in it, and each election has a new ballot."""
     c = Cluster()
     seen = set()
     for node in (1, 2, 3, 2):
@@ -33,7 +36,7 @@ def test_each_ballot_belongs_to_exactly_one_leader() -> None:
 
 
 def test_a_stable_leader_needs_one_round_trip() -> None:
-    """ "The benefit of a stable leader is that you only need one round-trip to get consensus." """
+    """A leader has done its read for all later slots, so each value needs only the write, which is phase 2."""
     c = Cluster()
     c.elect(1)
     slot = c.propose(1, b"x")
@@ -45,8 +48,8 @@ def test_a_stable_leader_needs_one_round_trip() -> None:
 
 
 @pytest.mark.parametrize("down", [(), (1,), (2, 4)])
-def test_f_of_2f_plus_1_hosts_may_fail(down: tuple[int, ...]) -> None:
-    """ "consensus among 2F+1 hosts, that can tolerate at most F failures" """
+def test_any_minority_may_fail(down: tuple[int, ...]) -> None:
+    """Five nodes choose a value while up to two of them are down."""
     c = Cluster(nodes=5)
     for node in down:
         c.crash(node)
@@ -56,7 +59,7 @@ def test_f_of_2f_plus_1_hosts_may_fail(down: tuple[int, ...]) -> None:
 
 
 def test_one_failure_more_stops_and_loses_nothing() -> None:
-    """ "Liveness - some value will eventually be chosen as long as majority of the hosts are available." """
+    """Without a majority, nobody leads. When a majority is back, the log goes on where it stopped."""
     c = Cluster()
     c.elect(1)
     c.write(1, b"before")
@@ -70,8 +73,8 @@ def test_one_failure_more_stops_and_loses_nothing() -> None:
     assert [value for value in c.chosen.values() if value] == [b"before", b"after"]
 
 
-def test_invariant_1_an_acceptor_accepts_from_the_latest_leader_only() -> None:
-    """ "Invariant(1): The Acceptor should only accept value from the latest leader." """
+def test_p1a_an_acceptor_refuses_a_replaced_leader() -> None:
+    """P1a: once an acceptor has answered a new leader's read, it refuses the writes of the old leader."""
     c = Cluster()
     c.elect(1)
     c.campaign(3)
@@ -82,8 +85,8 @@ def test_invariant_1_an_acceptor_accepts_from_the_latest_leader_only() -> None:
     assert [packet.to for packet in c.on_wire(Rejected)] == [1]
 
 
-def test_invariant_2_a_later_term_proposes_the_chosen_value() -> None:
-    """ "Invariant(2): if a value X is chosen at term N, any proposal with term >= N must be with value X." """
+def test_p2b_a_later_ballot_proposes_the_chosen_value() -> None:
+    """P2b: a chosen value survives every change of leader, whichever of its voters is absent."""
     c = Cluster(nodes=5)
     c.elect(1)
     slot = c.propose(1, b"X")
@@ -102,7 +105,7 @@ def test_invariant_2_a_later_term_proposes_the_chosen_value() -> None:
 
 
 def test_read_modify_write() -> None:
-    """ "Read potential chosen value from Acceptors. Modify the proposal to be the same value ... Write/Propose" """
+    """A new leader reads the votes in phase 1, adopts the value that it finds, and writes it back in phase 2."""
     c = Cluster()
     c.elect(1)
     slot = c.propose(1, b"potential")
@@ -120,22 +123,20 @@ def test_read_modify_write() -> None:
 
 
 def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
-    """ "p0 read ... p1 read ... p0 propose v0 and got accepted by majority; p1 propose v1 and got accepted by majority
-    (This violates the Safety guarantee!)": p1's read raised the term, so p0's write fails.
-    """
+    """Two leaders read an empty slot. The second read raises the promise, so the first leader's write fails."""
     c = Cluster()
     c.campaign(1)
     c.deliver(Prepare, to=2)
     c.deliver(Promise, to=1)
     assert c.replica(1).role is Role.LEADER
     lost = c.replica(1).ballot
-    p0 = c.take(Accept, to=2)
+    first_write = c.take(Accept, to=2)
     c.wire.clear()
     c.campaign(3)
     c.deliver(Prepare, to=2)
     c.deliver(Promise, to=3)
     assert c.replica(3).role is Role.LEADER
-    c.put(p0)
+    c.put(first_write)
     c.deliver(Accept, to=2, frm=1)
     assert not c.on_wire(Accepted, to=1)
     won = c.replica(3).ballot
@@ -146,7 +147,7 @@ def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
 
 
 def test_a_write_before_the_phase_1_of_another_proposer_is_adopted() -> None:
-    """The other order of the race: p0's write came first, so p1 reads it and proposes nothing else."""
+    """The other order of that race: the write comes first, so the second leader reads it and keeps its value."""
     c = Cluster()
     c.elect(1)
     slot = c.propose(1, b"v0")
@@ -158,7 +159,7 @@ def test_a_write_before_the_phase_1_of_another_proposer_is_adopted() -> None:
 
 
 def test_one_number_finds_values_in_phase_1_and_detects_races_in_phase_2() -> None:
-    """ "A single term/ballot number is used for dual purposes" """
+    """The ballot that asks for the votes in phase 1 is also the promise against which phase 2 is checked."""
     c = Cluster()
     c.elect(1)
     c.campaign(3)
@@ -170,19 +171,19 @@ def test_one_number_finds_values_in_phase_1_and_detects_races_in_phase_2() -> No
     assert packet.message.ballot == ballot
 
 
-def test_a_term_may_have_no_value() -> None:
-    """ "for some term, there might not be an accepted value associated" """
+def test_a_ballot_may_end_without_a_vote() -> None:
+    """A failed election uses up its ballot and leaves no vote behind. A later ballot fills the slot."""
     c = Cluster()
     for node in (1, 2, 3):
         c.campaign(node)
         c.drop(Prepare)
-    c.tick_until("a later term has one", leader_in=[1, 2, 3])
+    c.tick_until("a later ballot has one", leader_in=[1, 2, 3])
     assert c.chosen == {1: NOOP}
     assert c.oracle.chosen_in[1].round > 1
 
 
 def test_flexible_paxos_only_phase_1_and_phase_2_have_to_intersect() -> None:
-    """ "we only need quorum of phase 1 and quorum of phase 2 to intersect for Paxos correctness" """
+    """Flexible Paxos: a write may need less than a majority, if every read shares a node with every write."""
     assert Quorums((1, 2, 3, 4), 3, 2).phase2 == 2
     with pytest.raises(QuorumError):
         Quorums((1, 2, 3, 4), 2, 2)
@@ -199,8 +200,7 @@ def test_flexible_paxos_only_phase_1_and_phase_2_have_to_intersect() -> None:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_two_proposers_do_not_contend_for_ever(seed: int) -> None:
-    """ "two Proposers, each talking to F disjoint hosts ... and contending on the single overlapping host": random
-    waits end it."""
+    """Two groups of nodes compete for the one node that both can reach. Random waits let one candidate win."""
     c = Cluster(nodes=5, seed=seed)
     c.keep_links((1, 2), (1, 3), (2, 3), (3, 4), (3, 5), (4, 5))
     c.tick_until("one of them wins", leader_in=list(c.nodes), within_s=4.0)
