@@ -87,7 +87,10 @@ def _caption(message: Message) -> str:
     """Return the few words that stand on a message's arrow."""
     name = type(message).__name__
     match message:
-        case Prepare(ballot) | Promise(ballot) | Rejected(ballot):
+        case Promise(ballot=ballot, votes=votes):
+            reported = (f"slot {slot}: {value_text(vote.value)}, voted in {vote.ballot}" for slot, vote in votes)
+            return f"{name} {ballot}\n" + ("\n".join(reported) or "no earlier vote")
+        case Prepare(ballot) | Rejected(ballot):
             return f"{name} {ballot}"
         case Accept(ballot, slot, value):
             return f"{name} {ballot}, slot {slot}: {value_text(value)}"
