@@ -161,6 +161,5 @@ def test_the_store_overrides_the_environment_of_pydantic_settings(monkeypatch: p
             assert settings.current.model_dump() == {"stored": 3, "exported": 2, "default": 1}
 
 
-def test_the_first_two_commands_are_make_run_and_make_test() -> None:
-    first = blocks("README.md")[0]
-    assert first.text.splitlines() == ["make run", "make test"]
+def test_make_run_stands_alone_because_it_does_not_return() -> None:
+    assert [block.text for block in blocks("README.md") if "make " in block.text] == ["make run\n", "make test\n"]
