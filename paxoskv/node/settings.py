@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
 from paxoskv.errors import PaxoskvError
+from paxoskv.internal.durations import parse_seconds
 from paxoskv.internal.textfiles import NotText, quotes_hint, to_utf8
 from paxoskv.internal.untrusted import shown
 from paxoskv.kv.members import NODE_MAX
@@ -47,6 +48,11 @@ class Setting:
         """The name in the environment."""
         return VARIABLE_PREFIX + self.key.upper()
 
+    @property
+    def is_time(self) -> bool:
+        """Whether the value is a number of seconds."""
+        return "s" in self.key.split("_")
+
     def from_text(self, text: str) -> Any:
         """Return the value written as `text` on the command line or in the environment.
 
@@ -59,7 +65,7 @@ class Setting:
         if self.kind is Path and (not text or "\0" in text):
             self._refuse(text)
         try:
-            value = self.kind(text)
+            value = parse_seconds(text) if self.is_time else self.kind(text)
         except ValueError:
             self._refuse(text)
         self.check(value)
@@ -86,16 +92,16 @@ class Setting:
                 self._refuse(value)
 
     def expected(self) -> str:
-        """Describe the valid values, for messages and help."""
+        """Describe the valid values, for messages."""
         if self.choices:
             return "one of " + ", ".join(self.choices)
         if self.kind in (int, float):
-            noun = "a whole number" if self.kind is int else "a number"
+            noun = "a whole number" if self.kind is int else "a number of seconds" if self.is_time else "a number"
             return noun if self.least is None else f"{noun} from {self.least:.15g} to {self.most:.15g}"
         if self.kind is str and self.least is not None:
             return f"a string of {self.least:g} to {self.most:g} characters"
         return {bool: "true or false", dict: "a string like 1=HOST:PORT,2=HOST:PORT", Path: "a path"}.get(
-            self.kind, "a text"
+            self.kind, "a string"
         )
 
     def _flag_from_text(self, text: str) -> bool:

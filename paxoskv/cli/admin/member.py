@@ -25,8 +25,7 @@ _wait_option = click.option(
     "patience_s",
     type=Seconds(0, 1e9),
     default=PATIENCE_S,
-    metavar="S",
-    help=f"Give up if the new node makes no progress for S seconds (default: {PATIENCE_S:g}).",
+    help=f"Give up if the new node makes no progress for SECONDS (default: {PATIENCE_S:g}).",
 )
 _dry_run = click.option("--dry-run", is_flag=True, help="Show the result without changing anything.")
 

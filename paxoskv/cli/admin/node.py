@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import MISSING
@@ -20,6 +21,7 @@ from paxoskv.node.process.joining import join, must_rejoin
 from paxoskv.node.process.preflight import check_settings, wait_for_certificates
 from paxoskv.node.process.service_manager import announced
 from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure, as_failure
+from paxoskv.node.settings import Setting
 from paxoskv.storage.directory import directory_id
 from paxoskv.storage.errors import StorageError
 
@@ -27,28 +29,77 @@ if TYPE_CHECKING:
     from paxoskv.node.server import ExtraPort
 
 
+_GROUPS = {
+    "node": "The node and its cluster",
+    "listen_client": "Addresses",
+    "insecure": "TLS",
+    "phase2_quorum": "Elections and replication",
+    "key_bytes_max": "Limits",
+    "ballast_bytes": "Disk",
+    "log_level": "Logging",
+}
+"""The sections of the help, by the setting with which each begins."""
+_PLACEHOLDERS = {
+    "cluster|routes": "N=HOST:PORT,...",
+    "join": "HOST:PORT,...",
+    "(listen|advertise)_.*": "HOST:PORT",
+    "http_hosts": "HOST,...",
+    ".*bytes.*": "BYTES",
+}
+"""What stands for the value of a flag, by a pattern for its key. For other flags, the kind of the value decides."""
+
+
+class _GroupedCommand(click.Command):
+    """A command whose help lists the flags in sections."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        title = "Options"
+        sections: dict[str, list[tuple[str, str]]] = {}
+        for option in sorted(self.get_params(ctx), key=lambda option: not {"--config", "--help"} & set(option.opts)):
+            title = _GROUPS.get(option.name or "", title)
+            sections.setdefault(title, []).extend(filter(None, [option.get_help_record(ctx)]))
+        for title, records in sections.items():
+            with formatter.section(title):
+                formatter.write_dl(records)
+
+
+def _placeholder(setting: Setting) -> str:
+    by_key = (word for pattern, word in _PLACEHOLDERS.items() if re.fullmatch(pattern, setting.key))
+    by_kind = {int: "N", Path: "PATH", float: "SECONDS" if setting.is_time else "FRACTION", str: "TEXT"}
+    return next(by_key, None) or "|".join(setting.choices) or by_kind[setting.kind]
+
+
 def _setting_options(command: Callable[..., int]) -> Callable[..., int]:
     """Add one option per setting, named after it. Their texts are parsed by the setting itself."""
     for name, setting in reversed(settings().items()):
         default = NodeConfig.__dataclass_fields__[name].default
         known = "" if default in (MISSING, None, "", False) else f" (default: {default})"
-        text = f"{setting.help[0].upper()}{setting.help[1:]}: {setting.expected()}{known}."
+        text = f"{setting.help[0].upper()}{setting.help[1:]}{known}."
         if setting.kind is bool:
             option = click.option(setting.flag, setting.key, is_flag=True, help=text)
         else:
-            option = click.option(setting.flag, setting.key, metavar="X", help=text)
+            option = click.option(setting.flag, setting.key, metavar=_placeholder(setting), help=text)
         command = option(command)
     return command
 
 
-@click.command("node")
+@click.command("node", cls=_GroupedCommand)
 @click.option("--config", "file", type=click.Path(path_type=Path), help="TOML file with settings.")
 @_setting_options
 def node_command(file: Path | None, **flags: str | bool | None) -> int:
     """Run one server until SIGTERM or Ctrl-C.
 
+    These three nodes form a cluster on one machine. Omit --bootstrap when you start them again.
+
+    \b
+      members=1=127.0.0.1:7401,2=127.0.0.1:7402,3=127.0.0.1:7403
+      paxoskv node --node 1 --dir node1 --cluster $members --bootstrap &
+      paxoskv node --node 2 --dir node2 --cluster $members --bootstrap &
+      paxoskv node --node 3 --dir node3 --cluster $members --bootstrap &
+
     Every setting can be a flag, an environment variable (PAXOSKV_NODE, PAXOSKV_DIR, ...) or a key in the file (node,
-    dir, ...). Flags override the environment, which overrides the file.
+    dir, ...). Flags override the environment, which overrides the file. In flags and variables, SECONDS can also be a
+    time such as 500ms, 5s, 2m or 1h.
     """
     values: dict[str, Any] = {}
     try:

@@ -14,6 +14,7 @@ from paxoskv.cli.common.failures import DONE, NOT_MET
 from paxoskv.cli.common.options import (
     ClientOptions,
     LeaseId,
+    Seconds,
     base64_option,
     check_raw,
     client_options,
@@ -38,9 +39,7 @@ from paxoskv.cli.common.runner import perform
 from paxoskv.client import CasResult, Client, Consistency, GetResult, PutResult
 from paxoskv.kv.operations import NUMBER_MAX
 
-_ttl = click.option(
-    "--ttl", "ttl_s", type=click.FloatRange(min=0, min_open=True), metavar="SECONDS", help="Time to live of KEY."
-)
+_ttl = click.option("--ttl", "ttl_s", type=Seconds(min=0, min_open=True), help="Time to live of KEY.")
 
 
 @click.command("put")
@@ -218,7 +217,7 @@ def cas_command(
 
 @click.command("touch")
 @click.argument("key")
-@click.argument("ttl_s", type=click.FloatRange(min=0), metavar="SECONDS")
+@click.argument("ttl_s", type=Seconds(min=0), metavar="SECONDS")
 @base64_option
 @client_options()
 def touch_command(client: ClientOptions, key: str, ttl_s: float, is_base64: bool) -> int:

@@ -36,12 +36,12 @@ def lease_command() -> None:
 
 
 @lease_command.command("grant", short_help="Create a lease and print its ID.")
-@click.argument("ttl_s", type=Seconds(0.001, TTL_S_MAX), metavar="TTL_S")
+@click.argument("ttl_s", type=Seconds(0.001, TTL_S_MAX), metavar="SECONDS")
 @click.option("--id", "lease", type=LeaseId(), metavar="ID", help="Use this ID; it must be free.")
 @click.option("--shared", is_flag=True, help="Let every user use it who may write all its keys.")
 @client_options()
 def grant_command(client: ClientOptions, ttl_s: float, lease: int | None, shared: bool) -> int:
-    """Create a lease that expires after TTL_S seconds unless it is renewed, and print its ID."""
+    """Create a lease that expires after SECONDS unless it is renewed, and print its ID."""
     result = perform(client, lambda kv: kv.grant(ttl_s, id=lease or 0, shared=shared))
     print_result(client.as_json, {"lease": result.lease, "ttl_s": result.ttl_s, **place(result)}, result.lease)
     return DONE

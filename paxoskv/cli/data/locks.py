@@ -49,15 +49,13 @@ _ttl_option = click.option(
     "ttl_s",
     type=Seconds(0.5, 86_400),
     default=10.0,
-    metavar="S",
-    help="Seconds without a keepalive after which the lock or leadership expires (default: 10).",
+    help="Time without a keepalive after which the lock or leadership expires (default: 10).",
 )
 _wait_option = click.option(
     "--wait",
     "wait_s",
     type=Seconds(0, 1e9),
-    metavar="S",
-    help="Exit with code 1 after waiting S seconds. 0 does not wait (default: no limit).",
+    help="Exit with code 1 after waiting SECONDS. 0 does not wait (default: no limit).",
 )
 
 _who_option = click.option(
@@ -73,8 +71,7 @@ _who_option = click.option(
     "--once-per",
     "period_s",
     type=Seconds(1, LONGEST_S),
-    metavar="S",
-    help="Run CMD once per period across all hosts: 3600 for each hour, 86400 for each day (UTC).",
+    help="Run CMD once per period across all hosts: 1h for each hour, 24h for each day (UTC).",
 )
 @click.option("--cron", metavar="EXPR", help="Run CMD once from each time of a cron expression to the next.")
 @click.option("--timezone", metavar="ZONE", help="The zone of --cron, or of the days of --once-per (default: UTC).")
@@ -89,8 +86,7 @@ _who_option = click.option(
     "--time-limit",
     "time_limit_s",
     type=Seconds(0.1, LONGEST_S),
-    metavar="S",
-    help="End a job's CMD after S seconds. The run has then failed, and the exit code is 124.",
+    help="End a job's CMD after SECONDS. The run has then failed, and the exit code is 124.",
 )
 @click.argument("name")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="CMD...")

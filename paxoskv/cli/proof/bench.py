@@ -78,15 +78,13 @@ class Plan:
     type=click.IntRange(1, 10_000),
     help="Connections shared by the clients (default: one per 8 clients).",
 )
-@click.option("--seconds", type=Seconds(0.1, 86_400), default=10.0, metavar="S", help="Duration (default: 10).")
+@click.option("--seconds", type=Seconds(0.1, 86_400), default=10.0, help="Duration (default: 10).")
 @click.option(
     "--value-size", type=click.IntRange(0, 1 << 20), default=256, metavar="B", help="Bytes per value (default: 256)."
 )
 @click.option("--processes", type=click.IntRange(1, 64), help="Load processes (default: one per 64 clients).")
 @click.option("--keys", type=click.IntRange(1, 1_000_000), default=10_000, help="Distinct keys (default: 10,000).")
-@click.option(
-    "--warmup", type=Seconds(0, 3600), default=1.0, metavar="S", help="Warm-up seconds, not measured (default: 1)."
-)
+@click.option("--warmup", type=Seconds(0, 3600), default=1.0, help="Warm-up time, not measured (default: 1).")
 @click.option(
     "--watchers",
     type=click.IntRange(0, 10_000),

@@ -45,7 +45,7 @@ MEMORY = Path("/dev/shm")
 
 @click.command("verify")
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", help="Cluster size (default: 3).")
-@click.option("--seconds", type=Seconds(1, 86_400), default=30.0, metavar="S", help="Duration (default: 30).")
+@click.option("--seconds", type=Seconds(1, 86_400), default=30.0, help="Duration (default: 30).")
 @click.option(
     "--clients", type=click.IntRange(1, 64), default=8, help="Clients (default: 8). More slow down the check."
 )
