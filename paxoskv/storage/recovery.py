@@ -7,9 +7,11 @@ import logging
 from collections.abc import Sequence
 from pathlib import Path
 
-from paxoskv.paxos.ballot import Slot, Vote
+from paxoskv.paxos.ballot import NO_BALLOT, Slot, Vote
+from paxoskv.storage.checkpoints import NEWEST
 from paxoskv.storage.connection import Connection, corrupt
-from paxoskv.storage.errors import VoteDamaged
+from paxoskv.storage.errors import VoteDamaged, WrongIdentity
+from paxoskv.storage.identity import FORMAT_WHOLE, Identity, check_identity, decode_identity
 from paxoskv.storage.records import (
     HEADER_COLUMNS,
     NOTES,
@@ -74,6 +76,26 @@ class Reader:
         if len(rows) != 1:
             raise corrupt(self._path, f"the {name} row is missing")
         return rows[0]
+
+    async def identity(self, cluster: str, node: int) -> Identity:
+        """Return the identity. Raises: WrongIdentity unless it is `node` of `cluster`; as `decode_identity`."""
+        found = decode_identity(await self.meta("identity"), str(self._path))
+        if found.cluster != cluster and found.node == node and await self._is_unused(found):
+            raise WrongIdentity(
+                f"{self._path} belongs to node {node} of cluster {found.cluster}, not of cluster {cluster}: it was"
+                " created with another cluster list, or other cluster-wide settings. It holds no data. If the new"
+                f" ones are right, move {self._path.parent} away, and start the node as for the first time"
+            )
+        check_identity(found, cluster, node, str(self._path))
+        return found
+
+    async def _is_unused(self, identity: Identity) -> bool:
+        """Whether the directory has no promise, vote, checkpoint or record of a peer."""
+        promise = decode_promise(Seal(identity.cluster), await self.meta("promise"))
+        if promise is None or promise.ballot != NO_BALLOT or identity.format != FORMAT_WHOLE:
+            return False
+        has_rows = await self._connection.query("SELECT 1 FROM votes UNION ALL SELECT 1 FROM peers LIMIT 1")
+        return not has_rows and not any(self._path.parent.glob(f"{NEWEST}*"))
 
     async def notes(self) -> dict[str, bytes]:
         """Return the optional rows of `meta` by name, without those that are missing or damaged."""

@@ -109,6 +109,17 @@ def test_a_stopped_node_is_reported(
     assert {name: one for name, one in outcomes.items() if one.code == failures.USAGE} == {}
 
 
+@pytest.mark.parametrize("line", ["get k", "put k v", "watch k", "lock name true", "status", "doctor"])
+def test_a_command_that_finds_no_node_at_the_default_addresses_suggests_cluster_up(
+    call: Call, ports: PortLease, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    default, named = (f"{LOOPBACK}:{port}" for port in ports.take(2))
+    monkeypatch.setattr("paxoskv.environment.defaults.LOCAL_ENDPOINTS", default)
+    outcome = call("--timeout", "0.3", *line.split())
+    assert (outcome.code, "`paxoskv cluster up`" in outcome.err) == (3, True), outcome
+    assert "paxoskv" not in call("--timeout", "0.3", "--endpoints", named, *line.split()).err.removeprefix("paxoskv")
+
+
 def test_a_folder_that_cannot_be_written_is_named(call: Call, tmp_path: Path, ports: PortLease) -> None:
     """It lies below a file, which stops root too."""
     (tmp_path / "file").touch()

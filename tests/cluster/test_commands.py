@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import signal
 import socket
 import sys
@@ -215,6 +216,13 @@ async def test_a_start_that_fails_says_why_and_which_nodes_run(shell: Shell) -> 
     assert (outcome.code, outcome.document["code"]) == (5, "corrupt")
     assert "its promises are lost" in outcome.err
     assert (await shell.key("put", "k", "v")).code == 0
+
+    await shell.cluster("down")
+    wipe(shell.directory / "node2")
+    outcome = await shell.up()  # the one node that is left can never have a leader
+    assert (outcome.code, outcome.document["code"]) == (5, "corrupt")
+    assert re.findall(r"node (\d) exited at startup", outcome.err) == ["1", "2"]
+    assert "node 3 still runs" in outcome.err
 
 
 @asynccontextmanager

@@ -112,7 +112,7 @@ def up_command(
                 started.append(processes.start(layout, node, startup.http_address(layout, node)))
             if detach:
                 found = asyncio.run(processes.wait_for_leader(layout, started))
-                return _end_of_detached(layout, started, found, as_json)
+                return _end_of_detached(layout, found, as_json)
     return _in_foreground(layout, started, as_json)
 
 
@@ -318,7 +318,8 @@ def _reporting_survivors(layout: Layout) -> Iterator[list[Started]]:
         left = processes.running(layout)
         if left:
             names = ", ".join(f"node {node}" for node in left)
-            print_message(f"{names} still run: `paxoskv cluster down` stops them")
+            verb, pronoun = ("runs", "it") if len(left) == 1 else ("run", "them")
+            print_message(f"{names} still {verb}: `paxoskv cluster down` stops {pronoun}")
         raise
 
 
@@ -340,11 +341,8 @@ def _already(layout: Layout, runs: dict[int, int]) -> str:
     return f"already running in {layout.directory}: {pids}"
 
 
-def _end_of_detached(layout: Layout, started: list[Started], found: Survey, as_json: bool) -> int:
-    """Show the state of the started cluster. Raises: Failure if a node has exited."""
-    for item in started:
-        if not item.process.runs:
-            raise processes.ended(item)
+def _end_of_detached(layout: Layout, found: Survey, as_json: bool) -> int:
+    """Show the state of the started cluster."""
     pages = [row["http"] for row in found.rows if row.get("http")]
     if pages and not as_json:
         print_message(f"in a browser: {' '.join(pages)}")

@@ -139,7 +139,7 @@ def _describe(error: Exception) -> tuple[int, str, str]:
     for kind, code, name in _KINDS:
         if isinstance(error, kind):
             message = error.format_message() if isinstance(error, click.ClickException) else str(error)
-            return code, name, message
+            return code, name, ". ".join(filter(None, (message, *getattr(error, "__notes__", ()))))
     if isinstance(error, OSError) and error.filename is not None:
         return USAGE, "usage", f"cannot use {error.filename}: {error.strerror}"
     hint = f"this is a bug, please report it (set {TRACEBACK_VARIABLE}=1 for the traceback)"

@@ -8,15 +8,17 @@ import math
 import os
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, NamedTuple, TextIO, TypeVar, get_args
 
 import click
 
 from paxoskv.cli.common.output import format_value
 from paxoskv.environment.access import VARIABLES, Access
-from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed, remembered
-from paxoskv.errors import TooLarge
+from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, LOCAL_ENDPOINTS, completed, remembered
+from paxoskv.errors import OutcomeUnknown, TooLarge, Unavailable
+from paxoskv.internal.durations import FORMS, parse_seconds
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
 TIMEOUT_S = 5.0
@@ -27,15 +29,19 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 class Seconds(click.FloatRange):
-    """A bounded time in seconds. It also rejects `nan`, which passes every range check."""
+    """A bounded time, in seconds or with a unit. It also rejects `nan`, which passes every range check."""
 
-    name = "number of seconds"
+    name = "seconds"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        seconds: float = super().convert(value, param, ctx)
+        try:
+            seconds = parse_seconds(str(value))
+        except ValueError:
+            seconds = math.nan
         if math.isnan(seconds):
-            self.fail(f"{value!r} is not a number of seconds.", param, ctx)
-        return seconds
+            self.fail(f"{value!r} is not {FORMS}.", param, ctx)
+        bounded: float = super().convert(seconds, param, ctx)
+        return bounded
 
 
 def lease_number(text: str) -> int:
@@ -63,12 +69,24 @@ class LeaseId(click.IntRange):
 
 
 class ClientOptions(NamedTuple):
-    """The options of every command that contacts nodes. timeout_s: for connecting, and for each request."""
+    """The options of every command that contacts nodes.
+
+    timeout_s: for connecting, and for each request. is_local: the endpoints are those of `paxoskv cluster up`.
+    """
 
     as_json: bool
     endpoints: str
     timeout_s: float
     access: Access
+    is_local: bool = False
+
+    def remedy(self, trouble: str, remedy_if_running: str = "") -> str:
+        """Return what to do, or "". trouble: the errors of the connections to the endpoints."""
+        from paxoskv.client.transport.connection import NOTHING_LISTENS  # imported late, so that nodes start faster
+
+        if not all(f"{endpoint.strip()}: {NOTHING_LISTENS}" in trouble for endpoint in self.endpoints.split(",")):
+            return remedy_if_running
+        return "Start the local cluster with `paxoskv cluster up`, or name other nodes with --endpoints" * self.is_local
 
 
 def root_options(command: Command) -> Command:
@@ -99,18 +117,32 @@ def client_options(timeout_s: float = TIMEOUT_S) -> Callable[[Callable[..., int]
             named = before["endpoints"] if endpoints is None else endpoints
             user = user or before["user"] or None
             access = Access(ca or before["ca"], cert or before["cert"], key_file or before["key_file"], user)
-            named, access = completed(named, access, "--endpoints")
+            completed_endpoints, access = completed(named, access, "--endpoints")
             client = ClientOptions(
                 as_json=(output or before["output"]) == "json",
-                endpoints=named,
+                endpoints=completed_endpoints,
                 timeout_s=timeout_s if given_s is None else given_s,
                 access=access,
+                is_local=named in (None, LOCAL_ENDPOINTS),
             )
-            return command(client=client, **others)
+            with _adding_remedy(client, could_be_stale=others.get("consistency", "stale") != "stale"):
+                return command(client=client, **others)
 
         return _add(wrapper)
 
     return decorate
+
+
+@contextmanager
+def _adding_remedy(client: ClientOptions, could_be_stale: bool) -> Iterator[None]:
+    """Add a note to the error of a command that finds no node or no quorum, unless the error names a command itself."""
+    try:
+        yield
+    except (Unavailable, OutcomeUnknown) as error:
+        if type(error) in (Unavailable, OutcomeUnknown) and "`paxoskv " not in str(error):
+            stale = ". With --consistency stale, one node answers alone, but its data may be old" * could_be_stale
+            error.add_note(client.remedy(str(error), f"Run `paxoskv doctor` to find the cause{stale}"))
+        raise
 
 
 def as_user(access: Access, user: str | None, endpoints: str) -> Access:
@@ -135,8 +167,7 @@ def _add(command: Command, is_root: bool = False) -> Command:
         click.option(
             "--timeout",
             type=Seconds(TIMEOUT_S_MIN, TIMEOUT_S_MAX),
-            metavar="S",
-            help="Timeout in seconds for connecting, and for each request (default: 5; bench: 30).",
+            help="Timeout for connecting, and for each request (default: 5; bench: 30).",
         ),
         click.option(
             "--endpoints",

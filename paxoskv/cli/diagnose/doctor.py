@@ -11,7 +11,7 @@ import click
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import print_document
-from paxoskv.cli.diagnose.surveys import Target, directory_option, find_target
+from paxoskv.cli.diagnose.surveys import Target, directory_option, find_target, suggest_start
 from paxoskv.client import connect
 from paxoskv.client.admin import advice, quota, sizes
 from paxoskv.client.admin.advice import Problem
@@ -50,6 +50,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     else:
         click.echo(text_of(survey, found, jobs))
     if not survey.serves:
+        suggest_start(client, survey)
         return UNAVAILABLE
     return NOT_MET if found else DONE
 

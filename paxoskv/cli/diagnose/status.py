@@ -13,7 +13,7 @@ import click
 from paxoskv.cli.common.failures import DONE, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_document, table
-from paxoskv.cli.diagnose.surveys import remote_target
+from paxoskv.cli.diagnose.surveys import remote_target, suggest_start
 from paxoskv.client.admin import advice
 from paxoskv.client.admin.survey import VOTER, Survey
 
@@ -32,7 +32,10 @@ def status_command(client: ClientOptions, wide: bool) -> int:
 
     The exit code is 3 unless there is a leader that can commit writes.
     """
-    return show(remote_target(client).survey(client.timeout_s), client.as_json, wide)
+    survey = remote_target(client).survey(client.timeout_s)
+    code = show(survey, client.as_json, wide)
+    suggest_start(client, survey)
+    return code
 
 
 def show(survey: Survey, as_json: bool, is_wide: bool = False) -> int:

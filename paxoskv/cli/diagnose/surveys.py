@@ -11,6 +11,7 @@ from typing import NamedTuple
 import click
 
 from paxoskv.cli.common.options import ClientOptions
+from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local import layout as files
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import with_processes
@@ -46,6 +47,12 @@ class Target(NamedTuple):
 def remote_target(client: ClientOptions) -> Target:
     """Return the nodes at the client's endpoints, without their processes and files."""
     return Target([str(endpoint) for endpoint in parse_endpoints(client.endpoints)], client.access)
+
+
+def suggest_start(client: ClientOptions, survey: Survey) -> None:
+    """Say how to start the local cluster if nothing listens at its addresses."""
+    if remedy := client.remedy(" ".join(str(row["error"]) for row in survey.rows)):
+        print_message(remedy)
 
 
 def find_target(client: ClientOptions, directory: Path | None) -> Target:

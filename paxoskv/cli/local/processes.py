@@ -186,35 +186,34 @@ class _Patience:
 
 
 async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_s: float = READY_TIMEOUT_S) -> Survey:
-    """Return the cluster's state once every started node knows the leader or has ended.
+    """Return the cluster's state once every started node knows the leader. Print at once why any of them exits.
 
-    Raises: Failure if no started node is left, or none has made any progress for `timeout_s`.
+    Raises: Failure if one has exited and all others answer, or if none has made any progress for `timeout_s`.
     """
     patience, told_s = _Patience(started, timeout_s), 0.0
-
-    def alive() -> set[int]:
-        return {item.node for item in started if item.process.runs}
+    exited: dict[int, Failure] = {}
 
     async def check() -> Survey | None:
         nonlocal told_s
         found = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
+        exited.update({item.node: ended(item) for item in started if not (item.process.runs or item.node in exited)})
+        alive = {item.node for item in started} - exited.keys()
+        if exited:
+            return found if alive <= {row["node"] for row in found.rows if row["role"] is not None} else None
         following = {row["node"] for row in found.rows if row.get("leader") == found.leader}
-        if found.leader is not None and alive() <= following:
+        if found.leader is not None and alive <= following:
             told_s = told_s or time.monotonic()
             if found.failure_tolerance == found.failure_tolerance_max or time.monotonic() - told_s > _TELL_S:
                 return found
-        if started and not alive() and not running(layout):
-            raise ended(next(iter(started)))
         return None
 
-    if found := await poll(check, patience.is_over, _WAIT_POLL_S):
-        return found
-    raise Failure(
-        UNAVAILABLE,
-        "unavailable",
-        f"no leader within {timeout_s:g} s; nodes {sorted(alive()) or 'none'} run. Look at the logs in "
-        f"{layout.directory}, and at `paxoskv cluster status`",
-    )
+    found = await poll(check, patience.is_over, _WAIT_POLL_S)
+    if failures := [exited[node] for node in sorted(exited)]:
+        raise Failure(failures[0].code, failures[0].kind, "; ".join(map(str, failures)))
+    if found is None:
+        remedy = f"Look at the logs in {layout.directory}, and at `paxoskv cluster status`"
+        raise Failure(UNAVAILABLE, "unavailable", f"no leader within {timeout_s:g} s. {remedy}")
+    return found
 
 
 async def find_leader(layout: Layout) -> int:

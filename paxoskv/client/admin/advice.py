@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import combinations
 from statistics import median
 
 from msgspec import Struct, ValidationError, convert
@@ -74,6 +75,7 @@ class Limit(Struct, frozen=True):
 def problems(survey: Survey) -> list[Problem]:
     """Return the cluster's problems, the worst first."""
     found = [
+        *_different_lists(survey),
         *no_service(survey),
         *absences(survey),
         *_strangers(survey),
@@ -117,6 +119,20 @@ def pair_of_voters(survey: Survey) -> str | None:
     if len(survey.voters) != 2:
         return None
     return "a cluster of two voters survives no failure. Add a third with `paxoskv member add HOST:PORT`"
+
+
+def _different_lists(survey: Survey) -> Iterator[Problem]:
+    """Report nodes that were meant to form one cluster, but were founded with different lists of members."""
+    members = ((row, {f"{one.node}={one.address}" for one in Survey((row,)).members}) for row in survey.rows)
+    for (one, its), (other, others) in combinations(members, 2):
+        if one.get("cluster") != other.get("cluster") and its != others and its & others:
+            what = (
+                f"The cluster lists differ: node {one['node']} has {','.join(sorted(its))}, and node {other['node']}"
+                f" has {','.join(sorted(others))}"
+            )
+            remedy = "Give all nodes the same --cluster. A corrected node says at its start whether it holds data."
+            yield Problem(ERROR, what, remedy, numbers(one, other))
+            return
 
 
 def _strangers(survey: Survey) -> Iterator[Problem]:

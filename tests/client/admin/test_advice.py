@@ -151,6 +151,22 @@ def test_nodes_of_two_clusters_are_not_compared() -> None:
     assert problem.what == "The nodes belong to 2 clusters: c1, c2"
 
 
+@pytest.mark.parametrize(
+    ("cluster", "addresses", "is_reported"),
+    [("c2", "a:1 b:7", True), ("c2", "a:1 b:2", False), ("c2", "c:1 d:2", False), ("c1", "a:1 b:7", False)],
+    ids=["typo", "other token", "unrelated cluster", "member has moved"],
+)
+def test_cluster_lists_that_differ_are_named_first(cluster: str, addresses: str, is_reported: bool) -> None:
+    def members(addresses: str) -> list[dict[str, Any]]:
+        numbered = enumerate(addresses.split(), 1)
+        return [{"node": node, "part": "voter", "address": one, "endpoint": "", "behind": 0} for node, one in numbered]
+
+    told = found(answering(1, members=members("a:1 b:2")), answering(2, cluster=cluster, members=members(addresses)))
+    lists = [problem for problem in told if "lists differ" in problem.what]
+    assert lists == told[:1] * is_reported
+    assert all(one.what.endswith("node 1 has 1=a:1,2=b:2, and node 2 has 1=a:1,2=b:7") for one in lists)
+
+
 def test_a_node_that_tells_nonsense_ends_nothing() -> None:
     assert found(answering(1), answering(2), answering(3, commit_slot="many", applied_slot=None)) == []
 
