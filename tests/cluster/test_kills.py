@@ -6,6 +6,8 @@ what their increments add up to, and all replicas are equal.
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 from random import Random
@@ -13,7 +15,7 @@ from random import Random
 import pytest
 
 import paxoskv
-from tests.cluster.clusters import Cluster
+from tests.cluster.clusters import Cluster, environment
 from tests.cluster.workload import Workload, check
 from tests.support import PortLease, eventually
 
@@ -25,7 +27,40 @@ MISSED_SLOTS = 3_000
 """Nodes keep 1,024 chosen slots in memory for those that lag behind."""
 
 
-@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
+def test_five_nodes_survive_two_kills_refuse_after_three_and_restart_with_every_write(
+    tmp_path: Path, ports: PortLease
+) -> None:
+    def run(line: str, expected_code: int = 0) -> str:
+        """Run a command line as a user would, and return what it printed."""
+        command = [sys.executable, "-m", "paxoskv", "--timeout", "60", *line.split()]
+        done = subprocess.run(command, cwd=tmp_path, env=environment(), capture_output=True, text=True, check=False)
+        assert done.returncode == expected_code, done
+        return done.stdout + done.stderr
+
+    try:
+        run(f"cluster up --detach --nodes 5 --base-port {ports.base(5)}")
+        run("put fruit/1 apple")
+
+        # Three of five nodes are a majority, so the cluster goes on.
+        run("cluster kill leader")
+        run("put fruit/2 banana")
+        run("cluster kill leader")
+        run("put fruit/3 cherry")
+
+        # Two nodes are no majority. They refuse writes, and also reads, which could be out of date.
+        run("cluster kill leader")
+        assert "paxoskv doctor" in run("put fruit/4 date --timeout 1", expected_code=3)
+        assert "--consistency stale" in run("get fruit/1 --timeout 1", expected_code=3)
+
+        # After a restart of all nodes, the acknowledged writes are there, and the refused one is not.
+        run("cluster down")
+        run("cluster up --detach")
+        assert run("range fruit/").split() == ["fruit/1", "apple", "fruit/2", "banana", "fruit/3", "cherry"]
+    finally:
+        run("cluster down")
+
+
+@pytest.mark.parametrize("count", [3, 5])
 async def test_the_leader_is_killed(tmp_path: Path, ports: PortLease, count: int) -> None:
     async with Cluster(tmp_path, ports, count) as cluster:
         async with Workload(cluster) as load:
@@ -41,7 +76,6 @@ async def test_the_leader_is_killed(tmp_path: Path, ports: PortLease, count: int
         await check(cluster, load.account)
 
 
-@pytest.mark.long
 async def test_a_follower_is_killed(cluster: Cluster) -> None:
     """The others do not even hold an election."""
     async with Workload(cluster) as load:
@@ -66,7 +100,6 @@ async def test_all_nodes_are_killed_at_once(cluster: Cluster) -> None:
     await check(cluster, load.account)
 
 
-@pytest.mark.long
 async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts_again(
     tmp_path: Path, ports: PortLease
 ) -> None:
@@ -93,7 +126,6 @@ async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts
         await check(cluster, load.account)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
 async def test_a_storm_of_kills(cluster: Cluster, seed: int) -> None:
     """Any nodes, one or all, also while they are starting: safety needs no luck (R4)."""
@@ -113,7 +145,6 @@ async def test_a_storm_of_kills(cluster: Cluster, seed: int) -> None:
     await check(cluster, load.account)
 
 
-@pytest.mark.long
 async def test_orderly_ends_and_crashes_leave_the_same_data(cluster: Cluster) -> None:
     """The state is what the journal holds: no restart, of whatever kind, changes the digest of what was applied."""
     async with Workload(cluster) as load:
