@@ -233,8 +233,11 @@ class Checkpoints:
             if head.slot < self.slot:
                 return
             if NEWEST in dict(self.heads):
-                await self._publish(NEWEST, OLDER)
-                self.heads = [(OLDER, self.heads[0][1])]
+                try:
+                    await self._publish(NEWEST, OLDER)
+                    self.heads = [(OLDER, self.heads[0][1])]
+                except CheckpointDamaged:  # somebody has removed it
+                    self.distrust(NEWEST)
             await self._publish(name, NEWEST)
             self.heads = [(NEWEST, head), *self.heads]
 
@@ -258,6 +261,11 @@ class Checkpoints:
             self.heads = [(NEWEST, head)]
             await self.folder.remove(WRONG)
             self.wrong = ""
+
+    async def has_lost_file(self) -> bool:
+        """Whether somebody has removed a file that counts as usable. Raises: StorageError."""
+        async with self._renaming:
+            return None in [await self.folder.size(name) for name, _ in self.heads]
 
     def distrust(self, name: str) -> None:
         """Stop using a damaged file. The next checkpoint replaces it."""
@@ -299,9 +307,9 @@ class Checkpoints:
 
     async def head(self, name: str) -> Head:
         """Return the head of a file. Raises: CheckpointDamaged, StorageError."""
-        head = head_of(await self._read(name, 0, HEAD_BYTES))
-        if head is None:
-            raise CheckpointDamaged(f"{name} does not begin like a checkpoint")
+        start = await self._read(name, 0, HEAD_BYTES)
+        if (head := head_of(start)) is None:
+            raise CheckpointDamaged(f"{name} {'does not begin like a checkpoint' if start else 'is missing or empty'}")
         return head
 
     async def _read(self, name: str, offset: int, size: int) -> bytes:
@@ -368,7 +376,10 @@ class Checkpoints:
 
     async def _publish(self, name: str, new_name: str) -> None:
         size = await self.folder.size(name) or 0
-        await self.folder.publish(name, new_name)
+        try:
+            await self.folder.publish(name, new_name)
+        except Unreadable as error:
+            raise CheckpointDamaged(str(error)) from error
         self._sizes[new_name] = size
         self._crcs.pop(new_name, None)
         if name in self._crcs:

@@ -201,11 +201,13 @@ def translated_os(path: Path) -> Iterator[None]:
             raise _full(path) from error
         if error.errno in _SHORTAGES:
             raise Shortage(f"{path} cannot be used just now: {error.strerror}. {_RAISE_THE_LIMITS}") from error
-        raise JournalFailed(f"{path}: {error}. {_CHECK_THE_DISK}") from error
+        advice = _CHECK_THE_OWNER if isinstance(error, PermissionError) else _CHECK_THE_DISK
+        raise JournalFailed(f"{path}: {error}. {advice}") from error
 
 
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN)
 _RAISE_THE_LIMITS = "Raise the limit of open files (ulimit -n), or give the machine more memory"
+_CHECK_THE_OWNER = "Check owner and permissions of it and its directory"
 _CHECK_THE_DISK = "Check the disk and the system's log; the node examines its journal when it is started again"
 
 
@@ -213,6 +215,7 @@ def _translate(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> Storage
     """Classify an error by SQLite's primary result code, which is the low byte of the extended one.
 
     SQLite reports an exhausted quota as an I/O error. As on a full disk, it has undone the write and can continue.
+    It reports a disk without room for a new file as it reports wrong permissions.
     """
     if isinstance(error, UnicodeDecodeError):  # the message quotes a damaged schema and is not valid UTF-8
         return corrupt(path, f"SQLite says {error.object!r:.200}")
@@ -222,6 +225,8 @@ def _translate(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> Storage
             return _full(path)
         case sqlite3.SQLITE_IOERR if code == sqlite3.SQLITE_IOERR_WRITE and not has_room(path.parent):
             return _full(path)
+        case sqlite3.SQLITE_CANTOPEN if not has_room(path.parent):
+            return _full(path)
         case sqlite3.SQLITE_CORRUPT | sqlite3.SQLITE_NOTADB:
             return corrupt(path, f"SQLite says {error}")
         case sqlite3.SQLITE_BUSY:
@@ -230,7 +235,7 @@ def _translate(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> Storage
                 None,
             )
         case sqlite3.SQLITE_READONLY | sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_PERM:
-            return DirectoryUnusable(f"{path}: {error}. Check owner and permissions of it and its directory")
+            return DirectoryUnusable(f"{path}: {error}. {_CHECK_THE_OWNER}")
         case _:
             name = getattr(error, "sqlite_errorname", type(error).__name__)
             return JournalFailed(f"{path}: {error} ({name}). {_CHECK_THE_DISK}")

@@ -24,7 +24,7 @@ FREE_BYTES = 16 << 20
 
 
 class Unreadable(StorageError):
-    """Part of a file is unreadable. As with damaged data, another copy may exist, and the node can continue."""
+    """A file is gone or partly unreadable. As with damaged data, another copy may exist, and the node can continue."""
 
 
 @contextmanager
@@ -99,7 +99,7 @@ class Folder:
     """The files of one directory, by name.
 
     Appended data is durable only after `flush` or `publish` returns.
-    `read` raises: Unreadable. Every method raises: DiskFull; JournalFailed, for any other fault of the disk.
+    `read` and `publish` raise: Unreadable. Every method raises: DiskFull; JournalFailed, for any other fault.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -148,17 +148,16 @@ class Folder:
 
     def _size(self, name: str) -> int | None:
         path = self.directory / name
-        with translated_os(path):
-            return path.stat().st_size if path.exists() else None
+        with translated_os(path), suppress(FileNotFoundError, NotADirectoryError):
+            return path.stat().st_size
+        return None
 
     def _read(self, name: str, offset: int, size: int) -> bytes:
         path = self.directory / name
-        with _reading(path):
-            if not path.exists():
-                return b""
-            with path.open("rb") as file:
-                file.seek(offset)
-                return file.read(size)
+        with _reading(path), suppress(FileNotFoundError, NotADirectoryError), path.open("rb") as file:
+            file.seek(offset)
+            return file.read(size)
+        return b""
 
     def _hold(self, name: str) -> HeldFile:
         path = self.directory / name
@@ -187,7 +186,7 @@ class Folder:
 
     def _flush(self, name: str) -> None:
         path = self.directory / name
-        with translated_os(path):
+        with translated_os(path), suppress(FileNotFoundError):  # whoever reads it back finds that it is gone
             write_through(path)
 
     def _publish(self, name: str, new_name: str) -> None:
@@ -198,6 +197,8 @@ class Folder:
                 sync(path)
                 path.rename(self.directory / new_name)
                 flush(names)
+            except FileNotFoundError as error:
+                raise Unreadable(f"{path} was removed") from error
             finally:
                 os.close(names)
 
