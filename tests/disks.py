@@ -11,10 +11,10 @@ import pytest
 
 
 @contextmanager
-def mounted(path: Path, size_bytes: int) -> Iterator[None]:
+def mounted(path: Path, size_bytes: int, files_max: int = 0) -> Iterator[None]:
     """Mount a file system at a new directory. Skips the test where that is not permitted."""
     path.mkdir(parents=True)
-    command = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "tmpfs", str(path)]
+    command = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes},nr_inodes={files_max}", "tmpfs", str(path)]
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     except FileNotFoundError:

@@ -3,7 +3,7 @@
     directory/lock              held (flock) while a node runs; names its process
     directory/journal.db        identity, promise, what is known of the peers, votes by slot
     directory/journal.db-wal    SQLite's write-ahead log; the latest commits live here
-    directory/journal.open      exists while a process uses the journal: then a missing -wal is a loss, not a clean end
+    directory/journal.open      a hard link to -wal while the journal is in use: shows whether a missing -wal is a loss
     directory/journal.failed    the disk failed under the last process: the next start copies the journal
     directory/checkpoint        the whole state at one slot, and checkpoint.old, the one before
     directory/journal.ballast   space kept for promises on a full disk
@@ -19,7 +19,8 @@ A record is reported as written only once it is on disk (P64). Faults are handle
   is refused at startup (JournalCorrupt). A running node rewrites the first three from memory.
 - An emptied directory, an older copy or a lost write leaves no visible damage. Peers detect it by the incarnation and
   the journal's sequence number (P3, P4). The node exits, and a quarantine file keeps it from restarting.
-- If the files of a running node are removed or replaced, it exits within a second.
+- If the journal of a running node is removed or replaced, it exits within a second. It rewrites removed checkpoints.
+- If the log of a killed node is gone, the node starts only if the database provably has all of its commits (P66).
 - If part of the journal is unreadable, the next start copies the rest to a new file and treats the lost votes as
   damaged (P5). The journal is refused if the promise or the latest votes are lost.
 - After an I/O error the node writes and sends nothing more, and the next start copies the journal to a new file (P6).

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import sqlite3
 import struct
@@ -92,10 +93,12 @@ def check_files(directory: Path) -> bool:
             # SQLite would fail on an unreadable sector anywhere in the file.
             replace_unreadable(wal, partial(_check_end, wal))
         _check_header(journal)
-        if (directory / MARK_NAME).exists() and (not wal.exists() or wal.stat().st_size < _WAL_BYTES_MIN):
+        if has_lost_log(directory):
             raise JournalCorrupt(
-                f"{wal} is missing or cut short although the journal was not closed: the latest votes are lost. "
-                "Put the file back, or replace this node by a new one"
+                f"{wal} is missing or cut short although the journal was not closed, so the latest votes may be lost."
+                f" A likely cause is an SQLite tool that has opened {JOURNAL_NAME}. If the file was only moved, put it"
+                " back. Otherwise replace this node by a new one, which needs a running majority. Only if a majority"
+                " of the nodes has this error, stop all nodes and use `paxoskv recover`"
             )
         check_wal(wal, PAGE_BYTES)
         unmark_open(directory)
@@ -103,8 +106,20 @@ def check_files(directory: Path) -> bool:
 
 
 def mark_open(directory: Path) -> None:
-    """Record durably that the write-ahead log must exist from now on. Raises: OSError."""
-    create_marker(directory / MARK_NAME)
+    """Record durably that the write-ahead log must exist from now on. Raises: OSError.
+
+    The marker is a hard link to the log, so that its contents outlive an SQLite tool that merges and removes the log
+    (P66). A link under any other name would be unsafe: earlier versions would keep it, and it would vouch for their
+    later logs. On a file system without hard links, the marker is empty.
+    """
+    try:
+        os.link(directory / WAL_NAME, directory / MARK_NAME)
+    except OSError as error:
+        if error.errno == errno.EIO:  # file systems report the lack of links with many different codes
+            raise
+        create_marker(directory / MARK_NAME)
+    else:
+        sync(directory)
 
 
 def unmark_open(directory: Path) -> None:
@@ -113,6 +128,32 @@ def unmark_open(directory: Path) -> None:
     if mark.exists():
         mark.unlink()
         sync(directory)
+
+
+def has_lost_log(directory: Path) -> bool:
+    """Whether the log of an unclosed journal is gone, and the database may lack its commits (P66). Raises: OSError."""
+    mark, wal = directory / MARK_NAME, directory / WAL_NAME
+    if not mark.exists() or (wal.exists() and wal.stat().st_size >= _WAL_BYTES_MIN):
+        return False
+    return not _is_merged(mark, directory / JOURNAL_NAME)
+
+
+def _is_merged(log: Path, journal: Path) -> bool:
+    """Whether a log is intact, holds a commit, and the database has the last committed version of each of its pages.
+
+    Only contents count, because the files of a copied directory are not linked. Raises: OSError.
+    """
+    with log.open("rb") as file, journal.open("rb") as database:
+        if not is_readable(file.fileno()):
+            return False
+        try:
+            pages = _committed_pages(log)
+        except JournalCorrupt:
+            return False
+        return bool(pages) and all(
+            read_or_zeros(database.fileno(), PAGE_BYTES, (number - 1) * PAGE_BYTES) == content
+            for number, content in pages.items()
+        )
 
 
 def _flush_and_reread(path: Path) -> bool:
@@ -158,9 +199,14 @@ def _check_header(journal: Path) -> None:
 
 
 class _Frame(NamedTuple):
-    """ends_transaction: it is a transaction's last frame. salts: identify the log cycle that wrote it."""
+    """One version of a page.
 
-    ends_transaction: bool
+    page: its number, from 1. pages_after: the size of the database in the last frame of a transaction, otherwise 0.
+    salts: identify the log cycle that wrote it. summed: what the checksum covers. It ends with the page's contents.
+    """
+
+    page: int
+    pages_after: int
     salts: bytes
     sums: Sums
     summed: bytes
@@ -194,6 +240,22 @@ def check_wal(path: Path, page_bytes: int) -> int:
         return _check_frames(file, path, page_bytes, header[16:24], order, sums)
 
 
+def _committed_pages(log: Path) -> dict[int, bytes]:
+    """Return what merging a log writes into the database, by page number. Raises: JournalCorrupt; OSError."""
+    end = check_wal(log, PAGE_BYTES)
+    committed: dict[int, bytes] = {}
+    pending: dict[int, bytes] = {}
+    last_page = 0
+    with log.open("rb") as file:
+        file.seek(HEADER_BYTES)
+        while file.tell() < end and (frame := _read_frame(file, PAGE_BYTES)):
+            pending[frame.page] = frame.summed[-PAGE_BYTES:]
+            if frame.pages_after:
+                committed |= pending
+                pending, last_page = {}, frame.pages_after
+    return {number: content for number, content in committed.items() if number <= last_page}  # VACUUM drops the others
+
+
 def _check_wal_header(header: bytes, path: Path) -> tuple[str, Sums]:
     """Return the byte order of the checksums, and the one that the first frame continues."""
     order = _MAGICS.get(int.from_bytes(header[:4], "big"))
@@ -219,7 +281,7 @@ def _check_frames(file: BinaryIO, path: Path, page_bytes: int, salts: bytes, ord
             )
         broken = broken or not follows
         end += 0 if broken else FRAME_HEADER_BYTES + page_bytes
-        after_end, sums = frame.ends_transaction, frame.sums
+        after_end, sums = frame.pages_after != 0, frame.sums
     return end
 
 
@@ -227,8 +289,8 @@ def _read_frame(file: BinaryIO, page_bytes: int) -> _Frame | None:
     data = file.read(FRAME_HEADER_BYTES + page_bytes)
     if len(data) < FRAME_HEADER_BYTES + page_bytes:
         return None
-    _page, pages_after, salts, sum1, sum2 = struct.unpack_from(">II8sII", data)
-    return _Frame(pages_after != 0, salts, (sum1, sum2), data[:8] + data[FRAME_HEADER_BYTES:])
+    page, pages_after, salts, sum1, sum2 = struct.unpack_from(">II8sII", data)
+    return _Frame(page, pages_after, salts, (sum1, sum2), data[:8] + data[FRAME_HEADER_BYTES:])
 
 
 def _add(order: str, sums: Sums, data: bytes) -> Sums:

@@ -22,10 +22,10 @@ from paxoskv.storage.precheck import (
     FRAME_HEADER_BYTES,
     HEADER_BYTES,
     JOURNAL_NAME,
-    MARK_NAME,
     PAGE_BYTES,
     WAL_NAME,
     check_wal,
+    has_lost_log,
 )
 from paxoskv.storage.records import VOTE_COLUMNS, Row, Seal, VoteRecord, decode_compaction, decode_promise, decode_vote
 
@@ -76,8 +76,8 @@ class SalvagedJournal:
         self._seal = Seal(cluster)
         self.lacks_latest = ""
         journal, wal = directory / JOURNAL_NAME, directory / WAL_NAME
-        if (directory / MARK_NAME).exists() and not wal.exists():
-            self.lacks_latest = f"{WAL_NAME} is missing"
+        if has_lost_log(directory):
+            self.lacks_latest = f"{WAL_NAME} is {'cut short' if wal.exists() else 'missing'}"
         try:
             check_wal(wal, PAGE_BYTES)
         except JournalCorrupt:

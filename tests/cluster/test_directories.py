@@ -5,13 +5,19 @@ from __future__ import annotations
 import os
 import shutil
 import socket
+import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+import paxoskv
+from paxoskv.backup.founding import found_node
+from paxoskv.node.config import NodeConfig
+from tests.backup.making import machine_of, sent, write
 from tests.cluster.clusters import Cluster, Node, votes_in, wipe
-from tests.support import LOOPBACK, PortLease
+from tests.support import LOOPBACK, PortLease, eventually
 
 NOT_YET = 75
 QUARANTINED = 5
@@ -62,6 +68,39 @@ async def test_a_node_whose_files_are_removed_while_it_runs_ends(name: str, clus
         assert "was removed while the node was running" in victim.said()
         assert "Replace this node by a new one" in victim.said()
         await kv.put("k", "w")
+
+
+async def test_a_killed_node_starts_after_its_journal_was_read_with_sqlite(node: Node) -> None:
+    """P66: SQLite merges the log and removes it."""
+    node.start("--bootstrap")
+    async with paxoskv.connect(f"{LOOPBACK}:{node.client_port}", timeout_s=60) as kv:
+        await kv.put("k", "v")
+        node.kill()
+        with closing(sqlite3.connect(node.directory / "journal.db")) as journal:
+            assert journal.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+        assert not (node.directory / "journal.db-wal").exists()
+        node.start()
+        assert (await kv.get("k")).value == b"v"
+
+
+async def test_a_running_node_writes_its_checkpoint_again_when_it_is_removed(node: Node, tmp_path: Path) -> None:
+    """The journal of a restored node is useless without one."""
+    config = NodeConfig(
+        node=1, directory=node.directory, cluster={1: f"{LOOPBACK}:{node.peer_port}"}, cluster_token="t"
+    )
+    state = machine_of(1)
+    await found_node(write(tmp_path / "backup", sent(state)), node.directory, config.cluster_id, 1, config.kv_limits)
+    node.start("--cluster-token=t")
+    files = [node.directory / "checkpoint", node.directory / "checkpoint.old"]
+    await node.serves()
+    await eventually(lambda: all(file.exists() for file in files))
+    for file in files:
+        file.unlink()
+    await eventually(files[0].exists)
+    node.kill()
+    node.start("--cluster-token=t")
+    await node.serves()
+    assert (await node.status())["revision"] > state.revision
 
 
 async def test_a_node_that_was_emptied_and_bootstrapped_again_is_known_by_its_incarnation(cluster: Cluster) -> None:

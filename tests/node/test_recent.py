@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv.internal.histogram import Histogram
-from paxoskv.node.status.recent import SAMPLES, SYNC_SAMPLES, SYNCS_MIN, Recent, Times
+from paxoskv.node.status.recent import SAMPLES, SYNC_SAMPLES, SYNCS_MIN, Recent, Times, footprint
 from tests.support import Clock
 
 
@@ -59,3 +59,9 @@ def test_only_the_latest_samples_are_kept(node, monkeypatch):
     for writes in range(SAMPLES + 1):
         node.step(1, writes)
     assert node.recent.charts()["series"]["writes_per_s"] == list(range(1, SAMPLES + 1))
+
+
+def test_the_write_ahead_log_counts_once_although_it_has_two_names(tmp_path):
+    (tmp_path / "journal.db-wal").write_bytes(bytes(1000))
+    (tmp_path / "journal.open").hardlink_to(tmp_path / "journal.db-wal")
+    assert footprint(tmp_path).disk_bytes == 1000

@@ -28,7 +28,26 @@ from scripts.mutants.workplace import Seeds, Workplace
 ROOT = Path(__file__).parents[2]
 SAFETY_RULES = {
     f"P{number}"
-    for number in (*range(3, 8), *range(9, 19), *range(23, 32), 34, 35, 39, 45, 49, 50, 51, 55, 56, 59, 61, 62, 64, 65)
+    for number in (
+        *range(3, 8),
+        *range(9, 19),
+        *range(23, 32),
+        34,
+        35,
+        39,
+        45,
+        49,
+        50,
+        51,
+        55,
+        56,
+        59,
+        61,
+        62,
+        64,
+        65,
+        66,
+    )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""
 MUTANTS_MAX = 200

@@ -153,6 +153,24 @@ async def test_a_start_on_a_full_disk_uses_the_reserve_and_says_so(small_disk: P
         assert journal.recovered.promised == B1
 
 
+@pytest.mark.parametrize("ballast_bytes", [BALLAST_BYTES, 0])
+async def test_a_disk_that_refuses_new_files_counts_as_full(tmp_path: Path, ballast_bytes: int) -> None:
+    """A full XFS does that. SQLite then cannot create its log, and reports it as it reports wrong permissions."""
+    disk = tmp_path / "disk"
+    with mounted(disk, DISK_BYTES, files_max=16):
+        async with opened(disk, ballast_bytes) as journal:
+            await journal.write([vote(1)])
+        for number in range(os.statvfs(disk).f_ffree):
+            (disk / f"hog{number}").touch()
+        if ballast_bytes:
+            async with opened(disk, ballast_bytes) as journal:
+                assert journal.recovered.highest_slot == 1
+                assert not (disk / BALLAST_NAME).exists()
+        else:
+            with pytest.raises(DiskFull, match="disk full, free space in"):
+                await Journal.open(disk, CLUSTER, NODE)
+
+
 async def test_nothing_is_written_before_the_journal_is_marked_as_in_use(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -32,7 +32,7 @@ from paxoskv.storage.directory import reason_of_quarantine
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.lockfile import holder
-from paxoskv.storage.precheck import JOURNAL_NAME, WAL_NAME
+from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from paxoskv.storage.salvage import SalvagedJournal
 from paxoskv.storage.scratch import scratch_directory
 
@@ -74,7 +74,8 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
     with scratch_directory() as name:
         copy = Path(name)
         flaws = await asyncio.to_thread(copy_journal, directory, copy)
-        unread = next((flaw for flaw in flaws if flaw.startswith(f"{directory / WAL_NAME}:")), None)
+        log = directory / (WAL_NAME if (directory / WAL_NAME).exists() else MARK_NAME)
+        unread = next((flaw for flaw in flaws if flaw.startswith(f"{log}:")), None)
         identity, config = _identify(directory, copy, configuration, flaws)
         checkpoints = Checkpoints(ReadOnlyFolder(directory))
         files = [await examine_checkpoint(checkpoints, name) for name in (NEWEST, OLDER) if (directory / name).exists()]

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from paxoskv.internal.histogram import Histogram
 from paxoskv.kv.quota import Usage
 from paxoskv.storage.checkpoints import NEWEST
+from paxoskv.storage.precheck import MARK_NAME
 
 STEP_S = 2.0
 SAMPLES = 300
@@ -170,7 +171,8 @@ def footprint(directory: Path) -> Footprint:
     sizes = {True: 0, False: 0}
     for entry in os.scandir(directory):
         with suppress(FileNotFoundError):  # a file was renamed or removed meanwhile
-            sizes[entry.name.startswith(NEWEST)] += entry.stat().st_size
+            if entry.name != MARK_NAME:  # it is a second name of the write-ahead log
+                sizes[entry.name.startswith(NEWEST)] += entry.stat().st_size
     return Footprint(sizes[False], sizes[True], shutil.disk_usage(directory).free, _memory_bytes())
 
 

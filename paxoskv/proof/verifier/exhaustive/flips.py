@@ -24,6 +24,7 @@ from paxoskv.proof.verifier.exhaustive.crash import Files, read_files, write_fil
 from paxoskv.proof.verifier.exhaustive.flip import Batch, Flip, Found, Outcome
 from paxoskv.proof.verifier.run import agree, start_all
 from paxoskv.proof.workers import in_workers
+from paxoskv.storage.precheck import MARK_NAME
 
 VICTIM = 1
 WRITES = 8
@@ -114,7 +115,9 @@ class FlipRun:
         others = [node for node in cluster.nodes if node != VICTIM]
         for node in others:
             await cluster.terminate(node)
-        self._left[how] = read_files(cluster.member(VICTIM).directory)
+        self._left[how] = files = read_files(cluster.member(VICTIM).directory)
+        if MARK_NAME in files:
+            files[MARK_NAME] = b""  # its bytes are those of the log, which are flipped anyway
         self._others[how] = {node: read_files(cluster.member(node).directory) for node in others}
 
     # Flips without a node
