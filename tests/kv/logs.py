@@ -59,6 +59,7 @@ def operation(random: Random, depth: int = 1) -> ops.Operation:
         ops.delete(name),
         ops.get(name),
         ops.incr(name, random.choice([1, -5, (1 << 63) - 1, (1 << 63) - 1])),
+        ops.incr(name, 1, random.choice([90, 9_000])),
         ops.append(name, random.randbytes(random.randrange(9))),
         ops.put_with(name, value(random), 0, random.choice([0, 1, 2, 3, 4, 5, 6, 8, 9, 11])),
         ops.put_with(name, value(random), lease(random), ops.PREVIOUS),
@@ -213,6 +214,32 @@ def _of(user: str | None, encoded: bytes) -> bytes:
     if user is None or decode_command(encoded).is_for_leaders:
         return encoded
     return pack((commands.ON_BEHALF, 0, 0, 0, user, encoded))
+
+
+KEYS = (b"a", b"a\0", b"b", b"c", b"c\0", b"d")
+"""Keys and bounds of permissions. Some are neighbors, with no key between them."""
+
+
+def _permission(random: Random) -> rights.Action:
+    """Return a change of what ana or bob may do with KEYS. Each of them has the role of the same name."""
+    start, end = sorted(random.sample(KEYS, 2))
+    access = random.randrange(4)
+    return rights.ALLOW, random.choice(["ana", "bob"]), start, random.choice([end, end, end, b""]), access
+
+
+def new_permissions(random: Random) -> list[rights.Action]:
+    """Return the actions that give ana and bob a few new permissions in place of those they had."""
+    actions = [(rights.DROP_ROLE, user) for user in ("ana", "bob")]
+    actions += [(rights.ADD_ROLE, user) for user in ("ana", "bob")]
+    actions += [_permission(random) for _ in range(6)]
+    return [*actions, *((rights.GIVE, user, user) for user in ("ana", "bob"))]
+
+
+FOUNDING = (
+    *((rights.SET_USER, user, b"", b"secret") for user in ("root", "ana", "bob")),
+    (rights.GIVE, "root", rights.ADMIN),
+    (rights.ENFORCE, 1),
+)
 
 
 def random_log(seed: int, slots: int = 120) -> list[bytes]:

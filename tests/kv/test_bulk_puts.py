@@ -1,14 +1,17 @@
-"""Puts that are executed together leave the state that they leave one by one, as older versions execute them (P44)."""
+"""Each fast path of the state machine has the effect of its plain path, which older versions take (P44)."""
 
+from itertools import count
 from random import Random
 
 import pytest
 
 from paxoskv.internal.packing import pack
-from paxoskv.kv import commands, gate, machine as machines, operations, rights
+from paxoskv.kv import access, commands, gate, machine as machines, operations
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED
+from tests.kv.logs import FOUNDING, KEYS, new_permissions
+from tests.support import seeds
 
 LIMITS = KvLimits(session_replies_max=5, session_reply_bytes_max=8, history_events_max=160)
 
@@ -89,31 +92,70 @@ def on_behalf(user, command):
     return pack((commands.ON_BEHALF, 0, 0, 0, user, command))
 
 
+def write_of_any_kind(random, header):
+    """Return a write that has a fast path, or that just misses one."""
+    key, other = random.choices(KEYS, k=2)
+    compares = [operations.compare(operations.VERSION, operations.LESS, other, 3)][: random.randrange(2)]
+    steps = [operations.put(one, b"t", random.choice((0, 0, 0, 1))) for one in (key, other)]
+    choices = [
+        commands.put(*header, key, b"leased", random.choice((1, 2))),
+        commands.write(*header, operations.put_with(key, b"p", 9, operations.EXPIRES | operations.PREVIOUS)),
+        commands.delete(*header, key),
+        commands.write(*header, operations.txn(compares, steps[: random.randrange(3)], steps[random.randrange(3) :])),
+    ]
+    return random.choice(choices)
+
+
 def batches_of_users(random):
-    """Yield the same batches with permissions. Nobody may write key 4, and a few commands name the wrong user."""
-    owners, generated = {1: "ana", 2: "bob", 3: "eve"}, batches(random)
-    yield list(map(on_behalf, ("ana", "bob", "ana"), next(generated)))
-    actions = [(rights.SET_USER, user, b"", b"secret") for user in ("root", "ana", "bob")]
-    actions += [(rights.ALLOW, "team", b"0", b"4", rights.WRITE), (rights.ALLOW, "team", b"5", b"", rights.WRITE)]
-    actions += [(rights.GIVE, "ana", "team"), (rights.GIVE, "bob", "team"), (rights.GIVE, "root", rights.ADMIN)]
-    actions += [(rights.ENFORCE, 1)]
-    yield [on_behalf("root", commands.govern(2, seq, seq - 1, one)) for seq, one in enumerate(actions, 1)]
-    for batch in generated:
-        users = ["bob" if random.random() < 0.05 else owners[gate.decode_command(one).session] for one in batch]
-        yield list(map(on_behalf, users, batch))
+    """Yield mostly runs of one user's puts, while permissions change. A few name the session of another user."""
+    sessions, seqs = {"root": 1, "ana": 2, "bob": 3}, count(2)
+
+    def header(user):
+        seq = next(seqs)
+        return sessions[user], seq - random.choice((0,) * 9 + (1,)), seq - 2
+
+    def govern(actions):
+        return [on_behalf("root", commands.govern(1, seq := next(seqs), seq - 1, one)) for one in actions]
+
+    yield [on_behalf(user, commands.open_session()) for user in sessions]
+    yield [on_behalf("ana", commands.grant(2, 1, 0, 60_000)), *govern(FOUNDING)]
+    for slot in range(300):
+        batch = [] if slot % 10 else govern(new_permissions(random))
+        for user in random.choices(("ana", "bob", "root", "ghost"), (9, 9, 1, 1), k=random.randrange(1, 3)):
+            for key in random.choices(random.sample(KEYS, 2), k=random.randrange(1, 5)):
+                head = header(user if user in sessions and random.random() < 0.95 else "bob")
+                puts = [commands.put(*head, key, b"%d" % slot), commands.put_expiring(*head, key, b"", 9)]
+                is_put = slot % 3 or random.random() < 0.3
+                batch.append(on_behalf(user, random.choice(puts) if is_put else write_of_any_kind(random, head)))
+        yield batch
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_puts_of_users_have_the_same_effect_together_and_one_by_one(seed, monkeypatch):
+PLAIN_PATHS = {
+    "puts in bulk": lambda patch: patch.setattr(machines, "BULK_MIN", 10**9),
+    "decoding in bulk": lambda patch: patch.setattr(gate, "_decode_puts", lambda encoded: None),
+    "permission for a put": lambda patch: patch.setattr(access, "_is_allowed_put", lambda *_: False),
+    "plain transaction": lambda patch: patch.setattr(machines, "plain_transaction", lambda *_: None),
+    "single put": lambda patch: patch.setitem(machines._WRITES, commands.PUT, Machine._operate),
+    "single delete": lambda patch: patch.setitem(machines._WRITES, commands.DELETE, Machine._operate),
+}
+"""Each fast path of the state machine, and how to turn it off."""
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+def test_users_get_the_same_replies_and_state_without_each_fast_path(seed, monkeypatch):
+    values = [commands.encode_batch(1, batch) for batch in batches_of_users(Random(seed))]
+
     def run():
-        machine, values = Machine(LIMITS), (commands.encode_batch(1, one) for one in batches_of_users(Random(seed)))
+        machine = Machine(KvLimits())
         return [(machine.apply(slot, value), machine.digest()) for slot, value in enumerate(values, 1)]
 
-    together = run()
-    assert {reply[0] for replies, _ in together for reply in replies} >= {APPLIED, DENIED, SESSION_EXPIRED}
-    monkeypatch.setattr(machines, "BULK_MIN", 10**9)
-    monkeypatch.setattr(gate, "_decode_puts", lambda encoded: None)
-    assert run() == together
+    fast = run()
+    assert {reply[0] for replies, _ in fast for reply in replies} >= {APPLIED, DENIED, SESSION_EXPIRED}
+    for name, turn_off in PLAIN_PATHS.items():
+        with monkeypatch.context() as patch:
+            turn_off(patch)
+            for slot, (one, other) in enumerate(zip(fast, run(), strict=True), 1):
+                assert one == other, f"{name}, slot {slot}"
 
 
 @pytest.mark.parametrize(("user", "is_forwarded"), [(None, False), ("ana", False), ("", False), (None, True)])

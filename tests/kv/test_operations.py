@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any, get_args
 
 import msgpack
@@ -14,7 +15,9 @@ from paxoskv.client import ops as client_ops
 from paxoskv.kv import commands, execution, operations as ops
 from paxoskv.kv.commands import COMPACT, EXTEND, GRANT, KEEP_ALIVE, REVOKE, BadCommand
 from paxoskv.kv.gate import admit, as_tuple, decode_command
+from paxoskv.kv.growth import Growth
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import (
     ABSENT,
     GET,
@@ -30,7 +33,9 @@ from paxoskv.kv.operations import (
     VERSION,
 )
 from paxoskv.kv.schema import OPERATIONS, Step
+from paxoskv.kv.weights import WEIGHTY
 from paxoskv.proof.simulator import model_operations
+from tests.kv import logs
 from tests.kv.driver import Driver
 from tests.kv.strategies import anything, assert_refused_or_applied, headers, keys, packed, values
 
@@ -67,6 +72,25 @@ def test_every_operation_is_known_to_the_schema_the_model_the_clients_and_the_cl
         "paxoskv/client/calls/": [name for name in calls if not hasattr(client.Store, name)],
         "paxoskv/sync/store.py": [name for name in calls if not hasattr(sync.Store, name)],
         "paxoskv/cli/data/txn/fields.py": [name for name in calls if "_" not in name and name not in FORMS],
+    }
+    assert {path: names for path, names in lacking.items() if names} == {}
+
+
+AS_QUICK_AS_A_PUT = (ops.PUT, ops.DELETE, GET, INCR, ops.INCR_WITH)
+NEVER_GROW = (ops.DELETE, ops.DELETE_RANGE)
+
+
+def test_every_operation_is_in_the_random_logs_and_counts_toward_the_quota_and_the_time_of_a_slot() -> None:
+    """The estimates count an unknown operation as free, and their tests see only what the random logs hold."""
+    random, machine = Random(1), Machine(KvLimits())
+    drawn = [logs.operation(random) for _ in range(500)]
+    decoded = [decode_command(commands.write(1, 1, 0, one)) for one in drawn if OPERATIONS[one[0]].writes]
+    growing = {one.op for one in decoded if Growth(machine.store, machine.rights).of(one) > 0}
+    steps = [kind for op, kind in OPERATIONS.items() if op != commands.CAS]
+    lacking = {
+        "tests/kv/logs.py": [one.name for one in steps if one.op not in {op for op, *_ in drawn}],
+        "paxoskv/kv/growth.py": [one.name for one in steps if one.writes and one.op not in (*growing, *NEVER_GROW)],
+        "paxoskv/kv/weights.py": [one.name for one in steps if one.op not in (*WEIGHTY, *AS_QUICK_AS_A_PUT)],
     }
     assert {path: names for path, names in lacking.items() if names} == {}
 

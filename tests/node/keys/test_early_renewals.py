@@ -44,6 +44,23 @@ def test_the_batch_that_brings_the_missing_time_renews_the_lease_again(busy, com
     assert busy.announced == [], "the next leader would add that time without the renewal"
 
 
+def test_every_lease_of_every_early_batch_is_renewed_again(busy):
+    busy.settle()
+    (granted,) = busy.submit(commands.grant(1, 3, 0, TTL_MS))
+    busy.settle()
+    second = busy.answers.got[granted][2][3]
+    submit_after(busy, 0, commands.put(1, 4, 0, b"k", b"v"))
+    proposed(busy)
+    early = [commands.keep_alive([LEASE, second]), *(commands.write(1, n, 0, acquire(n)) for n in (8, 9))]
+    for command in early:
+        submit_after(busy, PAUSE_S, command)
+    assert [(batch.elapsed_ms, batch.commands) for batch in proposed(busy)] == [(0, (one,)) for one in early]
+    busy.settle()
+    busy.on_timer()
+    assert [batch.elapsed_ms for batch in proposed(busy)] == [93]
+    assert [busy.lab.engine.machine.lease(lease).remaining_ms for lease in (LEASE, second, 8, 9)] == [TTL_MS] * 4
+
+
 def test_the_second_renewal_waits_for_the_time_and_takes_no_reply_of_a_client(busy):
     submit_after(busy, PAUSE_S, RENEWAL)
     submit_after(busy, PAUSE_S, PUT)
