@@ -18,7 +18,7 @@ Where to start reading: `world` (time), `run` (one run), `plan` and `swarm` (fro
   (as etcd's clients), `deploys` (of embedded replicas).
 - Plans for rare situations: `read_leases`, `changing_members`, `long_slots`, `quota`.
 - Checks: `oracle` (disks and state machines), `judge` (replies to clients), `ending` (progress after healing),
-  `clock_gains` (how early a lease may end), `expiry` (how late).
+  `clock_gains` (how early a lease may end), `expiry` (how late), `read_watch` (what a read waits for).
 - The reference state machine: `model`, `model_operations`, `model_history`, `model_lines`, `key_leases`,
   `permissions`, `electorate`.
 - Many runs: `runner`, `worker`, `shrink`, `saved`.

@@ -222,6 +222,9 @@ class Watcher:
     def on_message(self, replica: Replica, sender: NodeId, message: Message) -> None:
         """A message is about to be handled."""
 
+    def on_read(self, replica: Replica, token: int) -> None:
+        """A linearizable read begins."""
+
     def on_step(self, replica: Replica, out: Effects, now: float) -> None:
         """A step is over; this is what it asks for. now: of the replica's clock."""
 
@@ -258,6 +261,10 @@ class WatchedReplica(Replica):
         out = super().on_timer(now)
         self._watcher.on_tick(self, now)
         return out
+
+    def read(self, token: int, now: float) -> Effects:
+        self._watcher.on_read(self, token)
+        return super().read(token, now)
 
     def has_lease(self, now: float) -> bool:
         holds = super().has_lease(now)

@@ -36,6 +36,7 @@ from paxoskv.proof.simulator.oracle import Oracle
 from paxoskv.proof.simulator.plan import Plan
 from paxoskv.proof.simulator.quota import QuotaCheck
 from paxoskv.proof.simulator.read_leases import LeaseWatch
+from paxoskv.proof.simulator.read_watch import ReadWatch
 from paxoskv.proof.simulator.scene import Scene
 from paxoskv.proof.simulator.sessionless import Sessionless
 from paxoskv.proof.simulator.sightings import Sightings
@@ -129,6 +130,7 @@ class Run(Watcher):
         self._oracle = Oracle(world, configs[0].quorums, self._model)
         self._sightings = Sightings(self.marks, configs[0], self._oracle)
         self._leases = leases = LeaseWatch(world, self.marks)
+        self._reads = ReadWatch(world)
         self._reign = Reign(world, plan)
         self._notes: dict[NodeId, Note] = {}
         self._cluster = cluster = Cluster(world, network, configs, self, self.marks, plan.turn_s)
@@ -250,6 +252,10 @@ class Run(Watcher):
         self._sightings.on_message(replica, sender, message)
         self._oracle.on_message(replica, sender, message)
         self._expiry.on_message(replica)
+        self._reads.on_message(sender, message)
+
+    def on_read(self, replica: Replica, token: int) -> None:
+        self._reads.on_read(replica, token)
 
     def on_step(self, replica: Replica, out: Effects, now: float) -> None:
         for note in out.notes:
@@ -261,6 +267,7 @@ class Run(Watcher):
         self._oracle.on_step(replica, out)
         self._sightings.on_step(replica, out, now)
         self._leases.on_step(replica)
+        self._reads.on_step(replica, out)
         self._reign.on_step(replica, out)
 
     def on_tick(self, replica: Replica, now: float) -> None:

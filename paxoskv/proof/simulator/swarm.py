@@ -6,6 +6,7 @@ Source: swarm testing: a run with few kinds of faults gets further into their co
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -74,9 +75,19 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         upgraded=Random(f"{seed}/upgraded").random() < 0.3,
         events=_events(rng, safety_s, _theme(rng, kinds)),
     )
+    plan = _perhaps_distant(plan) if tuple(kinds) == ALL else plan
     plan = perhaps_with_bulk(perhaps_with_leases(plan, () if tuple(kinds) == ALL else kinds), kinds)
     plan = perhaps_with_long_slots(perhaps_with_members(plan, kinds, _RUINOUS), kinds)
     return perhaps_with_quota(plan) if kinds else plan
+
+
+def _perhaps_distant(plan: Plan) -> Plan:
+    """Give some runs links on which slots and reads overlap, and locks and leases that are renewed early there."""
+    rng = Random(f"{plan.seed}/distance")
+    if rng.random() >= 0.4 or plan.kernel_bytes < 1_000:  # so small a window would let a long link carry almost nothing
+        return plan
+    mood = plan.mood | {"base_s": rng.choice((0.003, 0.008))}
+    return replace(plan, mood=mood, habits=plan.habits | {"locks": 0.1, "holders": rng.choice((0, 2))})
 
 
 def _settings(rng: Random, nodes: int, tiny: bool) -> dict[str, Any]:

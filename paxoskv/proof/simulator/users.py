@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from itertools import count, cycle
 from random import Random
 from typing import Any, Final
 
@@ -31,6 +32,8 @@ ROOT, GUEST, OPERATOR = 90, 91, 92
 
 PROGRAM: Final = "program"
 OWN_KEY = b"guest"
+READ_ONLY_KEY, FICKLE_KEY, NEXT_KEY = b"guest\0", b"guest.", b"guest/"
+"""The guest may read every key from its own up to NEXT_KEY. Whether it may write FICKLE_KEY keeps changing."""
 TIMEOUT_S = 2.0
 
 _FOUNDING = (
@@ -40,6 +43,7 @@ _FOUNDING = (
     (rights.GIVE, PROGRAM, rights.ADMIN),
     (rights.SET_USER, "guest", b"", b""),
     (rights.ALLOW, "guests", OWN_KEY, OWN_KEY + b"\0", rights.READ | rights.WRITE),
+    (rights.ALLOW, "guests", OWN_KEY, NEXT_KEY, rights.READ),
     (rights.GIVE, "guest", "guests"),
     (rights.ENFORCE, 1),
 )
@@ -50,6 +54,7 @@ _FORBIDDEN: tuple[Callable[[Client, bytes], Awaitable[Any]], ...] = (
     lambda kv, key: kv.txn(compare=[ops.present(key)], then=[]),
     lambda kv, key: kv.txn(then=[ops.get(OWN_KEY), ops.get(key)]),
     lambda kv, key: kv.put(key, b""),
+    lambda kv, key: kv.put(OWN_KEY, b"", lease=1),
     lambda kv, key: kv.delete(key),
     lambda kv, key: kv.delete_range(start=key, end=key + b"\xff"),
     lambda kv, key: users.govern(kv, (rights.GIVE, "guest", rights.ADMIN)),
@@ -71,8 +76,8 @@ class Users:
         self._nodes = nodes
         self._marks = marks
         self._rng = world.rng("users")
-        self._count = False
-        self._puts = 0
+        self._are_enforced = False
+        self._puts = count()
         network.users.update({ROOT: "root", GUEST: "guest", **dict.fromkeys(hosts, PROGRAM)})
         self._processes = {
             Process(world, network, ROOT, "administrator"): self._govern,
@@ -98,12 +103,15 @@ class Users:
         return Client([f"127.0.0.1:{CLIENT_PORT + node}" for node in self._nodes], TIMEOUT_S, max_in_flight=8)
 
     async def _govern(self) -> None:
-        """Create the users, and retry until that succeeds. Repeating it is harmless."""
-        while not self._count:
+        """Create the users, which is harmless to repeat. Then keep changing a permission."""
+        while True:
             try:
                 async with self._client() as client:
                     await users.govern(client, *_FOUNDING)
-                    self._count = True
+                    self._are_enforced = True
+                    for access in cycle((rights.WRITE, 0)):
+                        await asyncio.sleep(self._rng.uniform(0.01, 1.0))
+                        await users.govern(client, (rights.ALLOW, "guests", FICKLE_KEY, NEXT_KEY, access))
             except PaxoskvError:
                 await asyncio.sleep(self._rng.uniform(0.01, 0.2))
 
@@ -111,7 +119,7 @@ class Users:
         """Try forbidden requests, once permissions are enforced."""
         while True:
             await asyncio.sleep(self._rng.uniform(0.01, 0.2))
-            if not self._count:
+            if not self._are_enforced:
                 continue
             try:
                 async with self._client() as client:
@@ -129,5 +137,17 @@ class Users:
         else:
             self._world.fail("rights", f"a guest may not see or change {key!r}, but received {found!r:.200}")
         await asyncio.sleep(self._rng.uniform(0.001, 0.1))
-        self._puts += 1
-        await client.put(OWN_KEY, b"guest.%d" % self._puts)  # the judge knows writes by their values
+        await self._try_together(client)
+
+    async def _try_together(self, client: Client) -> None:
+        """Make several puts or gets in one turn. They travel as a bundle, which a node checks as a whole."""
+        are_puts = self._rng.random() < 0.7
+        keys = self._rng.choices((OWN_KEY, FICKLE_KEY, READ_ONLY_KEY, NEXT_KEY), (4, 3, 1, 1), k=3)
+        # The model knows a write by its value.
+        calls = [client.put(key, b"guest.%d" % next(self._puts)) if are_puts else client.get(key) for key in keys]
+        for key, outcome in zip(keys, await asyncio.gather(*calls, return_exceptions=True), strict=True):
+            if not isinstance(outcome, BaseException):
+                if key == NEXT_KEY or (are_puts and key == READ_ONLY_KEY):
+                    self._world.fail("rights", f"a guest may not use {key!r} so, but received {outcome!r:.200}")
+            elif not isinstance(outcome, PermissionDenied):
+                raise outcome
