@@ -7,6 +7,7 @@ from paxoskv.proof.simulator import Plan, run_plan
 from paxoskv.proof.simulator.knobs import TICK
 from paxoskv.proof.simulator.plan import FaultEvent
 from paxoskv.proof.simulator.run import Run
+from paxoskv.proof.simulator.transport import Transport
 
 QUIET = {"programs": 1, "habits": {"workers": 1, "think_s": 0.2}}
 KNOCKS = tuple(FaultEvent(1.0, "second self", seed) for seed in range(9))
@@ -23,6 +24,22 @@ def test_a_node_that_welcomes_an_impostor_is_seen(monkeypatch):
     monkeypatch.setattr(Handshake, "_check_memory_of", lambda *_: None)
     monkeypatch.setattr("paxoskv.node.peers.mesh.Mesh._is_connected", lambda *_: False)
     assert "has welcomed a stranger" in run_plan(IMPOSTORS).violation
+
+
+def test_a_node_that_waits_to_join_outlasts_garbage(monkeypatch):
+    injected, inject = [], Transport.inject
+
+    def spare_all_others(transport, *arguments):
+        if transport.peer.process.name.startswith("newcomer"):
+            injected.append(arguments)
+            inject(transport, *arguments)
+
+    monkeypatch.setattr(Transport, "inject", spare_all_others)
+    knobs = {TICK: 0.04, "paxoskv.kv.members.ALPHA": 2, "paxoskv.node.process.joining.RETRY_S": 0.05}
+    events = (FaultEvent(1.0, "rejoin", 2), *(FaultEvent(1.0 + n / 1000, "garbage", n) for n in range(1, 1000)))
+    result = run_plan(Plan(seed=1, nodes=3, safety_s=2.0, knobs=knobs, mood={"base_s": 0.005}, events=events, **QUIET))
+    assert result.passed, result.violation
+    assert len(injected) >= 10
 
 
 def test_a_machine_that_rejoins_keeps_its_address_for_clients(monkeypatch):

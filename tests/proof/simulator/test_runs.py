@@ -16,7 +16,10 @@ import pytest
 from paxoskv import paxos
 from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds, trace
 from paxoskv.proof.simulator.ending import Ending
+from paxoskv.proof.simulator.faults import wrong_states
 from paxoskv.proof.simulator.judge import Judge
+from paxoskv.proof.simulator.knobs import TICK
+from paxoskv.proof.simulator.plan import FaultEvent
 
 HASHES = """
 from paxoskv.proof.simulator import run_seed, swarm
@@ -118,15 +121,27 @@ def test_aimed_faults_reach_their_rare_events(kind: str, marks: set[str]) -> Non
     raise AssertionError(f"never seen: {marks - seen}")
 
 
-def test_the_fault_of_a_wrong_state_leaves_a_node_alone_while_it_loads_another_state():
-    result = run_seed(934833040)
-    assert result.passed, result.violation
-    assert result.marks["wrong state replaced"]
+def test_the_fault_of_a_wrong_state_leaves_a_node_alone_while_it_loads_another_state(monkeypatch):
+    met_loading, spoil = [], wrong_states._spoil_once_noticed
 
+    def look_and_spoil(scene, node):
+        met_loading.append(node.disk.has_wrong_state and node.server is not None and node.server.engine.is_loading)
+        spoil(scene, node)
 
-def test_a_node_that_waits_to_join_outlasts_garbage():
-    result = run_seed(797146214)
+    monkeypatch.setattr(wrong_states, "_spoil_once_noticed", look_and_spoil)
+    monkeypatch.setattr(wrong_states, "LOOK_S", 0.001)
+    knobs = {
+        TICK: 0.04,
+        "paxoskv.kv.machine.MARK_SLOTS": 1,
+        "paxoskv.node.state.divergence.COMPARE_S": 0.05,
+        "paxoskv.node.state.schedule.GROWTH_BYTES_MIN": 500,
+        "paxoskv.node.state.state_transfer.KEPT_BYTES_MAX": 1,
+        "paxoskv.storage.checkpoints.READ_BYTES": 40,
+    }
+    events = (FaultEvent(1.0, "wrong state", 5),)
+    result = run_plan(Plan(seed=1, nodes=3, safety_s=3.0, knobs=knobs, programs=1, turn_s=0.002, events=events))
     assert result.passed, result.violation
+    assert any(met_loading)
 
 
 def test_writes_meet_overdue_keys_if_a_slot_removes_few():

@@ -130,7 +130,7 @@ BUGS = {
         without_the_check_of_commits, {"I3", "P2b"}, ("isolate", "split", "duel", "kill"), is_rare=True
     ),
     "replies are not kept": Bug(without_kept_replies, {"I5", "I6"}, ("reset", "kill"), is_rare=True),
-    "reads are not confirmed": Bug(with_reads_that_nobody_confirmed, {"I4", "P29"}, ("zombie leader",), is_rare=True),
+    "reads are not confirmed": Bug(with_reads_that_nobody_confirmed, {"P23"}, ("zombie leader",)),
     "batches behind open slots carry time": Bug(with_time_behind_open_slots, {"I8"}, ("overtaken leader",)),
     "TTLs start before the log has the time": Bug(with_ttls_that_do_not_wait_for_the_time, {"I8"}),
 }
