@@ -50,7 +50,9 @@ def test_every_error_and_every_recipe_has_its_place() -> None:
     errors = {name for name, one in exported.items() if isinstance(one, type) and issubclass(one, Exception)}
     assert errors - set(re.findall(r"`(\w+)`", read("docs/client.md"))) == set()
     made = {name for name in recipes.__all__ if not hasattr(getattr(recipes, name), "_fields")} - {"Claim"}
-    assert made - set(re.findall(r"^## (\w+)$", read("docs/recipes.md"), re.MULTILINE)) == set()
+    introduction = read("docs/recipes.md").partition("\n## ")[0]
+    with_own_page = set(re.findall(r"`(\w+)`", introduction))
+    assert made - with_own_page - set(re.findall(r"^## (\w+)$", read("docs/recipes.md"), re.MULTILINE)) == set()
 
 
 def test_every_exit_code_has_its_meaning() -> None:

@@ -1,4 +1,11 @@
-"""What long links, slow syncs and a silent leader cost, beside etcd. Less is better in every row."""
+"""What long links, slow syncs and a silent leader cost, beside etcd. Less is better in every row.
+
+The far node is cut off while clients write 50 MB, which take at least 4 s on its link. If they also overwrite those
+keys, both stores usually send all 100 MB. If they write 100 MB and delete half, the near nodes are defragmented:
+paxoskv then sends a checkpoint of 50 MB, while etcd sends its log of all the writes.
+
+If only the first leader's syncs are slow, paxoskv elects another leader, so a put takes far less than one slow sync.
+"""
 
 from __future__ import annotations
 

@@ -135,7 +135,7 @@ class Embedded(Shop):
     """One web server for each node, with the manual's call of `serve`."""
 
     def found(self) -> None:
-        (call,) = (block.text for block in blocks("docs/frameworks.md") if "sync.serve(" in block.text)
+        (call,) = (block.text for block in blocks("docs/embedding.md") if "sync.serve(" in block.text)
         self.edit("shop/store.py", 'kv = paxoskv.sync.connect().scoped("shop/")\n', call)
         self.members = {node: f"127.0.0.1:{self.base + 100 + node}" for node in self.nodes}
         self.environment |= {"MEMBERS": ",".join(self.members.values()), "PAXOSKV_SECRET": SECRET}

@@ -47,6 +47,10 @@ def jobs_command(client: ClientOptions, action: Action | Literal["list"], name: 
     record, so a worker that still has the job may run this period again. The exit code is 1 if there is no such job, or
     if its state does not allow the change.
 
+    A job is overdue when it is a minute late. If its period is shorter, it may be late by one period or 10 s, whichever
+    is longer. A job without a scheduler is overdue only after a whole period without a run, unless it has a cron
+    expression and its last run began on time.
+
     \b
       paxoskv jobs
       paxoskv jobs pause nightly
