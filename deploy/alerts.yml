@@ -20,6 +20,13 @@ groups:
         annotations:
           summary: 'no leader'
           description: 'Too few nodes are running or connected. Start them, and check the links between their peer ports.'
+      - alert: PaxoskvNoWrites
+        expr: 'paxoskv_server_is_leader == 1 and paxoskv_server_can_write == 0'
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: 'the leader completes no writes'
+          description: 'Too many disks hang or are full. `paxoskv doctor` names them.'
       - alert: PaxoskvNoNodeMayFail
         expr: 'max by (job) (paxoskv_server_failure_tolerance) == 0 and on (job) max by (job) (paxoskv_server_failure_tolerance_max) > 0'
         for: 1m

@@ -93,6 +93,7 @@ METRICS = (
     ),
     Metric("server_is_leader", GAUGE, "Whether this node leads.", lambda source: source.service.engine.leads),
     Metric("server_healthy", GAUGE, "Whether the disk and records are intact.", _of_status("healthy")),
+    Metric("server_can_write", GAUGE, "Whether this node can take part in writes.", _of_status("can_write")),
     Metric(
         "server_version",
         GAUGE,

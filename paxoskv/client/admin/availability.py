@@ -20,6 +20,11 @@ BEHIND_SLOTS = 1_000
 SYNCED_SLOTS = 256
 """A member that lacks at most this many slots catches up at once, so the others count on it."""
 
+_BAD_LINK = (
+    "The peer ports are open, so look for a link that is slow, overloaded or loses packets. If only large packets are"
+    " lost, the MTU is too high for the path: `ping -M do -s 1472 HOST` must get through an MTU of 1500."
+)
+
 
 class Problem(NamedTuple):
     """severity: ERROR if clients are affected, otherwise WARNING. nodes: the nodes concerned."""
@@ -57,6 +62,13 @@ def headcount(survey: Survey) -> str:
     return f"{there} of {len(members) or len(survey.rows)} nodes answer"
 
 
+def leadership(survey: Survey) -> str:
+    """Return in words which node leads."""
+    if survey.stuck_leader is not None:
+        return f"node {survey.stuck_leader} leads, but completes no writes"
+    return "no leader is known" if survey.leader is None else f"node {survey.leader} leads"
+
+
 def tolerated(survey: Survey) -> str | None:
     """Return in words how many more nodes may fail. None if that is unknown, or if the cluster can never lose one."""
     tolerance = survey.failure_tolerance
@@ -87,18 +99,31 @@ def no_service(survey: Survey) -> Iterator[Problem]:
         what = f"Only {there} of {members} members answer, but a quorum needs {survey.needed}"
         remedy = "Start the other nodes. No acknowledged write is lost in the meantime."
         yield Problem(ERROR, what, f"{remedy} If they are gone for good, see `paxoskv recover --help`.")
+    elif survey.stuck_leader is not None:
+        remedy = "Repair the nodes that are named below."
+        if survey.disabled == {survey.stuck_leader}:
+            remedy = f"Its problem is named below. If it waits for votes, check the other nodes' disks. {_BAD_LINK}"
+        yield Problem(ERROR, leadership(survey).capitalize(), remedy)
     elif survey.leader is None:
         what = "Enough members are running, but there is no leader"
         remedy = (
             "An election takes less than a second. If this persists, check that they can reach each other's peer"
             f" ports: `{probe(survey.voters[0].address if survey.voters else None)}`."
         )
+        if sum(_is_port_open(survey, member.node) for member in survey.voters) >= survey.needed:
+            remedy = f"An election takes less than a second. {_BAD_LINK}"
         if any(row.get("slow_sync_ms") for row in survey.rows):
             remedy = "The election waits for the slow disks that are named below. It needs about three syncs."
         yield Problem(ERROR, what, remedy)
     else:
         what = f"Node {survey.leader} leads, but too few members are healthy: a quorum needs {survey.needed}"
         yield Problem(ERROR, what, "Repair the unhealthy nodes. `paxoskv status --wide` shows their states.")
+
+
+def _is_port_open(survey: Survey, node: int, seen_by: int | None = None) -> bool:
+    """Whether another member, or a certain one, is connected to a node's peer port."""
+    connections = (row.get("peers") for row in survey.rows if seen_by in (None, row["node"]))
+    return any(isinstance(peers, (tuple, list)) and node in peers for peers in connections)
 
 
 def is_unknown(survey: Survey) -> bool:
@@ -152,6 +177,8 @@ def _about(survey: Survey, member: Member, row: Row | None) -> Problem | None:
             f" firewall blocks it: `{probe(member.address)}`. If it has moved, run"
             f" `paxoskv member move {member.node}=HOST:PORT`."
         )
+        if _is_port_open(survey, member.node):
+            remedy = f"They are connected to {member.address}, but get no answers in time. {_BAD_LINK}"
         return Problem(severity, what, remedy + _rest(survey, member), (member.node,))
     return None
 
@@ -199,7 +226,7 @@ def _unwell(survey: Survey) -> Iterator[Problem]:
         if answers(row) and not row["healthy"]:
             remedy = (
                 "It recovers once the cause is fixed. If `df -h` on its machine shows a full disk, free some space."
-                " For other causes, see `paxoskv docs repairs`."
+                " If a disk hangs, see `dmesg` there. For other causes, see `paxoskv docs repairs`."
             )
             if row.get("founded_otherwise"):
                 remedy = (
@@ -272,5 +299,6 @@ def _gaps(survey: Survey, reported: set[int]) -> Iterator[Problem]:
     addresses = {member.node: member.address for member in survey.members}
     for one, other in apart:
         test = f"On the machine of node {one}, run `{probe(addresses.get(other))}`."
-        remedy = f"Check the network between their peer ports. {test}{_rest(survey, None)}"
+        is_open = _is_port_open(survey, one, seen_by=other) and _is_port_open(survey, other, seen_by=one)
+        remedy = (_BAD_LINK if is_open else f"Check the network between their peer ports. {test}") + _rest(survey, None)
         yield Problem(WARNING, f"Nodes {one} and {other} do not reach each other", remedy, (one, other))

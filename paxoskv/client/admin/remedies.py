@@ -94,5 +94,4 @@ def _could_spare_one(survey: Survey) -> bool:
 
 def _missing(survey: Survey) -> list[int]:
     """Return the voters that the quorum does not count on."""
-    unwell = {row["node"] for row in survey.rows if row["role"] is not None and not row["healthy"]}
-    return [member.node for member in survey.voters if not survey.reaches(member) or member.node in unwell]
+    return [member.node for member in survey.voters if not survey.reaches(member) or member.node in survey.disabled]

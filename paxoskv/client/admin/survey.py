@@ -71,13 +71,13 @@ class Survey:
 
     @property
     def leader(self) -> int | None:
-        """The node that reports itself as the leader. If several do, the one with the highest ballot.
+        """The node that reports that it leads and can write. If several do, the one with the highest ballot.
 
         Only current voters count, because former members may consider one of themselves the leader. A follower's
         opinion counts while it reaches that leader, and in older versions only if every queried node has answered.
         """
         voters = {member.node: member for member in self.voters}
-        leading = [row for row in self.rows if row["healthy"] and row["role"] == "leader"]
+        leading = [row for row in self.rows if can_write(row) and row["role"] == "leader"]
         leading = [row for row in leading if not voters or row["node"] in voters]
         if leading:
             node: int = max(leading, key=lambda row: tuple(row["ballot"]))["node"]
@@ -92,16 +92,26 @@ class Survey:
 
     @property
     def serves(self) -> bool:
-        """Whether a leader is known, and enough nodes are healthy to choose a value."""
+        """Whether a leader is known, and enough nodes can vote to choose a value."""
         return self.leader is not None and self.able >= self.needed
+
+    @property
+    def stuck_leader(self) -> int | None:
+        """The node that leads although it cannot write, unless there is a `leader` too."""
+        leading = (row["node"] for row in self.rows if row["role"] == "leader" and not can_write(row))
+        return next(leading, None) if self.leader is None else None
+
+    @property
+    def disabled(self) -> set[int]:
+        """The nodes that answer, but take no part in writes."""
+        return {row["node"] for row in self.rows if row["role"] is not None and not can_write(row)}
 
     @property
     def able(self) -> int:
         """How many nodes can vote."""
         if not self.members:
-            return sum(1 for row in self.rows if row["healthy"])
-        unwell = {row["node"] for row in self.rows if row["role"] is not None and not row["healthy"]}
-        return sum(1 for member in self.voters if self.reaches(member) and member.node not in unwell)
+            return sum(map(can_write, self.rows))
+        return len({member.node for member in self.voters if self.reaches(member)} - self.disabled)
 
     @property
     def needed(self) -> int:
@@ -150,6 +160,11 @@ class Survey:
             "can_downgrade": self.can_downgrade,
             "nodes": [dict(row) for row in self.rows],
         }
+
+
+def can_write(row: Mapping[str, Any]) -> bool:
+    """Whether a node takes part in writes. Nodes before 0.7.0 report only whether they are healthy."""
+    return bool(row["healthy"]) or row.get("can_write") is True
 
 
 def _members(row: Mapping[str, Any]) -> tuple[Member, ...]:

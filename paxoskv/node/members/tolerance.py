@@ -80,8 +80,8 @@ class Views:
 
     @property
     def own(self) -> Set[NodeId]:
-        """The nodes with which this node could form a quorum. Empty while it is unhealthy."""
-        if self._health.error() is not None:
+        """The nodes with which this node could form a quorum. Empty while it is unhealthy, or its disk hangs."""
+        if not self._health.is_reliable:
             return _NOBODY
         return frozenset(
             node for node in self._replica.quorums.members if node != self._node and is_able(self._engine, node)

@@ -12,6 +12,7 @@ from paxoskv.node.state.divergence import Divergence
 from paxoskv.node.state.scrubber import Scrubber
 from paxoskv.node.state.state_transfer import StateTransfer
 from paxoskv.paxos.replica import Replica
+from paxoskv.paxos.settings import Role
 from paxoskv.storage.writer import JournalWriter
 
 WATCH_S = 1.0
@@ -19,10 +20,36 @@ WATCH_S = 1.0
 SLOW_SYNC_S = 0.2
 """A disk that needs this long for every sync is named in the log and in the status. The node stays healthy."""
 
+HUNG_S = 8.0
+"""A disk or a leader that has work and finishes none of it for this long is hung, and not merely slow."""
+
 SLOTS_SHOWN = 64
 """Damaged slots named in the log and in the status."""
 
 log = logging.getLogger(__name__)
+
+
+class _Standstill:
+    """Measures how long work has waited without progress. It counts checks, so a pause of the process adds nothing.
+
+    position: returns a number that grows with each step of the work, or None while no work waits.
+    """
+
+    def __init__(self, position: Callable[[], int | None]) -> None:
+        self._position = position
+        self._seen: int | None = None
+        self.seconds = 0.0
+
+    def check(self) -> None:
+        """Call this every WATCH_S."""
+        position = self._position()
+        self.seconds = self.seconds + WATCH_S if position is not None and position == self._seen else 0.0
+        self._seen = position
+
+    @property
+    def is_hung(self) -> bool:
+        """Whether the work has stood still for HUNG_S, and still does."""
+        return self.seconds >= HUNG_S and self._position() == self._seen
 
 
 class Health:
@@ -45,11 +72,17 @@ class Health:
         self._replica = replica
         self._writer = writer
         self._scrubber = scrubber
+        self._syncs = _Standstill(lambda: writer.times.count if writer.backlog_records else None)
+        self._proposals = _Standstill(lambda: replica.log.commit_slot if _awaits_votes(replica) else None)
 
     def error(self) -> str | None:
         """Return what is wrong, None if nothing is."""
-        of_state = self._divergence.error() or self._checkpointer.problem
-        return of_state or self._writer.stalled or self._writer.held_back or self._transfer.problem or self._damage()
+        return self._divergence.error() or self._checkpointer.problem or self._obstacle() or self._damage()
+
+    @property
+    def is_reliable(self) -> bool:
+        """Whether the other members can count on this node when one of them fails."""
+        return self.error() is None and not self._syncs.is_hung
 
     def slow_sync_ms(self) -> int | None:
         """Return how long a sync takes, None unless the disk is slow."""
@@ -60,6 +93,8 @@ class Health:
         logged: str | None = None
         was_slow = False
         while True:
+            self._syncs.check()
+            self._proposals.check()
             sync_ms = self.slow_sync_ms()
             if sync_ms and not was_slow:
                 log.warning("the disk is slow, and writes may wait for it", extra={"sync_ms": sync_ms})
@@ -75,6 +110,7 @@ class Health:
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the status fields about health.
 
+        can_write: the node is healthy, or its problem does not keep it from taking part in writes.
         quarantined: always false in a running node. `cluster status` sets it for a node that its peers refuse.
         repairing: chosen values are missing here, so the state cannot advance until peers have sent them.
         faulty_slots: the first slots whose record is damaged. repaired_rows: the rows rewritten since the start.
@@ -83,6 +119,7 @@ class Health:
         return {
             "healthy": lambda: self.error() is None,
             "error": self.error,
+            "can_write": lambda: not (self._divergence.error() or self._obstacle() or replica.log.is_repairing),
             "slow_sync_ms": self.slow_sync_ms,
             "quarantined": lambda: False,
             "repairing": lambda: replica.log.is_repairing,
@@ -90,6 +127,20 @@ class Health:
             "repaired_rows": lambda: replica.log.mended + self._scrubber.mended,
             **self._scrubber.gauges(),
         }
+
+    def _obstacle(self) -> str | None:
+        """Return why this node stores no votes, or why it leads and no value is chosen.
+
+        A leader needs no vote of its own while a quorum of followers votes. It then stays healthy although its disk
+        hangs, because `status` of 0.6.0 takes an unhealthy leader for none.
+        """
+        if problem := self._writer.stalled or self._writer.held_back or self._transfer.problem:
+            return problem
+        if self._syncs.is_hung and (self._replica.role is not Role.LEADER or self._proposals.is_hung):
+            return f"the disk hangs: no sync has ended for {self._syncs.seconds:.0f} s"
+        if self._proposals.is_hung:
+            return f"no write has completed for {self._proposals.seconds:.0f} s, because too few members vote"
+        return None
 
     def _damage(self) -> str | None:
         log, damaged = self._replica.log, self._replica.damaged_slots
@@ -104,3 +155,10 @@ class Health:
                 by_whom = "the next leader will rewrite them; its election needs enough nodes with intact records"
             return f"damaged records: {len(damaged)}, from slot {damaged[0]} on; {by_whom}"
         return None
+
+
+def _awaits_votes(replica: Replica) -> bool:
+    """Return whether a replica leads, and has an open slot or no room for one."""
+    return replica.role is Role.LEADER and (
+        replica.next_slot > replica.log.commit_slot + 1 or not replica.can_propose()
+    )

@@ -16,6 +16,7 @@ Where to start reading: `run` (the steps of a run).
 - Through etcd's API: `etcd_workload`. Through every port, for the fault of memory: `large_answers`, `bystander`.
 - Leases and TTLs: `expiry_workload` (clients), `expiries` (their judge).
 - Locks, elections and queues: `recipes`, `recipe_worker`.
+- Reports of health: `honesty`.
 - Results: `verdict`, `report`.
 - `exhaustive` tests every sync and every byte.
 """

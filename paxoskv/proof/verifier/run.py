@@ -19,6 +19,7 @@ from paxoskv.proof.verifier.etcd_workload import EtcdWatch, EtcdWorkload
 from paxoskv.proof.verifier.expiry_workload import ExpiryWorkload
 from paxoskv.proof.verifier.faults import Fault
 from paxoskv.proof.verifier.faults.base import in_background
+from paxoskv.proof.verifier.honesty import Honesty
 from paxoskv.proof.verifier.nemesis import Nemesis, mend, unavailable
 from paxoskv.proof.verifier.recipes import RecipeWorkers
 from paxoskv.proof.verifier.stage import Observer, Stage
@@ -201,6 +202,7 @@ class Run:
             await stage.workers.start()
         async with asyncio.TaskGroup() as group:
             group.create_task(expiring.run(stop))
+            group.create_task(Honesty().run(stage, stop))
             for number in range(self._options.clients):
                 if number < self._options.clients - self._options.etcd_clients:
                     group.create_task(self._workload.run_client(number, lambda: cluster.endpoints, stop))

@@ -129,3 +129,33 @@ def test_a_survey_ignores_a_malformed_list_of_members() -> None:
         assert picture.members == ()
         problems(picture)
         heading(picture, [])
+
+
+THREE = dict.fromkeys((1, 2, 3), WELL)
+
+
+def test_a_leader_that_completes_no_write_is_named_but_does_not_serve(monkeypatch):
+    stuck = {"healthy": False, "can_write": False, "error": "the disk hangs", "slow_sync_ms": 9000}
+    picture, found = ask(World(THREE, changed={1: stuck}), ALL, monkeypatch)
+    assert heading(picture, found).startswith("The cluster takes no writes: node 1 leads, but completes no writes")
+    assert picture.document()["leader"] is None, "scripts take that for an outage"
+    assert [one.what for one in found] == ["Node 1 leads, but completes no writes", "Node 1: the disk hangs"]
+
+
+def test_unhealthy_nodes_that_take_part_in_writes_serve(monkeypatch):
+    sick = {"healthy": False, "can_write": True, "error": "no checkpoint"}
+    picture, found = ask(World(THREE, changed=dict.fromkeys(THREE, sick)), ALL, monkeypatch)
+    assert (picture.serves, picture.leader) == (True, 1)
+    assert [one.severity for one in found] == ["warning"] * 3
+
+
+@pytest.mark.parametrize("are_ports_open", [False, True])
+@pytest.mark.parametrize(
+    ("voters", "apart"),
+    [(THREE | {3: CUT_OFF}, ()), (dict.fromkeys(THREE, CUT_OFF), ()), (THREE, [(2, 3)])],
+    ids=["one is unreachable", "no leader", "a gap"],
+)
+def test_the_remedy_is_about_the_link_if_the_peer_ports_are_open(voters, apart, are_ports_open, monkeypatch):
+    connected = {node: {"peers": sorted({*THREE} - {node}) if are_ports_open else []} for node in THREE}
+    _, found = ask(World(voters, apart=apart, changed=connected), ALL, monkeypatch)
+    assert {("MTU" in one.remedy, "nc -vz" in one.remedy) for one in found} == {(are_ports_open, not are_ports_open)}

@@ -32,6 +32,7 @@ class World:
     former: dict[int, str] = field(default_factory=dict)
     apart: Collection[tuple[int, int]] = ()
     forgotten: Collection[int] = ()
+    changed: dict[int, dict[str, Any]] = field(default_factory=dict)  # fields that replace those of a node's status
 
     @property
     def members(self) -> dict[int, str]:
@@ -101,7 +102,7 @@ class World:
         if node in self.former:  # cut off when it was removed: it still believes in the members of before
             before = World({1: DEAD, 2: DEAD, 3: DEAD, node: WELL})
             return answered(where, {**before.status(node), "members_slot": 0})
-        return answered(where, self.status(node))
+        return answered(where, self.status(node) | self.changed.get(node, {}))
 
 
 def ask(world: World, endpoints: Iterable[str], monkeypatch: pytest.MonkeyPatch) -> tuple[Survey, list[Problem]]:

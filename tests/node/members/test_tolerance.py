@@ -86,7 +86,7 @@ class Cluster:
     def _view(self, node: int) -> Views:
         replica = SimpleNamespace(node=node, quorums=Quorums.of([1, 2, 3]), behind=lambda other: 0)
         replica.hears = lambda other, now: (node, other) in self.able
-        health = SimpleNamespace(error=lambda: "full" if node in self.unwell else None)
+        health = type("Health", (), {"is_reliable": property(lambda _: node not in self.unwell)})()
         return Views(SimpleNamespace(replica=replica, clock=float), self.meshes[node], health)
 
     def exchange(self) -> None:

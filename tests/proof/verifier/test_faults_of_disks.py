@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from paxoskv import PaxoskvError, connect
 from paxoskv.proof.testbed.shim.library import Counters, Page
 from paxoskv.proof.verifier.faults import FAULTS, Need
 from tests.proof.verifier.conftest import Live
@@ -18,6 +19,7 @@ TESTED = {
     "slow-fsync",
     "slow-fsync-kill",
     "hung-fsync",
+    "hung-disks",
     "fsync-error",
     "write-error",
     "disk-full",
@@ -126,3 +128,17 @@ async def test_a_leader_that_is_killed_during_slow_syncs_gets_a_successor(live):
     async with FAULTS["slow-fsync-kill"].inject(live.stage, Random(1)) as hit:
         assert hit.endswith("250 ms")
     assert not live.stage.surprises
+
+
+@pytest.mark.long
+async def test_the_nodes_report_that_all_disks_hang(live):
+    async def nobody_is_healthy():
+        return not any(told is None or told["healthy"] for told in (await live.cluster.statuses()).values())
+
+    async with FAULTS["hung-disks"].inject(live.stage, Random(3)) as hit:
+        assert hit == "nodes [1, 2, 3]"
+        async with connect(live.cluster.endpoints, timeout_s=1) as kv:
+            with pytest.raises(PaxoskvError):
+                await kv.put("key", "value")
+        await eventually(nobody_is_healthy, within_s=30)
+    await live.is_sound()

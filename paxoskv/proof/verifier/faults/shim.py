@@ -13,6 +13,7 @@ from paxoskv.node.runtime.exits import JOURNAL_FAILED
 from paxoskv.proof.testbed.shim.library import Page
 from paxoskv.proof.verifier.expiries import Skew
 from paxoskv.proof.verifier.faults.base import Lane, Need, fault, in_background
+from paxoskv.proof.verifier.honesty import FALSE_CALM_S
 from paxoskv.proof.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
 
 SHIM = (Need.SHIM,)
@@ -68,6 +69,25 @@ async def _hung_fsync(stage: Stage, random: Random) -> AsyncIterator[str]:
     page.sync(hangs=True)
     yield f"node {node}"
     page.sync()
+
+
+@fault(
+    "hung-disks",
+    "the syncs of one or more nodes, up to all, hang for so long that `status` has to tell whether writes succeed",
+    "R10 S18 P18",
+    Lane.NODES,
+    needs=SHIM,
+    is_long=True,
+)
+async def _hung_disks(stage: Stage, random: Random) -> AsyncIterator[str]:
+    first = stage.victim(random)
+    nodes = sorted([first, *random.sample(stage.others(first), random.randrange(len(stage.cluster.nodes)))])
+    for node in nodes:
+        page_of(stage, node).sync(hangs=True)
+    await asyncio.sleep(FALSE_CALM_S + 3)
+    yield f"nodes {nodes}"
+    for node in nodes:
+        page_of(stage, node).sync()
 
 
 @fault(
