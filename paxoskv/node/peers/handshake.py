@@ -39,9 +39,10 @@ UPGRADE_REMEDY = "upgrade it, because the cluster's log requires a newer one"
 log = logging.getLogger(__name__)
 
 SAVE_S = 5.0
-"""The interval at which peers' sequence numbers are saved. A few seconds of them are lost if all nodes die at once."""
+"""The interval at which peers' sequence numbers are saved, plus the time of 20 to 55 syncs. If all nodes die at once,
+the numbers of that interval are lost."""
 SYNC_S_MAX = 2.0
-"""A slower disk does not lengthen that interval any further."""
+"""A slower disk does not lengthen that interval any further, so it is at most 115 s."""
 
 Save = Callable[[Mapping[int, PeerRecord]], Awaitable[None]]
 

@@ -29,7 +29,7 @@ from paxoskv.net.exchange import exchange
 from paxoskv.net.offers import Offer, digest_token, is_other_token
 from paxoskv.net.peering import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
 from paxoskv.net.phrases import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN, WRONG_LENGTH
-from paxoskv.net.protocol import ProtocolError, decode, encode
+from paxoskv.net.protocol import MAGIC, ProtocolError, decode, encode
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
 from paxoskv.node.config_fields import REJOIN_DELAY_S
 from paxoskv.node.peers.roster import JOINED_NAME, Joined, read_joined, save_joined
@@ -389,8 +389,9 @@ def _decode_answer(payload: bytes) -> Joined:
     if fields[:2] == (PEER_MAGIC, ADDRESSES):
         raise _WhichAddress([words(address) for address in items(items(fields, 3)[2])])
     if fields[:2] != (PEER_MAGIC, JOIN):
-        decode_hello(payload)
-        raise ProtocolError("unexpected message")
+        if fields[0] == PEER_MAGIC or fields[:2] == (MAGIC, 0):
+            decode_hello(payload)  # It raises a refusal, also that of a port for clients.
+        raise ProtocolError("that is no answer to a request to join. Check that the address is a member's peer port")
     _, _, node, cluster_settings, roster = items(fields, 5)
     try:
         settings = json.loads(text(cluster_settings))

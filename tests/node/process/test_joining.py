@@ -68,7 +68,7 @@ def test_members_are_asked_one_after_the_other(tmp_path: Path, monkeypatch: pyte
 def test_an_answer_in_another_protocol_ends_the_wait(tmp_path, monkeypatch):
     values = {"join": "host1:7401", "listen_peer": "host4:7401", "directory": tmp_path / "node4"}
     monkeypatch.setattr(joining, "exchange", AsyncMock(side_effect=[encode("another protocol")]))
-    with pytest.raises(ConfigError, match="unexpected answer from host1:7401"):
+    with pytest.raises(ConfigError, match=r"unexpected answer from host1:7401: .* is a member.s peer port$"):
         join(values, settings(), print)
     assert read_joined(values["directory"]) is None
 

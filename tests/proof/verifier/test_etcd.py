@@ -1,11 +1,15 @@
 """`verify` through etcd's API. Mutants of paxoskv/etcd show that the run sees faults."""
 
 import json
+from contextlib import nullcontext
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from paxoskv.cli.app import run
 from paxoskv.etcd import messages as m
+from paxoskv.proof.testbed.fillers import Written
+from paxoskv.proof.verifier import etcd_workload
 from paxoskv.proof.verifier.churn import Churn
 from paxoskv.proof.verifier.etcd_workload import EtcdWatch
 from paxoskv.proof.verifier.watch_recorder import WatchEvent
@@ -36,3 +40,19 @@ async def test_a_watch_may_skip_only_what_was_compacted(oldest, revisions, is_ri
     )
     watch.take(m.WatchResponse(events=[m.Event(kv=m.KeyValue(b"k", mod_revision=one)) for one in revisions]))
     assert (await watch.compare({b"k": [WatchEvent(one, b"") for one in (2, 3, 4)]}, Churn()) == []) is is_right
+
+
+@pytest.mark.parametrize(("store_revision", "is_excused"), [(20, False), (20_000, True)])
+async def test_a_compacted_watch_is_judged_by_the_revision_that_a_read_returns(store_revision, is_excused, monkeypatch):
+    compacted = m.WatchResponse(m.ResponseHeader(), canceled=True, compact_revision=10)
+    stream = nullcontext(Mock(receive=AsyncMock(return_value=compacted)))
+    read = AsyncMock(return_value=m.RangeResponse(m.ResponseHeader(revision=store_revision)))
+    monkeypatch.setattr(etcd_workload, "stream", lambda channel, method: stream)
+    monkeypatch.setattr(etcd_workload, "call", read)
+    monkeypatch.setattr(etcd_workload, "MOVE_CHANCE", 0)
+    watch, churn = EtcdWatch(b"k", seed=1), Churn()
+    churn.quota_bytes = 1 << 30
+    churn.writes.append((range(1, store_revision), Written(1)))
+    await watch._watch(Mock())
+    complaint = f"etcd's API compacted a watch only {store_revision} revisions behind"
+    assert await watch.compare({}, churn) == ([] if is_excused else [complaint])
