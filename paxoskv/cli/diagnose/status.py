@@ -61,7 +61,7 @@ def _summary(survey: Survey) -> list[str]:
         lines.append(use)
     if survey.serves and (tolerated := advice.tolerated(survey)):
         lines.append(tolerated)
-    return [*lines, "no leader is known" if survey.leader is None else f"node {survey.leader} leads"]
+    return [*lines, advice.leadership(survey)]
 
 
 def text_of(survey: Survey, width: int = sys.maxsize) -> str:

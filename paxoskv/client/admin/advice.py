@@ -22,6 +22,7 @@ from paxoskv.client.admin.availability import (
     headcount,
     is_counted,
     is_unknown,
+    leadership,
     no_service,
     numbers,
     tolerated,
@@ -53,6 +54,7 @@ __all__ = [
     "answers",
     "build_of",
     "heading",
+    "leadership",
     "limits",
     "pair_of_voters",
     "problems",
@@ -94,7 +96,7 @@ def problems(survey: Survey) -> list[Problem]:
 
 def heading(survey: Survey, found: list[Problem], has_bad_jobs: bool = False) -> str:
     """Return the verdict with the facts that matter, in a line."""
-    leads = "no leader is known" if survey.leader is None else f"node {survey.leader} leads"
+    leads = leadership(survey)
     margin = tolerated(survey) if survey.serves else None
     return ", ".join(filter(None, (f"{verdict(survey, found, has_bad_jobs)}: {leads}", headcount(survey), margin)))
 
@@ -308,7 +310,7 @@ def _slow_disks(survey: Survey) -> Iterator[Problem]:
         sync_ms, which = row.get("slow_sync_ms"), "a sync"
         if sync_ms is None:
             sync_ms, which = row.get("fsync_p99_ms"), "one sync in a hundred"
-        if isinstance(sync_ms, int | float) and sync_ms > SLOW_SYNC_MS and row["node"]:
+        if isinstance(sync_ms, int | float) and sync_ms > SLOW_SYNC_MS and row["node"] not in (None, *survey.disabled):
             what = f"The disk of node {row['node']} is slow: {which} takes {sync_ms:.0f} ms or more"
             move = with_restart(survey, numbers(row), "Otherwise give the node a dedicated disk with fast syncs")
             remedy = f"Writes wait for the disk. Find out what else uses it: `pidstat -d 1`. {move}"
