@@ -96,7 +96,7 @@ def _summary(survey: Survey) -> str:
     """Describe the leader, its time in office, the members and the size of the store."""
     there = [row for row in survey.rows if advice.answers(row)]
     newest = max(there, key=lambda row: row["applied_slot"])
-    leader = survey.leader
+    leader = survey.leader or survey.stuck_leader
     known_s = [row["leader_for_s"] for row in there if row["leader"] == leader]  # a restarted node reports less
     leads = f"Node {leader} has led for {_duration(max(known_s))}" if known_s else "No leader is known"
     members = f"{len(there)} of {len(survey.rows)} members answer"
@@ -108,7 +108,7 @@ def _summary(survey: Survey) -> str:
 
 def _member(row: Mapping[str, Any], survey: Survey, found: list[advice.Problem]) -> dict[str, Any]:
     state = _ROLES.get(row["role"], "does not answer")
-    if row["role"] == "leader" and row["node"] != survey.leader:
+    if row["role"] == "leader" and row["node"] not in (survey.leader, survey.stuck_leader):
         state = "wrongly believes that it leads"
     severities = [problem.severity for problem in found if row["node"] in problem.nodes]
     fields = ("node", "endpoint", "role", "http", "applied_slot", "journal_bytes", "uptime_s")

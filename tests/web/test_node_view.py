@@ -79,3 +79,10 @@ async def test_visitors_share_one_survey_which_outlasts_those_who_leave(monkeypa
     await asyncio.wait_for(members.close(), 1)
     await asyncio.wait([waiting])
     assert waiting.cancelled()
+
+
+def test_the_overview_names_a_leader_whose_disk_hangs():
+    row = answering(1, keys=1, revision=1, leader_for_s=120.0, healthy=False, error="the disk hangs")
+    shown = overview(Survey((row,)), 1)
+    assert (shown["verdict"], shown["members"][0]["state"]) == ("The cluster takes no writes", "leads")
+    assert shown["summary"].startswith("Node 1 has led for 2 minutes.")
