@@ -43,7 +43,11 @@ class PoolCall(NamedTuple):
 
 
 def _present_call() -> PoolCall:
-    """Only the stack tells the thread of a pool from one that has a similar name."""
+    """Return the call that a pool is making on this thread.
+
+    Pools have no public way to tell their threads, or two calls on one thread, apart. Names do not suffice, because a
+    plain thread can have a similar one. If a pool's code moves, its threads count as plain threads.
+    """
     frame = inspect.currentframe()
     while frame := frame.f_back if frame else None:
         module = frame.f_globals.get("__name__")
@@ -52,6 +56,14 @@ def _present_call() -> PoolCall:
         if module == "concurrent.futures.thread" and (future := getattr(frame.f_locals.get("self"), "future", None)):
             return PoolCall(threading.current_thread().name.rpartition("_")[0] or module, weakref.ref(future))
     return PoolCall()
+
+
+def has_exited(thread: threading.Thread) -> bool:
+    """Whether a thread is known to have ended. A greenlet or a thread that C code has started never is."""
+    try:
+        return not thread.is_alive()
+    except RuntimeError:  # Newer Pythons raise this for such a thread, where 3.11 says that it is alive.
+        return False
 
 
 class Holder:
@@ -87,7 +99,7 @@ class Holder:
     def has_ended(self) -> bool:
         """Whether its task or thread has ended, so that only another one can release what it has acquired."""
         caller = self._caller()
-        return caller is None or (not caller.is_alive() if isinstance(caller, threading.Thread) else caller.done())
+        return caller is None or (has_exited(caller) if isinstance(caller, threading.Thread) else caller.done())
 
     def may_help(self, other: Holder) -> bool:
         """Whether this holder may have acquired something on behalf of `other`. A running task does not count."""
@@ -143,7 +155,7 @@ def noting_caller(call: CallT) -> CallT:
     if hasattr(inspect, "markcoroutinefunction"):
         inspect.markcoroutinefunction(call)
         return call
-    # Python 3.11 has only this private mark.
+    # Python 3.11 has only this private mark, and will not change it any more.
     call._is_coroutine = asyncio.coroutines._is_coroutine  # type: ignore[attr-defined]
     return call
 

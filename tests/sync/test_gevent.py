@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
 
@@ -76,6 +77,55 @@ def test_greenlets_share_a_client_whose_loop_they_neither_see_nor_stop(node, kv,
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     assert [entry.key for entry in kv.scan("n")] == [b"n"]
+
+
+ENDED_GREENLET = """
+import sys, threading, time
+from paxoskv import sync
+from paxoskv.client.transport import keeper
+
+keeper.RENEWALS_PER_TTL = 600
+kv = sync.connect(sys.argv[1], timeout_s=60)
+
+def acquired_after_a_refusal(name, run):
+    lock = sync.Lock(kv, name, ttl_s=60)
+    with sync.Lock(kv, name, ttl_s=60):
+        assert not lock.acquire(blocking=False)
+    run(lock.acquire)
+    return lock
+
+def in_thread(work):
+    thread = threading.Thread(target=work)
+    thread.start()
+    thread.join()
+
+def await_renewal():
+    with kv.lease(ttl_s=60) as lease:
+        left_s = lease.left_s
+        while (now_s := lease.left_s) <= left_s:
+            lease.check()
+            left_s = now_s
+            time.sleep(0.01)
+
+in_greenlet(lambda: sync.Lock(kv, "forgotten", ttl_s=60).acquire())
+locks = acquired_after_a_refusal("greenlet", in_greenlet), acquired_after_a_refusal("thread", in_thread)
+in_greenlet(await_renewal)
+print(*(lock.is_held for lock in locks), *(len(lock.contenders()) for lock in locks))
+"""
+GEVENT = "import gevent.monkey; gevent.monkey.patch_all(); in_greenlet = lambda work: gevent.spawn(work).get()"
+EVENTLET = "import eventlet; eventlet.monkey_patch(); in_greenlet = lambda work: eventlet.spawn(work).wait()"
+
+
+@pytest.mark.parametrize(("module", "start"), [("gevent", GEVENT), ("eventlet", EVENTLET)], ids=["gevent", "eventlet"])
+def test_locks_outlive_their_greenlets_and_do_not_pass_to_a_refused_caller(node, module, start):
+    """On Python 3.14, asking whether the thread of an ended greenlet is alive raises an error."""
+    if find_spec(module) is None:
+        pytest.skip(f"{module} is not installed")
+    command = [sys.executable, "-W", "ignore", "-c", start + ENDED_GREENLET, node.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stdout) == (0, "False True 1 1\n"), done.stderr
+    assert "no longer renewed" not in done.stderr
+    assert "is_alive" not in done.stderr
 
 
 TLS = """

@@ -175,6 +175,16 @@ def test_a_lock_that_others_refer_to_outlives_its_thread(
         assert lock.is_held
 
 
+@pytest.mark.parametrize("broken", ["logging.Logger.warning", "paxoskv.client.transport.keeper.has_exited"])
+def test_an_error_in_a_check_or_its_warning_does_not_end_the_renewals(kv, node, monkeypatch, capsys, broken) -> None:
+    monkeypatch.setattr(broken, lambda *_: 1 / 0)
+    lock = sync.Lock(kv, "name", ttl_s=TTL_S)
+    in_a_thread(lock.acquire)
+    await_true(lambda: len(node.received("keep_alive")) > 1)
+    lock.release()
+    assert "ZeroDivisionError" in capsys.readouterr().err
+
+
 def test_a_lease_ends_with_the_thread_that_forgot_it(kv: sync.Client, caplog: pytest.LogCaptureFixture) -> None:
     in_a_thread(lambda: kv.lease(TTL_S).__enter__())
     await_true(lambda: "lease 1 is no longer renewed" in caplog.text)

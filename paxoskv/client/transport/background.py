@@ -3,14 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from contextlib import suppress
+import traceback
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 
 FOREVER_S = 1e7
 """The timeout of a write that releases something. In effect, only its answer or closing the client ends it."""
+
+
+@contextmanager
+def printing_errors() -> Iterator[None]:
+    """Print the error of a check or a warning, and go on. An application's log handler must not end the renewals."""
+    try:
+        yield
+    except Exception:  # noqa: BLE001 - it is printed, as `logging` prints the errors of its own handlers
+        with suppress(OSError, ValueError):  # Standard error is broken or closed.
+            traceback.print_exc()
 
 
 class BackgroundTasks:
@@ -26,7 +37,8 @@ class BackgroundTasks:
     def begin(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         """Run `work` in the background."""
         task = asyncio.create_task(work, name=f"paxoskv client: {name}")
-        task._log_destroy_pending = False  # type: ignore[attr-defined]  # nothing is lost with a loop that just stops
+        # Nothing is lost with a loop that just stops, and only this private flag keeps asyncio from logging an error.
+        task._log_destroy_pending = False  # type: ignore[attr-defined]  # Setting it is harmless if asyncio drops it.
         self._tasks[task] = None
         task.add_done_callback(self._ended)
         return task

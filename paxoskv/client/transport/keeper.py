@@ -13,8 +13,9 @@ from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
 
+from paxoskv.client.caller import has_exited
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.background import FOREVER_S, BackgroundTasks, Cleanups
+from paxoskv.client.transport.background import FOREVER_S, BackgroundTasks, Cleanups, printing_errors
 from paxoskv.client.transport.session import Writer
 from paxoskv.errors import LeaseNotFound, OutcomeUnknown, PaxoskvError
 from paxoskv.kv import commands, operations
@@ -61,7 +62,7 @@ class LeaseOwner:
         If only one of these is true, the program may still rely on the lease, so this only logs a warning.
         """
         is_forgotten = self._owner() is None
-        has_ended = self._thread is not None and not self._thread.is_alive()
+        has_ended = self._thread is not None and has_exited(self._thread)
         if is_forgotten and has_ended:
             self._warn_once("is no longer renewed: the thread that acquired it exited without releasing it")
         elif is_forgotten:
@@ -72,8 +73,8 @@ class LeaseOwner:
 
     def _warn_once(self, warning: str) -> None:
         if warning != self._warned:
-            log.warning("%s %s", self._what, warning)
             self._warned = warning
+            log.warning("%s %s", self._what, warning)
 
 
 class Stage(Enum):
@@ -304,8 +305,9 @@ class LeaseKeeper:
             return
         due = [kept for kept in granted if kept.renew_s <= now_s + _EARLY * kept.ttl_s]
         for kept in due:
-            if kept.lease_owner.is_gone():
-                self._lose(kept)
+            with printing_errors():
+                if kept.lease_owner.is_gone():
+                    self._lose(kept)
         due = sorted((kept for kept in due if kept in self._kept), key=lambda kept: kept.id)
         for first in range(0, len(due), _BATCH_MAX):
             batch = due[first : first + _BATCH_MAX]

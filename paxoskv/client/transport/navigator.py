@@ -8,6 +8,7 @@ from contextlib import suppress
 from random import Random
 
 from paxoskv.client.arguments import Endpoint
+from paxoskv.client.transport.background import printing_errors
 from paxoskv.client.transport.channel import Channel
 from paxoskv.client.transport.connection import Connection, LoginDoubted, Silence, check_cluster, dial
 from paxoskv.client.transport.login import PLAIN, Security
@@ -121,7 +122,8 @@ class Navigator:
         channel, failures = self._channel, 0
         while not await self._connect_to_any():
             if (final := self._final()) is not None:
-                log.warning("the client cannot connect: %s", final)
+                with printing_errors():
+                    log.warning("the client cannot connect: %s", final)
                 channel.refuse(final)
                 return
             failures += 1
