@@ -1,17 +1,26 @@
 """Tracks which task or thread owns which acquisition of a shared recipe object.
 
 A caller that has asked through the object sees only its own place. One that has never asked works for the holder, as a
-health check or a thread of a pool does. docs/recipes.md has the table of a caller's states.
+health check or a thread of a pool does. docs/api.md has the table of a caller's states.
+
+These rules are frozen. A hand-over and a mistake can make the same calls, so each change breaks some released program.
+An object that has to guess logs a warning instead.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary, ref
 
 from paxoskv.client.caller import Holder, PoolCall, caller, present_holders
 from paxoskv.client.recipes.line import Place
+from paxoskv.client.transport.background import printing_errors
+
+log = logging.getLogger(__name__)
+
+_REMEDY = "Create a new object for each use. Code that is given an acquired one must end it with `release`, not `with`"
 
 
 class _Request(NamedTuple):
@@ -49,6 +58,7 @@ class Holders:
         self._places: dict[Place, None] = {}
         self._asked: WeakKeyDictionary[Holder, _Request] = WeakKeyDictionary()
         self._newest = 0
+        self._is_shared = self._has_warned = False
 
     @property
     def places(self) -> tuple[Place, ...]:
@@ -58,6 +68,7 @@ class Holders:
     def add(self, place: Place) -> None:
         """Add a place."""
         place.number = self._newest = self._newest + 1
+        self._is_shared |= place.number > 1 and place.holder not in self._asked
         place.holder.held.add(ref(place))
         self._asked[place.holder] = _Request(place.call)
         self._places[place] = None
@@ -87,14 +98,28 @@ class Holders:
         has asked for itself gets only the place of a helper that it has started, or that has repeated its request.
         """
         in_order = sorted(places, key=lambda place: not place.has_turn)
+        request = None
         for holder in present_holders():
             for place in in_order:
                 if place.holder is holder:
                     return place
             if request := self._asked.get(holder):
-                helped = (one for one in in_order if any(map(one.holder.may_help, (holder, next(present_holders())))))
-                return next(helped, None) or next(filter(request.was_repeated_by, in_order), None)
-        return in_order[0] if in_order else None
+                break
+        if not in_order:
+            return None
+        if self._is_shared:
+            self.warn_of_guess(in_order[0])
+        if request is None:
+            return in_order[0]
+        helped = (one for one in in_order if any(map(one.holder.may_help, (holder, next(present_holders())))))
+        return next(helped, None) or next(filter(request.was_repeated_by, in_order), None)
+
+    def warn_of_guess(self, place: Place) -> None:
+        """Log, once for this object, that it cannot know whether a place is the caller's."""
+        if not self._has_warned:
+            self._has_warned = True
+            with printing_errors():
+                log.warning("%s cannot tell which of its users is calling. %s", place.what, _REMEDY)
 
     def to_release(self, places: Sequence[Place], *, ends_block: bool = False) -> Place | None:
         """Return the caller's place among these, or else one that may have been handed over to it, or None."""

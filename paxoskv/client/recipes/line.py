@@ -86,7 +86,7 @@ class Place(LeasedKey):
         self.number = 0
         self.call = holder.call
         self._directory = directory
-        self._what = what
+        self.what = what
         self._value = value
         self._suffix = suffix
         self._ahead: list[bytes] | None = None  # The earlier keys at the revision `seen`, if they are known.
@@ -102,7 +102,7 @@ class Place(LeasedKey):
         try:
             self._ahead = await self.put(self._key_of, self._value, line)
         except LeaseNotFound:
-            raise LeaseLost(f"{self._what}: lease {self.lease.id} expired before it was used") from None
+            raise LeaseLost(f"{self.what}: lease {self.lease.id} expired before it was used") from None
 
     async def leave(self, timeout_s: float | None = None) -> bool:
         """Give up the place, and return whether it was still held. timeout_s: as in `Lease.end`."""
@@ -138,7 +138,7 @@ class Place(LeasedKey):
             if entry.key == self.key:
                 return at
         self.mark_deleted()
-        raise LeaseLost(f"{self._what}: lease {self.lease.id} expired while waiting")
+        raise LeaseLost(f"{self.what}: lease {self.lease.id} expired while waiting")
 
     def _key_of(self, lease: int) -> bytes:
         return b"%b%016x%b" % (self._directory, lease, self._suffix)
