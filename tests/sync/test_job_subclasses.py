@@ -1,6 +1,9 @@
 """`run_forever` makes each attempt through the `run` of a subclass, which may decline it or catch its error."""
 
 import asyncio
+from functools import partial
+
+import pytest
 
 import paxoskv
 from paxoskv import sync
@@ -54,3 +57,18 @@ def test_a_run_that_takes_no_work_is_not_called(kv):
     job.reset()
     job.run()
     assert job.is_done(job.period)
+
+
+@pytest.mark.parametrize("wrap", [lambda run: run, partial], ids=["method", "partial"])
+def test_a_run_that_is_the_work_holds_the_lock(kv, wrap):
+    seen = []
+
+    class Job(sync.PeriodicJob):
+        def run(self, verbose=False):
+            seen.append((verbose, self.is_held))
+            self.stop()
+
+    job = Job(kv, "name", **OPTIONS)
+    job.reset()
+    job.run_forever(wrap(job.run))
+    assert (seen, job.is_done(job.period)) == ([(False, True)], True)
