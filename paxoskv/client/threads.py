@@ -27,6 +27,9 @@ Start = Callable[[Callable[[], None]], object]
 RealLock = _thread.RLock
 """A reentrant lock that gevent leaves alone. Its holder must not wait for anything that switches greenlets."""
 
+_BESIDE_EVENTLET: set[int] = set()
+"""The native IDs of the threads that `start_real_thread` runs under eventlet, whose locks cannot wake them."""
+
 
 def patched_gevent() -> Any:
     """Return the module `gevent` if it has patched this program, or else None."""
@@ -52,7 +55,7 @@ class Outcome(Future[T]):
 
     def __init__(self) -> None:
         super().__init__()
-        if "gevent" in sys.modules:
+        if "gevent" in sys.modules or patched_eventlet():  # A future has no public way to replace its patched lock.
             self._condition = threading.Condition(RealLock())
 
 
@@ -67,7 +70,12 @@ def new_wakeup(*, may_switch: bool = True) -> tuple[Callable[[], object], Callab
     if gevent is not None and may_switch and gevent.getcurrent() is not (hub := gevent.get_hub()):
         done = gevent.event.Event()
         return partial(hub.loop.run_callback_threadsafe, done.set), done.wait
-    running = _thread.allocate_lock() if gevent is None else gevent.monkey.get_original("_thread", "allocate_lock")()
+    if gevent is not None:
+        running = gevent.monkey.get_original("_thread", "allocate_lock")()
+    elif _BESIDE_EVENTLET and threading.get_native_id() in _BESIDE_EVENTLET:
+        running = patched_eventlet().patcher.original("_thread").allocate_lock()
+    else:
+        running = _thread.allocate_lock()
     running.acquire()
     return running.release, running.acquire
 
@@ -104,8 +112,24 @@ def start_thread(run: Callable[[], None], name: str = "paxoskv user code") -> Ca
     return lambda: wait_for(ended, threading.TIMEOUT_MAX)
 
 
+def start_real_thread(run: Callable[[], None]) -> object:
+    """Run a function in a real thread even under eventlet, where `start_thread` starts a greenlet."""
+    if (eventlet := patched_eventlet()) is None:
+        return start_thread(run)
+
+    def run_marked() -> None:
+        _BESIDE_EVENTLET.add(threading.get_native_id())
+        try:
+            run()
+        finally:
+            _BESIDE_EVENTLET.discard(threading.get_native_id())
+
+    return eventlet.patcher.original("_thread").start_new_thread(run_marked, ())
+
+
 def work_starter() -> Start:
     """Return a function with which the loop starts a thread, or in a patched program a greenlet beside the caller."""
+    # gunicorn tells an application that it is being preloaded in no other way than by the stack.
     if any(frame.f_code.co_qualname == "Arbiter.setup" for frame, _ in traceback.walk_stack(sys._getframe())):
         return start_thread  # gunicorn's master is preloading. A greenlet would continue in every worker that it forks.
     gevent = patched_gevent()

@@ -38,7 +38,10 @@ def ending_of(work: Work) -> Ending:
 
 
 def _is_from_signal(error: BaseException) -> bool:
-    """Whether a signal handler has raised an error. It runs in whichever greenlet is computing."""
+    """Whether a signal handler has raised an error.
+
+    It runs in whichever greenlet is computing, so only the traceback tells its exit from an exit of the work.
+    """
     handlers = [signal.getsignal(number) for number in signal.valid_signals()]
     codes = [getattr(one.func if isinstance(one, partial) else one, "__code__", None) for one in handlers]
     frames = traceback.walk_tb(error.__traceback__)
@@ -121,6 +124,7 @@ class Kept(NamedTuple):
     loop: LoopThread
     timeout_s: float
     link: Link | None = None
+    has_only_real_threads: bool = False
 
 
 KEPT: dict[Timetable, Kept] = {}
@@ -154,7 +158,11 @@ def _busy() -> list[Kept]:
 def deferred(stop: Callable[[], object]) -> bool:
     """Give `stop` a greenlet and return True, if a signal handler would block gevent's hub and thus the work."""
     gevent = patched_gevent()
-    if gevent is None or gevent.getcurrent() is not gevent.get_hub() or not _busy():
+    if (
+        gevent is None
+        or gevent.getcurrent() is not gevent.get_hub()
+        or all(kept.has_only_real_threads for kept in _busy())
+    ):
         return False
     stopping, pid = gevent.spawn(stop), os.getpid()
     host.after_exit_handlers(lambda: stopping.join() if os.getpid() == pid else None)  # Else the exit cuts it off.
@@ -162,6 +170,7 @@ def deferred(stop: Callable[[], object]) -> bool:
 
 
 def _is_idle_in_pool(thread: threading.Thread) -> bool:
+    """Whether a thread only waits for its pool to close, and so keeps no process alive. No pool says so publicly."""
     frame = sys._current_frames().get(thread.ident or 0)
     place = frame and (frame.f_globals.get("__name__"), frame.f_code.co_name)
     return place == ("concurrent.futures.thread", "_worker") or getattr(thread, "pending_work_items", None) == {}

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import asyncio
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Self
 
@@ -11,31 +14,40 @@ from paxoskv.client import host
 from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.timetable import STOP_S, Timetable
 from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_of, followed_by
-from paxoskv.client.threads import Start, in_thread, start_thread, work_starter
+from paxoskv.client.threads import Start, in_thread, start_real_thread, start_thread, work_starter
 from paxoskv.sync.facade import Part, direct
 from paxoskv.sync.jobs import KEPT, Kept, deferred, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
 from paxoskv.sync.recipes import Holding, PeriodicJob
 from paxoskv.sync.store import Store, asyncio_store
+
+log = logging.getLogger(__name__)
+
+BLOCKED_S = 2.0
+"""A run during which the other greenlets stand still for this long gets a warning."""
 
 
 class _WithThreads(aio.Scheduler):
     """Runs no code of the user on the loop, which renews the leases of all blocking clients."""
 
     start_work: Start
+    has_only_real_threads = True
 
-    def _call_of(self, job: aio.PeriodicJob, work: Work) -> Call:
+    def _call_of(self, job: aio.PeriodicJob, work: Work, *, real_thread: bool) -> Call:
         check_work(work, is_blocking=True)
+        self.has_only_real_threads &= real_thread
 
         async def call() -> Ending:
+            start = start_real_thread if real_thread else self.start_work
             try:
-                thread = in_thread(partial(self._run, followed_by(work, self._after_run)), self.start_work)
+                thread = in_thread(partial(self._run, followed_by(work, self._after_run), start), start)
             except RuntimeError as error:  # The process can start no further thread.
                 return Ending(error)
-            return await wait_for_ending(self._kv, thread)
+            with _warning_if_blocked(job._what, start) if _starts_greenlets(start) else nullcontext():
+                return await wait_for_ending(self._kv, thread)
 
         return call
 
-    def _run(self, work: Work) -> Ending:
+    def _run(self, work: Work, start: Start) -> Ending:
         """Call work. If a signal handler ends its greenlet, end the process too, as that would in a view."""
         with host.kept_from_children():
             error, is_from_signal, _ = ending = ending_of(work)
@@ -45,9 +57,35 @@ class _WithThreads(aio.Scheduler):
         def interrupt() -> None:
             raise error
 
-        if self.start_work is not start_thread:
-            self.start_work(interrupt)
+        if _starts_greenlets(start):
+            start(interrupt)
         return Ending(InterruptedError(failure_of(error)))
+
+
+def _starts_greenlets(start: Start) -> bool:
+    return start not in (start_thread, start_real_thread)
+
+
+@contextmanager
+def _warning_if_blocked(what: str, spawn: Start) -> Iterator[None]:
+    """Warn if a new greenlet has to wait for seconds. With gevent that is noticed before a server kills the process."""
+    loop = asyncio.get_running_loop()
+
+    async def probe(began_s: float) -> None:
+        with suppress(asyncio.CancelledError):  # With eventlet, this loop stands still until the run has ended.
+            while loop.time() - began_s < BLOCKED_S:
+                began_s = loop.time()
+                await asyncio.sleep(BLOCKED_S / 8)
+                await asyncio.wait([in_thread(int, spawn)], timeout=BLOCKED_S)
+        if loop.time() - began_s >= BLOCKED_S:
+            remedy = "if it computes or waits in C code, add it with `real_thread=True`"
+            log.warning("%s may have blocked all other greenlets for %g s or more: %s", what, BLOCKED_S, remedy)
+
+    probing = loop.create_task(probe(loop.time()))
+    try:
+        yield
+    finally:
+        probing.cancel()
 
 
 class Scheduler(Part[_WithThreads]):
@@ -60,9 +98,9 @@ class Scheduler(Part[_WithThreads]):
 
         jobs.start()
 
-    Each run gets a thread, or a greenlet with gevent and eventlet. `jobs["nightly"]` is the `PeriodicJob`, with `due`,
-    `guard` and `lost`. An orderly exit of the process calls `stop`, and so does closing the client. A forked child runs
-    no jobs until it calls `start`.
+    Each run gets a thread. With gevent and eventlet it gets a greenlet, unless its job has `real_thread=True`.
+    `jobs["nightly"]` is the `PeriodicJob`, with `due`, `guard` and `lost`. An orderly exit of the process calls `stop`,
+    and so does closing the client. A forked child runs no jobs until it calls `start`.
 
     after_run: called after each run, in the same thread. It can close database connections.
     stop_timeout_s: how long a stop waits for running work.
@@ -124,7 +162,8 @@ class Scheduler(Part[_WithThreads]):
             self._aio._task = None
         self._aio.start_work = work_starter()
         host.before_pools_close(on_main_thread_end)  # This imports modules, which the loop's thread must not do.
-        loop.call(self._start(Kept(loop, self._aio._stop_timeout_s, self._client_link())))
+        kept = Kept(loop, self._aio._stop_timeout_s, self._client_link(), self._aio.has_only_real_threads)
+        loop.call(self._start(kept))
 
     async def _start(self, kept: Kept) -> None:
         await self._aio.start()

@@ -18,7 +18,7 @@ jobs = paxoskv.sync.Scheduler(kv, stop_timeout_s=60)
 begun = threading.Event()
 act = begun.set
 
-@jobs.job("name", cron="@yearly", ttl_s=60)
+@jobs.job("name", cron="@yearly", ttl_s=60, real_thread="REAL_THREAD" in globals())
 def work():
     act()
     time.sleep(0.3)
@@ -38,11 +38,20 @@ def act():
             pool.submit(list).result()
 """
 IN_POOL = "import concurrent.futures as f; f.ThreadPoolExecutor().submit"
+TERMINATES = """
+import subprocess
+def act():
+    with subprocess.Popen(["sleep", "60"], preexec_fn=os.setsid) as process:
+        process.terminate()
+    assert process.returncode == -signal.SIGTERM
+    os.kill(os.getpid(), signal.SIGTERM)
+"""
 ENDS = {
     "exit beside run_forever": f"{THREAD}; begun.wait()",
     "exit while the work imports pools": POOL + "jobs.start(); begun.wait()",
     "a pool outlasts the main thread": f"jobs.start(); {IN_POOL}(lambda: begun.wait(60) or print('no run'))",
     "a thread outlasts the main one": "jobs.start(); threading.Thread(target=begun.wait, args=[60]).start()",
+    "SIGTERM after the work has terminated a command": TERMINATES + "jobs.run_forever()",
     "close_all": "jobs.start(); begun.wait(); paxoskv.sync.close_all(); os._exit(0)",
     "the client's block": "with kv: jobs.start(); begun.wait()",
     "a handler that stops": f"{SIGTERM}; signal.signal(15, lambda *_: job.stop()); job.run_forever(work)",
@@ -91,6 +100,18 @@ asyncio.run(main())
 )
 def test_asyncio_waits_for_a_thread_after_sigterm_but_not_at_the_end_of_its_loop(node, job, work, end, is_done):
     assert (run(node, ASYNCIO.format(work, end))[0], job.is_done(job.period)) == (0, is_done)
+
+
+def test_asyncio_waits_for_a_thread_after_sigterm_on_uvloop(node, job):
+    pytest.importorskip("uvloop")
+    program = ASYNCIO.format("os.kill(os.getpid(), 15), time.sleep(0.3)", "await jobs.run_forever()")
+    code, _, errors = run(node, program.replace("asyncio.run(", "uvloop.run("), start="import uvloop")
+    assert (code, errors, job.is_done(job.period)) == (0, "", True)
+
+
+def test_a_job_that_was_run_by_hand_has_its_guard_in_its_schedule(node, job):
+    end = "job.run(work); job.reset(); begun.clear(); jobs.start(); begun.wait()"
+    assert run(node, end) == (0, "1\n2\n", "")
 
 
 def test_a_hung_job_is_logged_and_does_not_keep_its_process(node, job):
@@ -379,3 +400,59 @@ def test_a_signal_handler_of_gevent_waits_for_a_run_that_computes(node, job):
     handler = "gevent.signal_handler(15, lambda: (print(jobs.stop()), sys.exit()))"
     end = f"{handler}; {SIGTERM}; jobs.start(); time.sleep(60)"  # The handler ends this sleep.
     assert run(node, end, start="import gevent.monkey; gevent.monkey.patch_all()") == (0, "1\nTrue\n", "")
+
+
+def patching(library):
+    """Return the code with which a program lets gevent or eventlet patch it."""
+    if find_spec(library) is None:
+        pytest.skip(f"{library} is not installed")
+    call = {"gevent": "from gevent import monkey; monkey.patch_all()", "eventlet": "eventlet.monkey_patch()"}[library]
+    return f"import warnings; warnings.simplefilter('ignore'); import {library}; {call}\n"
+
+
+def test_a_signal_handler_that_exits_lets_a_waiting_greenlet_end(node, job):
+    act = "act = lambda: gevent.get_hub().loop.run_callback(signal.raise_signal, 15)"
+    end = f"signal.signal(15, lambda *_: sys.exit()); {act}; jobs.start(); time.sleep(60)"
+    assert (run(node, end, patching("gevent")), job.is_done(job.period)) == ((0, "1\n", ""), True)
+
+
+QUERY_IN_C = """
+import ctypes
+paxoskv.sync.scheduler.BLOCKED_S = {blocked_s}
+steps = []
+
+def act():
+    steps.append("query")
+    for _ in range({tenths}):
+        if "view" not in steps:
+            ctypes.CDLL(None).usleep(100_000)
+    steps.append("result")
+
+jobs.start()
+while not steps:
+    time.sleep(0.01)
+steps.append("view")
+print(jobs.stop(), *steps)
+"""
+
+
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+def test_greenlets_go_on_beside_a_job_with_a_real_thread(node, job, library):
+    start = patching(library) + "REAL_THREAD = True"
+    code, output, errors = run(node, QUERY_IN_C.format(blocked_s=0, tenths=600), start)
+    assert (code, output, job.is_done(job.period)) == (0, "1\nTrue query view result\n", True), errors
+    assert "real_thread" not in errors
+
+
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+def test_a_run_that_blocks_the_other_greenlets_names_the_option(node, job, library):
+    code, output, errors = run(node, QUERY_IN_C.format(blocked_s=0.1, tenths=3), patching(library))
+    assert (code, output) == (0, "1\nTrue query result view\n"), errors
+    assert errors.count("the job 'name' may have blocked all other greenlets") == errors.count("real_thread=True") == 1
+
+
+def test_a_signal_handler_waits_for_a_job_with_a_real_thread(node, job):
+    handler = "signal.signal(15, lambda *_: (print(jobs.stop()), sys.exit()))"
+    act = "act = lambda loop=gevent.get_hub().loop: loop.run_callback_threadsafe(signal.raise_signal, 15)"
+    end = f"{handler}; {act}; jobs.start(); time.sleep(60)"
+    assert run(node, end, patching("gevent") + "REAL_THREAD = True") == (0, "1\nTrue\n", "")

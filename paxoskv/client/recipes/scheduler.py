@@ -65,8 +65,12 @@ class Scheduler:
         max_attempts: int | None = 3,
         retry_delay_s: float = 1.0,
         time_limit_s: float | None = None,
+        real_thread: bool = False,
     ) -> Callable[[WorkT], WorkT]:
-        """Return a decorator that adds a function as a job, and leaves it unchanged. See `paxoskv.PeriodicJob`."""
+        """Return a decorator that adds a function as a job, and leaves it unchanged. See `paxoskv.PeriodicJob`.
+
+        real_thread: under gevent and eventlet, a blocking scheduler gives each run a real thread instead of a greenlet.
+        """
         if callable(name):
             raise TypeError("a job needs a name and a schedule, as in @jobs.job('nightly', cron='30 3 * * *')")
         to_ttl_ms(ttl_s)  # Otherwise only the first run would find a mistake.
@@ -87,7 +91,7 @@ class Scheduler:
                 raise RuntimeError(f"the scheduler has started: add the job {shown(name)} before `start`")
             if to_key(name) in self._jobs:
                 raise BadRequest(f"the scheduler already has a job {shown(name)}: give each job its own name")
-            self._timed.append(job._timed(self._call_of(job, work)))
+            self._timed.append(job._timed(self._call_of(job, work, real_thread=real_thread)))
             self._jobs[to_key(name)] = job
             return work
 
@@ -128,7 +132,7 @@ class Scheduler:
     def _is_started(self) -> bool:
         return self._task is not None and not self._timetable.stopping.is_set()
 
-    def _call_of(self, job: PeriodicJob, work: Work) -> Call:
+    def _call_of(self, job: PeriodicJob, work: Work, *, real_thread: bool) -> Call:
         check_work(work)
         return job._call_of(followed_by(work, self._after_run), in_thread=True, is_abandoned=self._is_ending)
 
