@@ -10,7 +10,10 @@ import traceback
 from paxoskv.node.settings import ConfigError
 
 _WORKER_MODULES = ("gunicorn.workers.", "uvicorn._subprocess", "billiard.pool")
-"""The code in which the main thread of a worker process runs. billiard is Celery's pool of processes."""
+"""The code in which the main thread of a worker process runs. billiard is Celery's pool of processes.
+
+These servers mark a worker in no other way. An imported module proves nothing, because the master has it too.
+"""
 
 
 def master_pid() -> int:

@@ -8,6 +8,8 @@
 - `defaults` copies defaults, and `layout` has the rules for keys that all writers share.
 - `texts` converts between stored text and JSON values, and `scalars` knows how people type numbers and times.
 - `shapes` describes a type in the same way for all kinds of class.
+
+They read pydantic's `__pydantic_*__` attributes, because only those show a class's validators and hooks.
 """
 
 from __future__ import annotations
