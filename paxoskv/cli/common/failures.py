@@ -33,6 +33,9 @@ UNREAD = 141
 
 TRACEBACK_VARIABLE = "PAXOSKV_TRACEBACK"
 
+_ADVICE_FOR_SCRIPTS = "A read does not settle this. To make a write safe to repeat, use `cas --revision` from the start"
+"""A script's next command has a new session, so it cannot settle a write as a program does."""
+
 _KINDS: tuple[tuple[type[Exception], int, str], ...] = (
     (DamagedChoices, CORRUPT, "corrupt"),
     (BadEnvironment, USAGE, "usage"),
@@ -139,6 +142,7 @@ def _describe(error: Exception) -> tuple[int, str, str]:
     for kind, code, name in _KINDS:
         if isinstance(error, kind):
             message = error.format_message() if isinstance(error, click.ClickException) else str(error)
+            message = message.replace(errors.HOW_TO_SETTLE, _ADVICE_FOR_SCRIPTS)
             return code, name, ". ".join(filter(None, (message, *getattr(error, "__notes__", ()))))
     if isinstance(error, OSError) and error.filename is not None:
         return USAGE, "usage", f"cannot use {error.filename}: {error.strerror}"

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from paxoskv.client.transport.answers import Refusal
 from paxoskv.errors import (
+    HOW_TO_SETTLE,
     BadRequest,
     Compacted,
     DiskFull,
@@ -139,4 +140,4 @@ class Request(Struct, eq=False):
         return in_doubt
 
     def _in_doubt(self, reason: str) -> str:
-        return f"the write may have been applied ({reason}): read before you try again"
+        return f"the write may have been applied, or may still be ({reason}). {HOW_TO_SETTLE}"

@@ -207,6 +207,7 @@ async def test_an_outcome_that_nobody_knows_has_its_own_code(shell: Shell) -> No
         node.always["put"] = refuse(protocol.OUTCOME_UNKNOWN)
     outcome = await shell("put", "k", "v", "-o", "json", timeout_s=2)
     assert (outcome.code, outcome.document["code"]) == (4, "outcome_unknown")
+    assert "use `cas --revision` from the start" in outcome.err, "a script has no later write in its session"
 
 
 async def test_a_value_beyond_the_limit_is_too_large(shell: Shell) -> None:

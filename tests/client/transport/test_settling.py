@@ -1,0 +1,80 @@
+"""What settles a write after OutcomeUnknown. A node holds the write, as an old vote does, and applies it later."""
+
+import asyncio
+
+import pytest
+
+from paxoskv import client
+from paxoskv.errors import OutcomeUnknown, SessionExpired
+from tests.client.fake import hold
+from tests.support import eventually
+
+
+async def left_open(node, write):
+    """Let a write end with an unknown outcome. Return a function that applies it, as a later failover would."""
+    node.always["put"] = node.always["cas"] = node.always["incr"] = hold
+    with pytest.raises(OutcomeUnknown, match=r"or may still be .* make one more that succeeds, and only then read"):
+        await write
+    del node.always["put"], node.always["cas"], node.always["incr"]
+    _, request = node.held.pop()
+    return lambda: node.store.apply(request[2])
+
+
+async def test_a_read_does_not_settle_a_write(node, kv):
+    apply_late = await left_open(node, kv.put("k", "late"))
+    assert not await kv.get("k")
+    apply_late()
+    assert (await kv.get("k")).value == b"late"
+
+
+@pytest.mark.parametrize("write", [lambda kv: kv.put("other", "v"), lambda kv: kv.txn()], ids=["put", "empty txn"])
+async def test_a_later_write_of_the_same_client_settles_it(node, kv, write):
+    apply_late = await left_open(node, kv.put("k", "late"))
+    await write(kv)
+    apply_late()
+    assert not await kv.get("k")
+
+
+async def test_a_later_write_settles_nothing_while_an_older_one_is_open(node, kv):
+    node.always["delete"] = hold
+    older = asyncio.create_task(kv.with_timeout(600).delete("older"))
+    await eventually(lambda: node.held)
+    apply_late = await left_open(node, kv.put("k", "late"))
+    await kv.txn()
+    assert not older.done()
+    apply_late()
+    assert (await kv.get("k")).value == b"late"
+    older.cancel()
+
+
+async def test_another_client_settles_a_conditional_write_by_making_its_condition_false(node, kv):
+    revision = (await kv.put("k", "first")).revision
+    apply_late = await left_open(node, kv.cas("k", "late", revision=revision))
+    async with client.connect(node.endpoint) as other:
+        assert await other.cas("k", "newer", revision=revision)
+    apply_late()
+    assert (await kv.get("k")).value == b"newer"
+
+
+@pytest.mark.parametrize(("write", "final"), [(("put", "k", "7"), b"7"), (("incr", "k"), b"3")], ids=["put", "incr"])
+async def test_another_client_cannot_settle_a_plain_write(node, kv, write, final):
+    """The next command of a script is another client."""
+    name, *arguments = write
+    revision = (await kv.put("k", "1")).revision
+    apply_late = await left_open(node, getattr(kv, name)(*arguments))
+    async with client.connect(node.endpoint) as other:
+        assert await other.cas("k", "2", revision=revision)
+    apply_late()
+    assert (await kv.get("k")).value == final
+
+
+async def test_a_read_settles_a_write_whose_session_has_expired(node, kv):
+    node.plan["put"].append(hold)
+    writing = asyncio.create_task(kv.put("k", "late"))
+    await eventually(lambda: node.held)
+    node.store.expire_sessions()
+    node.cut()
+    with pytest.raises(SessionExpired, match="read before you continue"):
+        await writing
+    node.release()
+    assert not await kv.get("k")
