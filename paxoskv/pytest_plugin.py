@@ -14,14 +14,17 @@ settings, override `paxoskv_nodes` or `paxoskv_settings`:
     def paxoskv_nodes():
         return 5
 
-pytest loads this module in every run, so the rest is imported when a fixture is used.
+pytest loads this module in every run, so the rest is imported when a fixture is used. For the same reason, it must
+load under any pytest.
 """
 
 from __future__ import annotations
 
+import inspect
 import sys
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
@@ -69,7 +72,22 @@ class Logs:
         return sections
 
 
-LOGS = pytest.StashKey[Logs]()
+_IS_SUPPORTED = hasattr(pytest, "StashKey") and "wrapper" in inspect.signature(pytest.hookimpl).parameters
+"""Whether pytest and pluggy have what the hooks below need. Otherwise those are left out, and the fixtures fail."""
+
+if _IS_SUPPORTED:
+    LOGS = pytest.StashKey[Logs]()
+
+
+def _wrapper(**options: bool) -> Callable[[Callable[..., object]], object]:
+    return pytest.hookimpl(wrapper=True, **options) if _IS_SUPPORTED else lambda _: None
+
+
+def _testing() -> ModuleType:
+    if not _IS_SUPPORTED:
+        problem = f"the fixtures of paxoskv do not work with pytest {pytest.__version__} and its pluggy"
+        pytest.fail(f"{problem}: install pytest 8 or later", pytrace=False)
+    return import_module("paxoskv.testing")
 
 
 @pytest.fixture(scope="session")
@@ -105,25 +123,19 @@ def paxoskv_session_cluster(paxoskv_nodes: int, paxoskv_settings: Mapping[str, o
 @pytest.fixture
 def paxoskv_node(paxoskv_settings: Mapping[str, object]) -> Iterator[Node]:
     """One node inside this process, for one test: `paxoskv.testing.Node`."""
-    from paxoskv import testing
-
-    with testing.node(settings=paxoskv_settings) as node:
+    with _testing().node(settings=paxoskv_settings) as node:
         yield node
 
 
 @pytest.fixture
 def paxoskv_redirect(paxoskv_node: Node) -> Iterator[Node]:
     """`paxoskv_node`, with all of the application's clients pointed at it: see `paxoskv.testing.redirect`."""
-    from paxoskv import testing
-
-    with testing.redirect(paxoskv_node):
+    with _testing().redirect(paxoskv_node):
         yield paxoskv_node
 
 
 def _cluster(nodes: int, settings: Mapping[str, object]) -> Iterator[Cluster]:
-    from paxoskv import testing
-
-    with testing.cluster(nodes, settings=settings) as cluster:
+    with _testing().cluster(nodes, settings=settings) as cluster:
         yield cluster
 
 
@@ -140,7 +152,7 @@ class AsWritten:
         return PathFinder.find_spec(name, path, target) if name.startswith("paxoskv.") else None
 
 
-@pytest.hookimpl(wrapper=True, tryfirst=True)
+@_wrapper(tryfirst=True)
 def pytest_load_initial_conftests() -> Generator[None, None, None]:
     """Install the import hook before any conftest.py is imported."""
     if AsWritten not in sys.meta_path:
@@ -150,7 +162,8 @@ def pytest_load_initial_conftests() -> Generator[None, None, None]:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Create the registry of clusters."""
-    config.stash[LOGS] = Logs()
+    if _IS_SUPPORTED:
+        config.stash[LOGS] = Logs()
 
 
 def pytest_unconfigure() -> None:
@@ -159,7 +172,7 @@ def pytest_unconfigure() -> None:
         sys.meta_path.remove(AsWritten)
 
 
-@pytest.hookimpl(wrapper=True)
+@_wrapper()
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest
 ) -> Generator[None, object, object]:
@@ -173,7 +186,7 @@ def pytest_fixture_setup(
     return value
 
 
-@pytest.hookimpl(wrapper=True)
+@_wrapper()
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
