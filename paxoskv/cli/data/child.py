@@ -82,7 +82,7 @@ async def _start(
         *(str(channel.fileno()), "terminal" if has_terminal else "session"),
         *command,
         env=environment,
-        pass_fds=[channel.fileno()],
+        pass_fds=[channel.fileno(), *supervise.named_descriptors(command)],
         start_new_session=not has_terminal,
     )
 

@@ -20,12 +20,14 @@ from __future__ import annotations
 
 import ctypes
 import os
+import re
 import select
 import signal
 import struct
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 
 GRACE_S = 10.0
@@ -54,8 +56,19 @@ def now_s() -> float:
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
+def named_descriptors(command: Sequence[str]) -> set[int]:
+    """Return the inherited descriptors that a command's arguments name, as a shell's `<(...)` does."""
+    found = set()
+    for number in map(int, re.findall(r"/(?:dev|proc/self)/fd/([0-9]{1,9})\b", " ".join(command))):
+        with suppress(OSError):  # It is not open.
+            if os.get_inheritable(number):  # Those that this process has opened are not.
+                found.add(number)
+    return found
+
+
 def main(channel: int, place: str, command: list[str]) -> int:
     """Run the command and return its exit code, or 128 + N if signal N ended it."""
+    os.set_inheritable(channel, False)
     wakes, wake = os.pipe()
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
@@ -93,6 +106,7 @@ def _start(command: list[str], has_session: bool, expires_s: float) -> subproces
         return None
     return subprocess.Popen(
         command,
+        pass_fds=named_descriptors(command),
         start_new_session=has_session,
         process_group=None if has_session else foreground,
         preexec_fn=lambda: _control_process(_PR_SET_PDEATHSIG, signal.SIGKILL),

@@ -102,3 +102,25 @@ def test_after_sigterm_a_command_is_killed_only_without_the_lock(then):
         else:
             ours.close()
         assert process.wait(PATIENCE_S) == (0 if then == "it finishes" else 128 + signal.SIGKILL)
+
+
+SUBSTITUTIONS = """
+exec 7</dev/null 8< <(echo third)
+script='cat "$0" "${1#--file=}"; read line <&8; echo "$line"; (: <&7) 2>/dev/null || echo closed'
+"$@" sh -c "$script" <(echo first) --file=<(echo second) /proc/self/fd/8 /dev/fd/70
+"""
+
+
+@pytest.mark.skipif(shutil.which("bash") is None, reason="bash is not installed")
+@pytest.mark.parametrize("command", [["lock", "name"], ["elect", "name", "value"]], ids=["lock", "elect"])
+def test_a_command_gets_only_the_inherited_descriptors_that_it_names(command):
+    with paxoskv.testing.node() as node:
+        words = [sys.executable, "-m", "paxoskv", "--endpoints", node.endpoints, "--timeout", "60", *command, "--"]
+        done = subprocess.run(["bash", "-c", SUBSTITUTIONS, "bash", *words], timeout=120, check=True, **PIPES)
+    assert done.stdout.split() == ["first", "second", "third", "closed"]
+
+
+def test_a_command_cannot_name_a_descriptor_that_paxoskv_has_opened():
+    with open(os.devnull) as own:
+        names = [f"/dev/fd/{own.fileno()}", "/dev/fd/999999999", "/dev/fd/" + "9" * 5000, "/dev/fd/-1", "/dev/fd/"]
+        assert supervise.named_descriptors(names) == set()
