@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import pkgutil
 import re
 from types import ModuleType
 
@@ -10,7 +11,7 @@ import pytest
 
 import paxoskv
 import paxoskv.testing
-from tests.manual import read
+from tests.manual import PAGES, ROOT, read
 
 REFERENCE = read("docs/api.md")
 MODULES = (paxoskv, paxoskv.sync, paxoskv.ops, paxoskv.testing)
@@ -52,3 +53,17 @@ def test_the_calls_have_the_arguments_that_the_reference_shows() -> None:
     assert shown == {
         name: set(inspect.signature(getattr(paxoskv.Client, name)).parameters) - {"self"} for name in shown
     }
+
+
+def test_every_name_that_the_manual_gives_can_be_imported() -> None:
+    manual = "\n".join(read(page) for page in PAGES if page not in ("CHANGELOG.md", "docs/development.md"))
+    for name in set(re.findall(r"(?<![\w./-])paxoskv(?:\.(?:sync|testing|ops|errors))?\.[A-Z]\w+", manual)):
+        pkgutil.resolve_name(name)
+    sources = [
+        ROOT / "paxoskv/errors.py",
+        *(ROOT / "paxoskv/client").rglob("*.py"),
+        *(ROOT / "paxoskv/sync").glob("*.py"),
+    ]
+    classes = {name for path in sources for name in re.findall(r"^class (\w+)", read(str(path)), re.MULTILINE)}
+    exported = {name for module in MODULES for name in module.__all__}
+    assert (classes & set(re.findall(r"`(\w+)`", manual))) - exported == set()
