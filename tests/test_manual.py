@@ -68,6 +68,11 @@ def test_files_that_a_page_names_exist(page: str) -> None:
     assert [path for path in named if not (ROOT / path).exists()] == []
 
 
+def test_the_kill_tests_that_the_readme_names_exist() -> None:
+    named = set(re.findall(r"`(test_\w+)`", read("README.md")))
+    assert set() < named <= set(re.findall(r"def (test_\w+)", read("tests/cluster/test_kills.py")))
+
+
 def commands(page: str) -> list[str]:
     """Return the command lines of blocks that are only shown, since they need other machines or much time."""
     shown = "\n".join(block.text for block in blocks(page) if not block.language).replace("\\\n", " ")
