@@ -1,6 +1,18 @@
 """The hooks, the signal handler and the event loop that clients add to the process of an application.
 
-Importing a client adds nothing. "What the client adds to a process" in `docs/frameworks.md` lists what each use adds.
+Importing a client and calling `connect` add nothing. Later calls add the following. Hooks stay until the process ends.
+
+- An open client has sockets, and a short-lived thread for each lookup of a host name.
+- All open blocking clients share one daemon thread, with an asyncio loop and its three file descriptors. An exit hook
+  closes them after the program's own exit handlers, and a fork hook gives a child its own loop.
+- A blocking scheduler or `run_forever` has two exit hooks, which let running jobs end before Python closes its pools.
+- In uWSGI's master, a scheduler sets a fork hook, and a property `post_fork_hook` that keeps the program's own hook.
+- Under gevent, a fork hook suspends a scheduler's runs in a child. A `stop` or `close` in a signal handler returns at
+  once while a job runs: a greenlet finishes the call, and an exit hook waits for that greenlet.
+- A job that is a plain function, a backup, and the validation of blocking settings each run in a daemon thread.
+- `Scheduler.run_forever` in the main thread handles SIGTERM until the stop begins, unless the program has a handler.
+  Fork hooks remove ours in a child.
+- `serve` has the node's process, a socket to it, and two threads that watch it. Fork hooks close the socket in a child.
 """
 
 from __future__ import annotations

@@ -7,9 +7,10 @@ import base64
 import tempfile
 from pathlib import Path
 
+from paxoskv.proof.simulator.stories import STORIES
 from paxoskv.proof.simulator.story_page import story_page
+from paxoskv.proof.simulator.story_stage import Stage
 from tests.manual import ROOT
-from tests.proof.simulator.test_stories import play
 from tests.web.browser import browser
 
 FILE = ROOT / "docs" / "story.png"
@@ -21,7 +22,8 @@ AREA = """(({ x, y, width, height }) => ({ x: x - 12, y: y + 1, width: width + 2
 
 async def picture(directory: Path) -> bytes:
     """Return a screenshot of the step in which the new leader finds the old leader's write."""
-    steps, page = play("leader-dies"), directory / "story.html"
+    STORIES["leader-dies"].script(stage := Stage())
+    steps, page = stage.steps, directory / "story.html"
     page.write_text(story_page("A story", steps), encoding="utf-8")
     async with browser(directory / "profile") as chromium, chromium.tab() as tab:
         await tab.go(page.as_uri(), SIZE)
