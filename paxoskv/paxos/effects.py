@@ -50,6 +50,10 @@ class Load(Struct, frozen=True):
     to_slot: Slot
 
 
+RESIGNED = "leadership ended"
+"""The reason of the note that says why."""
+
+
 class Note(NamedTuple):
     """The reason why the core has refused, postponed or abandoned something.
 

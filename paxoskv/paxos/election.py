@@ -22,6 +22,7 @@ class Election:
     attempt:   the number of the current request for consent, 0 if there is none. It is random, so that a late grant for
                another attempt, or from before a restart, is ignored (P31).
     is_barred: this node must not lead for now, even with consent. It still votes.
+    patience_s: how long to wait for a leader or an answer. It follows the links (P66). Consent does not depend on it.
     disk_patience_s: how long a campaign waits for syncs. It doubles whenever it runs out, so no disk is too slow.
     """
 
@@ -38,7 +39,8 @@ class Election:
         self.is_barred = False
         self._grants: set[NodeId] = set()
         self._heard_s = _NEVER_S
-        self._patience_s = 0.0
+        self.patience_s = timing.election_timeout_s
+        self._jitter_s = 0.0
         self._not_before_s = now + rng.uniform(1, 2) * timing.heartbeat_s
         self._asked_s = _NEVER_S
         self._losses = 0
@@ -69,7 +71,7 @@ class Election:
         self._heard_s = now
         if news:
             self.leader, self.leader_ballot = leader, ballot
-            self._patience_s = self._timing.election_timeout_s + self._rng.uniform(0, self._timing.election_jitter_s)
+            self._jitter_s = self._rng.uniform(0, self._timing.election_jitter_s)
             self._losses = 0
             self.disk_patience_s = self._timing.hung_s
             self._deferred = False
@@ -86,8 +88,8 @@ class Election:
         return self._heard_s + self._timing.election_timeout_s
 
     def lost_leader(self, now: float, allowance_s: float = 0.0) -> bool:
-        """Whether the leader has been silent for longer than the timeout and allowance. If so, it is forgotten."""
-        if self.leader is None or now - self._heard_s <= self._patience_s + allowance_s:
+        """Whether the leader has been silent for longer than the patience and allowance. If so, it is forgotten."""
+        if self.leader is None or now - self._heard_s <= self.patience_s + self._jitter_s + allowance_s:
             return False
         self.leader, self._outdated = None, NO_BALLOT
         return True
@@ -110,7 +112,7 @@ class Election:
         """Whether it is time to ask the others for consent, again if an attempt got no answer."""
         if self.is_barred or self.leader is not None or self.hears_leader(now) or now < self._not_before_s:
             return False
-        return not self.attempt or now - self._asked_s > self._timing.repeat_s
+        return not self.attempt or now - self._asked_s > self.patience_s / 2
 
     def ask(self, now: float) -> int:
         """Begin an attempt, with our own consent; return its number."""
@@ -143,7 +145,7 @@ class Election:
     def yield_to(self, candidate: NodeId, now: float) -> None:
         """Another candidate has our promise. Give it time to win, and do not outbid it (P19)."""
         self.attempt = 0
-        until_s = now + self._timing.election_timeout_s
+        until_s = now + self.patience_s
         self._yielded = candidate, until_s
         self._not_before_s = max(self._not_before_s, until_s)
 

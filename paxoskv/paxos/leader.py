@@ -61,7 +61,6 @@ class Leader:
         self._log = log
         self.recovered = deque([*recovered, Vote(NO_BALLOT, NOOP)])
         self._in_flight: dict[Slot, InFlight] = {}
-        self._took_s: dict[NodeId, float] = {}  # how long the last vote of each node in an open slot took
         self._slot_s = 0.0
         self._full_s: dict[NodeId, float] = {}
         self.starved_by: tuple[NodeId, ...] = ()
@@ -91,10 +90,10 @@ class Leader:
         """Whether all recovered and proposed values are chosen."""
         return not self.recovered and not self._in_flight
 
-    def vote_s(self, peer: NodeId, now: float) -> float:
-        """Return how long a peer needs for a vote: as long as for its last one, or as its oldest one is missing."""
-        missing = (flight.proposed_s for flight in self._in_flight.values() if peer not in flight.voters)
-        return max(self._took_s.get(peer, 0.0), now - next(missing, now))
+    def late_voters(self, peers: Iterable[NodeId], before_s: float) -> list[NodeId]:
+        """Return those of `peers` whose vote the oldest open slot lacks, if that was proposed before `before_s`."""
+        oldest = self._in_flight.get(self._log.commit_slot + 1)
+        return [peer for peer in peers if oldest and oldest.proposed_s < before_s and peer not in oldest.voters]
 
     def slot_s(self, now: float) -> float:
         """Return how long a slot takes: as long as the last one, or as the oldest open one has so far."""
@@ -155,13 +154,11 @@ class Leader:
             return slot <= self.barrier_slot and log.has_spare(self.recovered[0].value)
         return log.has_room(slot)
 
-    def on_accepted(self, sender: NodeId, msg: Accepted, now: float) -> bool:
+    def on_accepted(self, sender: NodeId, msg: Accepted) -> bool:
         """Count a durable vote; return whether the slot after the commit slot may now be chosen (P11)."""
         flight = self._in_flight.get(msg.slot) if msg.ballot == self.ballot else None
         if flight is None:
             return False
-        if sender not in flight.voters:
-            self._took_s[sender] = now - flight.proposed_s
         flight.voters.add(sender)
         return msg.slot == self._log.commit_slot + 1 and self._quorums.is_phase2(flight.voters)
 

@@ -31,7 +31,8 @@ class Learner:
         self._compacted: dict[NodeId, Slot] = {}
         self._held = range(0)  # The slots that `_last_missing` has checked. Every part would scan them again.
         self._turn = 0
-        self._asked_s = float("-inf")
+        self._asked_s = self._taught_s = float("-inf")
+        self._teacher = node  # the peer that was asked last, and `_taught_s`: when it last showed that it answers
 
     def choose_next(self, out: Effects) -> None:
         """Hand out the vote after the commit slot as chosen; the caller has proved it."""
@@ -71,7 +72,10 @@ class Learner:
         return max(self._known.values(), default=0) - self._log.commit_slot
 
     def ask(self, peer: NodeId, now: float, out: Effects) -> None:
-        """Ask `peer`, or our own journal, for the next missing slots, unless an answer is still due."""
+        """Ask `peer`, or our own journal, for the next missing slots, unless an answer is still due.
+
+        A peer that is sending them is asked instead. Two would send the same slots, often over one link (P22).
+        """
         log, slot = self._log, self._log.commit_slot + 1
         if now - self._asked_s < self._timing.repeat_s:
             return
@@ -80,10 +84,24 @@ class Learner:
             out.load.append(Load(self._node, slot, log.sound_to(slot)))
         elif slot <= self._known.get(peer, 0) and not log.is_full:
             self._asked_s = now
+            if now - self._taught_s < self._timing.election_timeout_s and slot <= self._known[self._teacher]:
+                peer = self._teacher
             if slot <= self._compacted.get(peer, 0):
                 peer = self._next_teacher(slot)
+            if peer != self._teacher:
+                self._teacher, self._taught_s = peer, now
             to_slot = log.lost_to(slot) if slot <= log.known_slot else self._last_missing(slot, self._known[peer])
             out.send_now.append(Envelope(peer, CatchUp(slot, min(to_slot, self._known[peer]))))
+
+    def on_arriving(self, sender: NodeId, now: float) -> None:
+        """Chosen values, or a part of a large message, have come from `sender`."""
+        if sender == self._teacher:
+            self._taught_s = now
+
+    def on_down(self, peer: NodeId) -> None:
+        """The process of `peer` is gone, so it sends no more."""
+        if peer == self._teacher:
+            self._taught_s = float("-inf")
 
     def _last_missing(self, first: Slot, last: Slot) -> Slot:
         """Return `last` without the slots at the end whose chosen values we hold. The peer sends all we ask for."""
@@ -157,6 +175,7 @@ class Learner:
             self._ask_anybody(now, out)
         else:
             self.note(sender, msg.commit_slot)
+            self.on_arriving(sender, now)
             self.ask(sender, now, out)
 
     def on_state(self, out: Effects) -> None:

@@ -114,9 +114,10 @@ class Replica(Roles):
         """This node has not run for `stall_s`. To be called before the `on_timer` that came late (P57)."""
         self._stalls.add(stall_s, now)
 
-    def on_arriving(self, now: float) -> None:
-        """A part of a large message has arrived. A candidate keeps waiting for the rest (P46)."""
+    def on_arriving(self, sender: NodeId, now: float) -> None:
+        """A part of a large message has arrived. A candidate or a learner keeps waiting for the rest (P46)."""
         self._candidate_s = now
+        self._learner.on_arriving(sender, now)
 
     def on_written(self, ticket: int, now: float) -> None:
         """All records up to `ticket` are durable; what waited for them is released by the runtime."""
@@ -140,7 +141,7 @@ class Replica(Roles):
         out = Effects()
         self._election.is_barred = is_barred
         if is_barred and self.role is not Role.FOLLOWER:
-            self._become_follower(now, out)
+            self._resign("this node's state differs from that of the majority", now, out)
         return self._finish(now, out)
 
     def on_trim(self, slot: Slot) -> None:
@@ -202,6 +203,7 @@ class Replica(Roles):
         out = Effects()
         self._connectivity.on_down(peer)
         self._election.on_down(peer)
+        self._learner.on_down(peer)
         if self._leader is None and self._election.on_gone(peer, now):
             self._forget_leader(out)
         return self._finish(now, out)
@@ -272,7 +274,7 @@ class Replica(Roles):
         out = Effects()
         if self._leader:
             out.note("leader leaves in order")
-        self._become_follower(now, out)
+        self._resign("this node is stopping", now, out)
         return self._finish(now, out)
 
     # Heartbeats and elections
@@ -281,11 +283,12 @@ class Replica(Roles):
         """Acknowledge, follow the sender if it is our leader, and learn from any sender that is ahead of us."""
         self._plausibility.check_round(msg.ballot)
         out.send_now.append(Envelope(sender, HeartbeatAck(msg.ballot, msg.round, self.promised)))
+        self._connectivity.on_heartbeat(sender, msg, now)
         is_leader = msg.ballot.node == sender
         if is_leader and msg.ballot >= self.promised:
             self._hold.on_acknowledged(msg.ballot, msg.round, now)
         if is_leader and self._leads_us(msg.ballot, msg.commit_slot):
-            if msg.connected:
+            if msg.connected or not self._connectivity.has_quick_links:  # with slow links, we would do no better
                 self._hear_leader(sender, msg.ballot, now, out)
             self._on_commit(sender, msg, now, out)
             return
@@ -297,6 +300,8 @@ class Replica(Roles):
 
     def _on_heartbeat_ack(self, sender: NodeId, msg: HeartbeatAck, now: float, out: Effects) -> None:
         self._plausibility.check_round(msg.promised)
+        if self._leader and not self._connectivity.reaches(self._quorums.phase2 - 1, now):
+            self.alone_s = now
         self._connectivity.on_ack(sender, msg, now)
         is_member = sender in self._quorums.members
         if self._lease and is_member:
@@ -369,7 +374,7 @@ class Replica(Roles):
             return
         if self._acceptor.on_prepare(sender, msg, out):
             if self.role is not Role.FOLLOWER:
-                self._become_follower(now, out)
+                self._resign(f"node {sender} campaigns under {msg.ballot}", now, out)
             self._election.yield_to(sender, now)
 
     def _on_standing(self, sender: NodeId, msg: Standing, now: float, out: Effects) -> None:
@@ -406,7 +411,7 @@ class Replica(Roles):
     def _give_way(self, sender: NodeId, promised: Ballot, now: float, out: Effects) -> None:
         """A member has promised a higher ballot than ours."""
         out.note(f"{self.role.value} outbid", f"node {sender} has promised {promised}")
-        self._become_follower(now, out)
+        self._resign(f"node {sender} has promised the higher ballot {promised}", now, out)
 
     # Phase 2
 
@@ -438,7 +443,7 @@ class Replica(Roles):
 
     def _on_accepted(self, sender: NodeId, msg: Accepted, now: float, out: Effects) -> None:
         leader = self._leader
-        if leader is None or not leader.on_accepted(sender, msg, now):
+        if leader is None or not leader.on_accepted(sender, msg):
             return
         while leader.take_chosen(now):
             self._learner.choose_next(out)

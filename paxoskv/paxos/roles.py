@@ -8,7 +8,7 @@ from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, NodeId, Slot, Vote
 from paxoskv.paxos.candidate import Candidate
 from paxoskv.paxos.configurations import Configuration
 from paxoskv.paxos.disk import SYNCS_MAX
-from paxoskv.paxos.effects import Effects
+from paxoskv.paxos.effects import RESIGNED, Effects
 from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.lease import LeaderLease
 from paxoskv.paxos.messages import Accept, Ask, Envelope, Full, Heartbeat, Prepare, Standing, TakeOver
@@ -37,6 +37,12 @@ class Roles(State):
             self._connectivity.hurry()
         self.role = Role.FOLLOWER
         self._candidate = self._leader = self._leader_reads = self._lease = self._transfer = self._next_term = None
+
+    def _resign(self, why: str, now: float, out: Effects) -> None:
+        """Become a follower. A leader says why."""
+        if self._leader:
+            out.note(RESIGNED, why)
+        self._become_follower(now, out)
 
     def _become_candidate(self, now: float, out: Effects) -> None:
         round_ = max(self._plausibility.highest_round, self.promised.round) + 1  # a promise may have come with a state
@@ -100,6 +106,8 @@ class Roles(State):
             out.note("leads on among others" if self._leader else "promises of other members awaited")
         else:
             out.reads_failed += reads.tokens
+            if has_led:
+                out.note(RESIGNED, "this node is no longer a voter")
 
     # A leader
 
@@ -117,40 +125,42 @@ class Roles(State):
         return [Envelope(peer, beat) for peer in self._peers]
 
     def _lead(self, leader: Leader, now: float, out: Effects) -> None:
-        """Step down if there is no quorum or our disk holds up the cluster. Repeat proposals that may be lost."""
+        """Resign if another node would do better (P18, P66). Otherwise repeat the proposals that may be lost."""
         reachable = [peer for peer in self._peers if self._connectivity.hears(peer, now)]
         if self._disk.is_full:
             leader.on_full(self.node, now)
-        leader.look_at_disks((self.node, *reachable), now - self._timing.election_timeout_s)
-        is_in_touch = self.is_in_touch(now - self._stalls.allowance_s)
-        if not is_in_touch or self._is_held_up(leader, reachable, now):
-            out.note("leader stepped down for its disk" if is_in_touch else "leader without a quorum steps down")
-            self._become_follower(now, out)
-            return
-        leader.repeat(reachable, now - self._timing.repeat_s, now, out)
-        self._go_on(leader, now, out)
+        leader.look_at_disks((self.node, *reachable), now - self._connectivity.patience_s)
+        if why := self._connectivity.why_unfit(self._quorums.phase2 - 1, now - self._stalls.allowance_s):
+            out.note("leader without a quorum steps down")
+            self._resign(why, now, out)
+        elif why := self._why_held_up(leader, now):
+            out.note("leader stepped down for its disk")
+            self._resign(why, now, out)
+        else:
+            leader.repeat(reachable, now - self._timing.repeat_s, now, out)
+            self._go_on(leader, now, out)
 
-    def _is_held_up(self, leader: Leader, reachable: list[NodeId], now: float) -> bool:
-        """Whether our disk takes no votes while another leader could have values chosen (P9, P18).
+    def _why_held_up(self, leader: Leader, now: float) -> str | None:
+        """Return why our disk should end our leadership, or None (P9, P18).
 
         If too many disks are full, no leader could have even the no-op chosen that reads wait for. This node then keeps
         leading and serves reads. Disks often fill up together, so the others get a moment to report theirs.
 
-        Disks also slow down together, and an election would then only add an outage. So we make way for peers that vote
-        much faster and are a quorum without us. If our disk hangs, the members that we cannot hear may complete it.
+        A slow disk is no reason, because the peers choose values without our vote. It has to hang, or to hold up writes
+        by its backlog. Disks also hang together, and reads would then stop for nothing. So the members that are not
+        known to be late themselves must be enough for a successor.
         """
-        if self._disk.is_full:
-            return not leader.starved_by and now - self._disk.turned_s > self._timing.repeat_s
-        if not self._disk.is_stalled(now, self._stalls.allowance_s):
-            return False
-        quorums, waited_s = self._quorums, self._disk.waited_s(now)
-        voters = [peer for peer in reachable if peer in quorums.members]
-        syncs_s = [leader.vote_s(peer, now) - self._connectivity.round_trip_to(peer) for peer in voters]
-        faster = sum(SYNCS_MAX * sync_s < waited_s for sync_s in syncs_s)
-        if faster and waited_s > self._timing.hung_s:
-            unheard = len(quorums.members) - 1 - len(voters)
-            return faster + unheard >= quorums.phase2
-        return faster >= max(quorums.phase1, quorums.phase2)
+        disk, quorums = self._disk, self._quorums
+        if disk.is_full:
+            has_waited = now - disk.turned_s > self._timing.repeat_s
+            return "this node's disk is full" if has_waited and not leader.starved_by else None
+        if not disk.is_stalled(now, self._stalls.allowance_s + (0 if self.is_backlogged else self._timing.hung_s)):
+            return None
+        heard = self._connectivity.heard_members(now)
+        late = leader.late_voters(heard, now - self._timing.repeat_s)
+        if late == heard or len(quorums.members) - 1 - len(late) < max(quorums.phase1, quorums.phase2):
+            return None
+        return f"this node's disk has finished no write for {disk.waited_s(now):.1f} s, while others vote in time"
 
     def _vote_for_own(self, accept: Accept, now: float, out: Effects) -> None:
         """Our own acceptor votes like any other; its Accepted comes back once the vote is durable (P64)."""
@@ -203,10 +213,11 @@ class Roles(State):
     # A follower, and how it becomes the leader
 
     def _follow(self, now: float, out: Effects) -> None:
+        patience_s = self._election.patience_s = self._connectivity.patience_s
         if not self._follower_reads.is_idle:
-            self._follower_reads.fail_overdue(now - self._timing.election_timeout_s - self.round_trip_s, out)
+            self._follower_reads.fail_overdue(now - patience_s - self.round_trip_s, out)
             self._ask_for_reads(now, out)
-        if self._candidate and now - self._candidate_s > self._timing.election_timeout_s:
+        if self._candidate and now - self._candidate_s > patience_s:
             self._wait_or_give_up(self._candidate, now, out)
         if self._election.lost_leader(now, self._stalls.allowance_s):
             self._forget_leader(out)
@@ -261,7 +272,7 @@ class Roles(State):
         if self._leader:
             out.note("deposed leader hears its successor", f"node {leader} leads under {ballot}")
         if self.role is not Role.FOLLOWER:
-            self._become_follower(now, out)
+            self._resign(f"node {leader} leads under {ballot}", now, out)
         if self._election.hear_leader(leader, ballot, now):
             self._follower_reads.fail(out)
             out.role_changed = True
@@ -306,7 +317,7 @@ class Roles(State):
 
     def _stand_apart(self, now: float, out: Effects) -> None:
         """Our log conflicts with that of a quorum. From now on, send nothing and serve no client."""
-        self._become_follower(now, out)
+        self._resign("this node's log conflicts with that of a quorum", now, out)
         self._election.on_gone(self._election.leader or self.node, now)
         self._forget_leader(out)
 

@@ -26,7 +26,20 @@ from paxoskv.paxos.transfer import Transfer
 
 
 class State:
-    """All the state of a `Replica`. Nothing here changes it: `Roles` and `Replica` do."""
+    """All the state of a `Replica`. Nothing here changes it: `Roles` and `Replica` do.
+
+    A role's parts exist only while the node has that role: `_candidate` for a candidate, and `_leader`,
+    `_leader_reads`, `_lease`, `_transfer` and `_next_term` for a leader. The other parts explain themselves.
+
+    founding:      the configuration of slot 1. `_configurations` holds it and the later ones.
+    _ruling:       the configuration that decides the next slot to be applied. `_quorums` and `_peers` are its.
+    _campaign_s:   when this campaign began. _candidate_s: when it last made progress, or asked again.
+    _next_term:    a leader's phase 1 with the next members, which runs while the present ones still decide (P17).
+    _renewed:      the ballot that this node has carried over to new members. See `is_renewing`.
+    _held_reads:   the reads that wait meanwhile.
+    alone_s:       when an answer last found this leader out of touch. Log time must not miss such a moment (P18).
+    is_backlogged: writes wait because too much waits for this node's disk. The runtime sets it.
+    """
 
     def __init__(self, settings: Settings, log: Log, promised: Ballot, rng: Random, now: float) -> None:
         self.node = settings.node
@@ -57,6 +70,8 @@ class State:
         self._follower_reads = FollowerReads(rng.getrandbits(62))
         self._renewed = NO_BALLOT
         self._held_reads = Group()
+        self.alone_s = float("-inf")
+        self.is_backlogged = False
         self._plausibility = Plausibility(promised.round)
         _, log.open_to = self._configurations.at(log.commit_slot)
 
@@ -131,11 +146,11 @@ class State:
         return self._lease is not None and self._lease.holds(self.log.commit_slot, now)
 
     def hears(self, peer: NodeId, now: float) -> bool:
-        """Whether a heartbeat round trip with `peer` began within the last election timeout."""
+        """Whether a heartbeat round trip with `peer` began within the patience with its link (P66)."""
         return self._connectivity.hears(peer, now)
 
     def round_began_s(self, number: int) -> float | None:
-        """Return when a round of heartbeats was sent, None if that was longer ago than an election timeout."""
+        """Return when a round of heartbeats was sent, None if that was longer ago than the longest patience."""
         return self._connectivity.began_s(number)
 
     def is_in_touch(self, now: float) -> bool:
@@ -163,8 +178,14 @@ class State:
         return self._connectivity.round_trip_s >= LONG_LINK_S
 
     def pause_s(self, now: float) -> float:
-        """Return how soon a distant leader should propose beside its open slots; infinity if it should not."""
-        return self._leader.pause_s(self.round_trip_s, now) if self._leader else float("inf")
+        """Return how soon a distant leader should propose beside its open slots; infinity if it should not.
+
+        On links that stall, a slot may take many round trips. All its time beyond a sync is then put down to them.
+        """
+        if self._leader is None:
+            return float("inf")
+        link_s = 0.0 if self._connectivity.has_quick_links else self._leader.slot_s(now) - self._disk.sync_s(now)
+        return self._leader.pause_s(max(self.round_trip_s, link_s), now)
 
     def sync_s(self, now: float) -> float:
         """Return how long this node's disk currently needs for a sync. One slow sync counts while slots are open."""
@@ -221,4 +242,4 @@ class State:
 
     def _reaches_quorums(self, now: float) -> bool:
         """Whether round trips prove that this node could win an election, and choose values."""
-        return self._connectivity.reaches(max(self._quorums.phase1, self._quorums.phase2) - 1, now)
+        return self._connectivity.why_unfit(max(self._quorums.phase1, self._quorums.phase2) - 1, now) is None

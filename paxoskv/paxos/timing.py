@@ -12,7 +12,7 @@ LONG_LINK_S = 0.0015
 class Timing:
     """heartbeat_s: interval between heartbeats to every peer.
 
-    election_timeout_s: silence after which a leader, a peer or a disk counts as gone.
+    election_timeout_s: silence after which a leader, a peer or a disk counts as gone. Slow links get longer.
     election_jitter_s:  a random addition to it, so that two nodes seldom campaign at once (P19).
     """
 
@@ -24,6 +24,11 @@ class Timing:
     def repeat_s(self) -> float:
         """After this long without an answer a message is sent again."""
         return self.election_timeout_s / 2
+
+    @property
+    def patience_s_max(self) -> float:
+        """However slow a link has been, it counts as broken after this long without a round trip."""
+        return 8 * self.election_timeout_s
 
     @property
     def hung_s(self) -> float:

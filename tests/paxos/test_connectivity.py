@@ -101,10 +101,10 @@ def test_a_distant_peer_is_heard_however_many_rounds_begin_meanwhile() -> None:
     assert one.hears(2, T0 + 0.3)
 
 
-def test_rounds_are_forgotten_after_an_election_timeout() -> None:
+def test_rounds_are_forgotten_after_the_longest_patience() -> None:
     one = connectivity()
     first = one.begin_round(MINE, 0, 1, T0, Effects())
-    later = one.begin_round(MINE, 0, 1, T0 + TIMING.election_timeout_s + 0.001, Effects())
+    later = one.begin_round(MINE, 0, 1, T0 + TIMING.patience_s_max + 0.001, Effects())
     assert one.began_s(first) is None
     assert one.began_s(later) is not None
 

@@ -73,7 +73,7 @@ def test_a_phase_2_quorum_chooses(phase1: int, phase2: int) -> None:
     accept = one.propose(b"x", NOW, Effects())
     log.record(1, Vote(MINE, accept.value))
     for node in range(1, phase2 + 1):
-        chosen.append((one.on_accepted(node, Accepted(MINE, 1), 10.0), one.take_chosen(10.0)))
+        chosen.append((one.on_accepted(node, Accepted(MINE, 1)), one.take_chosen(10.0)))
     assert chosen == [(False, False)] * (phase2 - 1) + [(True, True)]
 
 

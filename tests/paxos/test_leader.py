@@ -43,7 +43,7 @@ class Stage:
         return accept.slot
 
     def accepted(self, *voters: int, slot: int, ballot: Ballot = MINE) -> bool:
-        return [self.leader.on_accepted(voter, Accepted(ballot, slot), 10.0) for voter in voters][-1]
+        return [self.leader.on_accepted(voter, Accepted(ballot, slot)) for voter in voters][-1]
 
     def choose(self) -> list[int]:
         slots = []

@@ -312,3 +312,26 @@ def test_the_votes_after_a_gap_are_not_scanned_again_for_each_part() -> None:
     learner.on_learn(LEADER, Learn(1000, 0, ((1, vote),)), 10.0, out)
     assert out.send_now == [Envelope(LEADER, CatchUp(2, 9))]
     assert len(looked_up) < 10
+
+
+@pytest.mark.parametrize(("fate", "teacher"), [("sends", PEER), ("is silent", LEADER), ("dies", LEADER)])
+def test_missing_slots_are_fetched_from_one_peer_for_as_long_as_it_sends(fate, teacher):
+    learner, _ = learner_with({})
+    learner.note(PEER, 9)
+    learner.ask(PEER, 10.0, Effects())
+    learner.on_arriving(LEADER if fate == "is silent" else PEER, 10.9)
+    if fate == "dies":
+        learner.on_down(PEER)
+    out = Effects()
+    learner.on_commit(LEADER, NOW, 9, 11.0, out)
+    assert out.send_now == [Envelope(teacher, CatchUp(1, 9))]
+
+
+def test_a_late_answer_of_a_former_teacher_does_not_resume_its_transfer():
+    learner, _ = learner_with({})
+    learner.note(PEER, 9)
+    learner.ask(PEER, 10.0, Effects())
+    learner.on_commit(LEADER, NOW, 9, 11.0, Effects())
+    out = Effects()
+    learner.on_learn(PEER, Learn(9, 0, ((1, Vote(NOW, b"a")),)), 11.1, out)
+    assert out.send_now == [Envelope(LEADER, CatchUp(2, 9))]

@@ -386,7 +386,7 @@ def test_a_leader_whose_disk_stands_still_steps_down() -> None:
     ballot, _ = lead(one)
     for peer in (2, 3):
         one.on_message(peer, Accepted(ballot, 1), NOW + 0.2)
-    for ms in range(200, 700, 10):
+    for ms in range(200, 8_800, 10):
         reach(one, NOW + ms / 1000, 2, 3)
     assert role_of(one) is Role.FOLLOWER
 

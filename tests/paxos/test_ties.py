@@ -140,8 +140,8 @@ def test_a_vote_above_the_candidates_own_is_reported_though_it_is_of_the_same_ro
 def test_a_leader_ignores_replies_to_another_ballot_of_its_round(other: Ballot) -> None:
     one, out = Leader(MID, (1, 3), THREE, 4, Log(), []), Effects()
     one.propose(b"x", 10.0, Effects())
-    one.on_accepted(2, Accepted(MID, 1), 10.0)
-    assert not one.on_accepted(3, Accepted(other, 1), 10.0)
+    one.on_accepted(2, Accepted(MID, 1))
+    assert not one.on_accepted(3, Accepted(other, 1))
     one.on_lacks(3, Lacks(other, 1), out)
     assert out == Effects()
 

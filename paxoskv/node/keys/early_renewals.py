@@ -7,7 +7,8 @@ either both are chosen, or neither is. So no lease ends early (I8, P26), and one
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
 
 from paxoskv.kv.commands import CLOSE_SESSION, GOVERN, keep_alive
 from paxoskv.kv.gate import Entry, admit
@@ -16,10 +17,47 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Acquire, Command, KeepAlive, Txn
 from paxoskv.node.keys.queues import Submitted
+from paxoskv.node.replication.log_time import LogClock
 from paxoskv.paxos.ballot import Slot
 
 OWED_BYTES_MAX = 32 << 10
 """The second renewals are added to a batch that may be full. A frame has room for this much more (P32)."""
+
+_OP = attrgetter("fields.op")
+
+
+class BatchTime:
+    """Makes every decision about a batch that keeps a lease from ending early (I8, P26).
+
+    A command that starts a TTL either follows the time that passed before it, or waits, or is renewed again.
+    """
+
+    def __init__(self, clock: LogClock, renewals: EarlyRenewals) -> None:
+        self._clock = clock
+        self._renewals = renewals
+        self._has_time = False
+
+    def begin_flush(self) -> None:
+        """Queued commands are about to be proposed. If the first batch carries time, it does so for all of them."""
+        self._has_time = self._clock.may_advance
+
+    def must_wait(self, queued: Iterable[Submitted], is_distant: bool) -> bool:
+        """Whether the queued commands must wait for a batch that may carry time."""
+        return not self._has_time and (self._clock.is_late() or self._renewals.must_wait(queued, is_distant))
+
+    def stamp(self, slot: Slot, batch: Sequence[Submitted]) -> tuple[int, list[Entry]]:
+        """Return the milliseconds that the batch for `slot` carries, and the renewals that must begin it."""
+        if not self._has_time:
+            self._renewals.add(batch)
+        if not self._clock.is_running or GOVERN in map(_OP, batch):  # recovered slots may hold anything
+            self._renewals.rights_slot = slot
+        owed = self._renewals.take() if self._renewals.owed and self._clock.may_advance else []
+        return self._clock.advance(), owed
+
+    def end_leadership(self) -> None:
+        """Forget the time that no batch has carried, and with it the renewals that it would need."""
+        self._clock.is_running = False
+        self._renewals.take()
 
 
 class EarlyRenewals:

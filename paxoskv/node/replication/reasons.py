@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from paxoskv.paxos.effects import Note
+from paxoskv.paxos.effects import RESIGNED, Note
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +38,10 @@ class Reasons:
             case = self._cases.setdefault(note.reason, _Case())
             case.count += 1
             case.latest_s = self._clock()
-            if note.about != case.about or case.latest_s - case.logged_s >= REPEAT_S:
+            if note.reason == RESIGNED:
+                case.about = note.about
+                log.info(RESIGNED, extra={"reason": note.about})
+            elif note.about != case.about or case.latest_s - case.logged_s >= REPEAT_S:
                 case.logged_s, case.about = case.latest_s, note.about
                 log.debug(note.reason, extra={"about": note.about} if note.about else None)
 

@@ -20,6 +20,7 @@ class Mood:
     """How a link treats its traffic.
 
     delay_s: the mean of an exponential delay, added to `base_s`.
+    stall, stall_s: the probability that a chunk, and all behind it, waits this long for TCP to repeat a lost packet.
     bytes_per_s: for all connections together; 0 for no limit.
     loss, duplicate, reorder, corrupt: probabilities per frame. fragment: the probability that a chunk arrives in two.
     held_tags, held_s: frames with one of these tags of `net.codec` are delayed by about `held_s`.
@@ -39,6 +40,8 @@ class Mood:
     copied_tags: tuple[int, ...] = ()
     copied_s: float = 0.0
     copies: int = 1
+    stall: float = 0.0
+    stall_s: float = 0.0
 
     @property
     def meddles(self) -> bool:

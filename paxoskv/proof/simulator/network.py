@@ -117,7 +117,8 @@ class Network:
     def delay(self, link: Link) -> float:
         """Draw how long something travels on a link now."""
         mood = link.mood
-        return mood.base_s + self.rng.expovariate(1.0) * mood.delay_s
+        delay_s = mood.base_s + self.rng.expovariate(1.0) * mood.delay_s
+        return delay_s + mood.stall_s if mood.stall and self.rng.random() < mood.stall else delay_s
 
     def _greet(
         self,

@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from paxoskv.node.replication.reasons import Reasons
-from paxoskv.paxos.effects import Note
+from paxoskv.paxos.effects import RESIGNED, Note
 
 
 def test_the_latest_case_of_each_reason_is_told_the_latest_first(caplog: pytest.LogCaptureFixture) -> None:
@@ -23,6 +23,12 @@ def test_the_latest_case_of_each_reason_is_told_the_latest_first(caplog: pytest.
         {"reason": "late consent", "about": "of node 2", "ago_s": 2.5, "count": 1},
     ]
     assert [record.message for record in caplog.records] == ["Accept refused", "late consent", "Accept refused"]
+
+
+def test_the_reason_of_a_resignation_is_logged_at_the_default_level(caplog):
+    with caplog.at_level(logging.INFO, "paxoskv.node.replication.reasons"):
+        Reasons(lambda: 0.0).remember([Note("late consent", ""), Note(RESIGNED, "this node's disk is full")])
+    assert [(one.message, one.reason) for one in caplog.records] == [("leadership ended", "this node's disk is full")]
 
 
 def test_an_unchanged_note_is_logged_once_a_second(caplog):

@@ -170,7 +170,7 @@ def test_a_leader_with_a_stuck_disk_gives_up() -> None:
     c.elect(1)
     c.hold_disk(1)
     c.propose(1, b"x")
-    c.tick_until("a leader with a disk", leader_in=[2, 3])
+    c.tick_until("a leader with a disk", within_s=25 * TIMEOUT_S, leader_in=[2, 3])
     assert 1 not in c.leaders()
     assert b"x" in c.chosen.values()
     c.tick(3.0)

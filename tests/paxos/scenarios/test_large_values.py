@@ -159,7 +159,7 @@ def test_a_value_that_arrives_in_pieces_keeps_phase_1_alive() -> None:
     for _ in range(300):
         c.now += 0.01
         c.run_timers()
-        c.replica(2).on_arriving(c.now)
+        c.replica(2).on_arriving(3, c.now)
         c.settle()
     assert c.replica(2).role is Role.CANDIDATE
     for _ in range(round(1.5 * TIMEOUT_S / 0.01)):

@@ -49,22 +49,25 @@ def test_a_leader_stays_and_serves_reads_if_no_other_node_would_do_better(slow):
     assert (c.chosen[slot], c.replica(1).ballot) == (b"slow", ballot)
 
 
-def test_a_leader_stays_if_the_other_disks_are_only_somewhat_faster():
-    c = led()
-    hang(c, 1, 2, 3)
-    c.tick(0.5)
-    c.release_disk(2)
-    c.release_disk(3)
-    c.tick(1.5)
-    assert c.leaders() == [1]
-    c.tick_until("its disk hangs after all", within_s=3, leader_in=[2, 3])
-
-
 @pytest.mark.parametrize("nodes", [3, 5])
-def test_a_leader_whose_disk_alone_hangs_is_replaced_after_one_timeout(nodes):
+def test_a_leader_whose_disk_alone_is_slow_serves_without_it_until_it_hangs(nodes):
     c = led(nodes)
     hang(c, 1)
+    c.tick(Timing().hung_s)
+    slot, token = c.propose(1, b"still quick"), c.read(1)
+    c.settle()
+    assert (c.chosen[slot], c.reads_done[token]) == (b"still quick", "ready")
     c.tick_until("a successor leads", within_s=TIMEOUT_S + 0.15, leader_in=list(range(2, nodes + 1)))
+
+
+@pytest.mark.parametrize(("slow", "stays"), [((1,), False), ((1, 2), True), ((1, 2, 3), True)])
+def test_a_leader_whose_backlog_holds_up_writes_makes_way_for_better_disks(slow, stays):
+    c = led()
+    hang(c, *slow)
+    c.propose(1, b"more")
+    c.replica(1).is_backlogged = True
+    c.tick(TIMEOUT_S + 0.15)
+    assert (c.leaders() == [1]) == stays
 
 
 def test_a_leader_with_a_hung_disk_makes_way_for_a_quorum_that_it_cannot_see():

@@ -6,7 +6,10 @@ from paxoskv.proof.simulator import run_seed
 from paxoskv.proof.simulator.faults import slowness
 
 
-def run(monkeypatch, round_trip_s, sync_s):
+def run(monkeypatch, round_trip_s, sync_s, weather="lost packets", weather_s=0):
+    monkeypatch.setattr(slowness, "WEATHERS", (weather,))
+    monkeypatch.setattr(slowness, "WEATHER_S", weather_s)
+    monkeypatch.setattr(slowness, "CALM_S", slowness.CALM_S if weather_s else 0)
     monkeypatch.setattr(slowness, "ROUND_TRIPS_S", (round_trip_s,))
     monkeypatch.setattr(slowness, "SYNCS_S", (sync_s,))
     return run_seed(1, 3, (slowness.SLOWNESS,))
@@ -18,19 +21,38 @@ def test_a_slow_cluster_serves_as_fast_as_it_can(monkeypatch, round_trip_s, sync
 
 
 @pytest.mark.parametrize(
-    ("constant", "value", "sync_s", "complaint"),
+    ("constant", "value", "complaint"),
     [
-        ("paxoskv.paxos.leader.LINK_SHARE_MIN", 9, 0.0, "usually takes"),
-        ("paxoskv.paxos.reads.LONG_LINK_S", 9, 0.0, "a get usually takes"),
-        ("paxoskv.node.keys.early_renewals.OWED_BYTES_MAX", 0, 0.0, "usually takes"),
-        ("paxoskv.paxos.roles.SYNCS_MAX", 0, 1.0, "syncs of 1.0 s"),
+        ("paxoskv.paxos.leader.LINK_SHARE_MIN", 9, "usually takes"),
+        ("paxoskv.paxos.reads.LONG_LINK_S", 9, "a get usually takes"),
+        ("paxoskv.node.keys.early_renewals.OWED_BYTES_MAX", 0, "usually takes"),
     ],
 )
-def test_a_rule_that_ignores_the_cost_of_waiting_is_noticed(monkeypatch, constant, value, sync_s, complaint):
+def test_a_rule_that_ignores_the_cost_of_waiting_is_noticed(monkeypatch, constant, value, complaint):
     monkeypatch.setattr(constant, value)
-    result = run(monkeypatch, 0.15, sync_s)
+    result = run(monkeypatch, 0.15, 0.0)
     assert result.rule == "I14"
     assert complaint in result.violation
+
+
+@pytest.mark.parametrize("weather", slowness.WEATHERS)
+def test_a_cluster_keeps_its_leader_while_delays_vary(monkeypatch, weather):
+    assert run(monkeypatch, 0.15, 0.0, weather, 5).violation == ""
+
+
+@pytest.mark.parametrize(
+    ("constant", "weather"),
+    [
+        ("paxoskv.paxos.connectivity.PATIENCE_DELAYS", "lost packets"),
+        ("paxoskv.paxos.connectivity.PATIENCE_DELAYS", "full queues"),
+        ("paxoskv.paxos.timing.Timing.hung_s", "uneven syncs"),
+    ],
+)
+def test_an_impatient_leader_is_noticed(monkeypatch, constant, weather):
+    monkeypatch.setattr(constant, 0)
+    result = run(monkeypatch, 0.15, 0.0, weather, 10)
+    assert result.rule == "I14"
+    assert weather in result.violation
 
 
 def test_an_early_renewal_that_is_not_repeated_is_noticed(monkeypatch):

@@ -1,4 +1,4 @@
-"""Long links and slow disks, with a client that demands progress while they last (I14)."""
+"""Long or stalling links and slow or uneven disks, with a client that demands progress while they last (I14)."""
 
 from __future__ import annotations
 
@@ -20,8 +20,11 @@ SLOWNESS = "slowness"
 HOST = 90
 ROUND_TRIPS_S = (0.0, 0.002, 0.03, 0.15)
 SYNCS_S = (0.0, 0.0, 0.25, 0.5, 1.0, 2.0)
+WEATHERS = ("lost packets", "full queues", "uneven syncs")
+WEATHER_S, CALM_S = 15, 12.0
 CALLS = 12
 SLACK_S = 0.015
+DEFAULT_TIMEOUT_S = 5.0
 
 
 def slow_plan(usual: Plan) -> Plan:
@@ -61,12 +64,43 @@ class _Demands:
             link.mood = replace(link.mood, base_s=self._trip_s / 2)
         try:
             async with Client([f"127.0.0.1:{CLIENT_PORT + node}" for node in scene.ids], 60.0, 64) as client:
+                await self._serve_in(self._rng.choice(WEATHERS), client)
                 await self._serve_slowly(client)
                 await self._fail_over(client)
         except PaxoskvError as error:
             self._demand(False, f"a call failed: {error!r}")
         for disk in scene.cluster.disks.values():
             disk.throttle_s = 0.0
+
+    async def _serve_in(self, weather: str, client: Client) -> None:
+        """Work beside a lease while delays vary. A queue needs a second to fill, as when a download begins."""
+        scene, rng = self._scene, self._rng
+        moods = {link: link.mood for link in scene.network.links(scene.ids)}
+        async with client.lease(), asyncio.TaskGroup() as calls:
+            await asyncio.sleep(2.0)
+            ballots = self._promises()
+            for tenth in range(10 * WEATHER_S):
+                for link, mood in moods.items():
+                    if weather == "lost packets":
+                        link.mood = replace(mood, stall=0.05, stall_s=0.05 + 2 * self._trip_s)
+                    elif weather == "full queues":
+                        link.mood = replace(mood, base_s=mood.base_s + min(0.025 * tenth, rng.uniform(0.2, 0.3)))
+                for disk in scene.cluster.disks.values() if weather == "uneven syncs" else ():
+                    disk.throttle_s = min(rng.expovariate(1 / 0.3), 2.0)
+                calls.create_task(self._call_within(self._put(client) if tenth % 2 else client.get("~key"), weather))
+                await asyncio.sleep(0.1)
+            for link, mood in moods.items():
+                link.mood = mood
+            for disk in scene.cluster.disks.values():
+                disk.throttle_s = 0.0
+        self._demand(self._promises() == ballots, f"there was an election during {weather}")
+        await asyncio.sleep(CALM_S)
+
+    async def _call_within(self, call: Awaitable[object], weather: str) -> None:
+        try:
+            await asyncio.wait_for(call, DEFAULT_TIMEOUT_S)
+        except (PaxoskvError, TimeoutError) as error:
+            self._demand(False, f"a call failed during {weather}: {error!r}")
 
     async def _serve_slowly(self, client: Client) -> None:
         """Work beside a lease with the default TTL. A write may wait for a sync that is under way, but no read may."""
