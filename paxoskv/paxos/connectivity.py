@@ -3,7 +3,7 @@
 Only a round trip proves a link. A node that can send but not receive does not count (P21).
 
 TCP stalls after a lost packet, and queues delay all packets. The patience with a link therefore grows with its delays,
-and shrinks again (P66). Patience only decides when to give up, which Paxos leaves free. Whatever safety rests on uses
+and shrinks again (P67). Patience only decides when to give up, which Paxos leaves free. Whatever safety rests on uses
 `began_s`, `reaches` or `reached_s`. Those date a round trip from its beginning, and know nothing of patience.
 """
 

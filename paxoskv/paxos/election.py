@@ -22,7 +22,7 @@ class Election:
     attempt:   the number of the current request for consent, 0 if there is none. It is random, so that a late grant for
                another attempt, or from before a restart, is ignored (P31).
     is_barred: this node must not lead for now, even with consent. It still votes.
-    patience_s: how long to wait for a leader or an answer. It follows the links (P66). Consent does not depend on it.
+    patience_s: how long to wait for a leader or an answer. It follows the links (P67). Consent does not depend on it.
     disk_patience_s: how long a campaign waits for syncs. It doubles whenever it runs out, so no disk is too slow.
     """
 

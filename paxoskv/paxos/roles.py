@@ -125,7 +125,7 @@ class Roles(State):
         return [Envelope(peer, beat) for peer in self._peers]
 
     def _lead(self, leader: Leader, now: float, out: Effects) -> None:
-        """Resign if another node would do better (P18, P66). Otherwise repeat the proposals that may be lost."""
+        """Resign if another node would do better (P18, P67). Otherwise repeat the proposals that may be lost."""
         reachable = [peer for peer in self._peers if self._connectivity.hears(peer, now)]
         if self._disk.is_full:
             leader.on_full(self.node, now)

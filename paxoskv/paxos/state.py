@@ -146,7 +146,7 @@ class State:
         return self._lease is not None and self._lease.holds(self.log.commit_slot, now)
 
     def hears(self, peer: NodeId, now: float) -> bool:
-        """Whether a heartbeat round trip with `peer` began within the patience with its link (P66)."""
+        """Whether a heartbeat round trip with `peer` began within the patience with its link (P67)."""
         return self._connectivity.hears(peer, now)
 
     def round_began_s(self, number: int) -> float | None:

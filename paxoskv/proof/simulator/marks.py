@@ -15,7 +15,7 @@ MARKS: dict[str, str] = {
     "candidate outbid": "a candidate hears that a higher ballot was promised",
     "leader outbid": "a leader hears that a higher ballot was promised",
     "deposed leader hears its successor": "a leader gets an Accept or a heartbeat of a higher ballot",
-    "leader without a quorum steps down": "round trips with too few peers, or slower ones than a follower has (P66)",
+    "leader without a quorum steps down": "round trips with too few peers, or slower ones than a follower has (P67)",
     "leader stepped down for its disk": "its journal is full, hangs, or holds up writes (P18)",
     "leadership ended": "a leader gives up for any reason",
     "leader leaves in order": "a leading node is told to shut down",

@@ -1,4 +1,4 @@
-"""Slow links make a cluster slow, and do not stop it. Nothing that safety rests on becomes patient (P66)."""
+"""Slow links make a cluster slow, and do not stop it. Nothing that safety rests on becomes patient (P67)."""
 
 from itertools import permutations
 
