@@ -39,11 +39,11 @@ MAY_IMPORT = {
     "backup": {"packing", "storage", "kv", "paxos"},
     "environment": {"errors", "net", "textfiles"},
     "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "starter", "untrusted"}
-    | {"version"},
+    | {"sockets", "version"},
     "ops": {"client"},
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
-    | {"backlog", "errors", "grpc", "scheduler", "starter"},
+    | {"backlog", "errors", "grpc", "scheduler", "sockets", "starter"},
     "web": {"scheduler", "backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "untrusted"},
     "simulator": JUDGING | {"client", "errors", "scheduler", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},

@@ -396,7 +396,7 @@ class Channel(Listener):
         connection = self.connection
         since_s = connection.heard_s if connection is not None and self._is_owed(connection) else self._loop.time()
         nearest_s = min(request.deadline_s for request in self._open.values())
-        early_s = since_s + _SUSPICIOUS * self._silence_s  # `check_upload` also needs this first reading.
+        early_s = since_s + _SUSPICIOUS * self._silence_s  # `check_progress` also needs this first reading.
         self._timer_s = min(nearest_s, early_s if early_s > self._loop.time() else since_s + self._silence_s)
         self._timer = self._loop.call_at(self._timer_s, self._on_timer)
 
@@ -406,7 +406,7 @@ class Channel(Listener):
         self._look_for_outage(now_s)
         connection = self.connection
         if connection is not None and self._is_owed(connection):
-            connection.check_upload()
+            connection.check_progress()
             if now_s - connection.heard_s >= self._silence_s:
                 self.leave(f"silent for {self._silence_s:g} s while requests waited")
             elif self.is_silent:

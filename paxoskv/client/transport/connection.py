@@ -15,6 +15,7 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.login import PLAIN, Login, Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import AnotherCluster, BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
+from paxoskv.internal.sockets import progress
 from paxoskv.internal.untrusted import Fields, shown
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX, items, lease_number, number, text, words
@@ -28,6 +29,7 @@ WRITE_BYTES_MAX = 1 << 20
 
 
 NOTHING_LISTENS = "connection refused, nothing listens there"
+_RESET = "connection reset: the node may have no memory or files left for more connections, see its log"
 
 LOGIN_NUMBER = NUMBER_MAX
 """The number of the login request. Other requests are numbered from 1."""
@@ -93,7 +95,7 @@ class Connection(FrameStream):
         self.proven = False
         self.owing_s = 0.0
         self.greeting_s = 0.0
-        self._checked_heard_s, self._checked_bytes = 0.0, 0
+        self._checked_heard_s, self._checked_bytes, self._received_bytes = 0.0, 0, 0
         self._listener = listener
         self.is_writable = True
         self._mismatch: ProtocolMismatch | None = None
@@ -173,15 +175,21 @@ class Connection(FrameStream):
             else:
                 self._on_news(message)
 
-    def check_upload(self) -> None:
-        """Count it as a sign of life if the node has accepted more of the pending data since the last call.
+    def check_progress(self) -> None:
+        """Advance `heard_s` for the signs of life that only the kernel has seen since the last call.
 
-        A large value takes a long time on a slow link, and the node sends nothing meanwhile.
+        On a slow link, a TLS record takes long to arrive, and so does a large value that is sent. Sent bytes count only
+        while more are waiting, because the kernel of a paused node goes on accepting them.
         """
-        untaken_bytes = self.untaken_bytes
-        taken_bytes = self.traffic.sent_bytes - untaken_bytes
+        now_s, untaken_bytes = self._loop.time(), self.untaken_bytes
+        seen = None if self._transport is None else progress(self._transport)
+        # With TLS, `untaken_bytes` misses what waits between the TLS transport and the kernel.
+        taken_bytes = self.traffic.sent_bytes - untaken_bytes if seen is None else seen.acknowledged_bytes
         if self._checked_heard_s == self.heard_s and taken_bytes > self._checked_bytes:
-            self.heard_s = self._loop.time()
+            self.heard_s = now_s
+        if seen is not None and seen.received_bytes > self._received_bytes:
+            self._received_bytes = seen.received_bytes
+            self.heard_s = max(self.heard_s, now_s - seen.quiet_ms / 1000)
         self._checked_heard_s, self._checked_bytes = self.heard_s if untaken_bytes else 0.0, taken_bytes
 
     def on_closed(self, reason: str) -> None:
@@ -323,6 +331,8 @@ async def dial(
         raise Silence(f"{endpoint}: no welcome within {loop.time() - begun_s:.2g} s") from None
     except ConnectionRefusedError:
         raise Unavailable(f"{endpoint}: {NOTHING_LISTENS}") from None
+    except ConnectionResetError:
+        raise Unavailable(f"{endpoint}: {_RESET}") from None
     except ssl.SSLError as error:
         raise to_tls_error(endpoint, error) from None
     except OSError as error:

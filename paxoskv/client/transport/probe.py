@@ -50,6 +50,7 @@ class Probe(Listener):
         connection.heard_s = loop.time()
         connection.send_frame(frame(protocol.encode(kind, self._number, *fields)))
         while not self._answered.done():
+            connection.check_progress()
             left_s = connection.heard_s + silence_s - loop.time()
             if left_s <= 0:
                 raise Unavailable(f"{connection.endpoint}: no answer within {silence_s:g} s")
