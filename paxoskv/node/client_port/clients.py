@@ -12,6 +12,7 @@ from paxoskv.grpc.http2 import PREFACE
 from paxoskv.grpc.server import Server, ServerConnection
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.packing import pack
+from paxoskv.internal.sockets import keep_queue_short
 from paxoskv.internal.untrusted import shown
 from paxoskv.kv.commands import is_renewal
 from paxoskv.net import protocol, shapes
@@ -33,7 +34,10 @@ WRITE_BYTES_MAX = 16 << 20
 """The most bytes of answers that may wait for a client that does not read. Beyond that it is disconnected (H5)."""
 
 PAUSE_BYTES = 1 << 20
-"""While more bytes of answers wait for a client, its reads are held back and its connection is not read (H5)."""
+"""While more bytes of answers wait for a client, its reads and events are held back (H5)."""
+
+READ_AHEAD_BYTES = 256 << 10
+"""Meanwhile the node reads this much more of its requests, so that its leases are still renewed."""
 
 ENDPOINTS_SENT_MAX = 12
 """This many endpoints of any length fit into the first frame that a client accepts."""
@@ -64,11 +68,14 @@ class ClientStream(FrameStream):
         self._in_flight = 0
         self._has_answered = False
         self._is_paused = False
+        self._read_ahead_bytes = 0
         self._held: deque[Callable[[], object]] = deque()
         self.caller = Caller("")
         self.reads_columns = self.reads_crc = False
 
     def on_payload(self, payload: bytes) -> Act | None:
+        if self._is_paused:
+            self._read_ahead(len(payload))
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
             return self._on_same_shape(gets, self._clients.bundles.parse_gets)
         if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
@@ -164,7 +171,15 @@ class ClientStream(FrameStream):
     def pause_writing(self) -> None:
         """Called by the transport above PAUSE_BYTES."""
         self._is_paused = True
-        if self._transport and self.is_open:
+        if self._transport:
+            keep_queue_short(self._transport)
+
+    def _read_ahead(self, size_bytes: int) -> None:
+        """Stop reading before the requests that are held back, or the answers to writes, take much memory."""
+        self._read_ahead_bytes += size_bytes
+        if self._transport and (
+            self._read_ahead_bytes > READ_AHEAD_BYTES or self._transport.get_write_buffer_size() > WRITE_BYTES_MAX // 4
+        ):
             self._transport.pause_reading()
 
     def on_unsent(self, transport: Any) -> None:
@@ -175,13 +190,14 @@ class ClientStream(FrameStream):
         """Called by the transport when most of its buffer has been sent."""
         self._is_paused = False
         self.on_turn()
-        if not self._is_paused and self._transport and self.is_open:
-            self._transport.resume_reading()
 
     def on_turn(self) -> None:
-        """Build the postponed answers, as far as there is room."""
+        """Build the postponed answers, as far as there is room. Read again once none is left."""
         while self._held and self.is_writable:
             self._held.popleft()()
+        if self._read_ahead_bytes and not (self._held or self._is_paused) and self._transport and self.is_open:
+            self._read_ahead_bytes = 0
+            self._transport.resume_reading()
 
     def refusal(self, reason: str) -> bytes | None:
         if self._welcomed:
