@@ -7,6 +7,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator
 from enum import EnumType
 from functools import cache
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -28,6 +29,8 @@ from paxoskv.grpc.protobuf import (
 from paxoskv.internal.untrusted import shown
 
 _SLICE_BYTES = 32 << 10
+_BASE64_BYTES = 45 << 10
+"""Longer bytes are encoded this much at a time. It is a multiple of 3, so only the last piece is padded."""
 _RANGES = {int: range(-(1 << 63), 1 << 63), UInt64: range(1 << 64), UInt32: range(1 << 32)}
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
 _DIGITS = re.compile(r"-?[0-9]{1,20}")
@@ -51,10 +54,16 @@ def transcode(cls: Any, data: bytes | Parts) -> Iterator[bytes]:
     text = bytearray()
     for piece in _pieces(cls, Cursor([data] if isinstance(data, bytes) else data), len(data)):
         if len(text) >= _SLICE_BYTES:
-            yield bytes(text)
-            text.clear()
+            yield _take(text)
         text += piece
-    yield bytes(text)
+    yield _take(text)
+
+
+def _take(text: bytearray) -> bytes:
+    """Empty a buffer, so that only one copy waits for a slow client."""
+    taken = bytes(text)
+    text.clear()
+    return taken
 
 
 def _pieces(cls: Any, cursor: Cursor, size_bytes: int) -> Iterator[bytes]:
@@ -71,6 +80,9 @@ def _pieces(cls: Any, cursor: Cursor, size_bytes: int) -> Iterator[bytes]:
         pieces: Iterable[bytes]
         if field.is_message:
             pieces = _pieces(field.type, cursor, number)
+        elif field.type is bytes and number > _BASE64_BYTES:
+            sizes = (min(_BASE64_BYTES, left) for left in range(number, 0, -_BASE64_BYTES))
+            pieces = chain([b'"'], map(b64encode, map(cursor.read, sizes)), [b'"'])
         else:
             alone = decode(cls, varint(tag) + varint(number) + cursor.read(number if is_length else 0))
             if not (value := getattr(alone, field.name)):  # a zero value is left out

@@ -97,8 +97,9 @@ class HttpCall:
         for at in range(0, len(data) or 1, QUEUED_BYTES_MAX):
             if at:
                 await asyncio.sleep(0)
+            piece = memoryview(data)[at : at + QUEUED_BYTES_MAX]
             async with asyncio.timeout(STUCK_S):
-                await response.write((b"" if at else head) + data[at : at + QUEUED_BYTES_MAX])
+                await response.write(head + piece if head and not at else piece)
             self._count()
 
     async def write_parts(self, response: web.StreamResponse, parts: Parts) -> None:

@@ -21,6 +21,7 @@ from paxoskv.etcd.methods import WATCH, Method
 from paxoskv.grpc.protobuf import Parts, encode
 from paxoskv.grpc.protojson import from_json, transcode
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.internal.backlog import SMALL_BYTES
 from paxoskv.internal.scheduler import Budget
 from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
 
@@ -70,7 +71,7 @@ class Gateway:
                 response = await call.next_response()
                 if method.has_responses:
                     return await _stream(request, method, call, response, self._budget)
-                if response is not None and len(response) > QUEUED_BYTES_MAX:
+                if response is not None and len(response) > SMALL_BYTES:  # aiohttp would keep it, uncounted
                     return await self._send_large(request, method, call, response)
                 text = await _json(method, response or b"", self._budget)
                 return web.Response(body=text, content_type="application/json")
