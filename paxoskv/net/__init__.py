@@ -10,5 +10,5 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
 - Connections: `stream` (either side), `link` (outgoing, to one peer), `exchange` (one question), `dialling`,
   `addresses`, `flow` (flow control for large values), `read_ahead` (keeps a long link busy).
 - Security: `tls`, `handshakes`, `node_names` (names in certificates), `tls_connections` (certificate expiry),
-  `passwords`.
+  `tls_transport` (writing and closing), `passwords`.
 """

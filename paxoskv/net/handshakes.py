@@ -15,7 +15,8 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
-from paxoskv.net.tls import HANDSHAKE_TIMEOUT_S, SHUTDOWN_TIMEOUT_S, LiveServer
+from paxoskv.net.tls import HANDSHAKE_TIMEOUT_S, LiveServer
+from paxoskv.net.tls_transport import TlsTransport
 
 log = logging.getLogger(__name__)
 
@@ -32,6 +33,7 @@ PAUSE_S = 0.05
 """How long accepting pauses when there is no room. The kernel queues new connections meanwhile."""
 HALF_A_HELLO_S = 0.01
 """How soon a partial hello is checked again."""
+_NEVER_S = 365 * 86_400.0
 _HANDSHAKE = 0x16
 _HEAD_BYTES, _RECORD_BYTES_MAX = 5, 5 + (1 << 14)
 
@@ -40,7 +42,7 @@ class TlsServer:
     """Serves connections on the bound socket `sock` until `close`.
 
     make: creates the protocol of a connection. has_room: whether a new connection may take a file descriptor.
-    timeout_s: the limit for a handshake.
+    timeout_s: the limit for a handshake. admits: whether there is memory for a connection.
     on_connected: called with each connection whose handshake has succeeded.
     """
 
@@ -53,11 +55,13 @@ class TlsServer:
         has_room: Callable[[], bool] = lambda: True,
         on_connected: Callable[[asyncio.BaseTransport], None] = lambda transport: None,
         timeout_s: float = HANDSHAKE_TIMEOUT_S,
+        admits: Callable[[socket.socket], bool] = lambda sock: True,
     ) -> None:
         self._sock = sock
         self._make = make
         self._tls = tls
         self._has_room = has_room
+        self._admits = admits
         self._timeout_s = timeout_s
         self._on_connected = on_connected
         self._loop = asyncio.get_running_loop()
@@ -153,7 +157,7 @@ class TlsServer:
         try:
             while self._greeted:
                 stranger = self._greeted.popleft()
-                if _has_hung_up(stranger):
+                if _has_hung_up(stranger) or not self._admits(stranger):
                     stranger.close()
                     continue
                 answered = self._tls.next_answer()
@@ -170,12 +174,13 @@ class TlsServer:
 
     async def _handshake(self, stranger: socket.socket) -> None:
         with suppress(OSError):  # a TLS or network error, already reported to the other side and the log
-            transport, _ = await self._loop.connect_accepted_socket(
-                self._make,
+            transport = TlsTransport(self._make())
+            await self._loop.connect_accepted_socket(
+                lambda: transport,
                 stranger,
                 ssl=self._tls,
                 ssl_handshake_timeout=self._timeout_s,
-                ssl_shutdown_timeout=SHUTDOWN_TIMEOUT_S,
+                ssl_shutdown_timeout=_NEVER_S,  # `TlsTransport` ends a connection that does not close
             )
             self._on_connected(transport)
 

@@ -20,8 +20,6 @@ if TYPE_CHECKING:
 
 HANDSHAKE_TIMEOUT_S = 5.0
 """The time that a server allows for a handshake. asyncio's default is a minute."""
-SHUTDOWN_TIMEOUT_S = 2.0
-"""How long a connection that we have closed waits for the other side's TLS shutdown."""
 
 _PLAIN_TEXT = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST")
 """OpenSSL's error reasons when the other side does not speak TLS at all."""

@@ -26,9 +26,6 @@ REPORT_S = 0.25
 HEARD_S = 2.0
 """A peer's report counts this long. A member that is down therefore stops no writes."""
 
-GIVE_BACK_S = 2.0
-"""The least time between two attempts to return free pages, each of which takes milliseconds."""
-
 log = logging.getLogger(__name__)
 
 
@@ -42,7 +39,7 @@ class Headroom:
         self._gauge = gauge
         self._is_short = False
         self._heard_s: dict[NodeId, float] = {}
-        self._measure_s = self._give_back_s = -math.inf
+        self._measure_s = -math.inf
         mesh.on(ShortOfMemory, self._on_short)
 
     def check(self) -> None:
@@ -57,10 +54,6 @@ class Headroom:
 
     def _measure(self, now: float) -> None:
         spare_bytes = self._gauge.spare_bytes()
-        if spare_bytes <= 0 and now >= self._give_back_s:
-            self._give_back_s = now + GIVE_BACK_S
-            self._gauge.give_back()
-            spare_bytes = self._gauge.spare_bytes()
         was_short, self._is_short = self._is_short, spare_bytes <= 0
         if self._is_short:
             self._mesh.broadcast(ShortOfMemory())

@@ -16,7 +16,6 @@ from paxoskv.net.dialling import ANSWER_S_MAX
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.node_names import UNKNOWN_NODE, PeerNames, cluster_of, names_a_node
 from paxoskv.net.tls import (
-    HANDSHAKE_TIMEOUT_S,
     BadCertificates,
     Files,
     LiveClient,
@@ -28,7 +27,9 @@ from paxoskv.net.tls import (
     server_side,
 )
 from paxoskv.net.tls_connections import TlsConnections
-from paxoskv.node.runtime.host import SPARE, SPARE_OF_PEERS, has_files_left
+from paxoskv.node.runtime import memory
+from paxoskv.node.runtime.admission import Admission
+from paxoskv.node.runtime.host import SPARE_OF_PEERS, has_files_left
 
 log = logging.getLogger(__name__)
 
@@ -147,11 +148,10 @@ class Credentials:
             plain_answer,
             partial(_on_failure, whom),
         )
-        has_room = partial(has_files_left, SPARE_OF_PEERS if whom == "peers" else SPARE)
-        # A peer's connection is tracked only after the peer has identified itself.
-        on_connected = self._tls_connections.add if whom != "peers" else lambda transport: None
-        timeout_s = ANSWER_S_MAX if whom == "peers" else HANDSHAKE_TIMEOUT_S
-        return TlsServer(sock, make, context, backlog, has_room, on_connected, timeout_s)
+        server = partial(TlsServer, sock, make, context, backlog)
+        if whom == "peers":  # their connections are tracked only after they have identified themselves
+            return server(partial(has_files_left, SPARE_OF_PEERS), timeout_s=ANSWER_S_MAX)
+        return server(has_files_left, self._tls_connections.add, admits=Admission(memory.Gauge(memory.limits())).admits)
 
     async def watch(self, check_s: float = CHECK_S) -> None:
         """Load renewed files, and close connections whose certificates are no longer valid, until cancelled.

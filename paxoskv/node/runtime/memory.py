@@ -8,6 +8,7 @@ import logging
 import math
 import os
 import resource
+import time
 from pathlib import Path
 from typing import NamedTuple
 
@@ -27,6 +28,9 @@ MARGIN_BYTES = 12 << 20
 """A node exits this close to its limit. Later it could not say why: C libraries crash, and the kernel just kills."""
 GROWTH_BYTES_PER_S = 2e9
 """Memory is checked often enough for this rate, but at least every second."""
+
+GIVE_BACK_S = 2.0
+"""The least time between two attempts to return free pages, each of which takes milliseconds."""
 
 _BUFFER_BYTES = 4 << 20
 _M_ARENA_MAX = -8
@@ -92,15 +96,24 @@ class Gauge:
 
     def __init__(self, found: list[Limit]) -> None:
         self._limits = found
+        self._give_back_s = -math.inf
         self.safe_quota_bytes = safe_quota(min(limit.size_bytes for limit in found))
 
-    def spare_bytes(self) -> float:
-        """Return how much more the data may take. A tenth of each limit is kept for checkpoints, reads and deletes."""
+    def spare_bytes(self, wanted_bytes: int = 0) -> float:
+        """Return how much more the data may take. Free pages are given back if that is `wanted_bytes` or less."""
+        if (spare_bytes := self._measure()) > wanted_bytes or time.monotonic() < self._give_back_s:
+            return spare_bytes
+        self._give_back_s = time.monotonic() + GIVE_BACK_S
+        self._give_back()
+        return self._measure()
+
+    def _measure(self) -> float:
+        """A tenth of each limit is kept for checkpoints, reads and deletes."""
         used = sizes(Path("/proc/self/status")) if any(limit.field for limit in self._limits) else {}
         spare = (size - size // 10 - MARGIN_BYTES - used[field] for size, _, field in self._limits if field in used)
         return min(spare, default=math.inf)
 
-    def give_back(self) -> None:
+    def _give_back(self) -> None:
         """Return glibc's free pages to the kernel. It keeps those between live objects otherwise."""
         if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
             malloc_trim(0)

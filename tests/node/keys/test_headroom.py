@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.node.keys.headroom import GIVE_BACK_S, HEARD_S, REPORT_S, SLEEP_S_MAX, Headroom
+from paxoskv.node.keys.headroom import HEARD_S, REPORT_S, SLEEP_S_MAX, Headroom
 from paxoskv.node.peers.messages import ShortOfMemory
 from paxoskv.node.runtime.memory import GROWTH_BYTES_PER_S
 from tests.node.lab import Lab
@@ -11,18 +11,15 @@ PLENTY = 1 << 50
 
 
 class Node:
-    """Node 1 of three, which is its own gauge and quota. free_bytes: what the allocator could give back."""
+    """Node 1 of three, which is its own gauge and quota."""
 
     def __init__(self):
         self.lab, self.short_of_memory = Lab(3), []
-        self.room_bytes, self.free_bytes, self.attempts = PLENTY, 0, 0
+        self.room_bytes = PLENTY
         self._headroom = Headroom(self.lab.engine, self.lab.mesh, self, self)
 
     def spare_bytes(self):
         return self.room_bytes
-
-    def give_back(self):
-        self.room_bytes, self.free_bytes, self.attempts = self.room_bytes + self.free_bytes, 0, self.attempts + 1
 
     def short_after(self, seconds):
         self.lab.now_s += seconds
@@ -52,14 +49,6 @@ def test_a_node_says_that_it_is_short_until_it_has_room_again(node, caplog):
     node.room_bytes = PLENTY
     assert node.short_after(REPORT_S) == []
     assert (reports, caplog.text.count("short of memory")) == ([ShortOfMemory()] * 2, 1)
-
-
-def test_free_pages_are_given_back_before_writes_stop_but_not_at_every_check(node):
-    node.room_bytes, node.free_bytes = 0, 1
-    assert (node.short_after(0), node.attempts) == ([], 1)
-    node.room_bytes = 0
-    assert (node.short_after(REPORT_S), node.attempts) == ([1], 1)
-    assert (node.short_after(GIVE_BACK_S), node.attempts) == ([1], 2)
 
 
 def test_memory_is_measured_again_before_the_fastest_growth_could_use_it_up(node):

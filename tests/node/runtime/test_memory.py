@@ -3,6 +3,7 @@
 import asyncio
 import math
 import resource
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -128,6 +129,17 @@ def test_a_gauge_keeps_a_tenth_and_a_margin_of_each_limit_that_ends_the_process(
     assert [gauge.spare_bytes() + memory.MARGIN_BYTES for gauge in gauges] == [math.inf, 800 * MIB, 300 * MIB]
     assert [gauge.safe_quota_bytes for gauge in gauges] == [75 * MIB, 75 * MIB, 300 * MIB]
     assert [limit.is_shared for limit in (soft, resident, data)] == [True, True, False]
+
+
+def test_free_pages_are_given_back_before_memory_counts_as_short_but_not_at_every_check(monkeypatch):
+    used, clock = {"RssAnon": 900 * MIB - memory.MARGIN_BYTES}, SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr(memory, "sizes", lambda file: used)
+    monkeypatch.setattr(memory, "time", clock)
+    monkeypatch.setattr(memory.Gauge, "_give_back", lambda self: used.update(RssAnon=used["RssAnon"] - 1))
+    gauge = memory.Gauge([memory.Limit(1000 * MIB, "resident", "RssAnon")])
+    assert [gauge.spare_bytes(), gauge.spare_bytes(wanted_bytes=5)] == [1, 1]
+    clock.monotonic = lambda: memory.GIVE_BACK_S
+    assert [gauge.spare_bytes(), gauge.spare_bytes(wanted_bytes=5)] == [1, 2]
 
 
 @pytest.mark.parametrize("idle_s", [0, 7.7])

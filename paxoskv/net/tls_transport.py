@@ -1,0 +1,162 @@
+"""Makes an accepted TLS connection keep and send data as a TCP connection does. All ports write through this.
+
+The event loop's TLS transport differs in three ways. It encrypts into a buffer that keeps the size of the largest write
+for ever. It does not count what it has passed on to the socket's transport. And its time for closing includes the time
+for sending the rest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import Any, cast
+
+from paxoskv.internal.sockets import unacknowledged_bytes
+
+PIECE_BYTES = 64 << 10
+"""The most that is encrypted at a time."""
+CLOSING_CHECK_S = 1.0
+DELIVERED_CHECKS, STUCK_CHECKS = 2, 60
+"""A closing connection waits this long for the other side's TLS shutdown, and for it to read more of the rest."""
+
+_HIGH_BYTES = 64 << 10
+"""The default high-water mark of a TCP transport. The one below TLS holds this much before it takes no more."""
+
+
+class _Lost(asyncio.Transport, asyncio.Protocol):
+    """Replaces both sides of a lost connection, so that what still refers to it does not keep their buffers."""
+
+    def is_closing(self) -> bool:
+        return True
+
+    def write(self, data: object = None) -> None:
+        pass
+
+    abort = pause_reading = resume_reading = write
+
+
+class TlsTransport(asyncio.Transport, asyncio.Protocol):
+    """The transport of `protocol`, and the protocol of the event loop's TLS transport, which needs no shutdown timeout.
+
+    Data waits in a queue here, and is encrypted a piece at a time while the socket takes it.
+    """
+
+    def __init__(self, protocol: asyncio.BaseProtocol) -> None:
+        self.set_protocol(protocol)
+        self.set_write_buffer_limits()
+        self._queue: deque[bytes] = deque()
+        self._queued_bytes = 0
+        self._is_full = False  # the TLS transport has asked for a pause; only then is anything queued
+        self._is_paused = False  # the protocol was asked for one
+        self._closing: asyncio.TimerHandle | None = None
+
+    # The event loop's side
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._tls = cast(asyncio.Transport, transport)
+        self._tls.set_write_buffer_limits(high=1)
+        self._protocol.connection_made(self)
+
+    def pause_writing(self) -> None:
+        self._is_full = True
+
+    def resume_writing(self) -> None:
+        self._is_full = False
+        while self._queue and not (self._is_full or self._tls.is_closing()):
+            self._queued_bytes -= len(piece := self._queue.popleft())
+            self._tls.write(piece)
+        if self._closing is not None:
+            self._shut_down_if_sent()
+        elif self._is_paused and self._queued_bytes <= self._low_bytes:
+            self._is_paused = False
+            self._protocol.resume_writing()
+
+    def eof_received(self) -> None:
+        self._protocol.eof_received()
+        self._begin_closing()  # the event loop shuts TLS down by itself now
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self._closing is not None:
+            self._closing.cancel()
+        self._queue.clear()
+        self._queued_bytes, self._is_full = 0, False
+        protocol, self._tls = self._protocol, _Lost()
+        self.set_protocol(self._tls)
+        protocol.connection_lost(exc)
+
+    # The protocol's side
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        if self._closing is not None:
+            return
+        if len(data) <= PIECE_BYTES and not self._is_full:
+            self._tls.write(data)
+            return
+        view = memoryview(data)
+        for at in range(0, len(view), PIECE_BYTES):
+            if self._tls.is_closing():
+                return
+            piece = view[at : at + PIECE_BYTES]
+            if self._is_full:
+                self._queue.append(bytes(piece))  # a view would keep all of the data, and count only a part
+                self._queued_bytes += len(piece)
+            else:
+                self._tls.write(piece)
+        if self._queued_bytes > self._high_bytes and not self._is_paused:
+            self._is_paused = True
+            self._protocol.pause_writing()
+
+    def get_write_buffer_size(self) -> int:
+        return self._queued_bytes + self._tls.get_write_buffer_size() + _HIGH_BYTES if self._is_full else 0
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        self._high_bytes = _HIGH_BYTES if high is None else high
+        self._low_bytes = self._high_bytes // 4 if low is None else low
+
+    def close(self) -> None:
+        """Close when all data is sent, however long that takes while the other side reads."""
+        self._begin_closing()
+        self._shut_down_if_sent()
+
+    def abort(self) -> None:
+        self._tls.abort()
+
+    def is_closing(self) -> bool:
+        return self._closing is not None or self._tls.is_closing()
+
+    def pause_reading(self) -> None:
+        self._tls.pause_reading()
+
+    def resume_reading(self) -> None:
+        self._tls.resume_reading()
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return self._tls.get_extra_info(name, default)
+
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        return self._protocol
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        self._protocol = cast(asyncio.Protocol, protocol)
+        self.data_received = self._protocol.data_received  # type: ignore[method-assign]  # it saves a call per request
+
+    # Closing
+
+    def _begin_closing(self) -> None:
+        if not self.is_closing():
+            self.data_received = lambda data: None  # type: ignore[method-assign]
+            self._check_closing(0, 0)
+
+    def _shut_down_if_sent(self) -> None:
+        if not self._queue and not self._tls.is_closing():
+            self._tls.close()
+
+    def _check_closing(self, before_bytes: int, idle_checks: int) -> None:
+        """The kernel's queue tells what is left, because the socket's transport refills it."""
+        left_bytes = self._queued_bytes + unacknowledged_bytes(self)
+        idle_checks = idle_checks + 1 if left_bytes == before_bytes else 1
+        if idle_checks > (STUCK_CHECKS if left_bytes else DELIVERED_CHECKS):
+            self.abort()
+        else:
+            loop = asyncio.get_running_loop()
+            self._closing = loop.call_later(CLOSING_CHECK_S, self._check_closing, left_bytes, idle_checks)
