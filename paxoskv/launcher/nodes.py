@@ -26,6 +26,7 @@ class LocalNode:
     """The files and ports of a node. process: its latest run, None before the first one."""
 
     status_timeout_s = STATUS_TIMEOUT_S
+    ssl: SSLContext | None = None  # for asking it
 
     def __init__(self, number: int, directory: Path, client_port: int, peer_port: int) -> None:
         self.number = number
@@ -60,7 +61,7 @@ class LocalNode:
 
     async def try_status(self) -> Status | None:
         """Return the node's status, or None if it does not answer."""
-        return await try_status(self.endpoint, self.status_timeout_s)
+        return await try_status(self.endpoint, self.status_timeout_s, self.ssl)
 
     async def patient_status(self) -> Status | None:
         """Like `try_status`, for a caller that can wait. A subclass with a short timeout allows more here."""

@@ -15,6 +15,7 @@ from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.launcher.process import THIS, Build, Child, NodeProcess, config_text
 from paxoskv.node.config import NO_HTTP, NodeConfig, load
 from paxoskv.proof.testbed.links.disturbance import CLIENTS
+from paxoskv.proof.testbed.links.link import client_context
 from paxoskv.proof.testbed.links.network import Addresses, Network
 from paxoskv.proof.testbed.shim.library import Page, Shim
 from paxoskv.storage.journal import Journal
@@ -58,7 +59,7 @@ class Member(LocalNode):
 
     async def patient_status(self) -> Status | None:
         """Like `try_status`, for a caller that can wait: a node on a busy machine must not count as dead."""
-        return None if self.is_paused else await try_status(self.endpoint, SLOW_STATUS_TIMEOUT_S)
+        return None if self.is_paused else await try_status(self.endpoint, SLOW_STATUS_TIMEOUT_S, self.ssl)
 
 
 class Cluster:
@@ -79,6 +80,7 @@ class Cluster:
         self._ports = ports
         self._shim = shim
         self._settings = settings
+        self._certificates: Path | None = None
         self._number_max = len(members) + LATER_MAX
         self._meant: set[NodeProcess] = set()
         self._watchers: set[asyncio.Task[None]] = set()
@@ -93,22 +95,24 @@ class Cluster:
         settings: Mapping[str, object] | None = None,
         build: Build = THIS,
         has_http: bool = False,
+        certificates: Path | None = None,
     ) -> Cluster:
         """Create `count` nodes in `root`, with their journals and the proxies between them. No node is started.
 
         settings: those of every node, apart from its addresses. build: the version of every node. Another version
         creates its own journals. has_http: whether nodes have an HTTP port, which serves etcd's API.
+        certificates: the directory with those of all nodes, for TLS. The proxies speak it on behalf of the clients.
         """
         ports = Ports()
         addresses = {node: _addresses(ports, has_http) for node in range(1, count + 1)}
         try:
-            network = await Network.open(addresses, ports, seed)
+            network = await Network.open(addresses, ports, seed, certificates)
         except BaseException:
             ports.release()
             raise
         members = {node: Member(root, node, addresses[node], _page(root, node, shim), build) for node in addresses}
         cluster = cls(members, network, ports, shim, settings or {})
-        cluster.build = build
+        cluster.build, cluster._certificates = build, certificates
         try:
             for member in members.values():
                 member.config_file.write_text(cluster._text_of_founder(member))
@@ -337,6 +341,10 @@ class Cluster:
             "listen_http": f"{LOOPBACK}:{member.addresses.http}" if member.addresses.http else NO_HTTP,
             **self._settings,
         }
+        if (directory := self._certificates) is not None:
+            member.ssl = client_context(directory)
+            files = {"tls_ca": "ca.pem", "tls_cert": f"node-{number}.pem", "tls_key": f"node-{number}.key"}
+            values = {**values, **{setting: str(directory / name) for setting, name in files.items()}}
         return config_text(values)
 
     async def _watch(self, member: Member, process: NodeProcess) -> None:

@@ -8,11 +8,14 @@ import socket
 import struct
 import sys
 from collections.abc import Callable, Coroutine
+from pathlib import Path
+from ssl import SSLContext
 from typing import Any, NamedTuple, cast
 
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.net.dialling import hand_over
 from paxoskv.net.frames import HEADER, HEADER_BYTES
+from paxoskv.net.tls import Files, client_side
 from paxoskv.proof.testbed.links.disturbance import Direction
 
 POLL_INTERVAL_S = 0.02
@@ -34,14 +37,23 @@ FRAME_BYTES_MAX = 64 << 20
 class Link:
     """Serves one port. forward: data from the dialler. backward: data to the dialler. is_raw: see `Wire`.
 
+    ssl: the proxy dials the target with TLS, so that the dialler needs none.
+
     While the target is not listening, the proxy does not listen either. A dead node must look dead, because a dialler
     draws conclusions from a refused connection.
     """
 
     def __init__(
-        self, port: int, target_port: int, forward: Direction, backward: Direction, is_raw: bool = False
+        self,
+        port: int,
+        target_port: int,
+        forward: Direction,
+        backward: Direction,
+        is_raw: bool = False,
+        ssl: SSLContext | None = None,
     ) -> None:
         self.is_raw = is_raw
+        self._ssl = ssl
         self.forward = forward
         self.backward = backward
         self._port = port
@@ -89,7 +101,7 @@ class Link:
             except BaseException:
                 sock.close()
                 raise
-            await hand_over(sock, lambda: protocol)
+            await hand_over(sock, lambda: protocol, ssl=self._ssl, server_hostname=self._ssl and LOOPBACK)
         except ConnectionRefusedError:
             if not self._target_is_down:
                 self._target_is_down = True
@@ -131,6 +143,11 @@ class Link:
         return True
 
 
+def client_context(certificates: Path) -> SSLContext:
+    """Return the TLS context of a client, from a directory like that of a local cluster."""
+    return client_side(Files(*(certificates / name for name in ("ca.pem", "client-admin.pem", "client-admin.key"))))
+
+
 def _socket() -> socket.socket:
     """Return a socket that keeps little; what is accepted from one that listens inherits that."""
     sock = socket.socket()
@@ -169,8 +186,7 @@ class _End(asyncio.Protocol):
 
     def reset(self) -> None:
         """Close the connection with a TCP reset."""
-        if self.transport is not None:
-            sock = self.transport.get_extra_info("socket")
+        if self.transport is not None and (sock := self.transport.get_extra_info("socket")) is not None:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             self.transport.abort()
 

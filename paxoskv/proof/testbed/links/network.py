@@ -40,7 +40,9 @@ class Network:
         self._turn = asyncio.Lock()
 
     @classmethod
-    async def open(cls, nodes: Mapping[int, Addresses], ports: Ports, seed: int) -> Network:
+    async def open(
+        cls, nodes: Mapping[int, Addresses], ports: Ports, seed: int, certificates: Path | None = None
+    ) -> Network:
         """Start the proxies of every directed link between `nodes`, and from the clients to each of them."""
         process = await asyncio.create_subprocess_exec(
             *module_command("paxoskv.proof.testbed.links.process"),
@@ -51,7 +53,9 @@ class Network:
         )
         network = cls(process, ports)
         try:
-            await network._order({"links": network._plan(nodes, nodes), "seed": seed})
+            await network._order(
+                {"links": network._plan(nodes, nodes), "seed": seed, "certificates": certificates and str(certificates)}
+            )
         except BaseException:
             await network.close()
             raise

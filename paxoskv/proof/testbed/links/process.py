@@ -1,6 +1,7 @@
 """The process that runs all proxies of a cluster. It reads commands as JSON lines on stdin, and answers on stdout.
 
-- `{"links": [[dialler, target, port, target_port, is_raw], ...]}` adds links. The first command also has `seed`.
+- `{"links": [[dialler, target, port, target_port, is_raw], ...]}` adds links. The first command also has `seed`, and
+  `certificates` if the nodes use TLS.
 - `{"set": {"1>2": {"cut": true}, ...}}` sets faults, and `{"heal": true}` removes all of them.
 - `{"guard": PID}` and `{"sweep": [DIRECTORY]}` name processes and directories that must not outlive the cluster's
   owner.
@@ -23,7 +24,7 @@ from random import Random
 from typing import Any
 
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, HEALTHY, Direction, Disturbance
-from paxoskv.proof.testbed.links.link import Link
+from paxoskv.proof.testbed.links.link import Link, client_context
 
 LINE_BYTES_MAX = 1 << 20
 _START_FIELD = 19
@@ -33,7 +34,8 @@ _START_FIELD = 19
 class Proxies:
     """All links of a cluster. An end of a link is a node's number, or `c` for the clients."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, certificates: str | None = None) -> None:
+        self._ssl = None if certificates is None else client_context(Path(certificates))
         self._directions: dict[str, Direction] = {}
         self._guarded: dict[int, str] = {}  # the start of each process, by pid
         self._swept: list[str] = []
@@ -70,7 +72,10 @@ class Proxies:
                 await link.apply()
 
     def _link(self, dialler: str, target: str, port: int, target_port: int, is_raw: bool) -> Link:
-        return Link(port, target_port, self._direction(dialler, target), self._direction(target, dialler), is_raw)
+        directions = self._direction(dialler, target), self._direction(target, dialler)
+        if dialler == CLIENTS:
+            return Link(port, target_port, *directions, is_raw, self._ssl)
+        return Link(port, target_port, *directions, is_raw or self._ssl is not None)
 
     def _direction(self, whence: str, whither: str) -> Direction:
         name = f"{whence}>{whither}"
@@ -94,7 +99,7 @@ async def _main() -> None:
     reader = asyncio.StreamReader(limit=LINE_BYTES_MAX)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     plan = json.loads(await reader.readline())
-    proxies = Proxies(plan["seed"])
+    proxies = Proxies(plan["seed"], plan.get("certificates"))
     try:
         _say(await proxies.obey(plan))
         while line := await reader.readline():

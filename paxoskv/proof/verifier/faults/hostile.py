@@ -12,6 +12,7 @@ from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.net import protocol
 from paxoskv.net.frames import HEADER, frame
 from paxoskv.net.peering import PEER_MAGIC, PEER_PROTOCOL
+from paxoskv.proof.testbed.cluster import Member
 from paxoskv.proof.verifier.faults.base import Lane, fault
 from paxoskv.proof.verifier.stage import Stage
 
@@ -42,9 +43,8 @@ async def _garbage(stage: Stage, random: Random) -> AsyncIterator[str]:
 @fault("crowd", "hundreds of clients connect to the leader at once, as after a failover", "R35 H7", Lane.NODES)
 async def _crowd(stage: Stage, random: Random) -> AsyncIterator[str]:
     node = stage.leader_or_any(random)
-    port = stage.cluster.member(node).addresses.client
     hello = frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
-    arrivals = await asyncio.gather(*(_stay(port, hello) for _ in range(CROWD)))
+    arrivals = await asyncio.gather(*(_stay(stage.cluster.member(node), hello) for _ in range(CROWD)))
     try:
         yield f"{CROWD} clients at node {node}"
     finally:
@@ -53,10 +53,10 @@ async def _crowd(stage: Stage, random: Random) -> AsyncIterator[str]:
                 writer.close()
 
 
-async def _stay(port: int, hello: bytes) -> asyncio.StreamWriter | None:
+async def _stay(member: Member, hello: bytes) -> asyncio.StreamWriter | None:
     """Connect an idle client. Return None if the node is down."""
     try:
-        _, writer = await asyncio.open_connection(LOOPBACK, port)
+        _, writer = await asyncio.open_connection(LOOPBACK, member.client_port, ssl=member.ssl)
     except OSError:
         return None
     writer.write(hello)
