@@ -109,6 +109,23 @@ async def test_a_journal_of_somebody_else_is_refused(tmp_path: Path, cluster: st
         assert journal.recovered.highest_slot == 1
 
 
+@pytest.mark.parametrize("content", ["nothing", "promise", "vote", "peer", "checkpoint", "restored"])
+async def test_only_an_unused_directory_of_another_cluster_may_be_moved_away(tmp_path: Path, content: str) -> None:
+    """As after a typo in the cluster list of the first start."""
+    if content == "restored":
+        creation.create_journal(tmp_path, Identity.new(CLUSTER, NODE), creation.NOTHING._replace(slot=7))
+    await written(tmp_path, *{"promise": [SavePromise(B1)], "vote": [vote(1)]}.get(content, []))
+    if content == "peer":
+        async with opened(tmp_path) as journal:
+            await journal.save_peers({2: PeerRecord("a" * 32, 1)})
+    if content == "checkpoint":
+        (tmp_path / "checkpoint.old").touch()
+    with pytest.raises(
+        WrongIdentity, match="It holds no data" if content == "nothing" else "its original cluster list"
+    ):
+        await Journal.create(tmp_path, "corrected", NODE)
+
+
 async def test_an_unknown_format_says_who_wrote_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(identity, "software", lambda: "paxoskv 9.9")
