@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from scripts.deploy.files import DEPLOY, ROOT
@@ -21,6 +21,10 @@ TRIED = {
     "alerts": ("alerts.yml",),
 }
 """The files that each trial runs. Its stamp depends on these alone, and not on the package."""
+_PREPARATIONS = {
+    **dict.fromkeys(("systemd", "backups", "image"), ("download",)),
+    **dict.fromkeys(("compose", "embedded-compose"), ("download", "image")),
+}
 _PROSE = re.compile(r"^ *#(?!   ).*\n", re.MULTILINE)
 """Comments do not count, except for the indented commands and examples in a header."""
 
@@ -39,6 +43,11 @@ def open_trials(release: str) -> list[str]:
     """Return the trials whose files have changed since the commit `release`, and have not passed as they are now."""
     passed = {stamp.stem: stamp.read_text() for stamp in STAMPS.glob("*.passed")}
     return [trial for trial in TRIED if _digest(trial) not in (passed.get(trial), _digest(trial, release))]
+
+
+def with_preparations(trials: Sequence[str]) -> list[str]:
+    """Return the steps of `scripts.deploy` that these trials need, and the trials, in a working order."""
+    return list(dict.fromkeys(step for trial in trials for step in (*_PREPARATIONS.get(trial, ()), trial)))
 
 
 def _digest(trial: str, commit: str | None = None) -> str:

@@ -17,17 +17,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import aiohttp
-import click
 import pytest
 
 import paxoskv
 from paxoskv.kv.gate import PREVIOUS_VERSION
 from paxoskv.launcher.detached import lives
 from paxoskv.storage.lockfile import holder
-from scripts.upgrade import PREVIOUS_RELEASE, checked_out
+from scripts.upgrade import PREVIOUS_RELEASE
 from tests.embedded.conftest import PATIENCE_S, SECRET, port_of
 from tests.embedded.templates import Template, pod, service
 from tests.manual import ROOT, read
+from tests.released.history import earlier_release
 from tests.support import PortLease, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.linux]
@@ -245,10 +245,7 @@ async def test_each_new_replica_starts_at_a_new_address_before_the_old_one_stops
 @pytest.mark.long
 @DISKS
 async def test_from_the_previous_release_to_this_one(deploys: Orchestrator, members, tmp_path, is_fresh) -> None:
-    try:
-        checked_out(PREVIOUS_RELEASE, release := tmp_path / "release")
-    except click.ClickException as error:
-        pytest.skip(error.message)
+    earlier_release(PREVIOUS_RELEASE, release := tmp_path / "release")
     three = members[:3]
     await deploys.gate(*[deploys.start(address, three, release) for address in three])
     statuses = [await deploys.status(one) for one in three]

@@ -5,14 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import shutil
 import subprocess
 import sys
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import aiohttp
-import click
 import pytest
 from hypothesis import given, strategies as st
 
@@ -22,8 +20,9 @@ from paxoskv.embedded.control import Generation, Hello, to_json, to_options
 from paxoskv.embedded.succession import is_downgrade, successor
 from paxoskv.embedded.workers import _to_hello
 from paxoskv.storage.lockfile import holder
-from scripts.upgrade import UNFINISHED_RELEASE, checked_out
+from scripts.upgrade import UNFINISHED_RELEASE
 from tests.embedded.conftest import PATIENCE_S, SECRET, port_of, serve
+from tests.released.history import earlier_release
 from tests.support import eventually
 
 OLD, OWN, NEW = Generation(), Generation("0.4.0", "d"), Generation("0.10.0", "d")
@@ -132,13 +131,9 @@ async def is_open(member: str) -> bool:
 
 @pytest.mark.long
 @pytest.mark.cluster
-@pytest.mark.skipif(shutil.which("git") is None, reason="git is not installed")
 @pytest.mark.parametrize("finishes_by", ["argument", "call"])
 async def test_reloads_upgrade_from_an_earlier_release_and_back(tmp_path, data, members, caplog, finishes_by) -> None:
-    try:
-        checked_out(UNFINISHED_RELEASE, package := tmp_path / "released")
-    except click.ClickException as error:
-        pytest.skip(error.message)
+    earlier_release(UNFINISHED_RELEASE, package := tmp_path / "released")
 
     async with released_worker(package, data, members) as increment:
         await increment()

@@ -16,7 +16,6 @@ from tempfile import mkdtemp
 from typing import Any, get_args
 from unittest.mock import patch
 
-import click
 import pytest
 
 import paxoskv
@@ -33,13 +32,14 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.library import Shim
 from paxoskv.storage.checkpoints import NEWEST, OLDER
-from scripts.upgrade import PREVIOUS_RELEASE, checked_out
+from scripts.upgrade import PREVIOUS_RELEASE
 from tests.lived_in import program
 from tests.lived_in.filling import FOLDERS, ROOT, Replies, add_users, fill, live_in, say, trim_journal
 from tests.lived_in.program import PASSWORD, PATIENCE_S, connect
 from tests.lived_in.seeing import LEASES, MEMBERS, REPLIES, go_on, see
 from tests.nodes import config_in, failure_of, running
 from tests.released.contents import recovered
+from tests.released.history import earlier_release
 from tests.support import LOOPBACK, PortLease, eventually
 
 pytestmark = pytest.mark.usefixtures("quick_logins")
@@ -257,13 +257,9 @@ async def test_sysdump(lived, config, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.cluster
-@pytest.mark.skipif(shutil.which("git") is None, reason="git is not installed")
 async def test_rolling_upgrade_and_the_way_back(tmp_path, ports):
     """The short form is in tests/released/test_data.py, which opens what the previous release has left."""
-    try:
-        previous = checked_out(PREVIOUS_RELEASE, package := tmp_path / "released")
-    except click.ClickException as error:
-        pytest.skip(error.message)
+    previous = earlier_release(PREVIOUS_RELEASE, package := tmp_path / "released")
     cluster = await Cluster.found(tmp_path, 3, Shim(tmp_path, "no disk faults are needed"), 0, build=previous)
     endpoints = dict(zip(cluster.nodes, cluster.endpoints, strict=True))
     spare = f"{LOOPBACK}:{ports.take(1)[0]}"

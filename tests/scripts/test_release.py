@@ -1,13 +1,16 @@
 """The checks of a release fail when they should."""
 
 import json
+import re
 import subprocess
 import tomllib
+from contextlib import suppress
 from threading import Barrier
 
 import pytest
 from click.testing import CliRunner
 
+from scripts.deploy import __main__ as deploy, stamps
 from scripts.etcd import __main__ as suites
 from scripts.etcd.tools import program
 from scripts.mutants import generate
@@ -15,39 +18,108 @@ from scripts.mutants.generate import changed_lines, spare_other_lines
 from scripts.release import __main__ as release, branches, previous
 from tests.manual import read
 
+ROOT = release.ROOT
 
-def test_a_step_runs_until_it_has_passed_with_the_present_package(tmp_path, monkeypatch):
-    def shell(line):
-        subprocess.run(line, shell=True, cwd=tmp_path, check=True)
 
-    def run():
-        (tmp_path / "ran").write_text("")
-        return CliRunner().invoke(release.main).exit_code, (tmp_path / "ran").read_text().split()
+class Clone:
+    """A repository in which the release runs steps that only note their names."""
 
-    commit = "git add paxoskv && git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false commit -qm a"
-    shell(f"git init -q && mkdir paxoskv && touch paxoskv/a && {commit}")
+    def __init__(self, root):
+        self.root = root
+
+    def shell(self, line):
+        subprocess.run(line, shell=True, cwd=self.root, check=True)
+
+    def commit(self, change):
+        git = "git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false"
+        self.shell(f"{change} && git add paxoskv deploy && {git} commit -qm a")
+
+    def release(self, *arguments):
+        (self.root / "ran").write_text("")
+        return CliRunner().invoke(release.main, arguments).exit_code, (self.root / "ran").read_text().split()
+
+
+@pytest.fixture
+def clone(tmp_path, monkeypatch):
+    clone = Clone(tmp_path)
+    clone.commit(f"git init -q && mkdir -p deploy {release.SIMULATOR} && touch paxoskv/a deploy/compose.yaml")
+    clone.shell("git branch previous")
     monkeypatch.setattr(release, "ROOT", tmp_path)
     monkeypatch.setattr(release, "LOGS", tmp_path / "logs")
-    monkeypatch.setattr(release, "STEPS", {"one": "echo one >>ran; test -e mended", "two": "echo two >>ran"})
-    assert run() == (1, ["one", "two"])
-    shell("touch mended")
-    assert run() == (0, ["one"])
-    shell("touch paxoskv/b")
-    assert run() == (1, [])
-    shell(commit)
-    assert run() == (0, ["one", "two"])
+    monkeypatch.setattr(release, "PREVIOUS_RELEASE", "previous")
+    monkeypatch.setattr(release, "STEPS", {"one": "echo one >>ran; test ! -e broken", "verify": "echo verify >>ran"})
+    monkeypatch.setattr(stamps, "DEPLOY", tmp_path / "deploy")
+    monkeypatch.setattr(stamps, "STAMPS", tmp_path / "logs/deploy")
+    monkeypatch.setattr(stamps, "TRIED", {"compose": ("compose.yaml",)})
+    return clone
+
+
+def test_a_step_runs_until_it_has_passed_with_the_present_package(clone):
+    clone.shell("touch broken")
+    assert clone.release() == (1, ["verify", "one"])
+    assert clone.release("verify") == (1, ["verify"])
+    assert clone.release("--only", "verify") == (0, ["verify"])
+    clone.shell("rm broken")
+    assert clone.release() == (0, ["one"])
+    clone.shell("touch paxoskv/b")
+    assert clone.release() == (1, [])
+    clone.commit("true")
+    assert clone.release() == (0, ["verify", "one"])
+    clone.commit(f"touch {release.SIMULATOR}c")
+    assert clone.release() == (0, ["one"])
+
+
+def test_the_steps_that_outlast_a_change_of_the_simulator_cannot_import_it():
+    """They run the package, the scripts of upgrades and etcd, and the tests of hosts and of public behavior."""
+    folders = ["paxoskv", "scripts/etcd", "scripts/release", "tests/hosts", "tests/released"]
+    files = [file for name in (*folders, *previous.listed().public) for file in (ROOT / name).rglob("*.py")]
+    files += [*ROOT.glob("scripts/*.py"), *ROOT.glob("tests/*.py"), *ROOT.glob("tests/cluster/*.py")]
+    importing = re.compile(r"^ *(from|import) paxoskv\.proof\b.*\bsimulator\b", re.MULTILINE)
+    users = {str(file.relative_to(ROOT)) for file in files if importing.search(file.read_text())}
+    assert {name for name in users if not name.startswith((release.SIMULATOR, "tests/cli/proof/"))} == {
+        "paxoskv/cli/proof/simulate.py"
+    }
+    assert [name for name in release.WITHOUT_SIMULATOR if "simulate" in release.STEPS[name]] == []
+
+
+def test_a_changed_file_of_deploy_fails_the_release_until_its_trial_has_passed(clone):
+    assert clone.release()[0] == 0
+    clone.commit("echo '# a remark' >>deploy/compose.yaml")
+    assert stamps.open_trials("previous") == []
+    clone.commit("echo 'services:' >>deploy/compose.yaml")
+    assert stamps.with_preparations(stamps.open_trials("previous")) == ["download", "image", "compose"]
+    clone.shell("mkdir scripts && touch scripts/__init__.py && echo 'exit(\"no qemu\")' >scripts/deploy.py")
+    assert clone.release() == (1, [])
+    assert (clone.root / "logs/test-deploy.log").read_text() == "no qemu\n"
+
+    with suppress(ZeroDivisionError), stamps.stamping("compose"):
+        raise ZeroDivisionError
+    assert stamps.open_trials("previous") == ["compose"]
+    with stamps.stamping("compose"):
+        pass
+    clone.commit("touch paxoskv/b")
+    assert clone.release() == (0, ["verify", "one"])
+    clone.commit("echo 'volumes:' >>deploy/compose.yaml")
+    assert stamps.open_trials("previous") == ["compose"]
+
+
+def test_every_file_that_a_tool_runs_has_a_trial():
+    tried = {name for names in stamps.TRIED.values() for name in names}
+    untried = {file.name for file in stamps.DEPLOY.iterdir() if file.is_file()} - tried
+    assert untried == {"dashboard.json", "node.example.toml", "try-network.sh"}
+    assert stamps.TRIED.keys() == deploy.STEPS.keys() - {"download"}
 
 
 def test_simulations_run_beside_the_waiting_steps_and_before_the_busy_ones(monkeypatch):
     together, ended = Barrier(2, timeout=60), []
 
-    def run_step(name, product):
+    def run_step(name, package):
         if name != "mutants":
             together.wait()
         ended.append(name)
 
     monkeypatch.setattr(release, "run_step", run_step)
-    release.run_steps(["mutants", "seeds", "etcd"], "")
+    release.run_steps(["mutants", "seeds", "etcd"], [])
     assert ended[2:] == ["mutants"]
 
 

@@ -1,0 +1,23 @@
+"""The code of earlier releases, from git."""
+
+import shutil
+
+import click
+import pytest
+
+from scripts.upgrade import checked_out
+from tests.support import RUNS_LONG_TESTS
+
+
+def earlier_release(commit, directory):
+    """Extract the package of a commit, and return the command that runs it.
+
+    A clone without that commit skips the test, but not in a long run: a release must not pass without its upgrades.
+    """
+    give_up = pytest.fail if RUNS_LONG_TESTS else pytest.skip
+    if shutil.which("git") is None:
+        give_up("git is not installed")
+    try:
+        return checked_out(commit, directory)
+    except click.ClickException as error:
+        give_up(f"{error.message}. Get the whole history with `git fetch --unshallow`")
