@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: help setup run test test-rest test-all test-deploy docs lint check fix coverage mutants fuzz etcd network release prove clean
+.PHONY: help setup run test test-rest test-all test-deploy docs lint check fix coverage mutants fuzz etcd network seeds release prove clean moved
 
 # Processes that tests start would compile all sources anew each time, for most of the time that it takes to run them.
 unexport PYTHONDONTWRITEBYTECODE
@@ -14,6 +14,9 @@ BIN := .venv/bin
 # Stamps: .venv has what a node needs, or the tools for development as well.
 RUNNABLE := .venv/.runnable
 INSTALLED := .venv/.installed
+# The programs in .venv hold its absolute path, so it is made anew after the clone was moved or copied.
+MADE_IN := .venv/.made-in
+MOVED := $(shell test -s $(MADE_IN) && test "$$(cat $(MADE_IN))" != "$$(pwd -P)" && echo moved)
 # What to look for, the version in .ci/constraints.txt first; `make setup PYTHON=/path/to/python` decides otherwise.
 PYTHON ?=
 PYTHONS := $(or $(PYTHON),python3.11 python3 python3.12 python3.13 python3.14)
@@ -24,16 +27,17 @@ WORKERS ?=
 JOBS := $(or $(WORKERS),2)
 # Work stealing keeps a file's tests together, so that they share their cluster, and leaves no process idle at the end.
 PARALLEL := -n $(or $(WORKERS),4) --dist worksteal
-PYTEST := $(BIN)/python -m pytest $(PARALLEL)
+# Further arguments for pytest: `make test ARGS='-k leader'`.
+ARGS ?=
+PYTEST := $(BIN)/python -m pytest $(PARALLEL) $(ARGS)
 # `make test` runs these folders and files, except for those that try thousands of inputs or start many processes.
-CORE := tests/paper tests/paxos tests/client tests/sync tests/proof/simulator/test_short_run.py tests/cluster/test_kills.py \
-	$(wildcard tests/kv/test_*.py tests/storage/test_*.py tests/node/test_*.py tests/etcd/test_*.py tests/cli/data/test_*.py) \
+CORE := tests/paper tests/paxos tests/proof/simulator/test_short_run.py tests/cluster/test_kills.py \
+	$(wildcard tests/kv/test_*.py tests/storage/test_*.py tests/node/test_*.py tests/client/test_*.py tests/cli/data/test_*.py) \
 	$(addprefix tests/node/,access client_port keys members peers replication) \
-	$(addprefix tests/web/,test_permissions.py test_read_requests.py test_server.py test_users.py) \
-	$(addprefix tests/cli/,admin diagnose security test_usage.py) \
-	$(addprefix tests/embedded/,test_founding.py test_options.py test_serve.py)
+	$(addprefix tests/client/,transport recipes/test_election.py recipes/test_holding.py recipes/test_waiting.py) \
+	$(addprefix tests/cli/,local test_usage.py) tests/sync/test_face.py tests/etcd/test_api.py
 SLOW := $(addprefix kv/test_,against_model commands determinism forgetting operations quota snapshot) \
-	storage/test_damage storage/test_flips etcd/test_cluster etcd/test_large_reads cli/data/test_jobs cli/data/test_locks
+	storage/test_damage storage/test_flips client/test_types cli/data/test_jobs cli/data/test_job_endings cli/data/test_locks
 CORE := $(filter-out $(SLOW:%=tests/%.py),$(CORE))
 # Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
@@ -51,7 +55,7 @@ setup: $(INSTALLED)  ## create .venv with paxoskv and the tools for development
 run: $(RUNNABLE)  ## install what a node needs, and run 3 nodes in the foreground, data in ./.paxoskv; Ctrl-C stops them
 	@exec $(BIN)/paxoskv cluster up --dir .paxoskv $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
-test: $(INSTALLED)  ## the core tests: Paxos, storage, the node and its ports, clients, commands, killed nodes; 2 to 3 minutes
+test: $(INSTALLED)  ## the core tests: Paxos, storage, the node, the client, commands, killed nodes; under 3 minutes
 	@exec $(PYTEST) $(CORE)
 
 test-rest: $(INSTALLED)  ## the tests that `make test` leaves out
@@ -97,6 +101,9 @@ etcd: $(INSTALLED)  ## run the test suites of etcd and its clients, and Patroni,
 network: $(INSTALLED)  ## try a deployment with TLS and users in network namespaces; needs root, and Linux
 	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh
 
+seeds: $(INSTALLED)  ## run the release's simulations with fresh seeds; logs in build/release
+	@exec $(BIN)/python -m scripts.release --only seeds slowness deploys
+
 release: $(INSTALLED)  ## every check that a release needs, about an hour; a second run repeats only what has not passed
 	@exec $(BIN)/python -m scripts.release
 
@@ -121,6 +128,7 @@ define install
 python="$$(.ci/find-python $(PYTHONS))" && \
 echo "Creating .venv with $$python" && \
 "$$python" -m venv --clear .venv; }
+@pwd -P >$(MADE_IN)
 @echo "Installing $(2) into .venv"
 @$(BIN)/python -m pip install --quiet --disable-pip-version-check --upgrade pip 2>/dev/null || :  # installs faster
 @set -o pipefail; $(BIN)/python -u -m pip install --disable-pip-version-check -c .ci/constraints.txt -e '$(1)' | \
@@ -129,13 +137,17 @@ Collecting*) echo "  fetching $${name%%[<>=!~;]*}";; "Installing collected") ech
 { echo "make: the installation failed; the reason is above. pip uses your own configuration: pip config list" >&2; exit 1; }
 endef
 
+moved:
+	@echo "This clone was in $$(cat $(MADE_IN)) when .venv was made"
+	@rm -rf .venv
+
 # A stamp is written last, so an interrupted or failed installation is repeated.
-$(RUNNABLE): pyproject.toml .ci/constraints.txt
+$(RUNNABLE): pyproject.toml .ci/constraints.txt $(MOVED)
 	@rm -f $@
 	$(call install,.,paxoskv and the packages that a node needs)
 	@touch $@
 
-$(INSTALLED): pyproject.toml .ci/constraints.txt
+$(INSTALLED): pyproject.toml .ci/constraints.txt $(MOVED)
 	@rm -f $@
 	$(call install,.[dev],paxoskv and the tools for development)
 	@touch $@ $(RUNNABLE)

@@ -56,6 +56,10 @@ def pytest_collection_finish() -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Skip the long tests unless they are asked for, and the tests that this system cannot run."""
     for item in items:
+        if "small_disk" in getattr(item, "fixturenames", ()):
+            item.add_marker(pytest.mark.root)
+        if os.geteuid() != 0 and item.get_closest_marker("root"):
+            item.add_marker(pytest.mark.skip(reason="needs root: `pytest -m root` runs such tests alone"))
         if not RUNS_LONG_TESTS and item.get_closest_marker("long"):
             item.add_marker(pytest.mark.skip(reason="takes long: PAXOSKV_LONG_TESTS=1 runs it"))
         if sys.platform != "linux" and item.get_closest_marker("linux"):

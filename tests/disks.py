@@ -1,6 +1,7 @@
 """Small file systems that a test can fill."""
 
 import errno
+import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -13,6 +14,7 @@ import pytest
 @contextmanager
 def mounted(path: Path, size_bytes: int, files_max: int = 0) -> Iterator[None]:
     """Mount a file system at a new directory. Skips the test where that is not permitted."""
+    assert os.geteuid() == 0, "mark this test with `pytest.mark.root`, so that it is run with root's rights"
     path.mkdir(parents=True)
     command = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes},nr_inodes={files_max}", "tmpfs", str(path)]
     try:
@@ -20,7 +22,7 @@ def mounted(path: Path, size_bytes: int, files_max: int = 0) -> Iterator[None]:
     except FileNotFoundError:
         pytest.skip("there is no mount command, so no disk that could be full")
     if done.returncode != 0:
-        pytest.skip(f"mounting a small disk needs root: {done.stderr.strip()}")
+        pytest.skip(f"this machine does not let root mount a small disk: {done.stderr.strip()}")
     try:
         yield
     finally:

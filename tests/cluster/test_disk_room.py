@@ -12,6 +12,8 @@ from paxoskv import DiskFull, OutcomeUnknown, Unavailable
 from tests.cluster.clusters import Cluster
 from tests.support import eventually
 
+pytestmark = pytest.mark.root
+
 DISK_BYTES = 48 << 20
 VALUE_BYTES = 256 << 10
 FLAGS = ("--ballast-bytes", str(1 << 20), "--scrub-s", "0", "--history-bytes-max", str(1 << 20))

@@ -53,6 +53,7 @@ def fill_between_checkpoints(node):
     return has_both
 
 
+@pytest.mark.root
 async def test_a_disk_fills_up_beside_one_checkpoint_and_deleted_data_leaves_a_full_disk(tmp_path, ports):
     cluster = Cluster(tmp_path, ports, count=1, flags=FLAGS)
     node = cluster[1]
@@ -91,6 +92,7 @@ async def leave_behind(cluster, kv):
     await eventually(is_trimmed, PATIENCE_S, "trimmed journals")
 
 
+@pytest.mark.root
 async def test_a_node_without_room_for_a_peers_state_says_so_and_copies_it_when_there_is_room(tmp_path, ports):
     cluster = Cluster(tmp_path, ports, flags=FLAGS)
     node = cluster[3]

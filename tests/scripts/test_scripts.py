@@ -1,8 +1,9 @@
-"""The scripts that loop tests and that find an interpreter."""
+"""The scripts that loop tests, find an interpreter and give up root's rights, and the Makefile."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -74,3 +75,37 @@ def test_the_set_up_finds_interpreters_that_pyenv_keeps_to_itself(tmp_path: Path
     search = os.pathsep.join([str(tmp_path), os.environ["PATH"]])
     command = [str(ROOT / ".ci" / "find-python"), "python9"]
     assert subprocess.check_output(command, text=True, env={**os.environ, "PATH": search}) == f"{kept}\n"
+
+
+def test_a_command_runs_without_roots_rights_or_says_that_it_does_not(tmp_path: Path) -> None:
+    (tmp_path / "file").touch(0o400)
+    command = [ROOT / ".ci/without-root", "sh", "-c", "test -w file || echo refused"]
+    said = subprocess.check_output(command, cwd=tmp_path, text=True)
+    assert said == "refused\n" or said.startswith("== NOT RUN")
+
+
+@pytest.mark.root
+def test_a_machine_that_cannot_give_up_roots_rights_says_so(tmp_path: Path) -> None:
+    (tmp_path / "unshare").write_text("#!/bin/sh\necho not permitted >&2; exit 1\n")
+    (tmp_path / "unshare").chmod(0o755)
+    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    for options, code, rest in (([], 0, ["ran"]), (["--or-fail"], 1, [])):
+        command = [ROOT / ".ci/without-root", *options, "echo", "ran"]
+        done = subprocess.run(command, capture_output=True, text=True, env=environment)
+        first, *others = done.stdout.splitlines()
+        assert (first[:10], "not permitted" in first, done.returncode, others) == ("== NOT RUN", True, code, rest)
+
+
+@pytest.mark.skipif(shutil.which("make") is None, reason="make is not installed")
+def test_make_installs_again_after_the_clone_was_moved(tmp_path: Path) -> None:
+    def plans_to_install(clone: Path) -> bool:
+        return "pip install" in subprocess.check_output(["make", "--dry-run", "run"], cwd=clone, text=True)
+
+    clone = tmp_path.resolve() / "a clone"
+    for name in ("pyproject.toml", ".ci/constraints.txt", ".venv/.runnable"):
+        (clone / name).parent.mkdir(parents=True, exist_ok=True)
+        (clone / name).touch()
+    shutil.copy(ROOT / "Makefile", clone)
+    (clone / ".venv/.made-in").write_text(f"{clone}\n")
+    assert not plans_to_install(clone)
+    assert plans_to_install(clone.rename(tmp_path / "moved"))

@@ -154,6 +154,7 @@ async def test_a_start_on_a_full_disk_uses_the_reserve_and_says_so(small_disk: P
 
 
 @pytest.mark.parametrize("ballast_bytes", [BALLAST_BYTES, 0])
+@pytest.mark.root
 async def test_a_disk_that_refuses_new_files_counts_as_full(tmp_path: Path, ballast_bytes: int) -> None:
     """A full XFS does that. SQLite then cannot create its log, and reports it as it reports wrong permissions."""
     disk = tmp_path / "disk"

@@ -1,0 +1,57 @@
+# Runs .ci/run for each change, and the simulator with fresh seeds each night.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  checks:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0  # the tests of upgrades take earlier releases from the history
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: |
+            3.14
+            3.11
+      - uses: mamba-org/setup-micromamba@v2  # it fetches another build of SQLite
+        with:
+          init-shell: none
+      - run: .ci/run
+        env:
+          PAXOSKV_CI_SUDO: "1"
+
+  seeds:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make setup
+      # These steps of a release draw new seeds each time. Their logs name each seed that has failed.
+      - run: make seeds
+      - if: failure()
+        run: tail -n 100 build/release/*.log
