@@ -21,6 +21,7 @@ from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.schema import KINDS
+from paxoskv.kv.words import value_in_words
 from paxoskv.net import codec, protocol
 from paxoskv.net.frames import HEADER_BYTES, HELLO_FRAME_BYTES_MAX, FrameError, FrameReader, frame
 from paxoskv.net.peering import Refused, decode_hello
@@ -81,9 +82,10 @@ def _take_message(payload: bytes) -> None:
 
 
 def _take_command(command: bytes) -> None:
-    """An admitted command must be applicable, both with and without session 1."""
-    admit(command, LIMITS)
+    """An admitted command must be applicable, both with and without session 1. Any command can be described."""
     value = commands.encode_batch(0, [command])
+    demand(value_in_words(value)[0].isprintable(), "its description could steer a terminal", command)
+    admit(command, LIMITS)
     fresh, ready = Machine(LIMITS), Machine(LIMITS)
     ready.apply(1, commands.encode_batch(0, [commands.open_session()]))
     replies = [fresh.apply(1, value), ready.apply(2, value)]

@@ -20,7 +20,7 @@ from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document, print_result, table
 from paxoskv.environment.choices import FILE_NAME
 from paxoskv.node.config import ConfigError, NodeConfig, load
-from paxoskv.node.process.offline import Found, examine
+from paxoskv.node.process.offline import Found, VoteFound, examine
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
 
@@ -36,19 +36,31 @@ _TRACES = (JOURNAL_NAME, WAL_NAME, MARK_NAME, NEWEST, OLDER)
     type=click.Path(path_type=Path),
     help="The node's configuration, needed if it sets session or lease limits (default: PATH.toml, if it exists).",
 )
+@click.option(
+    "--votes",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Also show a stopped node's promise, and its votes in the last N slots with their keys and values.",
+)
 @output_option
-def inspect_command(path: Path, as_json: bool, file: Path | None) -> int:
+def inspect_command(path: Path, as_json: bool, file: Path | None, votes: int | None) -> int:
     """Describe and verify a data directory or a backup. The exit code is 5 if it is damaged.
 
     Every record and checkpoint is verified, and the directory is not changed. The journal is copied to the temporary
     directory (TMPDIR), and the whole state is loaded into memory.
     """
     if path == STANDARD_STREAM or (path.exists() and not path.is_dir()):
+        if votes:
+            raise UsageFailure("a backup holds no votes: use --votes with the data directory of a node")
         return _show_backup(path, as_json)
     check_directory(path)
     with explained(path):
-        found = asyncio.run(examine(path, partial(configuration_of, path, file)))
-    print_result(as_json, _document(found), "\n".join(_lines(found)))
+        found = asyncio.run(examine(path, partial(configuration_of, path, file), votes or 0))
+    document, lines = _document(found), _lines(found)
+    if votes and found.journal is not None:
+        document["votes"] = [asdict(vote) for vote in found.votes]
+        lines += ["", f"promised: no vote in a ballot below {found.journal.promised}", _votes_table(found.votes)]
+    print_result(as_json, document, "\n".join(lines))
     return CORRUPT if found.problems else DONE
 
 
@@ -140,6 +152,16 @@ def _lines(found: Found) -> list[str]:
     elif not found.problems:
         lines.append("sound: the node can start")
     return lines
+
+
+def _votes_table(votes: list[VoteFound]) -> str:
+    """Return a table with a row for each command."""
+    rows = [("SLOT", "BALLOT", "STATE", "COMMANDS")]
+    for vote in votes:
+        first, *others = vote.commands or [""]
+        rows.append((str(vote.slot), str(vote.ballot or ""), vote.state, first))
+        rows += [("", "", "", command) for command in others]
+    return table(rows) if votes else "the journal holds no votes"
 
 
 def _open(slots: Collection[int]) -> str:

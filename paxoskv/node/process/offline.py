@@ -17,8 +17,10 @@ from paxoskv.kv.commands import BadBatch
 from paxoskv.kv.founding import digest_of_rules
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot, Reading, translated
+from paxoskv.kv.words import value_in_words
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover
+from paxoskv.paxos.ballot import Ballot, Slot
 from paxoskv.storage.checkpoints import NEWEST, OLDER, CheckpointDamaged, Checkpoints
 from paxoskv.storage.directory import check_finished, reason_of_quarantine
 from paxoskv.storage.errors import JournalCorrupt, StorageError
@@ -44,13 +46,23 @@ class CheckpointFound:
     problem: str | None
 
 
+@dataclass(frozen=True, slots=True)
+class VoteFound:
+    """A vote. state: `chosen`, `open` if this node does not know that, or `damaged`. commands: in words."""
+
+    slot: Slot
+    ballot: Ballot | None
+    state: str
+    commands: list[str]
+
+
 @dataclass(slots=True)
 class Found:
     """The contents of a directory.
 
     pid: the process that is using it, or None. files: name -> size. peers: the nodes that it has met. journal: its
     contents, or None if it was not or cannot be read. machine: the state that the node would start with. problems: each
-    damaged item with its remedy. unread: why a part was not examined, or None if everything was.
+    damaged item with its remedy. unread: why a part was not examined, or None if everything was. votes: the latest.
     """
 
     directory: Path
@@ -63,6 +75,7 @@ class Found:
     machine: Machine | None = None
     problems: list[str] = field(default_factory=list)
     unread: str | None = None
+    votes: list[VoteFound] = field(default_factory=list)
 
 
 class ReadOnlyFolder(Folder):
@@ -72,10 +85,11 @@ class ReadOnlyFolder(Folder):
         """Do nothing."""
 
 
-async def examine(directory: Path, configuration: Callable[[int], NodeConfig | None]) -> Found:
+async def examine(directory: Path, configuration: Callable[[int], NodeConfig | None], votes: int = 0) -> Found:
     """Return the contents of a directory.
 
     configuration: returns a node's configuration, if it is known. It gives the limits under which the state was made.
+    votes: the number of the last slots whose votes are wanted.
     Raises: OSError, if the directory cannot be read at all, or there is no room for a copy of the journal.
     """
     files = _sizes(directory)
@@ -115,7 +129,7 @@ async def examine(directory: Path, configuration: Callable[[int], NodeConfig | N
         found.unread = "the node does not use the default limits: pass its configuration with --config"
     else:
         with scratch_directory() as copy:
-            await _open(found, checkpoints, config, Path(copy))
+            await _open(found, checkpoints, config, Path(copy), votes)
     return found
 
 
@@ -147,7 +161,7 @@ def copy_journal(directory: Path, copy: Path) -> list[str]:
     return unreadable
 
 
-async def _open(found: Found, checkpoints: Checkpoints, config: NodeConfig, copy: Path) -> None:
+async def _open(found: Found, checkpoints: Checkpoints, config: NodeConfig, copy: Path, votes: int) -> None:
     """Recover from a copy of the journal, as a node does at startup."""
     unreadable = await asyncio.to_thread(copy_journal, found.directory, copy)
     found.problems += [f"{problem}. It is treated like damaged data" for problem in unreadable]
@@ -156,6 +170,7 @@ async def _open(found: Found, checkpoints: Checkpoints, config: NodeConfig, copy
         journal = await Journal.open(copy, found.identity.cluster, found.identity.node)
         try:
             found.journal, found.peers = journal.recovered, sorted(journal.peers)
+            found.votes = await _latest_votes(journal, votes)
             if journal.recovered.faulty:
                 found.problems.append(
                     f"damaged or lost votes: {len(journal.recovered.faulty)}, the first in slot"
@@ -167,6 +182,21 @@ async def _open(found: Found, checkpoints: Checkpoints, config: NodeConfig, copy
             await journal.close()
     except (StorageError, BadBatch) as error:
         found.problems.append(str(error).replace(str(copy), str(found.directory)))
+
+
+async def _latest_votes(journal: Journal, slots: int) -> list[VoteFound]:
+    """Return the votes in the last slots, in order. Raises: StorageError."""
+    stored, found = journal.recovered, []
+    faulty = set(stored.faulty)
+    for slot in range(max(stored.compacted_slot, stored.highest_slot - slots) + 1, stored.highest_slot + 1):
+        if slot in faulty:
+            found.append(VoteFound(slot, None, "damaged", []))
+        elif slot <= stored.known_slot:
+            [(_, chosen)] = await journal.load(slot, slot, 0)
+            found.append(VoteFound(slot, chosen.ballot, "chosen", value_in_words(chosen.value)))
+        elif vote := stored.open_votes.get(slot):
+            found.append(VoteFound(slot, vote.ballot, "open", value_in_words(vote.value)))
+    return found
 
 
 def identity_of(journal: Path) -> Identity:

@@ -5,7 +5,6 @@ Time runs down. Each row is a moment at which something happened, so pauses take
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -44,7 +43,7 @@ from paxoskv.proof.report.document import (
 from paxoskv.proof.report.viewer import render
 from paxoskv.proof.simulator.chronicle import Chronicle, Learned, Moment, Passage, Trouble, Turn
 from paxoskv.proof.simulator.run import Result
-from paxoskv.proof.simulator.trace import in_words, value_in_words
+from paxoskv.proof.simulator.trace import in_words, value_text
 
 GUIDE = (
     "In phase 1, a node asks for promises (prepare, 1a) and receives them (promise, 1b). It leads once a quorum has "
@@ -69,7 +68,6 @@ PROMPT = "Point at anything below, or move through it with Tab and the arrow key
 DOWN = "grid dashed"
 
 PHASE_1, PHASE_2, TROUBLE, OTHER = "amber", "blue", "red", "grey pale"
-_SESSION = re.compile(r" \(\d+/\d+\)")
 
 
 def life_page(chronicle: Chronicle, result: Result) -> str:
@@ -214,7 +212,7 @@ class Lesson(NamedTuple):
 
 def short_value(value: Value) -> str:
     """Describe the value of a slot, without session and sequence numbers."""
-    return _SESSION.sub("", value_in_words(value))
+    return value_text(value, with_sessions=False)
 
 
 def explain(message: Message) -> Lesson:

@@ -6,9 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from paxoskv.kv import commands
-from paxoskv.kv.gate import as_tuple, decode_command
-from paxoskv.kv.schema import KINDS
+from paxoskv.kv.words import value_in_words
 from paxoskv.paxos import messages as m
 from paxoskv.paxos.ballot import NO_BALLOT, Slot, Value, Vote
 from paxoskv.proof.simulator.marks import Marks
@@ -62,7 +60,7 @@ def in_words(message: m.Message) -> str:
             damage = f", faulty {list(faulty)}" if faulty else ""
             return f"Promise {ballot}{piece}, commit {commit_slot}, votes {_votes(votes)}{damage}"
         case m.Accept(ballot, slot, value, commit_slot):
-            return f"Accept {ballot} slot {slot}: {value_in_words(value)}, commit {commit_slot}"
+            return f"Accept {ballot} slot {slot}: {value_text(value)}, commit {commit_slot}"
         case m.AcceptAgain(ballot, slot, of, commit_slot):
             return f"AcceptAgain {ballot} slot {slot}: the value of {of}, commit {commit_slot}"
         case m.Recall(slot):
@@ -87,33 +85,15 @@ def in_words(message: m.Message) -> str:
             return f"ReadAnswer {ballot}: read at slot {read_slot}, commit {commit_slot}"
 
 
-def value_in_words(value: Value) -> str:
-    """Describe the value of a slot."""
-    if not value:
-        return "no-op"
-    try:
-        batch = commands.decode_batch(value)
-        told = [_command(command) for command in batch.commands[:_COMMANDS_SHOWN]]
-    except commands.BadBatch:
-        return f"{len(value)} bytes that are not a batch"
-    more = len(batch.commands) - len(told)
-    if not told:
-        return f"{batch.elapsed_ms} ms pass"
-    return "[" + "; ".join(told) + (f"; {more} more" if more else "") + "]"
-
-
-def _command(command: bytes) -> str:
-    try:
-        op, session, seq, _, *arguments = as_tuple(decode_command(command))
-    except commands.BadCommand:
-        return f"{len(command)} bytes that are not a command"
-    name = KINDS[op].name
-    words = " ".join(part.decode(errors="replace") for part in arguments[:2] if isinstance(part, bytes))
-    return f"{name} {words} ({session}/{seq})" if words else f"{name} ({session}/{seq})"
+def value_text(value: Value, with_sessions: bool = True) -> str:
+    """Describe the value of a slot by its first commands."""
+    told = value_in_words(value, with_sessions)
+    more = f"; {len(told) - _COMMANDS_SHOWN} more" if len(told) > _COMMANDS_SHOWN else ""
+    return f"[{'; '.join(told[:_COMMANDS_SHOWN])}{more}]" if value else told[0]
 
 
 def _votes(votes: tuple[tuple[Slot, Vote], ...]) -> str:
-    told = [f"{slot}:{vote.ballot} {value_in_words(vote.value)}" for slot, vote in votes[:_VOTES_SHOWN]]
+    told = [f"{slot}:{vote.ballot} {value_text(vote.value)}" for slot, vote in votes[:_VOTES_SHOWN]]
     more = len(votes) - len(told)
     return "{" + ", ".join(told) + (f", {more} more" if more else "") + "}"
 

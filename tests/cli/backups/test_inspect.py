@@ -106,9 +106,47 @@ def change(statement: str) -> Callable[[Path], None]:
         with closing(sqlite3.connect(directory / JOURNAL_NAME)) as connection:
             connection.execute(statement)
             connection.commit()
-        (directory / MARK_NAME).unlink()  # SQLite has moved the write-ahead log, and removed it
+        (directory / MARK_NAME).unlink()  # otherwise the change shows as a difference from the write-ahead log
 
     return spoil
+
+
+def test_inspect_shows_the_promise_and_the_latest_votes(call: Call, crashed: Path, tmp_path: Path) -> None:
+    directory = shutil.copytree(crashed, tmp_path / "node1")
+    told = call("inspect", str(directory), "--votes", "2", "-o", "json").document
+    [last], ballot, value = told["open_slots"], told["promised"], f"{'x' * 60}... (1,000 bytes)"
+    assert told["votes"] == [
+        {"slot": last - 1, "ballot": ballot, "state": "chosen", "commands": [f"18 = {value}"]},
+        {"slot": last, "ballot": ballot, "state": "open", "commands": [f"19 = {value}"]},
+    ]
+    change(f"UPDATE votes SET value = x'00' WHERE slot = {last - 2}")(directory)
+    lines = call("inspect", str(directory), "--votes", "1000").out.decode().splitlines()
+    ballot = ".".join(map(str, ballot))
+    assert lines[-last - 2] == f"promised: no vote in a ballot below {ballot}"
+    assert [line.split()[:4] for line in lines[-3:]] == [
+        [str(last - 2), "damaged"],
+        [str(last - 1), ballot, "chosen", "18"],
+        [str(last), ballot, "open", "19"],
+    ]
+
+
+def test_inspect_says_where_there_are_no_votes(call: Call, restored: Path, tmp_path: Path) -> None:
+    assert "the journal holds no votes" in call("inspect", str(restored), "--votes", "5").out.decode()
+    assert call("inspect", str(tmp_path / "backup"), "--votes", "5").code == 2
+
+
+@pytest.mark.parametrize(("is_merged", "code"), [(True, 0), (False, 5)])
+def test_inspect_and_recover_tell_a_merged_log_from_a_lost_one(call, crashed, tmp_path, is_merged, code) -> None:
+    """P66: they follow the same rule as a start."""
+    directory = shutil.copytree(crashed, tmp_path / "node1")
+    with closing(sqlite3.connect(directory / JOURNAL_NAME)) as connection:
+        if not is_merged:
+            connection.execute("DELETE FROM votes WHERE slot = (SELECT max(slot) FROM votes)")
+        connection.execute("SELECT count(*) FROM votes")
+        connection.commit()
+    assert not (directory / WAL_NAME).exists()
+    assert call("inspect", str(directory)).code == code
+    assert call("recover", str(directory), str(tmp_path / "backup")).code == code
 
 
 @pytest.mark.parametrize(

@@ -57,4 +57,4 @@ def test_text_of_users_stays_text(life) -> None:
     chronicle = Chronicle(nodes=(1, 2), chosen={1: value})
     chronicle.passages.append(Passage(1, 2, Accept(Ballot(1, 1), 1, value, 0), first, True, then))
     chronicle.learned.append(Learned(then, 1, 1, value, is_first=True))
-    assert r"put k\x00 <script>alert(1)</script>" in text_in(life_page(chronicle, life[1]))
+    assert r"k\x00 = <script>alert(1)</script>" in text_in(life_page(chronicle, life[1]))
