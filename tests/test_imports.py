@@ -16,6 +16,7 @@ SOURCES = Path(__file__).parents[1] / "paxoskv"
 JUDGING = {"checker", "report", "workers"}
 MAY_IMPORT = {
     "textfiles": set(),
+    "durations": set(),
     "report": set(),
     "workers": {"garbage", "interpreter"},
     "checker": {"report", "textfiles"},  # nothing else: a judge that shares code with the accused is none
@@ -43,7 +44,7 @@ MAY_IMPORT = {
     "ops": {"client"},
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
-    | {"backlog", "errors", "grpc", "scheduler", "sockets", "starter"},
+    | {"backlog", "durations", "errors", "grpc", "scheduler", "sockets", "starter"},
     "web": {"scheduler", "backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "untrusted"},
     "simulator": JUDGING | {"client", "errors", "scheduler", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
