@@ -202,7 +202,7 @@ def test_an_idle_pool_does_not_delay_the_stop(node, job, pool):
 FORK_BEFORE_THE_RUN = """
 def spawn_and_fork(run, spawn=gevent.spawn):
     greenlet = spawn(run)
-    if not os.fork():
+    if not begun.is_set() and not os.fork():
         greenlet.rawlink(lambda _: os._exit(0))
 
 gevent.spawn = spawn_and_fork
