@@ -42,7 +42,7 @@ class Barrier:
 
     A barrier is reusable. A party that is too late for one round joins the next. A party that dies or loses its lease
     counts as having left. If that happens to this party, leaving the block raises LeaseLost, unless the block raised
-    another error. Threads and tasks may share the object, and each is a separate party.
+    another error. Create a new object for each party. Threads and tasks that share one are separate parties.
 
     timeout_s: how long the block waits for the others, on entry and on exit.
     """
