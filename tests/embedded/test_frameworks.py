@@ -55,7 +55,8 @@ signals.worker_ready.connect(lambda **_: visit.delay(), weak=False)
 
 def recipe(word: str) -> str:
     """Return the first block about blocking clients that contains a word."""
-    return next(one.text for one in blocks("docs/frameworks.md") if word in one.text and "FastAPI" not in one.text)
+    shown = *blocks("docs/frameworks.md"), *blocks("docs/embedding.md")
+    return next(one.text for one in shown if word in one.text and "FastAPI" not in one.text)
 
 
 class Server:
