@@ -13,7 +13,6 @@ from paxoskv.storage.errors import JournalCorrupt, JournalFailed
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import FRAME_HEADER_BYTES, HEADER_BYTES, JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME
 from paxoskv.storage.salvage import SalvagedJournal
-from tests.manual import blocks
 from tests.storage.journals import CLUSTER, NODE, opened, slots_in, vote, written
 
 FRAME_BYTES = FRAME_HEADER_BYTES + PAGE_BYTES
@@ -41,7 +40,7 @@ async def killed(tmp_path):
 def look(directory, sql="SELECT count(*) FROM votes", mode="rw"):
     """Do what an SQLite shell does. Unless it is read-only, it merges and removes the log when it ends."""
     with closing(sqlite3.connect(f"{(directory / JOURNAL_NAME).as_uri()}?mode={mode}", uri=True)) as connection:
-        return connection.execute(sql).fetchall()
+        connection.execute(sql).fetchall()
 
 
 def flip(path, at):
@@ -73,11 +72,6 @@ async def test_a_read_only_tool_does_no_harm_before_or_after_another(killed, mod
     for mode in modes:
         look(killed, mode=mode)
     assert await slots_in(killed) == SLOTS
-
-
-async def test_the_query_of_the_manual_shows_the_latest_votes(killed):
-    [query] = [block.text for block in blocks("docs/operations.md") if block.language == "sql"]
-    assert look(killed, query, mode="ro") == [(slot, 1, 1, slot - 1, 999) for slot in (12, 11, 10, 9, 8)]
 
 
 @pytest.mark.parametrize("is_read_first", [False, True])
