@@ -47,6 +47,7 @@ SAFETY_RULES = {
         64,
         65,
         66,
+        67,
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""
