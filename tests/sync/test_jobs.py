@@ -15,6 +15,7 @@ import os, signal, sys, threading, time, paxoskv
 
 kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)
 jobs = paxoskv.sync.Scheduler(kv, stop_timeout_s=60)
+paxoskv.sync.scheduler.BLOCKED_S = 600  # A busy machine must not cause a warning.
 begun = threading.Event()
 act = begun.set
 
@@ -202,7 +203,7 @@ def test_an_idle_pool_does_not_delay_the_stop(node, job, pool):
 FORK_BEFORE_THE_RUN = """
 def spawn_and_fork(run, spawn=gevent.spawn):
     greenlet = spawn(run)
-    if not begun.is_set() and not os.fork():
+    if not os.fork():
         greenlet.rawlink(lambda _: os._exit(0))
 
 gevent.spawn = spawn_and_fork
