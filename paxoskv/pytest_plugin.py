@@ -79,8 +79,8 @@ if _IS_SUPPORTED:
     LOGS = pytest.StashKey[Logs]()
 
 
-def _wrapper(**options: bool) -> Callable[[Callable[..., object]], object]:
-    return pytest.hookimpl(wrapper=True, **options) if _IS_SUPPORTED else lambda _: None
+def _wrapper(*, tryfirst: bool = False) -> Callable[[Callable[..., object]], object]:
+    return pytest.hookimpl(wrapper=True, tryfirst=tryfirst) if _IS_SUPPORTED else lambda _: None
 
 
 def _testing() -> ModuleType:
