@@ -5,11 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-import socket
 import ssl
-import sys
 from collections.abc import Callable, Hashable, Sequence
-from contextlib import suppress
 from typing import Protocol
 
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, retrieve_error
@@ -26,10 +23,6 @@ log = logging.getLogger(__name__)
 _RETRY_S_MIN = 0.02
 _RETRY_S_MAX = 0.25
 _REFUSED_RETRY_S = 2.0
-
-_TCP_THIN_LINEAR_TIMEOUTS = 16
-"""With this option, Linux does not double its wait each time that it repeats a packet, if few are in flight. A few
-losses in a row would otherwise stop heartbeats and votes for seconds."""
 
 START_GRACE_S = 1.0
 """Nodes never start at the same instant. For this long, a new link does not warn that its peer's port is closed."""
@@ -73,9 +66,6 @@ class _Outbound(FrameStream):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        if sys.platform == "linux" and (sock := transport.get_extra_info("socket")):
-            with suppress(OSError):  # some sandboxes lack the option, and the link works without it
-                sock.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
         try:
             self._check(transport)
         except Refused as refused:

@@ -188,6 +188,11 @@ class Connectivity:
         """Return the other members that this node `hears`."""
         return [peer for peer in self._members if self.hears(peer, now)]
 
+    def rival(self, now: float) -> NodeId | None:
+        """Return a follower with quick links to a quorum. Its word outlasts a silence that begins right after it."""
+        since_s = now - 2 * self._timing.election_timeout_s
+        return next((peer for peer in self._members if self._rivals_s.get(peer, _NEVER_S) >= since_s), None)
+
     def why_unfit(self, quorum_peers: int, now: float) -> str | None:
         """Return why this node's links are too bad for a leader, or None. Slow ones will do if nobody has better."""
         if self.reaches(quorum_peers, now):
@@ -195,6 +200,5 @@ class Connectivity:
         heard = self.heard_members(now)
         if len(heard) < quorum_peers:
             return f"{len(heard)} of the other members answer, and a quorum needs {quorum_peers}"
-        since_s = now - 2 * self._timing.election_timeout_s  # so that it outlasts a silence that began right after it
-        rival = next((peer for peer in self._members if self._rivals_s.get(peer, _NEVER_S) >= since_s), None)
+        rival = self.rival(now)
         return None if rival is None else f"this node's links are slow, and those of node {rival} are not"

@@ -143,7 +143,7 @@ class Election:
         return True
 
     def yield_to(self, candidate: NodeId, now: float) -> None:
-        """Another candidate has our promise. Give it time to win, and do not outbid it (P19)."""
+        """Another candidate has our promise, or better links. Give it time to win, and do not outbid it (P19)."""
         self.attempt = 0
         until_s = now + self.patience_s
         self._yielded = candidate, until_s

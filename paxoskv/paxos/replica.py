@@ -99,6 +99,7 @@ class Replica(Roles):
         if self.estranged:
             return out
         self._stalls.expire(now)
+        self._election.patience_s = self._connectivity.patience_s
         if self._leader:
             self._lead(self._leader, now, out)
         else:

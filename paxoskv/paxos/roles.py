@@ -133,6 +133,8 @@ class Roles(State):
         if why := self._connectivity.why_unfit(self._quorums.phase2 - 1, now - self._stalls.allowance_s):
             out.note("leader without a quorum steps down")
             self._resign(why, now, out)
+            if rival := self._connectivity.rival(now):  # or we might win again, because we know first
+                self._election.yield_to(rival, now)
         elif why := self._why_held_up(leader, now):
             out.note("leader stepped down for its disk")
             self._resign(why, now, out)
@@ -213,7 +215,7 @@ class Roles(State):
     # A follower, and how it becomes the leader
 
     def _follow(self, now: float, out: Effects) -> None:
-        patience_s = self._election.patience_s = self._connectivity.patience_s
+        patience_s = self._connectivity.patience_s
         if not self._follower_reads.is_idle:
             self._follower_reads.fail_overdue(now - patience_s - self.round_trip_s, out)
             self._ask_for_reads(now, out)

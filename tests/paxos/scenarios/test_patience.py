@@ -86,6 +86,21 @@ def test_a_leader_makes_way_if_only_its_own_links_are_slow():
     assert c.resignations == ["this node's links are slow, and those of node 2 are not"]
 
 
+@pytest.mark.parametrize("seed", range(6))
+def test_a_leader_that_has_made_way_is_not_elected_again_when_its_links_recover(seed):
+    c = SlowCluster(seed=seed)
+    c.slow_down(TIMEOUT_S / 2, only=1)
+    c.speed_up()
+    c.tick(0.5)
+    c.cut_one_way(2, 1)
+    c.cut_one_way(3, 1)
+    while not c.resignations:
+        c.tick(TICK_S)
+    c.heal()
+    c.tick(1)
+    assert c.leaders() in ([2], [3])
+
+
 def test_the_slow_links_of_one_follower_delay_no_resignation():
     c = SlowCluster()
     c.slow_down(1.5 * TIMEOUT_S, only=3)
