@@ -124,7 +124,7 @@ def size_command(keys: int, has_rival: bool, rounds: int | None, etcd: str, pare
 @dir_option
 @output_option
 def distance_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
-    """Measure long links, slow syncs and a silent leader, in about 5 minutes. --scene chooses some of them."""
+    """Measure long and bad links, slow syncs and a silent leader, in about 12 minutes. --scene chooses some of them."""
     _show(distance.measure(rounds=rounds or distance.ROUNDS, etcd=etcd if has_rival else None, **options), output)
 
 

@@ -1,4 +1,4 @@
-"""What long links, slow syncs and a silent leader cost, beside etcd. Less is better in every row.
+"""What long and bad links, slow syncs and a silent leader cost, beside etcd. Less is better in every row.
 
 The far node is cut off while clients write 50 MB, which take at least 4 s on its link. If they also overwrite those
 keys, both stores usually send all 100 MB. If they write 100 MB and delete half, the near nodes are defragmented:
@@ -29,13 +29,15 @@ from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.proof.testbed.links.disturbance import HEALTHY, Disturbance
 from scripts.cluster import NODES, PATIENCE_S
 from scripts.etcd.tools import program
+from scripts.measure import bad_links, hosts
 from scripts.measure.distant_cluster import Command, DistantCluster, distant_cluster, etcd_command, paxoskv_command
 from scripts.measure.loads import etcd_label
 from scripts.measure.recovery import CALM_S
 from scripts.measure.results import OURS, Table, rounded
 
 ROUNDS = 2
-SCENES = ("trips", "catch-up", "syncs", "silence")
+PROXIED = ("trips", "catch-up", "syncs", "silence")
+SCENES = (*PROXIED, "bad-links")
 TRIPS_MS = (2, 30, 150)
 FAR = Disturbance(delay_ms=75, bytes_per_s=12_500_000)
 WRITERS = 8
@@ -65,24 +67,34 @@ def measure(parent: Path, rounds: int, etcd: str | None, scenes: Collection[str]
     """Play the scenes with a new cluster for each side and round. Raises: ClickException, also if a call fails."""
     if "syncs" in scenes:
         require_programs()
+    if "bad-links" in scenes and (why := hosts.why_unavailable()):
+        click.echo(f"The scenes with bad links are skipped: {why}.", err=True)
+        scenes = [scene for scene in scenes if scene in PROXIED]
     table = Table({OURS: OURS})
     commands: dict[str, Command] = {OURS: partial(paxoskv_command, sys.executable)}
     if etcd is not None:
         table.labels["etcd"], commands["etcd"] = etcd_label(etcd), partial(etcd_command, etcd)
 
+    def record(side: str, row: str, value: float) -> None:
+        click.echo(f"{side}: {row}: {rounded(value)}", err=True)
+        table.rows.setdefault(row, {}).setdefault(side, []).append({"value": float(f"{value:.5g}")})
+
     async def play(side: str) -> None:
         plays: list[Scene] = [_trips, _catch_up, _syncs, partial(_silence, uses_own_client=side == OURS)]
         async with distant_cluster(parent, commands[side]) as made:
-            for scene in (scene for name, scene in zip(SCENES, plays, strict=True) if name in scenes):
+            for scene in (scene for name, scene in zip(PROXIED, plays, strict=True) if name in scenes):
                 async with asyncio.timeout(3 * PATIENCE_S):
                     async for row, value in scene(made):
-                        click.echo(f"{side}: {row}: {rounded(value)}", err=True)
-                        table.rows.setdefault(row, {}).setdefault(side, []).append({"value": float(f"{value:.5g}")})
+                        record(side, row, value)
                 made.links.shape(NODES, HEALTHY)
 
     for side in [*commands] * rounds:
         try:
-            asyncio.run(play(side))
+            if any(scene in PROXIED for scene in scenes):
+                asyncio.run(play(side))
+            if "bad-links" in scenes:
+                for row, value in bad_links.rows(parent, None if side == OURS else etcd):
+                    record(side, row, value)
         except (RpcError, paxoskv.PaxoskvError, TimeoutError) as error:
             raise click.ClickException(f"{side} has failed in a scene: {error!r}") from None
     return table

@@ -87,7 +87,7 @@ class DistantCluster:
         command = ["strace", "-fq", "-o", os.devnull, "--trace=fsync,fdatasync"]
         command.append(f"--inject=fsync,fdatasync:delay_exit={round(sync_s * 1e6)}")
         with ExitStack() as stack:
-            tracers = [stack.enter_context(_running([*command, f"-p{self.links.pids[node]}"])) for node in nodes]
+            tracers = [stack.enter_context(running([*command, f"-p{self.links.pids[node]}"])) for node in nodes]
             yield
             if any(tracer.poll() is not None for tracer in tracers):
                 raise click.ClickException("strace could not delay the syncs. It needs the right to trace the nodes")
@@ -104,7 +104,7 @@ async def distant_cluster(parent: Path, command: Command) -> AsyncIterator[Dista
         log = stack.enter_context((directory / "log").open("a+"))
         for node in NODES:
             arguments = command(node, made.ports, directory / str(node))
-            made.links.pids[node] = stack.enter_context(_running(arguments, log.fileno())).pid
+            made.links.pids[node] = stack.enter_context(running(arguments, log.fileno())).pid
         stack.push_async_callback(made.links.close)
         for node, ports in made.ports.items():
             await made.links.listen(node, ports.proxy, ports.peer)
@@ -120,7 +120,8 @@ async def distant_cluster(parent: Path, command: Command) -> AsyncIterator[Dista
 
 
 @contextmanager
-def _running(command: Sequence[str], output: int | None = None) -> Iterator[subprocess.Popen[bytes]]:
+def running(command: Sequence[str], output: int | None = None) -> Iterator[subprocess.Popen[bytes]]:
+    """Start a process, and kill it at the end. output: the file for all that it prints."""
     with subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True) as process:
         try:
             yield process

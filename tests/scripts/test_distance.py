@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from scripts.measure import distance
+from scripts.measure import bad_links, distance, hosts
 from scripts.measure.results import OURS
 
 
@@ -13,7 +13,7 @@ from scripts.measure.results import OURS
 def test_no_scene_is_faster_than_its_link_or_its_disk(tmp_path, monkeypatch):
     monkeypatch.setattr(distance, "TRIPS_MS", (30,))
     monkeypatch.setattr(distance, "KEYS", 250)
-    table = distance.measure(tmp_path, 1, etcd=None)
+    table = distance.measure(tmp_path, 1, etcd=None, scenes=distance.PROXIED)
     for row in (
         "30 ms apart: put, round trips",
         "one far node: put at that node, round trips",
@@ -22,3 +22,21 @@ def test_no_scene_is_faster_than_its_link_or_its_disk(tmp_path, monkeypatch):
     ):
         assert table.spread(row, OURS, "value").median >= 1, row
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.long
+def test_downloads_really_fill_the_queues_of_the_links(tmp_path, monkeypatch):
+    if why := hosts.why_unavailable():
+        pytest.skip(f"no hosts: {why}")
+    title = "downloads fill the links"
+    monkeypatch.setattr(bad_links, "SCENES", {title: bad_links.SCENES[title]})
+    monkeypatch.setattr(bad_links, "SECONDS", 4)
+    table = distance.measure(tmp_path, 1, etcd=None, scenes=["bad-links"])
+    assert table.spread(f"{title}: 99th percentile of a put, ms", OURS, "value").median >= 300
+    assert not list(tmp_path.iterdir())
+
+
+def test_bad_links_are_skipped_visibly_if_there_can_be_no_hosts(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("PATH", "")
+    assert distance.measure(tmp_path, 1, etcd=None, scenes=["bad-links"]).rows == {}
+    assert "skipped: they need Linux, root" in capsys.readouterr().err
