@@ -75,13 +75,15 @@ async def test_a_disk_that_reports_an_error_ends_the_node(lab: Lab, role: str) -
 
 @pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=pytest.mark.long)])
 async def test_a_disk_that_hangs_costs_one_node_and_its_process_can_still_be_ended(lab: Lab, role: str) -> None:
-    """P18: heartbeats do not wait for the disk, and still a leader that cannot write does not lead."""
+    """P18: heartbeats do not wait for the disk, writes go on without it, and a hung leader resigns at last."""
     async with Workload(lab.cluster) as load:
         await load.progress(WARM)
         victim = await lab.choose(role)
         page = lab.pages[victim.number]
         page.sync(hangs=True)
-        await lab.cluster.leader(node.number for node in lab.cluster if node is not victim)
+        await load.progress(WARM)
+        with load.throttled():
+            await lab.cluster.leader(node.number for node in lab.cluster if node is not victim)
         await load.progress(WARM)
         with load.throttled():
             assert await victim.stop() == JOURNAL_FAILED
