@@ -4,12 +4,18 @@ import asyncio
 
 import pytest
 
-from paxoskv.sync.scheduler import _warning_if_blocked
+from paxoskv.sync import scheduler
 
 
 @pytest.mark.parametrize(("delay_s", "warnings"), [(0, 0), (1, 0), (600, 1)])
-async def test_only_a_wait_of_seconds_is_logged_and_before_the_run_ends(caplog, delay_s, warnings):
-    with _warning_if_blocked("the job", lambda run: asyncio.get_running_loop().call_later(delay_s, run)):
+async def test_only_a_wait_of_seconds_is_logged_and_before_the_run_ends(monkeypatch, caplog, delay_s, warnings):
+    def in_greenlet(*_):
+        ended = asyncio.Future()
+        ended.get_loop().call_later(delay_s, ended.set_result, None)
+        return ended
+
+    monkeypatch.setattr(scheduler, "in_thread", in_greenlet)
+    with scheduler._warning_if_blocked("the job", spawn=None):
         await asyncio.sleep(60)
         assert len(caplog.messages) == warnings
     await asyncio.sleep(0)
