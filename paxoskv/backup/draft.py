@@ -6,7 +6,7 @@ import fcntl
 import os
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from errno import EEXIST, EINTR, EIO, EISDIR, ENOSPC
 from pathlib import Path
@@ -19,12 +19,15 @@ from paxoskv.kv.limits import COUNT_MAX, Caps
 from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import HEAD, LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, NewerSnapshot, Reading, translated
-from paxoskv.storage.directory import FILE_MODE, flush, sync, write_through
+from paxoskv.storage.directory import FILE_MODE, create_marker, has_room, sync, write_through
 from paxoskv.storage.folder import FLUSH_BYTES
 from paxoskv.storage.identity import software
+from paxoskv.storage.lockfile import try_lock
 from paxoskv.storage.pieces import PiecesDamaged, Unframer
 
 SUFFIX = ".part"
+LOCK_SUFFIX = ".part.lock"
+"""The lock has its own file. On NFS, SMB and macOS, an flock on the draft would keep SQLite out of it."""
 
 LARGE_BYTES_MAX = 1 << 30
 """Size limit for a piece from an older node, which sends all of a client's cached replies in one piece."""
@@ -58,7 +61,7 @@ class Draft:
         self._path = path
         self._overwrite = overwrite
         self._draft = path.with_name(path.name + SUFFIX)
-        self._lock: int | None = None
+        self._held = ExitStack()
         self._row = Unframer(takes_large=True, takes_crc=True)
         self._reading = Reading()
         self._leases = 0
@@ -75,7 +78,8 @@ class Draft:
         Raises: FileExistsError, also if another process is writing it; OSError.
         """
         self._check_name()
-        self._lock = _locked(self._draft)
+        self._held.enter_context(_reserved(self._path))
+        create_marker(self._draft)
 
     def give_up(self) -> None:
         """Ask the running call to stop soon. This may be called from any thread."""
@@ -83,8 +87,8 @@ class Draft:
 
     def take(self, data: bytes) -> None:
         """Take the next bytes of a checkpoint. Raises: StateDamaged, OSError."""
-        if self._row.at // FLUSH_BYTES < (self._row.at + len(data)) // FLUSH_BYTES and self._lock is not None:
-            flush(self._lock)
+        if self._row.at // FLUSH_BYTES < (self._row.at + len(data)) // FLUSH_BYTES:
+            sync(self._draft)
         with self._understood():
             for piece in self._pieces(data):
                 kind, items = self._reading.open(piece)
@@ -146,12 +150,7 @@ class Draft:
     def discard(self) -> None:
         """Close the draft, and delete it unless it was finished."""
         self._close()
-        if self._lock is not None:
-            with suppress(OSError):
-                if _is_at(self._lock, self._draft):
-                    self._draft.unlink()
-            os.close(self._lock)
-            self._lock = None
+        self._held.close()
 
     @contextmanager
     def _understood(self) -> Iterator[None]:
@@ -214,14 +213,15 @@ class Draft:
         """Yield the connection. Raises: StateDamaged for a violated constraint; OSError for other errors of SQLite."""
         try:
             if self._connection is None:
-                self._connection = sqlite3.connect(self._draft, isolation_level=None)
+                uri = f"{self._draft.absolute().as_uri()}?nolock=1"
+                self._connection = sqlite3.connect(uri, isolation_level=None, uri=True)
             yield self._connection
         except sqlite3.IntegrityError as error:
             raise StateDamaged(f"its contents are invalid ({error})") from error
         except sqlite3.Error as error:
             is_full = getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_FULL
-            code = ENOSPC if is_full else EIO
-            raise OSError(code, os.strerror(code), str(self._draft)) from error
+            code = ENOSPC if is_full or not has_room(self._path.parent) else EIO  # to SQLite, a quota is an I/O error
+            raise OSError(code, f"{os.strerror(code)} (SQLite: {error})", str(self._draft)) from error
 
     def _close(self) -> None:
         if self._connection is not None:
@@ -256,23 +256,39 @@ class Draft:
         )
 
 
-def _locked(draft: Path) -> int:
-    """Open, lock and truncate the file `draft`, and return its descriptor. Raises: FileExistsError, OSError."""
+def remove_abandoned(path: Path) -> None:
+    """Delete what a killed process has left of the backup `path`. Raises: FileExistsError if it lives; OSError."""
+    if any(path.with_name(path.name + suffix).exists() for suffix in (SUFFIX, LOCK_SUFFIX)):
+        with _reserved(path):
+            pass
+
+
+@contextmanager
+def _reserved(path: Path) -> Iterator[None]:
+    """Let only this block write the draft of `path`. None exists before or after. Raises: FileExistsError, OSError."""
+    draft, lock = path.with_name(path.name + SUFFIX), path.with_name(path.name + LOCK_SUFFIX)
+    fd = _locked(lock, draft)
+    try:
+        draft.unlink(missing_ok=True)
+        yield
+    finally:
+        for file in (draft, lock):
+            with suppress(OSError):
+                file.unlink()
+        os.close(fd)
+
+
+def _locked(lock: Path, draft: Path) -> int:
+    """Open and lock the file `lock`, and return its descriptor. Raises: FileExistsError, OSError."""
     while True:
-        fd = os.open(draft, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
+        fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if _is_at(fd, draft):  # another process may have just renamed it to a finished backup
-                os.ftruncate(fd, 0)
-                return fd
-        except BlockingIOError:
-            os.close(fd)
-            raise FileExistsError(EEXIST, "another process is writing it", str(draft)) from None
+            if not try_lock(fd, fcntl.LOCK_EX):
+                raise FileExistsError(EEXIST, "another process is writing it", str(draft))
+            with suppress(FileNotFoundError):  # its last holder may have just deleted it
+                if os.path.samestat(os.fstat(fd), lock.stat()):
+                    return fd
         except BaseException:
             os.close(fd)
             raise
         os.close(fd)
-
-
-def _is_at(fd: int, path: Path) -> bool:
-    return path.exists() and os.path.samestat(os.fstat(fd), path.stat())
