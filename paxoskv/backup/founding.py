@@ -4,6 +4,9 @@ The new cluster has its own identity, so it refuses members and clients of the o
 and session numbers continue GAP above those in the backup. No number issued after the backup is reused, and fencing
 tokens keep increasing (P27, P28). Sessions are not restored, so the retry of an earlier write gets an unknown outcome
 (P25). Leases keep their remaining time.
+
+A backup cannot know what an earlier restore has issued. The operator can therefore give the revision, and the other
+two numbers then start at least as high.
 """
 
 from __future__ import annotations
@@ -41,11 +44,17 @@ GAP = 1_000_000_000
 
 
 async def found_node(
-    backup: Backup, directory: Path, cluster: str, node: int, limits: KvLimits, token: str | None = None
+    backup: Backup,
+    directory: Path,
+    cluster: str,
+    node: int,
+    limits: KvLimits,
+    token: str | None = None,
+    revision: int | None = None,
 ) -> None:
     """Create the data directory of one founding member. All members get the same state.
 
-    token: the secret token of the new cluster, or None to omit the users.
+    token: the secret token of the new cluster, or None to omit the users. revision: where it starts.
     The journal is created first. It names the checkpoint that it continues, and no node starts without that checkpoint.
     Raises: BackupDamaged, StorageError.
     """
@@ -54,12 +63,21 @@ async def found_node(
     with DirectoryLock(directory):
         create_journal(directory, Identity.new(cluster, node), head)
         rights = Rights() if token is None else backup.rights.inherited(token.encode())
-        await Checkpoints(Folder(directory)).save(head, _pieces(backup, limits, rights, cluster))
+        await Checkpoints(Folder(directory)).save(head, _pieces(backup, limits, rights, cluster, revision))
 
 
-async def _pieces(backup: Backup, limits: KvLimits, rights: Rights, cluster: str) -> AsyncIterator[bytes]:
+def first_revision(facts: Facts, chosen: int | None) -> int:
+    """Return the revision at which a restored cluster starts."""
+    assert chosen is None or chosen > facts.revision, "the revision would go backward"
+    return chosen or facts.revision + GAP
+
+
+async def _pieces(
+    backup: Backup, limits: KvLimits, rights: Rights, cluster: str, revision: int | None
+) -> AsyncIterator[bytes]:
     facts = backup.facts
-    counted = (facts.revision + GAP, facts.leases_granted + GAP, facts.sessions_opened + GAP)
+    granted, opened = (max(count + GAP, revision or 0) for count in (facts.leases_granted, facts.sessions_opened))
+    counted = (first_revision(facts, revision), granted, opened)
     digests = backup.contents, backup.leases_digest
     head: dict[str, Any] = {"cluster": cluster}
     set_limits: tuple[int, ...] = ()

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
+from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 
-from paxoskv.backup.founding import GAP, found_node, whole_or_nothing
+from paxoskv.backup.founding import first_revision, found_node, whole_or_nothing
 from paxoskv.backup.reader import Backup, open_backup
 from paxoskv.cli.backups.failures import explained
 from paxoskv.cli.common.atomic_files import FileName, read_from
@@ -26,6 +28,9 @@ from paxoskv.node.process.charter import RESTORED_NAME, save_charter
 COMMAND = "paxoskv restore"
 
 DEFAULT_TOKEN = NodeConfig.__dataclass_fields__["cluster_token"].default
+
+REVISION_MAX = 1 << 60
+"""Lease numbers start at the revision too, and those from 2**62 on mean a key's own TTL."""
 
 
 @click.command("restore")
@@ -44,6 +49,12 @@ DEFAULT_TOKEN = NodeConfig.__dataclass_fields__["cluster_token"].default
 @click.option("--node", metavar="N", help="Single node: its number.")
 @click.option("--cluster", metavar="1=HOST:PORT,...", help="Single node: all founding members.")
 @click.option("--cluster-token", metavar="TOKEN", help="Single node: a new token, the same for all members.")
+@click.option(
+    "--revision",
+    type=click.IntRange(1, REVISION_MAX),
+    metavar="N",
+    help="Start at this revision, the same for all members (default: the backup's plus one billion).",
+)
 @click.option("--without-users", is_flag=True, help="Omit users and roles, so that all clients have full access.")
 @output_option
 def restore_command(
@@ -53,6 +64,7 @@ def restore_command(
     nodes: int | None,
     base_port: int | None,
     file: Path | None,
+    revision: int | None,
     without_users: bool,
     **founder: str | None,
 ) -> int:
@@ -65,7 +77,8 @@ def restore_command(
       paxoskv restore FILE --config node1.toml         a single node: then `paxoskv node --config node1.toml`
 
     Client sessions are not restored. Leases keep their remaining time. Revisions continue far above any that the old
-    cluster can have issued. See `paxoskv docs backup`.
+    cluster can have issued. To continue above those of an earlier restore too, give the time in microseconds as
+    --revision. See `paxoskv docs backup`.
     """
     is_founder = file is not None or any(founder.values())
     if is_founder and (nodes or base_port):
@@ -74,22 +87,25 @@ def restore_command(
         )
     with interruptible(), explained(path), read_from(path) as backup_file:
         backup = open_backup(backup_file)
+        if revision is not None and revision <= backup.facts.revision:
+            raise UsageFailure(f"--revision must be above the revision of the backup, {backup.facts.revision}")
+        found = partial(_found, backup, without_users, revision)
         if is_founder:
             config = _founder(backup, {"dir": None if directory is None else str(directory), **founder}, file)
             with whole_or_nothing(config.directory, COMMAND):
-                asyncio.run(_found(backup, without_users, config))
+                asyncio.run(found(config))
                 save_charter(config.directory / RESTORED_NAME, config)
             made, what = {"directory": str(config.directory), "node": config.node}, f"node {config.node}"
             following = "when all nodes are restored, start them without --bootstrap"
         else:
-            layout = _local(backup, directory or Path(DEFAULT_DIRECTORY), nodes, base_port, without_users)
+            layout = _local(directory or Path(DEFAULT_DIRECTORY), nodes, base_port, found)
             config = startup.read_config(layout, 1)
             count = len(layout.nodes)
             made, what = {"directory": str(layout.directory), "nodes": count}, count_text(count, "node")
             following = f"start {'it' if count == 1 else 'them'} with: paxoskv cluster up --dir {layout.directory}"
     facts = backup.facts
     if as_json:
-        counted = {"revision": facts.revision + GAP, "keys": facts.keys, "leases": facts.leases}
+        counted = {"revision": first_revision(facts, revision), "keys": facts.keys, "leases": facts.leases}
         counted["users"] = 0 if without_users else facts.users
         print_document({**made, "cluster": config.cluster_id, **counted})
     else:
@@ -99,11 +115,11 @@ def restore_command(
 
 
 def _local(
-    backup: Backup, directory: Path, nodes: int | None, base_port: int | None, without_users: bool
+    directory: Path, nodes: int | None, base_port: int | None, found: Callable[[NodeConfig], Coroutine[Any, Any, None]]
 ) -> files.Layout:
     with whole_or_nothing(directory, COMMAND), files.locked(directory):
         layout = startup.prepare(directory, nodes, base_port, None, False, os.environ)
-        return startup.found_with_state(layout, partial(_found, backup, without_users))
+        return startup.found_with_state(layout, found)
 
 
 def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) -> NodeConfig:
@@ -122,6 +138,6 @@ def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) ->
     return config
 
 
-async def _found(backup: Backup, without_users: bool, config: NodeConfig) -> None:
+async def _found(backup: Backup, without_users: bool, revision: int | None, config: NodeConfig) -> None:
     token = None if without_users else config.cluster_token
-    await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits, token)
+    await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits, token, revision)
