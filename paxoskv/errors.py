@@ -176,7 +176,10 @@ class ProtocolMismatch(PaxoskvError):
 
 
 class AnotherCluster(ProtocolMismatch):
-    """The node belongs to another cluster, in which this client's sessions and revisions are meaningless."""
+    """The node belongs to another cluster, in which this client's sessions and revisions are meaningless.
+
+    If that cluster has the token of the old one, only a watch can notice it. Other calls then go on, in a new session.
+    """
 
 
 class TlsError(ProtocolMismatch):

@@ -23,6 +23,6 @@ Where to start reading: `schema` (one class per command), `commands` and `operat
   digests).
 - For reads of locks: `line_orders` (the blockers of a waiter in a long line).
 - Also: `queries` (range reads), `lines` (the keys and rules of locks), `holders` (their description),
-  `jobs`, `job_runs`, `job_reports`, `limits`, `quota` (the estimated memory of the state),
+  `jobs`, `job_runs`, `job_reports`, `backup_job`, `limits`, `quota` (the estimated memory of the state),
   `weights` and `growth` (the estimated time and memory of a command), `words` (commands for a person to read).
 """

@@ -33,7 +33,8 @@ reused while open. Fields in braces may be omitted from the right, and default t
     [CANCEL, number, watch]
     [SYNC,   number, mode {, least}]                                      a read of nothing
     [BACKUP, number, mode]                                                a copy of the whole state
-    [PART,   number, backup, offset]                                      of that copy
+    [PART,   number, backup, offset {, size}]                             of that copy; size 0: the node chooses
+    [RECORD_BACKUP, number, duration_ms, host, pid, error]                see `paxoskv.kv.backup_job`
     [TRANSFER, number, node]                                              let `node` lead
     [MEMBERS, number, mode]                                               list them, LINEARIZABLE or STALE
     [CHANGE, number, wish, node, address, other, rehearse]                see below
@@ -75,6 +76,7 @@ Answers come in any order. The first item is the request's number, and the secon
     SYNC    [number, OK, ballot, revision, slot {, age_ms}]               after every event up to `revision`
     BACKUP  [number, OK, backup, size_bytes]                              backup: its id for PART
     PART    [number, OK, bytes]                                           empty at the end
+    RECORD_BACKUP  [number, OK]
     TRANSFER  [number, OK, ballot]                                        the new leader's ballot
     MEMBERS, CHANGE  [number, OK, ballot, revision, slot, node, phase2, settled,
                                     [[node, part, address, endpoint, behind], ...],       as they are, or are to be
@@ -153,7 +155,9 @@ TOKENS = "tokens"
 """The feature by which a node announces that it knows FOLLOW_KEYS, and the option BLOCKERS."""
 JOB_NAMES = "job names"
 """The feature by which a node announces that it knows JOBS."""
-CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES, HOLDING, TOKENS, JOB_NAMES)
+SIZED_PARTS = "sized parts"
+"""The feature by which a node announces that PART takes a size, so that a client can ask for several parts at once."""
+CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES, HOLDING, TOKENS, JOB_NAMES, SIZED_PARTS)
 WANTS_TLS = 1
 """Marks a refusal that was sent in plain text because the port requires TLS."""
 
@@ -181,6 +185,7 @@ HOLDERS = 31
 SIZES = 32
 FOLLOW_KEYS = 33
 JOBS = 34
+RECORD_BACKUP = 35
 KINDS = {
     WRITE: "write",
     GET: "get",
@@ -193,6 +198,7 @@ KINDS = {
     SYNC: "sync",
     BACKUP: "backup",
     PART: "part",
+    RECORD_BACKUP: "record backup",
     TRANSFER: "transfer",
     MEMBERS: "members",
     CHANGE: "change members",

@@ -126,6 +126,7 @@ OWN = {
     protocol.UPGRADE: once(ADMIN, (1,)),
     protocol.BACKUP: once(COPY, (FRESH,)),
     protocol.PART: once(COPY, (99, 0)),
+    protocol.RECORD_BACKUP: once(COPY, (1000, "host", 7, "")),
 }
 
 

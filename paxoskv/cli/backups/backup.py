@@ -2,23 +2,38 @@
 
 from __future__ import annotations
 
+import os
+import socket
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Literal
 
 import click
 
-from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
-from paxoskv.cli.common.failures import DONE, USAGE, Failure, unwritable
+from paxoskv.backup.rotation import name_at, rotate
+from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, print_written, written_to
+from paxoskv.cli.common.failures import DONE, USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import connected, run_loop
+from paxoskv.client import Client, access
+from paxoskv.client.results import BackupResult
 from paxoskv.errors import PaxoskvError, Unavailable
+from paxoskv.net import protocol
 
 
 @click.command("backup")
 @click.argument("path", metavar="FILE", type=FileName(takes_stream=True))
 @click.option("--overwrite", is_flag=True, help="If FILE exists, replace it atomically when the backup is complete.")
+@click.option(
+    "--keep-days",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="FILE is a folder: add a backup to it, and keep the newest of each of the last N days that have one.",
+)
 @click.option(
     "--consistency",
     type=click.Choice(["linearizable", "stale"]),
@@ -27,7 +42,11 @@ from paxoskv.errors import PaxoskvError, Unavailable
 )
 @client_options()
 def backup_command(
-    client: ClientOptions, path: Path, overwrite: bool, consistency: Literal["linearizable", "stale"]
+    client: ClientOptions,
+    path: Path,
+    overwrite: bool,
+    keep_days: int | None,
+    consistency: Literal["linearizable", "stale"],
 ) -> int:
     """Save all keys and leases at one revision to FILE, an SQLite database.
 
@@ -37,19 +56,31 @@ def backup_command(
     \b
       paxoskv backup monday.db
       paxoskv backup - | gzip > monday.db.gz
+      paxoskv backup --keep-days 14 /mnt/backups
+
+    --keep-days is for a daily schedule. It records each run as the job paxoskv-backup, so that `paxoskv doctor` warns
+    when backups fail or stop. If the folder has no room, the oldest backups are deleted first, but never the last two.
     """
+    if keep_days:
+        if path == STANDARD_STREAM or os.path.isfile(path):
+            raise UsageFailure(f"--keep-days needs a folder, and {path} is not one")
+        # Two runs in one second have the same name.
+        path, overwrite = path / name_at(time.time()), True
     progress = ProgressLine()
 
     def show(received: int, size: int) -> None:
         progress.show(f"backup: {received >> 20:,} of {size >> 20:,} MiB" if received < size else "backup: verifying")
 
+    def warn(text: str) -> None:
+        progress.print(f"warning: {text}")
+
+    async def back_up(file: Path, kv: Client) -> BackupResult:
+        save = partial(kv.backup, file, overwrite=overwrite, consistency=consistency, progress=show)
+        return await (_recorded(kv, rotate(file, keep_days, save, warn), warn) if keep_days else save())
+
     try:
         with written_to(path, client.as_json) as file:
-            made = run_loop(
-                connected(
-                    client, lambda kv: kv.backup(file, overwrite=overwrite, consistency=consistency, progress=show)
-                )
-            )
+            made = run_loop(connected(client, partial(back_up, file)))
     except Unavailable as error:
         if consistency == "stale":
             raise
@@ -70,3 +101,25 @@ def backup_command(
         keys = count_text(made.keys, "key")
         print_written(path, f"revision {made.revision}, {keys}, {made.size_bytes:,} bytes, from node {made.node}")
     return DONE
+
+
+async def _recorded(kv: Client, backup: Awaitable[BackupResult], warn: Callable[[str], None]) -> BackupResult:
+    """Take a backup, and tell the cluster how it has ended."""
+    began_s = time.monotonic()
+
+    async def record(error: str) -> None:
+        duration_ms = round((time.monotonic() - began_s) * 1000)
+        try:
+            await access.read(kv, tuple, protocol.RECORD_BACKUP, duration_ms, socket.gethostname(), os.getpid(), error)
+        except PaxoskvError as problem:
+            warn(f"this run was not recorded, so `paxoskv doctor` and the alerts do not know of it: {problem}")
+
+    try:
+        made = await backup
+    except PaxoskvError:  # the cluster could not record this either, so the job becomes overdue
+        raise
+    except OSError as error:
+        await record(f"cannot write the backup: {error.strerror}")
+        raise
+    await record("")
+    return made

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -14,11 +15,13 @@ from paxoskv.cli.common.output import print_document
 from paxoskv.cli.diagnose.surveys import Target, directory_option, find_target, suggest_start
 from paxoskv.client import connect
 from paxoskv.client.admin import advice, quota, sizes
-from paxoskv.client.admin.advice import Problem
+from paxoskv.client.admin.advice import WARNING, Problem
 from paxoskv.client.admin.jobs import job_reports
 from paxoskv.client.admin.survey import Survey
 from paxoskv.errors import PaxoskvError
-from paxoskv.kv.job_reports import BAD_STATES
+from paxoskv.internal.untrusted import prose
+from paxoskv.kv import backup_job
+from paxoskv.kv.job_reports import BAD_STATES, Report
 from paxoskv.kv.quota import megabytes
 from paxoskv.net import protocol
 
@@ -34,7 +37,8 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     """List the cluster's problems, the worst first, each with a remedy.
 
     The exit code is 0 if the cluster is healthy, 1 if it works with warnings, and 3 if it accepts no writes or is
-    unreachable. Failed, hung and overdue jobs are notes, and do not change it.
+    unreachable. Failed, hung and overdue jobs are notes, and do not change it. Scheduled backups that fail or
+    have stopped are a warning.
     """
     target = find_target(client, directory)
     survey = target.survey(client.timeout_s)
@@ -42,7 +46,8 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     if quota.is_nearly_full(survey):
         largest, use = asyncio.run(_largest(target, client.timeout_s)), quota.quota_use(survey)
         found = [one._replace(remedy=f"{largest} {one.remedy}") if one.what == use else one for one in found]
-    jobs = asyncio.run(_job_notes(target, client.timeout_s)) if survey.serves else []
+    backups, jobs = asyncio.run(_check_jobs(target, client.timeout_s)) if survey.serves else ([], [])
+    found += backups
     if client.as_json:
         problems = [problem._asdict() for problem in found]
         verdict, notes = advice.verdict(survey, found, _has_bad_jobs(jobs)), _notes(survey, found)
@@ -69,20 +74,35 @@ async def _largest(target: Target, timeout_s: float) -> str:
     return f"The largest: {', '.join(named)}." if named else "No key that you may read takes any room."
 
 
-async def _job_notes(target: Target, timeout_s: float) -> list[str]:
-    """Return a note for each bad state, with the first jobs in it."""
+async def _check_jobs(target: Target, timeout_s: float) -> tuple[list[Problem], list[str]]:
+    """Return the problem of the scheduled backups, if any, and a note for each bad state of other jobs."""
     try:
         async with connect(target.endpoints, timeout_s=timeout_s, **target.access.arguments()) as kv:
             reports = await job_reports(kv, b"")
     except PaxoskvError as error:
-        return [f"{_UNCHECKED}: {error}"]
+        return [], [f"{_UNCHECKED}: {error}"]
+    backups = [
+        _of_backups(report) for name, report in reports if name == backup_job.NAME and report.state in BAD_STATES
+    ]
+    reports = [(name, report) for name, report in reports if name != backup_job.NAME]
     notes = []
     for state in BAD_STATES:
         if names := [shown(name) for name, report in reports if report.state == state]:
             more = f" and {len(names) - JOBS_SHOWN} more" if len(names) > JOBS_SHOWN else ""
             retired = ". Remove a retired job or schedule with `paxoskv jobs forget`" if state == "overdue" else ""
             notes.append(f"{state} jobs: {', '.join(names[:JOBS_SHOWN])}{more}. See `paxoskv jobs`{retired}")
-    return notes
+    return backups, notes
+
+
+def _of_backups(report: Report) -> Problem:
+    what = f"fail: {prose(report.error)}" if report.error else "have stopped"
+    if last := report.last_success:
+        what += f". The last good one was taken {(time.time() - last.started_s) / 3600:.0f} hours ago"
+    remedy = (
+        "Read the log of the schedule, and check its login, its certificate and its volume. If you have ended the"
+        f" schedule, run `paxoskv jobs forget {backup_job.NAME.decode()}`."
+    )
+    return Problem(WARNING, f"The scheduled backups {what}", remedy)
 
 
 def text_of(survey: Survey, found: list[Problem], job_notes: Sequence[str] = ()) -> str:

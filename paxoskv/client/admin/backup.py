@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from _queue import SimpleQueue  # gevent replaces the one in `queue`, with one that real threads cannot share
+from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
@@ -19,7 +20,7 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.connection import Connection, LoginDoubted, check_cluster
 from paxoskv.client.transport.login import Security
 from paxoskv.client.transport.probe import Probe, probing
-from paxoskv.errors import BadRequest, LoginFailed, PaxoskvError, PermissionDenied, Unavailable
+from paxoskv.errors import BadRequest, DiskFull, LoginFailed, Overloaded, PaxoskvError, PermissionDenied, Unavailable
 from paxoskv.net import protocol
 
 T = TypeVar("T")
@@ -28,7 +29,17 @@ Progress = Callable[[int, int], object]
 """Called with the bytes received and the total."""
 
 BYTES_PER_S_MAX = 64 << 20
-"""A backup also uses at most half of the link, to leave room for other traffic."""
+RETRY_S = 0.2
+
+PART_BYTES = 256 << 10
+WINDOW_MAX = 64
+"""The size and the number of the parts that are requested at once."""
+
+FIRST_PART_S = 0.04
+"""The time that a part is assumed to take on a long link, until some have arrived. That is 50 Mbit/s."""
+
+QUEUE_S_MAX = 0.1
+"""How long parts may queue up on a long link, and so delay heartbeats."""
 
 
 class _Drafting:
@@ -81,13 +92,13 @@ class _Drafting:
 
 
 class Source(NamedTuple):
-    """The nodes to ask. leader: asked last, because it is the busiest. cluster: the one that they must belong to.
+    """The nodes to ask, in order. spares: asked only during an outage. cluster: the one that they must belong to.
 
-    silence_s: how long a node may be silent. security: the credentials.
+    silence_s: how long a backup may make no progress. security: the credentials.
     """
 
     endpoints: Sequence[Endpoint]
-    leader: Endpoint | None
+    spares: Sequence[Endpoint]
     cluster: str
     silence_s: float
     security: Security
@@ -98,45 +109,92 @@ async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress
 
     Raises: PaxoskvError if no node could; FileExistsError, OSError.
     """
-    problems: list[PaxoskvError] = []
-    for endpoint in sorted(source.endpoints, key=lambda one: one == source.leader):
+    loop = asyncio.get_running_loop()
+    furthest, progress_s = 0, loop.time()
+
+    def on_progress(at: int, size: int) -> object:
+        nonlocal furthest, progress_s
+        if at > furthest:  # attempts that always fail at the same place must not go on for ever
+            furthest, progress_s = at, loop.time()
+        return progress(at, size)
+
+    problems: dict[Endpoint, PaxoskvError] = {}
+    waiting = deque(source.endpoints)
+    again: list[Endpoint] = []
+    while waiting:
+        endpoint = waiting.popleft()
         try:
-            async with _Drafting(path, overwrite) as draft:
-                async with probing(endpoint, source.silence_s, source.security) as probe:
-                    check_cluster(probe.connection, source.cluster)
-                    await _copy(probe, source.silence_s, mode, draft, progress)
-                backup = await draft.finish(probe.connection)
-            facts = backup.facts
-            return BackupResult(facts.revision, facts.slot, facts.node, facts.keys, backup.size_bytes)
+            return await _fetch_from(endpoint, source, mode, _Drafting(path, overwrite), on_progress)
         except StateTooNew as problem:
-            problems.append(BadRequest(f"{endpoint} has a state of a newer version ({problem}): upgrade this client"))
+            text = f"{endpoint} has a state of a newer version ({problem}): upgrade this client"
+            problems[endpoint] = BadRequest(text)
         except StateDamaged as problem:
-            problems.append(Unavailable(f"{endpoint}: the state that it sent is damaged: {problem}"))
+            problems[endpoint] = Unavailable(f"{endpoint}: the state that it sent is damaged: {problem}")
         except PaxoskvError as problem:
             if isinstance(problem, LoginFailed) and not isinstance(problem, LoginDoubted):
                 raise
-            problems.append(problem)
+            problems[endpoint] = problem
+            if isinstance(problem, Unavailable | Overloaded) and not isinstance(problem, DiskFull):
+                waiting.extend(spare for spare in source.spares if spare not in (*problems, *waiting))
+                if loop.time() + RETRY_S < progress_s + source.silence_s:
+                    again.append(endpoint)
+        if again and not waiting:
+            await asyncio.sleep(RETRY_S)
+            waiting, again = deque(again), []
+    raise _most_telling([problems[endpoint] for endpoint in source.endpoints])
+
+
+def _most_telling(problems: list[PaxoskvError]) -> PaxoskvError:
     if len({type(problem) for problem in problems}) == 1:
-        raise problems[0]
+        return problems[0]
     denied = [one for one in problems if isinstance(one, LoginFailed | PermissionDenied)]
-    if denied:  # this matters more than the nodes that did not answer
-        raise denied[0]
-    raise Unavailable("; ".join(map(str, problems)))
+    return denied[0] if denied else Unavailable("; ".join(map(str, problems)))
+
+
+async def _fetch_from(node: Endpoint, source: Source, mode: int, draft: _Drafting, progress: Progress) -> BackupResult:
+    async with draft:
+        async with probing(node, source.silence_s, source.security) as probe:
+            check_cluster(probe.connection, source.cluster)
+            await _copy(probe, source.silence_s, mode, draft, progress)
+        backup = await draft.finish(probe.connection)
+    facts = backup.facts
+    return BackupResult(facts.revision, facts.slot, facts.node, facts.keys, backup.size_bytes)
 
 
 async def _copy(probe: Probe, silence_s: float, mode: int, draft: _Drafting, progress: Progress) -> None:
-    """Copy a state part by part, with pauses in which the node and the link do other work."""
-    loop = asyncio.get_running_loop()
+    """Copy a state part by part.
+
+    On a short link, each part is followed by a pause in which the node and the link do other work. On a long one, as
+    many parts are requested at once as have arrived in a little more than the last round trip.
+    """
+    clock = asyncio.get_running_loop().time
+    began_s, round_trip_s = clock(), 0.0
+    is_sized = protocol.SIZED_PARTS in probe.connection.features  # otherwise every link has to count as short
+    echo = probe.send(answers.sync_answer, protocol.SYNC, protocol.STALE) if is_sized else None
+    begun = probe.send(answers.backup_answer, protocol.BACKUP, mode)
+    if echo is not None:
+        await probe.receive(silence_s, echo)
+        round_trip_s = clock() - began_s
     try:
-        backup, size = await probe.ask(silence_s, answers.backup_answer, protocol.BACKUP, mode)
+        backup, size = await probe.receive(silence_s, begun)
     except BadRequest:
         raise BadRequest(f"{probe.connection.endpoint} runs an older version, without backups: upgrade it") from None
-    at = 0
+    asked: deque[tuple[float, asyncio.Future[Any]]] = deque()
+    arrivals_s: deque[float] = deque(maxlen=WINDOW_MAX)
+    at, allowed_s, window = 0, 0.0, min(1 + int(round_trip_s / FIRST_PART_S), WINDOW_MAX)
     while at < size:
-        began_s = loop.time()
-        data = await probe.ask(silence_s, answers.part_answer, protocol.PART, backup, at)
-        took_s = loop.time() - began_s
+        while len(asked) < window and (offset := at + len(asked) * PART_BYTES) < size:
+            sized = (PART_BYTES,) if window > 1 else ()  # a single part may be as large as the node likes
+            asked.append((clock(), probe.send(answers.part_answer, protocol.PART, backup, offset, *sized)))
+        began_s, answer = asked.popleft()
+        data = await probe.receive(silence_s, answer)
+        arrivals_s.append(now_s := clock())
+        round_trip_s = min(round_trip_s, now_s - began_s)
+        since_s = now_s - round_trip_s - min(round_trip_s, QUEUE_S_MAX)
+        window = max(sum(one_s > since_s for one_s in arrivals_s), 1)
         at += len(data)
         await user_code(partial(progress, at, size))
         await draft.take(data)
-        await asyncio.sleep(began_s + max(2 * took_s, len(data) / BYTES_PER_S_MAX) - loop.time())
+        allowed_s = max(allowed_s, began_s) + len(data) / BYTES_PER_S_MAX
+        pause_s = 0.0 if asked or window > 1 else now_s - began_s - 2 * round_trip_s
+        await asyncio.sleep(max(allowed_s, now_s + pause_s) - clock())

@@ -210,6 +210,10 @@ class LeaseKeeper:
         self.is_closed = True
         if self._timer is not None:
             self._timer.cancel()
+        self.lose_all()
+
+    def lose_all(self) -> None:
+        """Mark all leases as lost."""
         for kept in list(self._kept):
             self._lose(kept)
 

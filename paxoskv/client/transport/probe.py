@@ -27,51 +27,60 @@ _ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
 
 
 class Probe(Listener):
-    """Sends one request at a time. `probing` creates it and connects it to a node."""
+    """Sends requests without retries. `probing` creates it and connects it to a node."""
 
     connection: Connection
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._number = 0
-        self._parse: Parse
-        self._answered: asyncio.Future[Any] = self._loop.create_future()
+        self._open: dict[int, tuple[Parse, asyncio.Future[Any]]] = {}
 
     async def ask(self, silence_s: float, parse: Parse, kind: int, *fields: Any) -> Any:
         """Send a request, and return its parsed answer. There is no time limit while the node shows signs of life.
 
         Raises: Unavailable if it is silent for `silence_s` or disconnects; BadRequest, Overloaded, DiskFull.
         """
-        connection, loop = self.connection, self._loop
+        return await self.receive(silence_s, self.send(parse, kind, *fields))
+
+    def send(self, parse: Parse, kind: int, *fields: Any) -> asyncio.Future[Any]:
+        """Send a request, and return the future to pass to `receive`. Raises: Unavailable."""
+        connection = self.connection
         if connection.closed_because is not None:
             raise Unavailable(f"{connection.endpoint}: {connection.closed_because}")
         self._number += 1
-        self._parse, self._answered = parse, loop.create_future()
-        connection.heard_s = loop.time()
+        answered = self._loop.create_future()
+        self._open[self._number] = parse, answered
         connection.send_frame(frame(protocol.encode(kind, self._number, *fields)))
-        while not self._answered.done():
+        return answered
+
+    async def receive(self, silence_s: float, answered: asyncio.Future[Any]) -> Any:
+        """Return the parsed answer to a request that was sent. Raises: as `ask`."""
+        connection, loop = self.connection, self._loop
+        connection.heard_s = loop.time()
+        while not answered.done():
             connection.check_progress()
             left_s = connection.heard_s + silence_s - loop.time()
             if left_s <= 0:
                 raise Unavailable(f"{connection.endpoint}: no answer within {silence_s:g} s")
-            await asyncio.wait([self._answered], timeout=left_s)
-        outcome = self._answered.result()
+            await asyncio.wait([answered], timeout=left_s)
+        outcome = answered.result()
         if isinstance(outcome, PaxoskvError):
             raise outcome
         return outcome
 
     def on_answer(self, connection: Connection, number: int, status: int, answer: Fields) -> None:
-        """Take the answer to the last request, and ignore late ones. Raises: ProtocolError."""
-        if number == self._number:
-            self._settle(self._parse(answer) if status == protocol.OK else _error(connection, answer))
+        """Take the answer to an open request, and ignore any other. Raises: ProtocolError."""
+        if number in self._open:
+            parse, answered = self._open[number]
+            answered.set_result(parse(answer) if status == protocol.OK else _error(connection, answer))
+            del self._open[number]
 
     def on_lost(self, connection: Connection, reason: str) -> None:
         """No answer will come."""
-        self._settle(Unavailable(f"{connection.endpoint}: {reason}"))
-
-    def _settle(self, outcome: Any) -> None:
-        if not self._answered.done():
-            self._answered.set_result(outcome)
+        for _, answered in self._open.values():
+            answered.set_result(Unavailable(f"{connection.endpoint}: {reason}"))
+        self._open.clear()
 
 
 def _error(connection: Connection, answer: Fields) -> PaxoskvError:

@@ -191,6 +191,10 @@ class Writer:
             raise InternalError(f"a write without a session was answered with code {reply[0]}")
         return ballot, reply
 
+    def forget_session(self) -> None:
+        """Let the next write open a session, because the number of this one may now be another client's."""
+        self._session = None
+
     async def close(self, deadline_s: float) -> None:
         """Close the session if a node can be asked to; otherwise it expires by itself."""
         session, self._session = self._session, None

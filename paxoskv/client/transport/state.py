@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from paxoskv.client.events import WatchStream
@@ -17,7 +18,7 @@ from paxoskv.client.transport.follower import LeaseFollower
 from paxoskv.client.transport.keeper import LeaseKeeper
 from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.session import Writer
-from paxoskv.errors import PaxoskvError, WrongLoop
+from paxoskv.errors import AnotherCluster, PaxoskvError, WrongLoop
 from paxoskv.internal.untrusted import Fields
 from paxoskv.net import protocol
 
@@ -32,9 +33,13 @@ class WatchKeepalive:
 
     A node that is cut off refuses the read, and a stalled one does not answer. The channel leaves either, and the
     watches resume on another node. A healthy node's answer gives the revision up to which the watches have all events.
+
+    If that is lower than one they have reached, the nodes were founded again with the same token. on_founded_again:
+    called then, after the watches have ended.
     """
 
-    def __init__(self, channel: Channel, background: BackgroundTasks) -> None:
+    def __init__(self, channel: Channel, background: BackgroundTasks, on_founded_again: Callable[[], None]) -> None:
+        self._on_founded_again = on_founded_again
         self._channel = channel
         self._background = background
         self._loop = asyncio.get_running_loop()
@@ -46,7 +51,8 @@ class WatchKeepalive:
         deadline_s: loop time. Raises: PaxoskvError.
         """
         channel = self._channel
-        request = channel.request(self._synced, deadline_s, False, protocol.SYNC, protocol.LINEARIZABLE)
+        parse = partial(self._synced, channel.streams.reached)
+        request = channel.request(parse, deadline_s, False, protocol.SYNC, protocol.LINEARIZABLE)
         answer: SyncAnswer = await channel.perform(request)
         return answer
 
@@ -73,16 +79,27 @@ class WatchKeepalive:
         streams = self._channel.streams
         while True:
             quiet_s = self._loop.time() - streams.confirmed_s
-            if quiet_s < QUIET_S:
-                await asyncio.sleep(QUIET_S - quiet_s)
+            if quiet_s < QUIET_S and not streams.doubt.is_set():
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(QUIET_S - quiet_s):
+                        await streams.doubt.wait()
                 continue
             with suppress(PaxoskvError):  # after a failure the channel tries another node
                 await self.sync(self._loop.time() + _PROOF_TIMEOUT_S)
+                streams.doubt.clear()
             streams.confirmed_s = self._loop.time()
+            if streams.doubt.is_set():
+                await asyncio.sleep(QUIET_S)
 
-    def _synced(self, answer: Fields) -> SyncAnswer:
-        checked = answers.sync_answer(answer)
-        self._channel.streams.on_progress(checked.revision, True)
+    def _synced(self, reached: int, answer: Fields) -> SyncAnswer:
+        """reached: by the watches before the read was sent, so that its answer cannot be lower."""
+        checked, streams = answers.sync_answer(answer), self._channel.streams
+        if checked.revision < min(reached, streams.reached):  # a concurrent read may have started over already
+            what = f"the store is at revision {checked.revision}, but a watch had reached {reached}"
+            why = "its nodes were wiped or restored without a new cluster token"
+            streams.start_over(AnotherCluster(f"{what}, so {why}. Read the keys again, and start a new watch"))
+            self._on_founded_again()
+        streams.on_progress(checked.revision, True)
         return checked
 
 

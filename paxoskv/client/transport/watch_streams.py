@@ -28,6 +28,8 @@ class WatchStreams:
     leave: drops the connection, with a reason.
     confirmed_s: the loop time at which the watches were last known to be current, or received events.
     asking: the watches still to be requested. unanswered: the watch requests in flight.
+    reached: the highest revision that a node has reported to the open watches. doubt: set when a node resumes a watch
+    below it. That proves nothing, because a new leader is often behind.
 
     Every new watch causes a progress notice for all others, and there may be ten thousand. Progress is therefore
     recorded once for all synced watches. `_unsynced` are updated one by one: they were just confirmed, or have a
@@ -42,6 +44,8 @@ class WatchStreams:
         random: Random,
     ) -> None:
         self.confirmed_s = 0.0
+        self.reached = 0
+        self.doubt = asyncio.Event()
         self._take_number = take_number
         self._has_room = has_room
         self._leave = leave
@@ -63,6 +67,8 @@ class WatchStreams:
 
     def open(self, stream: WatchStream) -> None:
         """Begin a watch."""
+        if not self._open:
+            self.reached = 0
         self._open[stream] = None
         self._ask(stream)
 
@@ -90,6 +96,13 @@ class WatchStreams:
         self.asking.clear()
         self._unsynced.clear()
         self._awaiting_progress.clear()
+
+    def start_over(self, error: PaxoskvError) -> None:
+        """End every watch with an error, because its revisions are those of an earlier cluster."""
+        for stream in list(self._open):
+            self.close(stream)
+            stream.fail(copy(error))
+        self.reached = 0
 
     # For the channel
 
@@ -125,7 +138,10 @@ class WatchStreams:
         if stream is None:
             return
         if status == protocol.OK:
-            answers.sync_answer(answer)
+            revision = answers.sync_answer(answer).revision
+            if stream.was_confirmed and revision < self.reached:
+                self.doubt.set()
+            self.reached = max(self.reached, revision)
             connection.proven = stream.is_confirmed = stream.was_confirmed = True
             stream.retries = 0
             self._unsynced[stream] = None
@@ -139,7 +155,8 @@ class WatchStreams:
             stream = self._by_number.get(watch)
             if stream is not None:
                 if stream.cut not in decoded:
-                    decoded[stream.cut] = events.decode(answer, stream.cut)
+                    decoded[stream.cut] = response = events.decode(answer, stream.cut)
+                    self.reached = max(self.reached, response.last)
                 stream.take(decoded[stream.cut])
                 if stream.is_partial:
                     self._unsynced[stream] = None
@@ -151,6 +168,7 @@ class WatchStreams:
         """Record that all confirmed watches are complete up to a revision. is_fresh: the node is in contact."""
         if is_fresh:
             self.confirmed_s = self._loop.time()
+        self.reached = max(self.reached, revision)
         unsynced, self._unsynced = self._unsynced, {}
         for stream in unsynced:
             if stream.is_confirmed:

@@ -10,6 +10,7 @@ from functools import partial
 from typing import TypeVar
 
 from paxoskv.internal.untrusted import shown
+from paxoskv.kv import backup_job
 from paxoskv.kv.rights import HARD_PASSWORDS
 from paxoskv.net import protocol
 from paxoskv.net.checks import blob, items, number, text
@@ -61,6 +62,7 @@ class Requests:
             protocol.UPGRADE: self._finish_upgrade,
             protocol.BACKUP: self._begin_backup,
             protocol.PART: self._read_backup,
+            protocol.RECORD_BACKUP: self._record_backup,
         }
 
     def parse(self, request: Request, connection: Connection) -> Act | None:
@@ -194,9 +196,15 @@ class Requests:
         return partial(self._api.admin.begin_backup, connection.caller, mode, done, is_old, connection.reads_crc)
 
     def _read_backup(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
-        _, _, backup, offset = items(request, 4)
+        backup, offset, size = map(number, fields_of(request, 4, 5))
         done = _answering(waiter, _with_ok)
-        return partial(self._api.admin.read_backup, connection.caller, number(backup), number(offset), connection, done)
+        return partial(self._api.admin.read_backup, connection.caller, backup, offset, connection, done, size)
+
+    def _record_backup(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
+        _, _, duration_ms, host, pid, error = items(request, 6)
+        run = backup_job.Run(number(duration_ms) / 1000, text(host), number(pid), text(error))
+        done: Done[object] = _answering(waiter, lambda _: (protocol.OK,))
+        return partial(self._api.admin.record_backup, connection.caller, run, self._api.write, done)
 
 
 def _answering(waiter: Waiter, answer_for: Callable[[T], Sequence[object]]) -> Done[T]:

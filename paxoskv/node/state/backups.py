@@ -38,9 +38,10 @@ class Backup(NamedTuple):
 
 
 class _Part(NamedTuple):
-    """A request for the part that begins at an offset."""
+    """A request for the part that begins at an offset. size: 0 if the node chooses."""
 
     offset: int
+    size: int
     receiver: Receiver | None
     done: Done[bytes]
 
@@ -74,10 +75,10 @@ class Backups:
         self._open[self._newest] = _Open(caller, asyncio.Queue())
         self._spawn(self._serve(self._newest, uses_crc, done), f"backup {self._newest}")
 
-    def read(self, backup: int, offset: int, receiver: Receiver | None, done: Done[bytes]) -> None:
+    def read(self, backup: int, offset: int, receiver: Receiver | None, done: Done[bytes], size: int = 0) -> None:
         """Read a part of a copy, once the receiver has room for it."""
         if backup in self._open:
-            self._open[backup].asked.put_nowait(_Part(offset, receiver, done))
+            self._open[backup].asked.put_nowait(_Part(offset, min(size, QUICK_PARTS * PART_BYTES_MAX), receiver, done))
         else:
             text = f"backup {backup} is over: it was sent completely, or was idle for {PATIENCE_S:g} s"
             done(Refusal(protocol.UNAVAILABLE, text))
@@ -110,7 +111,7 @@ class Backups:
                 while at < file.size and (part := await self._open[backup].asked.get()):
                     is_quick = clock() - sent_s < QUICK_S
                     part_bytes = min(2 * part_bytes, QUICK_PARTS * PART_BYTES_MAX) if is_quick else PART_BYTES_MAX
-                    at, sent_s = await self._send(file, part_bytes, *part), clock()
+                    at, sent_s = await self._send(file, part, part.size or part_bytes), clock()
                     patience.reschedule(sent_s + PATIENCE_S)
         except TimeoutError:
             log.warning("the client of a backup is gone", extra={"backup": backup})
@@ -118,11 +119,12 @@ class Backups:
             file.close()
             del self._open[backup]
 
-    async def _send(self, file: HeldFile, size: int, offset: int, receiver: Receiver | None, done: Done[bytes]) -> int:
+    async def _send(self, file: HeldFile, part: _Part, size: int) -> int:
         """Send the requested part once the receiver has room, and return the offset of its end.
 
         If the disk cannot read the part, return the size of the file, which ends the backup.
         """
+        offset, receiver, done = part.offset, part.receiver, part.done
         if receiver is not None and not receiver.is_writable:
             room = asyncio.Event()
             receiver.hold(room.set)

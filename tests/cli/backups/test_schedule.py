@@ -1,0 +1,78 @@
+"""`paxoskv backup --keep-days` keeps a folder, and the cluster knows when it fails or stops."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import paxoskv
+from paxoskv.kv import backup_job
+from paxoskv.net import protocol
+from tests.cli.conftest import PATIENCE_S, Call
+
+
+@pytest.fixture
+def run(call: Call, monkeypatch: pytest.MonkeyPatch) -> Iterator[Call]:
+    """Run a line against a real node."""
+    monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "correct-horse")
+    with paxoskv.testing.node() as node:
+        yield lambda line: call(*line.split(), "--endpoints", node.endpoints, "--timeout", str(PATIENCE_S))
+
+
+def alarm(run: Call) -> str:
+    return " ".join(one["what"] for one in run("doctor -o json").document["problems"] if "backup" in one["what"])
+
+
+def test_a_backup_without_the_option_writes_nothing_and_raises_no_alarm(run: Call, tmp_path: Path) -> None:
+    for _ in range(2):
+        assert run(f"backup {tmp_path}/monday.db --overwrite -o json").document["revision"] == 0
+    assert not alarm(run)
+
+
+def test_a_user_who_may_only_back_up_is_missed(run: Call, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for line in ("user add root", "user grant root admin", "user add night"):
+        assert run(line).code == 0
+    monkeypatch.setenv("PAXOSKV_USER", "root")
+    monkeypatch.setenv("PAXOSKV_PASSWORD", "correct-horse")
+    for line in ("user enforce on", "role allow-backup nightly", "user grant night nightly"):
+        assert run(line).code == 0
+    nightly = f"backup --user night --keep-days 2 {tmp_path}"
+    for day in (1, 2):
+        (tmp_path / f"2020-01-0{day}T030000.db").touch()
+
+    done = run(f"{nightly} -o json")
+    assert (done.code, done.err, alarm(run)) == (0, "", "")
+    assert sorted(os.listdir(tmp_path)) == ["2020-01-02T030000.db", Path(done.document["file"]).name]
+    assert run(f"put --user night {backup_job.KEY.split()[0].decode()} forged").code == 77
+
+    assert run(f"{nightly}/unmounted").code == 2
+    assert "fail: cannot write the backup: No such file" in alarm(run)
+    assert (run(nightly).code, alarm(run)) == (0, "")
+
+    assert run("role forbid-backup nightly").code == 0
+    assert run(nightly).code == 77
+    now = time.time
+    with monkeypatch.context() as later:
+        later.setattr(time, "time", lambda: now() + 49 * 3600)
+        assert alarm(run) == "The scheduled backups have stopped. The last good one was taken 49 hours ago"
+        assert run("doctor").code == 1
+        assert run("jobs forget paxoskv-backup").code == 0
+        assert not alarm(run)
+
+
+def test_a_backup_that_cannot_be_recorded_succeeds(run: Call, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nodes of 0.6.0 do not know the request."""
+    monkeypatch.setattr(protocol, "RECORD_BACKUP", 99)
+    done = run(f"backup --keep-days 1 {tmp_path}")
+    assert (done.code, len(os.listdir(tmp_path))) == (0, 1)
+    assert "warning: this run was not recorded" in done.err
+
+
+@pytest.mark.parametrize("folder", ["-", __file__])
+def test_the_option_needs_a_folder(call: Call, folder: str) -> None:
+    refused = call("backup", "--keep-days", "14", folder, "--endpoints", "127.0.0.1:1")
+    assert (refused.code, "needs a folder" in refused.err) == (2, True)

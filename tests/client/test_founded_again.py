@@ -1,0 +1,95 @@
+"""Nodes that are wiped and founded with the same token end a client's watches. A node that is behind does not."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import paxoskv
+from paxoskv import client, testing
+from paxoskv.net import protocol
+from tests.client import serving
+from tests.client.fake import FakeNode, FakeStore, refuse
+from tests.support import eventually
+
+PATIENCE_S = 60.0
+
+
+def found_again(node: FakeNode) -> None:
+    node.cut()
+    node.store = FakeStore()
+    node.store.on_applied.append(node.feed)
+
+
+async def put_and_see(kv: client.Client, watch: client.Watch, count: int) -> None:
+    for _ in range(count):
+        written = await kv.put("k", "v")
+        assert (await watch.next(PATIENCE_S)).revision == written.revision
+
+
+@pytest.mark.parametrize("refused_reads", [0, 100])
+async def test_the_watch_ends_and_other_calls_go_on_in_a_new_session(node: FakeNode, refused_reads: int) -> None:
+    async with client.connect(node.endpoint) as old, old.watch("k") as watch:
+        lease = await old.lease(3600).__aenter__()
+        await put_and_see(old, watch, 30)
+        found_again(node)
+        node.plan["sync"].extend([refuse(protocol.UNAVAILABLE)] * refused_reads)
+        async with client.connect(node.endpoint) as new:
+            for _ in range(3):
+                await new.put("theirs", "v")
+            with pytest.raises(paxoskv.AnotherCluster, match="without a new cluster token"):
+                await watch.next(PATIENCE_S)
+            await old.put("ours", "v")
+            assert (await new.get("ours")).value == b"v"
+            assert {session for _, session, *_ in node.store.applied} == {1, 2}
+        with pytest.raises(paxoskv.LeaseLost):
+            await lease.__aexit__(None, None, None)
+        async with old.watch("k") as again:
+            node.cut()
+            await put_and_see(old, again, 2)
+
+
+async def test_a_busy_new_cluster_is_noticed_before_it_has_caught_up(node: FakeNode) -> None:
+    async with client.connect(node.endpoint) as old, old.watch("k") as watch:
+        await put_and_see(old, watch, 30)
+        found_again(node)
+        with pytest.raises(paxoskv.AnotherCluster):
+            await watch.next(0.5)
+
+
+async def test_a_node_that_is_behind_ends_no_watch(node: FakeNode) -> None:
+    def resume_behind(connection, request) -> None:
+        connection.watches[request[1]] = serving.FakeWatch(*request[2:])
+        connection.send(request[1], protocol.OK, serving.BALLOT, 1, 1)
+
+    async with client.connect(node.endpoint) as kv, kv.watch("k") as watch:
+        await put_and_see(kv, watch, 5)
+        reads = len(node.received("sync"))
+        node.plan["watch"].append(resume_behind)
+        node.cut()
+        await eventually(lambda: len(node.received("sync")) > reads)
+        await put_and_see(kv, watch, 2)
+    assert node.store.session_count == 1
+
+
+async def test_a_watch_of_a_future_revision_is_resumed(node: FakeNode) -> None:
+    async with client.connect(node.endpoint) as kv, kv.watch("k", revision=3) as watch:
+        node.cut()
+        await asyncio.sleep(3)
+        await kv.put("other", "v")
+        await kv.put("other", "v")
+        await put_and_see(kv, watch, 1)
+
+
+@pytest.mark.real_time
+@pytest.mark.long
+async def test_restarts_and_failovers_end_no_watch() -> None:
+    async with testing.cluster() as cluster, cluster.client(timeout_s=PATIENCE_S) as kv, kv.watch("k") as watch:
+        for everybody in (False, True, False, True):
+            await put_and_see(kv, watch, 20)
+            victims = cluster.nodes if everybody else [await cluster.leader()]
+            for victim in victims:
+                await cluster.kill(victim)
+            await asyncio.gather(*map(cluster.restart, victims))
+        await put_and_see(kv, watch, 20)
