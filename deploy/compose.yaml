@@ -5,7 +5,10 @@
 # Build the image in a checkout:
 #   podman build -t localhost/paxoskv -f deploy/Containerfile .
 #
-# Run all other commands in deploy/. Found the cluster, once only:
+# Run all other commands in deploy/. Found the cluster, once only. If you wipe the nodes, do all of it again. They need
+# a new token, or clients that are still running take them for the old cluster:
+#   podman volume inspect deploy_backups >/dev/null 2>&1 || podman volume create deploy_backups
+#   echo PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16) >> .env
 #   PAXOSKV_BOOTSTRAP=true podman compose up -d --wait
 #
 # Later starts omit that variable. Do this now too, so that a node with an empty volume never founds a second cluster:
@@ -15,15 +18,17 @@
 #   paxoskv put greeting hello
 #   podman compose exec node1 paxoskv get greeting
 #
-# The service `backup` saves a backup when it starts and then every day, and keeps each for two weeks. `down --volumes`
-# deletes the backups too, so copy them out:
+# The service `backup` saves a backup when it starts and then every day, and keeps those of 14 days. `down --volumes`
+# leaves them alone. They share this machine's disk with the nodes, so plan 10 GiB: 15 times the data for the backups,
+# and 5 times the data plus 200 MiB for each node. Copy them to another machine:
 #   mkdir -p -m 700 backups && podman compose cp backup:/data/. backups
 #
 # To restore the backup monday.db, verify it, delete the volumes of the nodes, and fill new ones. Keep .env afterward:
 #   podman compose down
 #   paxoskv inspect monday.db && podman volume rm --force deploy_node1 deploy_node2 deploy_node3 &&
 #     echo PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16) >> .env
-#   for n in 1 2 3; do podman compose run --rm -T node$n restore - --node $n < monday.db; done
+#   revision=$(date +%s)000000
+#   for n in 1 2 3; do podman compose run --rm -T node$n restore - --node $n --revision $revision < monday.db; done
 #   podman compose up -d --wait
 #
 # Prometheus on the host scrapes the nodes like this:
@@ -34,7 +39,7 @@
 x-node: &node
   image: localhost/paxoskv    # never pulled from a public registry
   pull_policy: never
-  restart: on-failure
+  restart: unless-stopped
   mem_limit: 1g    # the quota follows it; without a limit, each node would count on all memory of the host
   memswap_limit: 1g
   stop_grace_period: 30s
@@ -92,17 +97,18 @@ services:
     pull_policy: never
     restart: unless-stopped
     init: true
-    working_dir: /data
     entrypoint: [sh, -c]
-    # Old backups are deleted only after a new one has succeeded.
     command:
       - |
         while true; do
-          until paxoskv backup --timeout 60 $$(date -u +%FT%H%M%S).db; do sleep 60; done
-          find . -maxdepth 1 -name '20*.db' -mtime +13 -delete
+          until paxoskv backup --timeout 60 --keep-days 14 /data; do sleep 60; done
           sleep 86400
         done
     environment: *client
     volumes: ["backups:/data"]
 
-volumes: {backups: {}, node1: {}, node2: {}, node3: {}}
+volumes:
+  backups: {external: true, name: "${COMPOSE_PROJECT_NAME}_backups"}
+  node1: {}
+  node2: {}
+  node3: {}

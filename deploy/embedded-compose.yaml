@@ -2,8 +2,9 @@
 # embedded-app.py as app.py, and paxoskv with the extra `certs`. Its user must own /data. If it is built on the image of
 # paxoskv, reset the entry point with `ENTRYPOINT []`.
 #
-# Found the cluster, once only:
+# Found the cluster, once only. The name of the backups' volume begins with that of the Compose project:
 #   export COMPOSE_FILE=embedded-compose.yaml
+#   docker volume create "${PWD##*/}_app-backups"
 #   echo PAXOSKV_SECRET=$(openssl rand -hex 32) >> .env
 #   CLUSTER_STATE=new docker compose up --wait
 #
@@ -13,16 +14,17 @@
 # Commands in a container need no flags:
 #   docker compose exec app-0 paxoskv put greeting hello
 #
-# The service `backup` saves a backup when it starts and then every day, and keeps each for two weeks. `down --volumes`
-# deletes the backups too, so copy them out:
+# The service `backup` saves a backup when it starts and then every day, and keeps those of 14 days. `down --volumes`
+# leaves them alone. They share this machine's disk with the nodes, so plan 10 GiB: 15 times the data for the backups,
+# and 5 times the data plus 200 MiB for each node. Copy them to another machine:
 #   mkdir -p -m 700 backups && docker compose cp backup:/data/. backups
 #
 # Restore the backup monday.db. Any old data stays on the volumes, as /data/old-TIME:
 #   docker compose down
-#   token=$(openssl rand -hex 16)
+#   token=$(openssl rand -hex 16) revision=$(date +%s)000000
 #   for n in 0 1 2; do
 #     docker compose run --rm -T app-$n sh -ec "test ! -e /data/node || mv /data/node /data/old-$(date +%s)
-#       paxoskv restore - --dir /data/node --node $((n + 1)) --cluster-token $token \
+#       paxoskv restore - --dir /data/node --node $((n + 1)) --cluster-token $token --revision $revision \
 #         --cluster 1=app-0:7401,2=app-1:7401,3=app-2:7401" < monday.db
 #   done
 #   docker compose up --wait
@@ -87,17 +89,18 @@ services:
     pull_policy: never
     restart: unless-stopped
     init: true
-    working_dir: /data
     entrypoint: [sh, -c]
-    # Old backups are deleted only after a new one has succeeded.
     command:
       - |
         while true; do
-          until paxoskv backup --timeout 60 $$(date -u +%FT%H%M%S).db; do sleep 60; done
-          find . -maxdepth 1 -name '20*.db' -mtime +13 -delete
+          until paxoskv backup --timeout 60 --keep-days 14 /data; do sleep 60; done
           sleep 86400
         done
     environment: *client
     volumes: ["app-backups:/data"]
 
-volumes: {app-backups: {}, app-0: {}, app-1: {}, app-2: {}}
+volumes:
+  app-backups: {external: true, name: "${COMPOSE_PROJECT_NAME}_app-backups"}
+  app-0: {}
+  app-1: {}
+  app-2: {}

@@ -12,8 +12,12 @@
 # To shrink, apply twice: shorten MEMBERS, wait for the rollout, and only then lower `replicas`.
 # Keep PAXOSKV_CLUSTER equal to MEMBERS. Only a restore reads it, and the loop of that restore must name every pod.
 #
-# The CronJob saves a backup every day, and keeps each for two weeks. Before you enforce permissions, give it a
+# The CronJob saves a backup every day, and keeps those of 14 days. Before you enforce permissions, give it a
 # PAXOSKV_USER and a PAXOSKV_PASSWORD that may take backups.
+# Create the claim for the backups yourself, so that `kubectl delete -f` leaves it alone. It needs 15 times the size of
+# the data, so raise it if you raise the memory limit:
+#   echo '{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "app-backups"},
+#     "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}}' | kubectl apply -f -
 # To take a backup now, and to see that the CronJob works:
 #   kubectl create job backup-now --from=cronjob/app-backup
 #   kubectl wait --for=condition=complete --timeout=10m job/backup-now && kubectl delete job/backup-now
@@ -25,12 +29,13 @@
 #
 # Restore monday.db. In a new Kubernetes cluster, found an empty cluster as above first. While the config map
 # exists, the pods wait in their container `restore`. Any old data stays on the volumes, as /data/old-TIME:
-#   token=$(openssl rand -hex 16)
+#   token=$(openssl rand -hex 16) revision=$(date +%s)000000
 #   kubectl create configmap app-restoring --from-literal=RESTORING=true && kubectl delete pod -l app=app
 #   for n in 0 1 2; do
 #     until kubectl exec app-$n -c restore -- true; do sleep 2; done
 #     kubectl exec app-$n -c restore -- sh -c 'test ! -e /data/node || mv /data/node /data/old-$(date +%s)'
-#     kubectl exec app-$n -c restore -i -- paxoskv restore - --node $((n + 1)) --cluster-token $token < monday.db
+#     kubectl exec app-$n -c restore -i -- paxoskv restore - --node $((n + 1)) \
+#       --cluster-token $token --revision $revision < monday.db
 #   done
 # When all restores have succeeded, start the pods:
 #   kubectl delete configmap app-restoring && kubectl delete pod -l app=app
@@ -180,15 +185,6 @@ spec:
         resources:
           requests: {storage: 10Gi}
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: app-backups
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests: {storage: 10Gi}
----
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -208,12 +204,7 @@ spec:
             - name: backup
               image: localhost/app:latest
               imagePullPolicy: IfNotPresent
-              command: [sh, -ec]
-              # Old backups are deleted only after a new one has succeeded.
-              args:
-                - |
-                  paxoskv backup --timeout 60 /backups/$(date -u +%FT%H%M%S).db
-                  find /backups -maxdepth 1 -name '20*.db' -mtime +13 -delete
+              command: [paxoskv, backup, --timeout, "60", --keep-days, "14", /backups]
               env:
                 - {name: PAXOSKV_ENDPOINTS, value: "app-0.app-peers:7301,app-1.app-peers:7301,app-2.app-peers:7301"}
                 - {name: PAXOSKV_SECRET, valueFrom: {secretKeyRef: {name: app, key: secret}}}

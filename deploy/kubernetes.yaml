@@ -18,18 +18,25 @@
 #     --from-file=certs/ca.pem --from-file=certs/client-backup.pem --from-file=certs/client-backup.key
 #
 # Bootstrap the cluster, once only:
+#   kubectl create secret generic paxoskv-token --from-literal=PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16)
 #   kubectl create configmap paxoskv-founding --from-literal=PAXOSKV_BOOTSTRAP=true
 #   kubectl apply -f kubernetes.yaml && kubectl rollout status statefulset/paxoskv
 #   kubectl delete configmap paxoskv-founding
 # Be sure to delete the config map. Otherwise nodes that lose their volumes create a second cluster instead of rejoining.
+# If you wipe all nodes to begin again, delete the secret paxoskv-token too. They need a new token, or clients that are
+# still running take them for the old cluster.
 #
 # A node that loses its volume rejoins automatically as a new member with a new number, provided that a majority is
 # still running. To replace a volume on purpose, one node at a time:
 #   kubectl delete pvc/data-paxoskv-1 pod/paxoskv-1
 # Wait until that pod is ready before you replace the next volume.
 #
-# The CronJob saves a backup every day, and keeps each for two weeks. Before you enforce permissions, create the user
+# The CronJob saves a backup every day, and keeps those of 14 days. Before you enforce permissions, create the user
 # `backup` as `paxoskv docs backup` shows.
+# Create the claim for the backups yourself, so that `kubectl delete -f` leaves it alone. It needs 15 times the size of
+# the data, so raise it if you raise the memory limit:
+#   echo '{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "paxoskv-backups"},
+#     "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}}' | kubectl apply -f -
 # To take a backup now, and to see that the CronJob works:
 #   kubectl create job backup-now --from=cronjob/paxoskv-backup
 #   kubectl wait --for=condition=complete --timeout=10m job/backup-now && kubectl delete job/backup-now
@@ -44,10 +51,11 @@
 #   kubectl delete secret paxoskv-token --ignore-not-found
 #   kubectl create secret generic paxoskv-token --from-literal=PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16)
 #   kubectl create configmap paxoskv-restoring --from-literal=RESTORING=true && kubectl delete pod -l app=paxoskv
+#   revision=$(date +%s)000000
 #   for n in 0 1 2; do
 #     until kubectl exec paxoskv-$n -c restore -- true; do sleep 2; done
 #     kubectl exec paxoskv-$n -c restore -- sh -c 'test ! -e /data/node || mv /data/node /data/old-$(date +%s)'
-#     kubectl exec paxoskv-$n -c restore -i -- paxoskv restore - --node $((n + 1)) < monday.db
+#     kubectl exec paxoskv-$n -c restore -i -- paxoskv restore - --node $((n + 1)) --revision $revision < monday.db
 #   done
 # When all three restores have succeeded, start the pods:
 #   kubectl delete configmap paxoskv-restoring && kubectl delete pod -l app=paxoskv
@@ -168,7 +176,7 @@ spec:
             - {name: PAXOSKV_LOG_FORMAT, value: json}
           envFrom:
             - configMapRef: {name: paxoskv-founding, optional: true}
-            # A restore creates this secret, and the nodes need it from then on.
+            # A cluster that was founded without this secret gets it with its first restore.
             - secretRef: {name: paxoskv-token, optional: true}
           ports:
             - {name: client, containerPort: 7300}
@@ -209,15 +217,6 @@ spec:
         resources:
           requests: {storage: 10Gi}
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: paxoskv-backups
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests: {storage: 10Gi}
----
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -237,12 +236,7 @@ spec:
             - name: backup
               image: localhost/paxoskv:latest
               imagePullPolicy: IfNotPresent
-              command: [sh, -ec]
-              # Old backups are deleted only after a new one has succeeded.
-              args:
-                - |
-                  paxoskv backup --timeout 60 /backups/$(date -u +%FT%H%M%S).db
-                  find /backups -maxdepth 1 -name '20*.db' -mtime +13 -delete
+              command: [paxoskv, backup, --timeout, "60", --keep-days, "14", /backups]
               env:
                 - {name: PAXOSKV_ENDPOINTS, value: "paxoskv-0.paxoskv:7300,paxoskv-1.paxoskv:7300,paxoskv-2.paxoskv:7300"}
                 - {name: PAXOSKV_CA, value: /certs/ca.pem}

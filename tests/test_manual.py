@@ -81,7 +81,7 @@ def commands(page: str) -> list[str]:
 
 @pytest.mark.parametrize("line", [line for page in PAGES for line in commands(page)])
 def test_commands_that_are_only_shown_can_be_understood(line: str) -> None:
-    program, *words = shlex.split(line, comments=True)
+    program, *words = shlex.split(re.sub(r"\$\(.*?\)|\$[A-Z]+", "1", line), comments=True)
     group, (verb, *arguments) = (app.root, words) if program == "paxoskv" else (measure.main, words[2:])
     context = click.Context(group)
     command = group.get_command(context, verb)

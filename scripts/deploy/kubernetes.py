@@ -20,8 +20,10 @@ from scripts.etcd.tools import program
 
 DIRECTORY = BUILD / "kubernetes"
 BLOCKS = {
-    "kubernetes.yaml": "near.env far.env build.sh certs.sh found.sh replace.sh backup.sh fetch.sh restore.sh start.sh",
-    "embedded-kubernetes.yaml": "found.sh backup.sh fetch.sh restore.sh start.sh ca.sh",
+    "kubernetes.yaml": (
+        "near.env far.env build.sh certs.sh found.sh replace.sh claim.sh backup.sh fetch.sh restore.sh start.sh"
+    ),
+    "embedded-kubernetes.yaml": "found.sh claim.sh backup.sh fetch.sh restore.sh start.sh ca.sh",
 }
 STORE, API_PORT = "127.0.0.1:2379", 6443
 TIMEOUT_S = 1800

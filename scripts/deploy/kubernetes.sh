@@ -12,7 +12,9 @@ kubectl() {  # `kubectl exec POD -c CONTAINER ... -- COMMAND` needs a real kubel
 
 back_up_and_restore() {  # the name of the StatefulSet
     client put greeting hello
+    source claim.sh
     source backup.sh
+    [[ $(client jobs) == *paxoskv-backup*waiting* ]]
     client put greeting later
     kubectl scale "statefulset/$1" --replicas=0
     kubectl delete pvc "data-$1-0" "data-$1-1"
@@ -21,6 +23,7 @@ back_up_and_restore() {  # the name of the StatefulSet
     source restore.sh
     source start.sh
     prints hello client get greeting
+    (($(client incr restores -o json | grep -oP '"revision": ?\K\d+') > revision))
     echo "ok  $1: a backup of the CronJob is restored on two new volumes and an old one"
 }
 
@@ -40,6 +43,8 @@ ordinary_nodes() (
     scrape
     back_up_and_restore paxoskv
     kubectl delete -f kubernetes.yaml
+    prints "" kubectl get pvc paxoskv-backups -o 'jsonpath={.metadata.deletionTimestamp}'
+    echo "ok  the claim of the backups outlasts the deployment"
 )
 
 embedded_nodes() (

@@ -28,7 +28,7 @@ WHEELS = BUILD / "wheels"
 # The cloud kernel mounts ext4 on NVMe without an initial RAM disk. Its package demands a tool to make one all the same.
 PACKAGES = (
     "systemd-sysv,dbus,python3-venv,linux-image-cloud-amd64,tiny-initramfs,openssl,e2fsprogs,iproute2,prometheus,"
-    "podman,crun,netavark,aardvark-dns,nftables,catatonit,docker-compose,docker-cli"
+    "podman,crun,netavark,aardvark-dns,nftables,catatonit,docker-compose,docker-cli,nfs-kernel-server"
 )
 TRIAL = "trial"
 """The directory in the machine that holds the wheel and the scripts."""

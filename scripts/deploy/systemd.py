@@ -14,8 +14,10 @@ FROM_THE_MANUAL = {
     "start.sh": ("deployment.md", "systemctl enable"),
     "user.sh": ("backup.md", "allow-backup"),
     "timer.sh": ("backup.md", "paxoskv-backup.timer"),
-    "restore.sh": ("backup.md", "prod-2"),
+    "draw.sh": ("backup.md", "> restore.env"),
+    "restore.sh": ("backup.md", "source restore.env"),
     "serve.py": ("embedding.md", '"/var/lib/app"'),
+    "draw-embedded.sh": ("embedding.md", "REVISION="),
     "restore-embedded.sh": ("embedding.md", "paxoskv restore"),
 }
 

@@ -10,6 +10,7 @@ python3() {
 }
 
 groupadd() { :; }
+useradd() { :; }
 
 # install -g GROUP ..., without the group.
 install() { command install "${@:3}"; }

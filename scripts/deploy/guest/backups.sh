@@ -6,7 +6,7 @@ for N in 1 2 3; do
     echo "10.0.0.$N app-$N" >>/etc/hosts
 done
 client() { paxoskv --timeout 60 "$@"; }
-scp() { cp "${@:1:$#-1}" .; }
+scp() { mkdir -p "${!#}" && cp "${@:1:$#-1}" "${!#}"; }  # the folder root@ADDRESS: stands for a machine's home
 groupadd() { command groupadd --force "$@"; }
 backups() { find /var/lib/paxoskv-backups/ -name '20*.db' | wc -l; }
 fetch_backup() { install -m 0644 "$(ls /var/lib/paxoskv-backups/*.db | tail -1)" monday.db; }
@@ -14,7 +14,7 @@ fetch_backup() { install -m 0644 "$(ls /var/lib/paxoskv-backups/*.db | tail -1)"
 on_each_machine() {  # a script
     local pids=() pid
     for N in 1 2 3; do
-        source "$1" &
+        (mkdir -p "root@10.0.0.$N:"; cd "root@10.0.0.$N:"; source "../$1") &
         pids+=($!)
     done
     for pid in "${pids[@]}"; do wait "$pid"; done
@@ -31,16 +31,22 @@ ordinary_nodes() (
     client user enforce on
     scrape
     source user.sh
-    source timer.sh
-    prints 1 backups
+    # The unit of 0.6.0 had a temporary user, and left its backups behind a link.
+    systemd-run --quiet --wait -p DynamicUser=yes -p StateDirectory=paxoskv-backups \
+        touch /var/lib/paxoskv-backups/2020-01-{01..13}T030000.db
+    (cd root@10.0.0.1:; source ../timer.sh)
+    prints 14 backups
+    prints 14 grep -c '\.db$' <(tar -C /var/lib -c paxoskv-backups | tar -t)
+    echo "ok  the unit takes over the backups of 0.6.0, and tar saves them"
 
     client put greeting hello
-    touch -d '15 days ago' /var/lib/paxoskv-backups/*.db
     local old=(/var/lib/paxoskv-backups/*.db)
     date --set 'tomorrow 02:59:58'
     eventually test ! -e "${old[0]}"
-    prints 1 backups
-    echo "ok  on the next day, the timer saves a backup and deletes an old one"
+    prints 14 backups
+    eventually prints inactive systemctl show --value --property=ActiveState paxoskv-backup
+    [[ $(client jobs) == *paxoskv-backup*waiting* ]]
+    echo "ok  on the next day, the timer saves a backup, deletes the oldest, and is recorded"
 
     fetch_backup
     client put greeting later
@@ -48,6 +54,7 @@ ordinary_nodes() (
     rm /var/lib/paxoskv/node{1,2}  # a new machine has no link
     mkfs.ext4 -q "$VOLUME"
     mount_at /var/lib/private/paxoskv
+    source draw.sh
     on_each_machine restore.sh
     prints hello client get greeting
     systemctl is-active paxoskv@{1,2,3}
@@ -75,6 +82,14 @@ start_replicas() {
     done
 }
 
+mount_nfs_at() {
+    mkdir /srv/share
+    echo '/srv/share 127.0.0.1(rw,no_root_squash,no_subtree_check)' >/etc/exports
+    systemctl start nfs-server
+    echo Y >/proc/fs/nfsd/v4_end_grace || true  # the grace period may be over already
+    mount -t nfs4 127.0.0.1:/srv/share "$1"
+}
+
 embedded_nodes() (
     export PAXOSKV_ENDPOINTS=app-1:7301,app-2:7301,app-3:7301 PAXOSKV_SECRET=$(openssl rand -hex 32)
     useradd --system app
@@ -82,16 +97,20 @@ embedded_nodes() (
     start_replicas
     client put greeting embedded
     env | grep ^PAXOSKV_ >/etc/paxoskv/backup.env
+    mount_nfs_at /var/lib/paxoskv-backups
     systemctl start paxoskv-backup
+    prints 1 backups
+    echo "ok  the unit writes to $(findmnt -no FSTYPE /var/lib/paxoskv-backups)"
     fetch_backup
     client put greeting later
     systemctl stop app-{1,2,3}
-    paxoskv recover /srv/3 rescued.db
+    paxoskv recover /srv/3 /var/lib/paxoskv-backups/rescued.db
+    umount /var/lib/paxoskv-backups
 
     umount /srv/{1,2,3}
     format_volumes new
-    local token=$(openssl rand -hex 16)
-    for N in 1 2 3; do as_replica --wait -E "TOKEN=$token" sh -e restore-embedded.sh; done
+    local $(source draw-embedded.sh)
+    for N in 1 2 3; do as_replica --wait -E "TOKEN=$TOKEN" -E "REVISION=$REVISION" sh -e restore-embedded.sh; done
     start_replicas
     prints embedded client get greeting
     eventually finds_three_nodes paxoskv doctor

@@ -25,3 +25,7 @@ paxoskv --timeout 60 put greeting later
 source restore.sh
 eventually prints hello inside node3 get greeting
 echo "ok  a backup of the service is restored on new volumes"
+
+podman compose down --volumes
+has_backup_since down
+echo "ok  the backups outlast down --volumes"

@@ -29,3 +29,7 @@ podman volume rm deploy_app-0 deploy_app-1
 source restore.sh
 eventually prints hello inside app-2 get greeting
 echo "ok  a backup of the service is restored on two new volumes and an old one"
+
+docker compose down --volumes
+has_backup_since down
+echo "ok  the backups outlast down --volumes"
