@@ -9,6 +9,7 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +21,11 @@ from paxoskv.cli.common.options import Seconds, output_option
 from paxoskv.cli.common.output import print_document, table
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import run_loop
+from paxoskv.cli.local.layout import certify
+from paxoskv.environment.choices import CERTIFICATES
 from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed.builds import installed_for
+from paxoskv.proof.testbed.cluster import LATER_MAX
 from paxoskv.proof.verifier.exhaustive import flips, syncs
 from paxoskv.proof.verifier.exhaustive.flip import Outcome
 from paxoskv.proof.verifier.faults import FAULTS, Fault
@@ -51,6 +55,7 @@ MEMORY = Path("/dev/shm")
 )
 @click.option("--etcd-clients", type=click.IntRange(0, 64), help="Clients that use etcd's API (default: a quarter).")
 @click.option("--recipes", is_flag=True, help="Add processes that use locks, an election, a job and queues.")
+@click.option("--tls", is_flag=True, help="Run the nodes with TLS on all ports, as in production.")
 @click.option("--faults", default="all", metavar="all|A,B,...|list", help="Faults to inject. `list` shows their names.")
 @click.option("--seed", type=click.IntRange(0, SEED_MAX), help="Seed for the plan (default: random).")
 @click.option("--dir", "directory", type=click.Path(file_okay=False, path_type=Path), help="Keep all files here.")
@@ -73,6 +78,7 @@ def verify_command(
     clients: int,
     etcd_clients: int | None,
     recipes: bool,
+    tls: bool,
     faults: str,
     seed: int | None,
     directory: Path | None,
@@ -108,6 +114,9 @@ def verify_command(
     planned = random.randrange(SEED_MAX) if seed is None else seed
     build = THIS if other_build is None else installed_for(other_build)
     options = Options(root, int(nodes), seconds, clients, planned, chosen, tuning(planned), build, share, recipes)
+    if tls:
+        certify(root / CERTIFICATES, range(1, options.nodes + LATER_MAX + 1))
+        options = replace(options, certificates=root / CERTIFICATES)
     repeat = _command_line(options, faults, other_build)
     try:
         evidence = _run(options, history_file, page_file)
@@ -141,6 +150,7 @@ def _command_line(options: Options, faults: str, other_build: str | None) -> str
         f"paxoskv verify --nodes {options.nodes} --seconds {options.seconds:g} --clients {options.clients} "
         f"--etcd-clients {options.etcd_clients} --faults {faults} --seed {options.seed}"
         + " --recipes" * options.has_recipes
+        + " --tls" * (options.certificates is not None)
         + ("" if other_build is None else f" --other-build {shlex.quote(other_build)}")
     )
 

@@ -46,7 +46,7 @@ class Options:
 
     root: an empty directory for all files. settings: those of every node, apart from its addresses. build: the version
     that the nodes start with. etcd_clients: how many of the clients use etcd's API. has_recipes: workers use
-    locks, an election and queues meanwhile.
+    locks, an election and queues meanwhile. certificates: see `Cluster.found`.
     """
 
     root: Path
@@ -59,6 +59,7 @@ class Options:
     build: Build = THIS
     etcd_clients: int = 0
     has_recipes: bool = False
+    certificates: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +101,7 @@ class Run:
             options.settings,
             options.build,
             has_http=options.etcd_clients > 0 or any(fault.name == "memory" for fault in options.faults),
+            certificates=options.certificates,
         )
         not_run = {
             one.name: unavailable(one, options.nodes, shim.trouble, options.has_recipes) for one in options.faults

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import pytest
 import pytest_asyncio
@@ -57,9 +58,9 @@ class Live:
 
 
 @asynccontextmanager
-async def live_cluster(root: Path, nodes: int, has_http: bool = False) -> AsyncIterator[Live]:
+async def live_cluster(root: Path, nodes: int, **options: Any) -> AsyncIterator[Live]:
     shim = await asyncio.to_thread(prepare, root)
-    cluster = await Cluster.found(root, nodes, shim, seed=1, has_http=has_http)
+    cluster = await Cluster.found(root, nodes, shim, seed=1, **options)
     tasks: list[asyncio.Task[None]] = []
     try:
         for node in cluster.nodes:
