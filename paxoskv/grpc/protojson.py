@@ -29,7 +29,7 @@ from paxoskv.grpc.protobuf import (
 from paxoskv.internal.untrusted import shown
 
 _SLICE_BYTES = 32 << 10
-_BASE64_BYTES = 45 << 10
+_BASE64_BYTES = 141 << 10
 """Longer bytes are encoded this much at a time. It is a multiple of 3, so only the last piece is padded."""
 _RANGES = {int: range(-(1 << 63), 1 << 63), UInt64: range(1 << 64), UInt32: range(1 << 32)}
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
@@ -53,9 +53,13 @@ def transcode(cls: Any, data: bytes | Parts) -> Iterator[bytes]:
         return
     text = bytearray()
     for piece in _pieces(cls, Cursor([data] if isinstance(data, bytes) else data), len(data)):
-        if len(text) >= _SLICE_BYTES:
+        is_long = len(piece) > 2 * _SLICE_BYTES
+        if len(text) >= _SLICE_BYTES or (text and is_long):
             yield _take(text)
-        text += piece
+        if is_long:
+            yield piece
+        else:
+            text += piece
     yield _take(text)
 
 
@@ -80,7 +84,7 @@ def _pieces(cls: Any, cursor: Cursor, size_bytes: int) -> Iterator[bytes]:
         pieces: Iterable[bytes]
         if field.is_message:
             pieces = _pieces(field.type, cursor, number)
-        elif field.type is bytes and number > _BASE64_BYTES:
+        elif field.type is bytes and number > _SLICE_BYTES:
             sizes = (min(_BASE64_BYTES, left) for left in range(number, 0, -_BASE64_BYTES))
             pieces = chain([b'"'], map(b64encode, map(cursor.read, sizes)), [b'"'])
         else:

@@ -13,8 +13,8 @@ from typing import Any, cast
 
 from paxoskv.internal.sockets import unacknowledged_bytes
 
-PIECE_BYTES = 64 << 10
-"""The most that is encrypted at a time."""
+PIECE_BYTES = 96 << 10
+"""The most that is encrypted at a time. A connection keeps about this much, and smaller pieces cost more time."""
 CLOSING_CHECK_S = 1.0
 DELIVERED_CHECKS, STUCK_CHECKS = 2, 60
 """A closing connection waits this long for the other side's TLS shutdown, and for it to read more of the rest."""

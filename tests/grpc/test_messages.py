@@ -142,13 +142,13 @@ def test_a_large_message_is_transcoded_in_slices():
     assert max(map(len, slices)) < 100_000
 
 
-@pytest.mark.parametrize("size_bytes", [45 << 10, (45 << 10) + 1, 90 << 10, 1_000_001])
+@pytest.mark.parametrize("size_bytes", [50_000, 141 << 10, (141 << 10) + 1, 1_000_001])
 def test_one_large_value_is_transcoded_in_slices_too(size_bytes):
     value = Random(1).randbytes(size_bytes)
     for message in m.RangeResponse(kvs=[m.KeyValue(b"k", value=value)]), m.LeaseTimeToLiveResponse(keys=[value] * 2):
         slices = list(transcode(type(message), encode(message)))
         assert json.loads(b"".join(slices)) == to_json(message)
-        assert max(map(len, slices)) < 100_000
+        assert max(map(len, slices)) < 200_000
 
 
 @pytest.mark.parametrize("seed", range(8))

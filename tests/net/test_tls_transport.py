@@ -3,6 +3,7 @@
 import asyncio
 import random
 import socket
+import struct
 import weakref
 from contextlib import asynccontextmanager
 
@@ -123,6 +124,17 @@ def test_a_closing_connection_ends_if_nothing_is_read(run, monkeypatch):
         assert sender.transport.get_write_buffer_size() == 0
 
     run(story)
+
+
+def test_a_reset_just_before_a_large_write_is_no_error_of_the_loop(run, caplog):
+    async def story(sender, client):
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        client.close()
+        sender.transport.write(DATA)
+        sender.transport.close()
+
+    run(story)
+    assert [record.message for record in caplog.records if record.levelname == "ERROR"] == []
 
 
 def test_a_lost_connection_keeps_neither_its_protocol_nor_its_buffers(run):
