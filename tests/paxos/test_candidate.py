@@ -210,3 +210,12 @@ def test_a_chosen_slot_without_any_vote_is_not_filled_as_a_gap() -> None:
     assert values(one.recovered(0)) == [b"a"]
     one.on_promise(2, promise(known_slot=1 << 60))
     assert one.recovered(0) is None
+
+
+def test_a_candidate_waits_only_for_disks_that_would_complete_a_quorum():
+    one = candidate(nodes=5)
+    one.on_promise(1, promise())
+    one.on_ack(2, MINE)
+    assert one.awaited_disks([2, 3]) == []
+    one.on_ack(3, MINE)
+    assert one.awaited_disks([2, 3]) == [2, 3]

@@ -76,4 +76,4 @@ def test_slowness_is_lasting_only_after_two_recent_syncs_or_while_one_hangs():
     disk.on_written(ticket, 12.0)
     assert (disk.sync_s(12.0), disk.lasting_sync_s(12.0)) == (2.0, 0.0)
     disk.on_written(disk.issue(13.0), 16.0)
-    assert (disk.lasting_sync_s(17.0), disk.lasting_sync_s(77.0)) == (2.0, 0.0)
+    assert (disk.lasting_sync_s(75.0), disk.lasting_sync_s(77.0)) == (2.0, 0.0)

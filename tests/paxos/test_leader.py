@@ -230,3 +230,22 @@ def test_a_request_for_a_value_of_another_ballot_or_not_in_flight_is_ignored(lac
     stage.out = Effects()
     stage.leader.on_lacks(3, lacks, stage.out)
     assert stage.out.send_now == []
+
+
+def test_a_slot_takes_as_long_as_the_oldest_open_one_has_waited():
+    stage = Stage(commit_slot=6)
+    stage.pump()
+    stage.now = 10.25
+    stage.propose(b"a")
+    assert stage.leader.slot_s(10.5) == 0.5
+
+
+def test_slots_overlap_only_while_the_links_take_a_good_share_of_their_time():
+    stage = Stage(window=4)
+    assert stage.leader.pause_s(0.5, 10.0) == float("inf"), "no slot is open"
+    stage.pump()
+    stage.now = 10.5
+    stage.propose(b"a")
+    assert stage.leader.pause_s(0.5, 10.5) == 0.125, "the slots of a window are spread over the round trip"
+    assert stage.leader.pause_s(0.25, 10.5) == 0.25, "they are as far apart as the disks need"
+    assert stage.leader.pause_s(0.1, 10.5) == float("inf")

@@ -248,6 +248,14 @@ def test_rounds_overlap_on_a_long_link_and_each_confirms_only_the_reads_before_i
     assert sorted(reads.take().tokens) == [3, 4, 5]
 
 
+def test_a_long_link_gets_more_rounds_the_longer_the_first_one_takes():
+    reads = leader_reads()
+    for number in range(1, 10):
+        reads.on_round(number, 9, 10.0)
+    reads.add(1)
+    assert [reads.wants_round(LONG_S, now) for now in (10.009, 10.011)] == [False, True]
+
+
 def test_asks_overlap_on_a_long_link_and_an_answer_serves_no_later_one():
     reads, out = FollowerReads(100), Effects()
     for token in (1, 2, 3):
