@@ -41,7 +41,7 @@ ordinary_nodes() (
 
     client put greeting hello
     local old=(/var/lib/paxoskv-backups/*.db)
-    date --set 'tomorrow 02:59:58'
+    date --set 'tomorrow 03:00'  # any earlier, and the timer would run twice
     eventually test ! -e "${old[0]}"
     prints 14 backups
     eventually prints inactive systemctl show --value --property=ActiveState paxoskv-backup
