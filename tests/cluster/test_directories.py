@@ -147,8 +147,11 @@ async def test_directories_of_two_nodes_that_were_swapped_are_refused(cluster: C
 
 
 async def test_the_directory_of_another_cluster_is_refused(node: Node) -> None:
+    async def has_voted() -> bool:
+        return bool((await node.status())["commit_slot"])
+
     node.start("--bootstrap")
-    await node.serves()
+    await eventually(has_voted, what="a first vote")
     assert await node.stop() == 0
     node.start("--cluster-token", "another")
     assert await node.ended() == QUARANTINED
