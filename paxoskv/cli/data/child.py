@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 import shutil
 import signal
 import socket
@@ -77,14 +78,25 @@ async def _start(
 ) -> asyncio.subprocess.Process:
     """Start the supervisor with the command."""
     has_terminal = _has_terminal()
+    descriptors = [channel.fileno(), *named_descriptors(command)]
     return await asyncio.create_subprocess_exec(
         *(sys.executable, "-I", "-S", str(Path(supervise.__file__))),
-        *(str(channel.fileno()), "terminal" if has_terminal else "session"),
+        *(",".join(map(str, descriptors)), "terminal" if has_terminal else "session"),
         *command,
         env=environment,
-        pass_fds=[channel.fileno(), *supervise.named_descriptors(command)],
+        pass_fds=descriptors,
         start_new_session=not has_terminal,
     )
+
+
+def named_descriptors(command: Sequence[str]) -> set[int]:
+    """Return the inherited descriptors that a command's arguments name, as a shell's `<(...)` does."""
+    found = set()
+    for number in map(int, re.findall(r"/(?:dev|proc/self)/fd/([0-9]{1,9})\b", " ".join(command))):
+        with suppress(OSError):  # It is not open.
+            if os.get_inheritable(number):  # Those that this process has opened are not.
+                found.add(number)
+    return found
 
 
 async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: Callable[[int], None]) -> None:

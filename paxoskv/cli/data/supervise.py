@@ -1,7 +1,7 @@
-"""Runs a command that must not outlive its lock: `python supervise.py SOCKET PLACE COMMAND...`.
+"""Runs a command that must not outlive its lock: `python supervise.py SOCKET[,PASSED...] PLACE COMMAND...`.
 
 This process stands between the lock's keeper (`child.py`) and the command, because the keeper may be killed or paused.
-It imports only the standard library, and starts quickly.
+It imports only the standard library, and starts quickly. The command inherits the descriptors PASSED.
 
 The keeper repeatedly sends the time until which the lock is certainly held, and signals for the command. If the socket
 closes, the keeper has died. The command then gets SIGTERM, and SIGKILL before another client can get the lock. If the
@@ -20,15 +20,14 @@ from __future__ import annotations
 
 import ctypes
 import os
-import re
 import select
 import signal
 import struct
-import subprocess
 import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from subprocess import Popen
 
 GRACE_S = 10.0
 """From SIGTERM to SIGKILL."""
@@ -56,19 +55,8 @@ def now_s() -> float:
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
-def named_descriptors(command: Sequence[str]) -> set[int]:
-    """Return the inherited descriptors that a command's arguments name, as a shell's `<(...)` does."""
-    found = set()
-    for number in map(int, re.findall(r"/(?:dev|proc/self)/fd/([0-9]{1,9})\b", " ".join(command))):
-        with suppress(OSError):  # It is not open.
-            if os.get_inheritable(number):  # Those that this process has opened are not.
-                found.add(number)
-    return found
-
-
-def main(channel: int, place: str, command: list[str]) -> int:
+def main(channel: int, place: str, command: list[str], passed: Sequence[int] = ()) -> int:
     """Run the command and return its exit code, or 128 + N if signal N ended it."""
-    os.set_inheritable(channel, False)
     wakes, wake = os.pipe()
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
@@ -76,7 +64,7 @@ def main(channel: int, place: str, command: list[str]) -> int:
         signal.signal(number, lambda *_: None)  # they are for the command, which does not inherit this
     orders = _read_orders(channel)
     try:
-        process = _start(command, place == "session", orders[-1][1]) if orders else None
+        process = _start(command, passed, place == "session", orders[-1][1]) if orders else None
     except OSError as error:
         os.write(channel, REPORT.pack(error.errno, 0))
         return 0
@@ -96,7 +84,7 @@ def _read_orders(channel: int) -> list[tuple[int, float]]:
     return [] if len(data) % ORDER.size else list(ORDER.iter_unpack(data))
 
 
-def _start(command: list[str], has_session: bool, expires_s: float) -> subprocess.Popen[bytes] | None:
+def _start(command: list[str], passed: Sequence[int], has_session: bool, expires_s: float) -> Popen[bytes] | None:
     """Start the command, unless the time `expires_s` has passed. Raises: OSError."""
     foreground = os.getpgrp()
     if not has_session:
@@ -104,9 +92,9 @@ def _start(command: list[str], has_session: bool, expires_s: float) -> subproces
     _control_process(_PR_SET_CHILD_SUBREAPER, 1)  # a container's first process would never reap orphans
     if now_s() >= expires_s:
         return None
-    return subprocess.Popen(
+    return Popen(
         command,
-        pass_fds=named_descriptors(command),
+        pass_fds=passed,
         start_new_session=has_session,
         process_group=None if has_session else foreground,
         preexec_fn=lambda: _control_process(_PR_SET_PDEATHSIG, signal.SIGKILL),
@@ -122,7 +110,7 @@ def _control_process(option: int, value: int) -> None:
 class _Supervision:
     """A running command and the state of its keeper. has_session: the command is a session leader."""
 
-    def __init__(self, channel: int, wakes: int, process: subprocess.Popen[bytes], has_session: bool) -> None:
+    def __init__(self, channel: int, wakes: int, process: Popen[bytes], has_session: bool) -> None:
         self._channel = channel
         self._wakes = wakes
         self._process = process
@@ -255,4 +243,5 @@ class _Supervision:
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]), sys.argv[2], sys.argv[3:]))
+    channel, *passed = map(int, sys.argv[1].split(","))
+    sys.exit(main(channel, sys.argv[2], sys.argv[3:], passed))

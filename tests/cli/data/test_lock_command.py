@@ -14,7 +14,7 @@ import pytest
 
 import paxoskv.testing
 from paxoskv.cli.common import failures
-from paxoskv.cli.data import supervise
+from paxoskv.cli.data import child, supervise
 from paxoskv.cli.data.ancestors import is_ancestor
 from paxoskv.kv.schema import Origin
 from tests.cli.conftest import PATIENCE_S, ending
@@ -106,8 +106,9 @@ def test_after_sigterm_a_command_is_killed_only_without_the_lock(then):
 
 SUBSTITUTIONS = """
 exec 7</dev/null 8< <(echo third)
-script='cat "$0" "${1#--file=}"; read line <&8; echo "$line"; (: <&7) 2>/dev/null || echo closed'
-"$@" sh -c "$script" <(echo first) --file=<(echo second) /proc/self/fd/8 /dev/fd/70
+script='cat "$0" "${1#--file=}"; read line <&8; echo "$line"; (: <&7) 2>/dev/null || echo closed
+for name in "${@:3}"; do [ ! -e "$name" ] || echo "$name"; done'
+"$@" bash -c "$script" <(echo first) --file=<(echo second) /proc/self/fd/8 /dev/fd/{3,4,5,6,70} /dev/fd/{9..40}
 """
 
 
@@ -123,4 +124,4 @@ def test_a_command_gets_only_the_inherited_descriptors_that_it_names(command):
 def test_a_command_cannot_name_a_descriptor_that_paxoskv_has_opened():
     with open(os.devnull) as own:
         names = [f"/dev/fd/{own.fileno()}", "/dev/fd/999999999", "/dev/fd/" + "9" * 5000, "/dev/fd/-1", "/dev/fd/"]
-        assert supervise.named_descriptors(names) == set()
+        assert child.named_descriptors(names) == set()
