@@ -24,7 +24,7 @@ Where to start reading: `client` (connecting) and `store` (the API, with `calls`
 - Transactions: `ops`, `steps`, `outcomes`, `transaction` (read-modify-write).
 - Watches: `watch` and `events`.
 - Leases: `lease`, `caller` (the calling thread or task), and `threads` (keeps user code away from renewals).
-- `host` has the hooks and the event loop that clients add to their process.
+- `host` has the hooks and the event loop that clients add to their process. `logs` keeps its log handlers harmless.
 - For recipes: `leased_key`, `held_keys` (noticing that it was deleted), and `access` (the internals that they need).
 - Built on the API: `typed` with `codecs` (Python values), `recipes`, and `admin` (for operators).
 """

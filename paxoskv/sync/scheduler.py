@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
@@ -12,6 +11,7 @@ from typing import Self
 from paxoskv import client as aio
 from paxoskv.client import host
 from paxoskv.client.calls.base import Text
+from paxoskv.client.logs import Log
 from paxoskv.client.recipes.timetable import STOP_S, Timetable
 from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_of, followed_by
 from paxoskv.client.threads import Start, in_thread, start_real_thread, start_thread, work_starter
@@ -20,7 +20,7 @@ from paxoskv.sync.jobs import KEPT, Kept, deferred, ending_of, on_main_thread_en
 from paxoskv.sync.recipes import Holding, PeriodicJob
 from paxoskv.sync.store import Store, asyncio_store
 
-log = logging.getLogger(__name__)
+log = Log(__name__)
 
 BLOCKED_S = 2.0
 """A run during which the other greenlets stand still for this long gets a warning."""

@@ -175,7 +175,7 @@ def test_a_lock_that_others_refer_to_outlives_its_thread(
         assert lock.is_held
 
 
-@pytest.mark.parametrize("broken", ["logging.Logger.warning", "paxoskv.client.transport.keeper.has_exited"])
+@pytest.mark.parametrize("broken", ["logging.Logger.handle", "paxoskv.client.transport.keeper.has_exited"])
 def test_an_error_in_a_check_or_its_warning_does_not_end_the_renewals(kv, node, monkeypatch, capsys, broken) -> None:
     monkeypatch.setattr(broken, lambda *_: 1 / 0)
     lock = sync.Lock(kv, "name", ttl_s=TTL_S)

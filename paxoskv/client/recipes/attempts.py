@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from paxoskv.client import access
+from paxoskv.client.logs import Log
 from paxoskv.client.recipes.line import Place
 from paxoskv.client.recipes.retry import RETRY_S
 from paxoskv.client.recipes.work import Call, Ending, failure_of
@@ -15,7 +15,7 @@ from paxoskv.client.store import Store
 from paxoskv.client.transport.keeper import RENEWALS_PER_TTL
 from paxoskv.errors import LeaseLost, LeaseNotFound, PaxoskvError
 
-log = logging.getLogger(__name__)
+log = Log(__name__)
 
 
 class Outcome(NamedTuple):

@@ -9,16 +9,15 @@ An object that has to guess logs a warning instead.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary, ref
 
 from paxoskv.client.caller import Holder, PoolCall, caller, present_holders
+from paxoskv.client.logs import Log
 from paxoskv.client.recipes.line import Place
-from paxoskv.client.transport.background import printing_errors
 
-log = logging.getLogger(__name__)
+log = Log(__name__)
 
 _REMEDY = "Create a new object for each use. Code that is given an acquired one must end it with `release`, not `with`"
 
@@ -118,8 +117,7 @@ class Holders:
         """Log, once for this object, that it cannot know whether a place is the caller's."""
         if not self._has_warned:
             self._has_warned = True
-            with printing_errors():
-                log.warning("%s cannot tell which of its users is calling. %s", place.what, _REMEDY)
+            log.warning("%s cannot tell which of its users is calling. %s", place.what, _REMEDY)
 
     def to_release(self, places: Sequence[Place], *, ends_block: bool = False) -> Place | None:
         """Return the caller's place among these, or else one that may have been handed over to it, or None."""

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol
 
+from paxoskv.client.logs import Log
 from paxoskv.client.recipes.retry import RETRY_S, WAIT_ERRORS
 from paxoskv.client.recipes.work import UnusableWork
 
-log = logging.getLogger(__name__)
+log = Log(__name__)
 
 FIRST_S = 1.0
 LONGEST_S = 60.0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 import os
 import threading
@@ -14,6 +13,7 @@ from typing import NamedTuple
 
 from paxoskv.client import access
 from paxoskv.client.caller import BLOCKED
+from paxoskv.client.logs import Log
 from paxoskv.client.recipes import periods
 from paxoskv.client.recipes.attempts import Outcome
 from paxoskv.client.recipes.job_records import Records
@@ -25,7 +25,7 @@ from paxoskv.client.recipes.work import UnusableWork
 from paxoskv.client.store import Store
 from paxoskv.kv.job_runs import FOLDER
 
-log = logging.getLogger(__name__)
+log = Log(__name__)
 
 STOP_S = 25.0
 """How long a stop waits for running work. gunicorn and Kubernetes kill a process after 30 s."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from contextlib import suppress
 from typing import NamedTuple
 from weakref import WeakSet
@@ -10,6 +9,7 @@ from weakref import WeakSet
 from paxoskv.client import access
 from paxoskv.client.arguments import Interval, interval
 from paxoskv.client.calls.watches import read_all
+from paxoskv.client.logs import Log
 from paxoskv.client.results import Entry
 from paxoskv.client.steps import range_options
 from paxoskv.client.store import Store
@@ -20,7 +20,7 @@ from paxoskv.kv import lines
 from paxoskv.kv.lines import split
 from paxoskv.net import protocol
 
-log = logging.getLogger(__name__)
+log = Log(__name__)
 
 _NO_LIMIT = 0
 _ANY_REVISION = (0, 0)

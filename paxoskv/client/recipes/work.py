@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import logging
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -12,8 +11,9 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from paxoskv.client import threads
+from paxoskv.client.logs import Log
 
-log = logging.getLogger(__name__)
+log = Log(__name__)
 
 Work = Callable[[], object]
 """The work of a holder. An `async def` function is cancelled when the lock or leadership is lost."""

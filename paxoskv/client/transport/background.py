@@ -3,25 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import traceback
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 
 FOREVER_S = 1e7
 """The timeout of a write that releases something. In effect, only its answer or closing the client ends it."""
-
-
-@contextmanager
-def printing_errors() -> Iterator[None]:
-    """Print the error of a check or a warning, and go on. An application's log handler must not end the renewals."""
-    try:
-        yield
-    except Exception:  # noqa: BLE001 - it is printed, as `logging` prints the errors of its own handlers
-        with suppress(OSError, ValueError):  # Standard error is broken or closed.
-            traceback.print_exc()
 
 
 class BackgroundTasks:

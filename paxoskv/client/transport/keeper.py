@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 import threading
 import time
@@ -14,11 +13,12 @@ from enum import Enum, auto
 from functools import partial
 
 from paxoskv.client.caller import has_exited
+from paxoskv.client.logs import Log, printing_errors
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.background import FOREVER_S, BackgroundTasks, Cleanups, printing_errors
+from paxoskv.client.transport.background import FOREVER_S, BackgroundTasks, Cleanups
 from paxoskv.client.transport.session import Writer
 from paxoskv.errors import LeaseNotFound, OutcomeUnknown, PaxoskvError
-from paxoskv.kv import commands, operations
+from paxoskv.kv import commands
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
@@ -39,7 +39,7 @@ _BATCH_MAX = 1024
 _DELETED_KEYS = 3
 """The position in the reply to a revocation."""
 
-log = logging.getLogger("paxoskv.client.keeper")  # the manual names it
+log = Log("paxoskv.client.keeper")  # the manual names it
 
 
 class LeaseOwner:
@@ -278,8 +278,7 @@ class LeaseKeeper:
         """Make an empty write. It acknowledges the abandoned grant, so no late copy of that follows the revocation."""
         if not self._writer.is_closed:
             with suppress(PaxoskvError):  # the revocation has the same trouble, and handles it
-                deadline_s, nothing = self._loop.time() + FOREVER_S, operations.txn((), ())
-                await self._writer.write(deadline_s, answers.write_answer, commands.write, (nothing,))
+                await self._writer.settle(self._loop.time() + FOREVER_S)
 
     async def _run(self) -> None:
         while self._kept:

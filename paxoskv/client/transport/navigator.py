@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from contextlib import suppress
 from random import Random
 
 from paxoskv.client.arguments import Endpoint
-from paxoskv.client.transport.background import printing_errors
+from paxoskv.client.logs import Log
 from paxoskv.client.transport.channel import Channel
 from paxoskv.client.transport.connection import Connection, LoginDoubted, Silence, check_cluster, dial
 from paxoskv.client.transport.login import PLAIN, Security
@@ -16,7 +15,7 @@ from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import AnotherCluster, LoginFailed, PaxoskvError, ProtocolMismatch, Unavailable
 from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Dialler, Patience
 
-log = logging.getLogger(__name__)
+log = Log(__name__)
 
 _IDLE_PAUSE_S = 1.0
 """The pause between attempts at the first connection while no call waits for it."""
@@ -122,8 +121,7 @@ class Navigator:
         channel, failures = self._channel, 0
         while not await self._connect_to_any():
             if (final := self._final()) is not None:
-                with printing_errors():
-                    log.warning("the client cannot connect: %s", final)
+                log.warning("the client cannot connect: %s", final)
                 channel.refuse(final)
                 return
             failures += 1

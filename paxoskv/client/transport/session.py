@@ -13,8 +13,8 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import CROWDED, REFUSALS, Refusal, WriteAnswer, refused
 from paxoskv.client.transport.background import BackgroundTasks
 from paxoskv.client.transport.channel import Channel
-from paxoskv.client.transport.request import Parse, Request, backoff_s
-from paxoskv.errors import InternalError, PaxoskvError, SessionExpired, Unavailable
+from paxoskv.client.transport.request import FIRST_S, Parse, Request, backoff_s
+from paxoskv.errors import InternalError, OutcomeUnknown, PaxoskvError, SessionExpired, Unavailable
 from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
@@ -30,19 +30,23 @@ CONFIRM_S = 0.5
 """A client that is idle for this long after a large reply confirms it. Otherwise only its next write would."""
 _CONFIRM_TIMEOUT_S = 30.0
 
+_NOTHING = (operations.txn((), ()),)
+"""The arguments of an empty transaction. It settles the writes in doubt, so it waits until `acked` covers them."""
+
 
 class Session:
     """The sequence numbers of one session.
 
     acked: the highest number such that no write up to it will ever be sent again: its reply is here, or its caller
     has given up. The state machine may forget their replies, and refuses copies that come late.
+    in_doubt: the highest number of a write that has ended without a known outcome.
     """
 
-    __slots__ = ("_begun", "_finished", "acked", "id")
+    __slots__ = ("_begun", "_finished", "acked", "id", "in_doubt")
 
     def __init__(self, id: int) -> None:
         self.id = id
-        self.acked = 0
+        self.acked = self.in_doubt = 0
         self._begun = 0
         self._finished: set[int] = set()
 
@@ -150,6 +154,11 @@ class Writer:
                 await self._prove_connection(deadline_s)
             while True:
                 session = self._session or await self._opened(deadline_s)
+                if session.acked < session.in_doubt and args == _NOTHING:
+                    if self._loop.time() >= deadline_s:
+                        raise Unavailable("not sent in time: an earlier write of this client is not done")
+                    await asyncio.sleep(FIRST_S)
+                    continue
                 seq = session.begin()
                 try:
                     command = session.command(seq, encode, args)
@@ -162,6 +171,9 @@ class Writer:
                     if reply[0] in CROWDED:
                         encode_anew = partial(session.command, seq, encode, args)
                         ballot, reply = await self._wait_for_room(request, reply, encode_anew)
+                except (OutcomeUnknown, asyncio.CancelledError):
+                    session.in_doubt = max(session.in_doubt, seq)
+                    raise
                 finally:
                     session.finish(seq)
                 self._heard_s = self._clock()
@@ -191,6 +203,10 @@ class Writer:
             raise InternalError(f"a write without a session was answered with code {reply[0]}")
         return ballot, reply
 
+    async def settle(self, deadline_s: float) -> None:
+        """Make an empty write. deadline_s: loop time. Raises: PaxoskvError."""
+        await self.write(deadline_s, answers.write_answer, commands.write, _NOTHING)
+
     def forget_session(self) -> None:
         """Let the next write open a session, because the number of this one may now be another client's."""
         self._session = None
@@ -211,9 +227,8 @@ class Writer:
             await asyncio.sleep(wait_s)
         self._is_confirming = False
         if self._session is not None and not self.is_closed:
-            deadline_s, nothing = self._loop.time() + _CONFIRM_TIMEOUT_S, operations.txn((), ())
             with contextlib.suppress(PaxoskvError):  # the replies then end with the session
-                await self.write(deadline_s, answers.write_answer, commands.write, (nothing,))
+                await self.settle(self._loop.time() + _CONFIRM_TIMEOUT_S)
 
     async def _prove_connection(self, deadline_s: float) -> None:
         """Test the connection with an empty read, which is safe to retry. Raises: PaxoskvError."""

@@ -182,6 +182,26 @@ async def test_a_coroutine_that_hides_its_cancellation_at_the_time_limit_has_fai
     assert (await due.last_run()).error == "TimeoutError: the run has reached its time limit of 3 s"
 
 
+async def test_a_log_filter_that_raises_ends_neither_the_time_limit_nor_the_schedule(replica, due, caplog, capsys):
+    """A filter that adds the ID of the present web request fails in the background."""
+    callers, runs = [], []
+
+    def needs_a_request(record):
+        callers.append(record.funcName)
+        raise LookupError("outside a request")
+
+    async def work():
+        runs.append(1)
+        await asyncio.sleep(100)
+
+    with caplog.filtering(needs_a_request):
+        await replica(work, time_limit_s=3, max_attempts=2)
+        await asyncio.sleep(30)
+    assert (len(runs), callers[0]) == (2, "tell")
+    assert (await due.last_run()).error == "TimeoutError: the run has reached its time limit of 3 s"
+    assert "outside a request" in capsys.readouterr().err
+
+
 async def test_a_thread_beyond_its_time_limit_is_hung_and_keeps_the_job(node, kv, replica, due):
     beside = []
     blocking = await asyncio.to_thread(sync.connect(node.endpoint).open)

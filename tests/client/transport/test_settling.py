@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from paxoskv import client
-from paxoskv.errors import OutcomeUnknown, SessionExpired
+from paxoskv.errors import OutcomeUnknown, SessionExpired, Unavailable
 from tests.client.fake import hold
 from tests.support import eventually
 
@@ -13,10 +13,10 @@ from tests.support import eventually
 async def left_open(node, write):
     """Let a write end with an unknown outcome. Return a function that applies it, as a later failover would."""
     node.always["put"] = node.always["cas"] = node.always["incr"] = hold
-    with pytest.raises(OutcomeUnknown, match=r"or may still be .* make one more that succeeds, and only then read"):
+    with pytest.raises(OutcomeUnknown, match=r"or may still be .* `txn\(\)` on this client until that succeeds"):
         await write
     del node.always["put"], node.always["cas"], node.always["incr"]
-    _, request = node.held.pop()
+    *_, request = (request for _, request in node.held if b"\x01k" in request[2])
     return lambda: node.store.apply(request[2])
 
 
@@ -40,7 +40,7 @@ async def test_a_later_write_settles_nothing_while_an_older_one_is_open(node, kv
     older = asyncio.create_task(kv.with_timeout(600).delete("older"))
     await eventually(lambda: node.held)
     apply_late = await left_open(node, kv.put("k", "late"))
-    await kv.txn()
+    await kv.put("other", "v")
     assert not older.done()
     apply_late()
     assert (await kv.get("k")).value == b"late"
@@ -78,3 +78,33 @@ async def test_a_read_settles_a_write_whose_session_has_expired(node, kv):
         await writing
     node.release()
     assert not await kv.get("k")
+
+
+async def test_an_empty_transaction_waits_for_a_release_that_the_client_retries_in_the_background(node, kv):
+    """The program has seen all its calls end, and cannot know of that older write."""
+    lock = client.Lock(kv, "lock")
+    await lock.acquire()
+    node.always["revoke"] = hold
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(lock.release(), 0.1)
+    await eventually(lambda: len(node.held) == 2)
+    apply_late = await left_open(node, kv.put("k", "late"))
+    with pytest.raises(Unavailable, match="an earlier write of this client is not done"):
+        await kv.scoped("view/").txn()
+    settling = asyncio.create_task(kv.txn())
+    await asyncio.sleep(0.1)
+    del node.always["revoke"]
+    node.held.clear()
+    node.cut()
+    await settling
+    apply_late()
+    assert not await kv.get("k")
+
+
+async def test_an_empty_transaction_waits_for_nothing_if_no_write_is_in_doubt(node, kv):
+    node.always["delete"] = hold
+    older = asyncio.create_task(kv.with_timeout(600).delete("older"))
+    await eventually(lambda: node.held)
+    assert (await kv.txn()).succeeded
+    assert not older.done()
+    older.cancel()
