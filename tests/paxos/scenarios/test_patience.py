@@ -86,19 +86,19 @@ def test_a_leader_makes_way_if_only_its_own_links_are_slow():
     assert c.resignations == ["this node's links are slow, and those of node 2 are not"]
 
 
-@pytest.mark.parametrize("seed", range(6))
-def test_a_leader_that_has_made_way_is_not_elected_again_when_its_links_recover(seed):
-    c = SlowCluster(seed=seed)
-    c.slow_down(TIMEOUT_S / 2, only=1)
-    c.speed_up()
-    c.tick(0.5)
+def test_a_leader_that_has_made_way_lets_the_others_campaign_first():
+    c = SlowCluster()
     c.cut_one_way(2, 1)
     c.cut_one_way(3, 1)
     while not c.resignations:
         c.tick(TICK_S)
     c.heal()
-    c.tick(1)
-    assert c.leaders() in ([2], [3])
+    for _ in range(round(TIMEOUT_S / 2 / TICK_S)):
+        c.now += TICK_S
+        c.run_timers(late=(2, 3))
+        c.settle()
+    assert c.leaders() == []
+    c.tick_until("a successor", leader_in=[2, 3])
 
 
 def test_the_slow_links_of_one_follower_delay_no_resignation():
