@@ -169,21 +169,21 @@ def many_files():
 
 
 @pytest.mark.long
-async def test_a_client_that_has_read_a_large_value_keeps_little_memory(many_files, serving):
-    count, more_kb = 40, {}
+@pytest.mark.parametrize("way", WAYS)
+async def test_a_client_that_has_read_a_large_value_keeps_little_memory(serving, way):
+    count = 80
+
+    def growth_bytes(key):
+        for _ in range(count // 2):  # this loads the code, and uses up the heap's free memory
+            served.read(way, key)
+        before = served.data_bytes
+        for _ in range(count):
+            served.read(way, key)
+        return (served.data_bytes - before) / count
+
     async with serving() as served:
-
-        def growth_bytes(way, key):
-            for _ in range(2):  # the first round loads the code, and uses up the heap's free memory
-                before = served.data_bytes
-                for _ in range(count):
-                    served.read(way, key)
-            return (served.data_bytes - before) / count
-
-        for way in WAYS:
-            idle_bytes = await asyncio.to_thread(growth_bytes, way, b"small")
-            more_kb[way.__name__] = round((await asyncio.to_thread(growth_bytes, way, b"large") - idle_bytes) / 1000)
-    assert max(more_kb.values()) <= 150, more_kb
+        idle_bytes = await asyncio.to_thread(growth_bytes, b"small")
+        assert await asyncio.to_thread(growth_bytes, b"large") - idle_bytes <= 150_000
 
 
 @pytest.mark.parametrize("way", [own, *(pytest.param(way, marks=pytest.mark.long) for way in WAYS[1:])])
