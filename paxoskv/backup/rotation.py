@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TypeVar
@@ -29,11 +28,13 @@ def name_at(time_s: float) -> str:
 async def rotate(path: Path, days: int, save: Callable[[], Awaitable[T]], tell: Callable[[str], object]) -> T:
     """Let `save` write and verify `path`. Then keep only the newest backup of each of the last `days` that have one.
 
-    tell: is told about each backup that is deleted to make room. Raises: OSError, and what `save` does.
+    tell: is told of drafts that stay, and of backups deleted to make room. Raises: OSError, and what `save` does.
     """
     for name in {found[0] for file in path.parent.iterdir() if (found := _NAME.match(file.name))}:
-        with suppress(FileExistsError):  # another process is still writing it
+        try:
             remove_abandoned(path.with_name(name))
+        except OSError as error:  # another process may still be writing it
+            tell(f"{error.filename} was left in the folder: {error.strerror}")
     saved = await _save_with_room(path, save, tell)
     backups = _backups_until(path)
     newest_of_day = {backup.name.partition("T")[0]: backup for backup in backups}

@@ -167,3 +167,12 @@ def test_the_record_stays_valid_whatever_a_client_reports() -> None:
         run = backup_job.Run(2**63 / 1000, "\x01" * 100_000, 2**63 - 1, error)
         record = backup_job.record_after(record, run, START_S)
         assert parse_record(record) is not None
+
+
+async def test_a_leftover_that_cannot_be_deleted_stops_no_backup(tmp_path: Path) -> None:
+    """A killed run of another user leaves such files. A directory resists root too."""
+    leftover = name_at(START_S) + LOCK_SUFFIX
+    (tmp_path / leftover).mkdir()
+    schedule = Schedule(tmp_path)
+    assert await schedule.run(START_S + DAY_S)
+    assert [leftover in text for text in schedule.told] == [True]

@@ -43,8 +43,10 @@ async def test_the_watch_ends_and_other_calls_go_on_in_a_new_session(node: FakeN
             await old.put("ours", "v")
             assert (await new.get("ours")).value == b"v"
             assert {session for _, session, *_ in node.store.applied} == {1, 2}
+        writes = len(node.received("write"))
         with pytest.raises(paxoskv.LeaseLost):
             await lease.__aexit__(None, None, None)
+        assert len(node.received("write")) == writes, "a revocation would end another client's lease of that number"
         async with old.watch("k") as again:
             node.cut()
             await put_and_see(old, again, 2)

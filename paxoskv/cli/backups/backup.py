@@ -13,15 +13,16 @@ from typing import Literal
 import click
 
 from paxoskv.backup.rotation import name_at, rotate
+from paxoskv.backup.schema import BackupDamaged
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, print_written, written_to
-from paxoskv.cli.common.failures import DONE, USAGE, Failure, UsageFailure, unwritable
+from paxoskv.cli.common.failures import CORRUPT, DONE, USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import connected, run_loop
 from paxoskv.client import Client, access
 from paxoskv.client.results import BackupResult
-from paxoskv.errors import PaxoskvError, Unavailable
+from paxoskv.errors import DiskFull, PaxoskvError, Unavailable
 from paxoskv.net import protocol
 
 
@@ -87,6 +88,8 @@ def backup_command(
         raise type(error)(f"{error}. Without a quorum, --consistency stale saves the state of one node") from error
     except PaxoskvError:  # some of these are also OSErrors
         raise
+    except BackupDamaged as error:
+        raise Failure(CORRUPT, "corrupt", f"the backup did not read back as it was written: {error}") from None
     except FileExistsError as error:
         raise Failure(
             USAGE, "exists", f"{error.filename}: {error.strerror}. Choose another name, or use --overwrite"
@@ -116,6 +119,9 @@ async def _recorded(kv: Client, backup: Awaitable[BackupResult], warn: Callable[
 
     try:
         made = await backup
+    except (DiskFull, BackupDamaged) as error:
+        await record(str(error))
+        raise
     except PaxoskvError:  # the cluster could not record this either, so the job becomes overdue
         raise
     except OSError as error:

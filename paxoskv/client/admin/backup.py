@@ -95,6 +95,7 @@ class Source(NamedTuple):
     """The nodes to ask, in order. spares: asked only during an outage. cluster: the one that they must belong to.
 
     silence_s: how long a backup may make no progress. security: the credentials.
+    is_gentle: whether to request only one part at a time.
     """
 
     endpoints: Sequence[Endpoint]
@@ -102,6 +103,7 @@ class Source(NamedTuple):
     cluster: str
     silence_s: float
     security: Security
+    is_gentle: bool = False
 
 
 async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress: Progress) -> BackupResult:
@@ -134,6 +136,8 @@ async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress
             if isinstance(problem, LoginFailed) and not isinstance(problem, LoginDoubted):
                 raise
             problems[endpoint] = problem
+            if isinstance(problem, Overloaded):  # its `requests_in_flight_max` may be below our window
+                source = source._replace(is_gentle=True)
             if isinstance(problem, Unavailable | Overloaded) and not isinstance(problem, DiskFull):
                 waiting.extend(spare for spare in source.spares if spare not in (*problems, *waiting))
                 if loop.time() + RETRY_S < progress_s + source.silence_s:
@@ -155,22 +159,22 @@ async def _fetch_from(node: Endpoint, source: Source, mode: int, draft: _Draftin
     async with draft:
         async with probing(node, source.silence_s, source.security) as probe:
             check_cluster(probe.connection, source.cluster)
-            await _copy(probe, source.silence_s, mode, draft, progress)
+            await _copy(probe, source, mode, draft, progress)
         backup = await draft.finish(probe.connection)
     facts = backup.facts
     return BackupResult(facts.revision, facts.slot, facts.node, facts.keys, backup.size_bytes)
 
 
-async def _copy(probe: Probe, silence_s: float, mode: int, draft: _Drafting, progress: Progress) -> None:
+async def _copy(probe: Probe, source: Source, mode: int, draft: _Drafting, progress: Progress) -> None:
     """Copy a state part by part.
 
     On a short link, each part is followed by a pause in which the node and the link do other work. On a long one, as
     many parts are requested at once as have arrived in a little more than the last round trip.
     """
-    clock = asyncio.get_running_loop().time
+    clock, silence_s = asyncio.get_running_loop().time, source.silence_s
     began_s, round_trip_s = clock(), 0.0
-    is_sized = protocol.SIZED_PARTS in probe.connection.features  # otherwise every link has to count as short
-    echo = probe.send(answers.sync_answer, protocol.SYNC, protocol.STALE) if is_sized else None
+    may_be_long = protocol.SIZED_PARTS in probe.connection.features and not source.is_gentle
+    echo = probe.send(answers.sync_answer, protocol.SYNC, protocol.STALE) if may_be_long else None
     begun = probe.send(answers.backup_answer, protocol.BACKUP, mode)
     if echo is not None:
         await probe.receive(silence_s, echo)

@@ -94,7 +94,7 @@ class KeptLease:
     renewal was sent (P24, P26). renew_s: when the next renewal is due.
     awaited_s: what `expires_s` will be if the unanswered renewals succeed.
     lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
-    on_end: called when it is no longer kept.
+    on_end: called when it is no longer kept. founding: the keeper's count of foundings when it was granted.
     """
 
     def __init__(
@@ -105,6 +105,7 @@ class KeptLease:
         self.lease_owner = lease_owner
         self.lost = asyncio.Event()
         self.stage = Stage.GRANTED
+        self.founding = 0
         self.expires_s = self.awaited_s = self.renew_s = -math.inf
         self.on_end: Callable[[], None] = _nothing
         self._clock = clock
@@ -156,6 +157,7 @@ class LeaseKeeper:
         self._renewals: dict[asyncio.Task[None], list[KeptLease]] = {}
         self._wake = asyncio.Event()
         self._wakes_s = math.inf
+        self._founding = 0
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self.is_closed = False
@@ -165,6 +167,7 @@ class LeaseKeeper:
     def keep(self, id: int, ttl_s: float, sent_s: float, lease_owner: LeaseOwner) -> KeptLease:
         """Keep a lease alive that was granted by a request sent at `sent_s`."""
         kept = KeptLease(id, ttl_s, sent_s, self.clock, lease_owner)
+        kept.founding = self._founding
         self._kept[kept] = None
         self._client = self.client()
         self.schedule(kept)
@@ -210,10 +213,14 @@ class LeaseKeeper:
         self.is_closed = True
         if self._timer is not None:
             self._timer.cancel()
-        self.lose_all()
+        self._lose_all()
 
-    def lose_all(self) -> None:
-        """Mark all leases as lost."""
+    def on_founded_again(self) -> None:
+        """Mark all leases as lost, and never revoke them, because their numbers may now be other clients'."""
+        self._founding += 1
+        self._lose_all()
+
+    def _lose_all(self) -> None:
         for kept in list(self._kept):
             self._lose(kept)
 
@@ -270,6 +277,8 @@ class LeaseKeeper:
         return True
 
     async def _write_revoke(self, lease: int, kept: KeptLease | None, deadline_s: float) -> None:
+        if kept is not None and kept.founding != self._founding:
+            raise LeaseNotFound(f"lease {lease} has ended with the cluster that granted it")
         _, reply = await self._writer.write(deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,))
         if kept is not None and kept.stage is Stage.HAS_KEY and not reply[_DELETED_KEYS]:
             kept.stage = Stage.LOST_KEY

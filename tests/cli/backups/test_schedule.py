@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 
 import paxoskv
+from paxoskv.backup import draft
+from paxoskv.backup.schema import BackupDamaged
 from paxoskv.kv import backup_job
 from paxoskv.net import protocol
 from tests.cli.conftest import PATIENCE_S, Call
@@ -70,6 +72,19 @@ def test_a_backup_that_cannot_be_recorded_succeeds(run: Call, tmp_path: Path, mo
     done = run(f"backup --keep-days 1 {tmp_path}")
     assert (done.code, len(os.listdir(tmp_path))) == (0, 1)
     assert "warning: this run was not recorded" in done.err
+
+
+@pytest.mark.parametrize(("error", "code"), [(BackupDamaged("a bad disk"), 5), (paxoskv.DiskFull("a bad disk"), 3)])
+def test_a_first_run_that_fails_while_the_cluster_works_is_reported(run, tmp_path, monkeypatch, error, code) -> None:
+    def fail(*_: object) -> None:
+        raise error
+
+    monkeypatch.setattr(draft, "check_contents", fail)
+    (tmp_path / "2020-01-01T030000.db").touch()
+    failed = run(f"backup --keep-days 1 {tmp_path}")
+    assert (failed.code, os.listdir(tmp_path)) == (code, ["2020-01-01T030000.db"])
+    assert "a bad disk" in failed.err
+    assert "a bad disk" in alarm(run)
 
 
 @pytest.mark.parametrize("folder", ["-", __file__])
