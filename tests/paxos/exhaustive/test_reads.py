@@ -21,6 +21,7 @@ from tests.paxos.exhaustive.search import visit_all
 LEADER, FOLLOWER, THIRD = 1, 2, 3
 OLD, NEW = Ballot(1, LEADER), Ballot(2, THIRD)
 FIRST_SLOT, NEXT_SLOT, RIVALS_SLOT = 1, 2, 3
+AT_LEADER, AT_FOLLOWER, ANYWHERE = (LEADER,), (FOLLOWER,), (LEADER, FOLLOWER)
 ROUND_TRIP_S, NOW = 0.15, 0.0
 
 
@@ -29,8 +30,9 @@ class Cluster:
     read is answered. last_round: the last one that began before the other leader was elected, or None.
     """
 
-    def __init__(self, reads_max):
-        self.reads_max = reads_max
+    def __init__(self, readers):
+        """readers: for each read in turn, the nodes at which it may begin."""
+        self.readers = readers
         self.leader = LeaderReads(LEADER, OLD, Quorums.of((LEADER, FOLLOWER, THIRD)), FIRST_SLOT)
         self.follower = FollowerReads(0)
         self.commit_slot = self.written_slot = FIRST_SLOT
@@ -38,15 +40,15 @@ class Cluster:
 
     def events(self):
         """Yield each event that may come next, as the name of a method and its arguments."""
-        if len(self.needs) < self.reads_max:
-            yield from (("read", LEADER), ("read", FOLLOWER))
+        if len(self.needs) < len(self.readers):
+            yield from (("read", node) for node in self.readers[len(self.needs)])
         if self.commit_slot == FIRST_SLOT:
             yield ("commit",)
         if self.last_round is None:
             yield ("depose",)
         yield from (("acknowledge", number) for number in range(1, self.round + 1))
         for message in self.sent:
-            if isinstance(message, ReadAnswer) or self.round <= self.reads_max:  # each copy of an ask begins a round
+            if isinstance(message, ReadAnswer) or self.round <= len(self.readers):  # each ask begins a round
                 yield "deliver", message
 
     def read(self, node):
@@ -120,9 +122,17 @@ class State:
 _encode = Encoder(enc_hook=list).encode  # the hook is for deques
 
 
-@pytest.mark.parametrize("reads", [2, pytest.param(3, marks=pytest.mark.long)])
-def test_no_read_is_stale_in_any_state(reads):
-    assert visit_all(State(Cluster(reads)), State.successors) > 1_000
+@pytest.mark.parametrize(
+    "readers",
+    [
+        (ANYWHERE, ANYWHERE),
+        pytest.param((AT_LEADER, ANYWHERE, ANYWHERE), marks=pytest.mark.long),
+        pytest.param((AT_FOLLOWER, AT_LEADER, ANYWHERE), marks=pytest.mark.long),
+    ],
+    ids=["two reads", "three reads, the first at the leader", "three reads, the second at the leader"],
+)
+def test_no_read_is_stale_in_any_state(readers):
+    assert visit_all(State(Cluster(readers)), State.successors) > 1_000
 
 
 def test_a_leader_that_ignores_a_higher_promise_is_found(monkeypatch):
@@ -131,4 +141,4 @@ def test_a_leader_that_ignores_a_higher_promise_is_found(monkeypatch):
         LeaderReads, "on_ack", lambda reads, sender, ack: on_ack(reads, sender, replace(ack, promised=OLD))
     )
     with pytest.raises(AssertionError, match=r"(?s)misses the write in slot 3.*depose"):
-        visit_all(State(Cluster(1)), State.successors)
+        visit_all(State(Cluster([AT_LEADER])), State.successors)
