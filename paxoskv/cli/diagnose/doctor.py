@@ -18,7 +18,7 @@ from paxoskv.client.admin import advice, quota, sizes
 from paxoskv.client.admin.advice import WARNING, Problem
 from paxoskv.client.admin.jobs import job_reports
 from paxoskv.client.admin.survey import Survey
-from paxoskv.errors import PaxoskvError
+from paxoskv.errors import PaxoskvError, PermissionDenied
 from paxoskv.internal.untrusted import prose
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import BAD_STATES, Report
@@ -76,18 +76,19 @@ async def _largest(target: Target, timeout_s: float) -> str:
 
 async def _check_jobs(target: Target, timeout_s: float) -> tuple[list[Problem], list[str]]:
     """Return the problem of the scheduled backups, if any, and a note for each bad state of other jobs."""
+    notes = []
     try:
         async with connect(target.endpoints, timeout_s=timeout_s, **target.access.arguments()) as kv:
-            reports = await job_reports(kv, b"")
+            bad = [(name, report) for name, report in await job_reports(kv, b"") if report.state in BAD_STATES]
+            try:
+                await kv.get(backup_job.KEY)  # the list silently omits what this user may not read
+            except PermissionDenied:
+                notes.append(f"{_UNCHECKED} in full: this user may not read the record of the scheduled backups")
     except PaxoskvError as error:
         return [], [f"{_UNCHECKED}: {error}"]
-    backups = [
-        _of_backups(report) for name, report in reports if name == backup_job.NAME and report.state in BAD_STATES
-    ]
-    reports = [(name, report) for name, report in reports if name != backup_job.NAME]
-    notes = []
+    backups = [_of_backups(report) for name, report in bad if name == backup_job.NAME]
     for state in BAD_STATES:
-        if names := [shown(name) for name, report in reports if report.state == state]:
+        if names := [shown(name) for name, report in bad if report.state == state and name != backup_job.NAME]:
             more = f" and {len(names) - JOBS_SHOWN} more" if len(names) > JOBS_SHOWN else ""
             retired = ". Remove a retired job or schedule with `paxoskv jobs forget`" if state == "overdue" else ""
             notes.append(f"{state} jobs: {', '.join(names[:JOBS_SHOWN])}{more}. See `paxoskv jobs`{retired}")

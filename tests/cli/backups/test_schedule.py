@@ -53,6 +53,8 @@ def test_a_user_who_may_only_back_up_is_missed(run: Call, tmp_path: Path, monkey
 
     assert run(f"{nightly}/unmounted").code == 2
     assert "fail: cannot write the backup: No such file" in alarm(run)
+    assert run("role allow nightly app/ --prefix").code == 0
+    assert b"may not read the record of the scheduled backups" in run("doctor --user night").out
     assert (run(nightly).code, alarm(run)) == (0, "")
 
     assert run("role forbid-backup nightly").code == 0
