@@ -14,5 +14,5 @@ def parse_seconds(text: str) -> float:
     """Return the seconds in a plain number, or in a time such as `5s` or `1h30m`. Raises: ValueError."""
     if not re.fullmatch(f"(?:{_PART})+", text.strip()):
         return float(text)
-    # Rounding makes 1.1h the same period as 3960.
-    return round(sum(float(number) * _UNITS_S[unit] for number, unit in re.findall(_PART, text)), 9)
+    seconds = sum(float(number) * _UNITS_S[unit] for number, unit in re.findall(_PART, text))
+    return float(f"{seconds:.15g}")  # rounding makes 1.1h the same period as 3960

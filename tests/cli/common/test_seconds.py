@@ -1,6 +1,7 @@
 """Every option that takes seconds also takes a time with a unit."""
 
 import math
+from fractions import Fraction
 
 import click
 import pytest
@@ -8,6 +9,7 @@ from hypothesis import given, strategies as st
 
 from paxoskv.cli.app import COMMANDS, root
 from paxoskv.cli.common.options import Seconds
+from paxoskv.cli.data.txn.text import parse
 from paxoskv.internal.durations import parse_seconds
 from paxoskv.node.config import ConfigError, given as given_settings, settings
 
@@ -42,7 +44,28 @@ def test_any_text_is_a_number_or_is_refused(text):
     except click.BadParameter:
         return
     assert math.isfinite(seconds)
-    assert seconds == parse_seconds(text)
+    assert set(text) & set("smh") or seconds == float(text)
+
+
+@given(
+    st.lists(st.tuples(st.integers(0, 999), st.integers(0, 999), st.sampled_from(["ms", "s", "m", "h"])), min_size=1)
+)
+def test_the_parts_of_a_time_add_up(parts):
+    units_s = {"ms": Fraction(1, 1000), "s": 1, "m": 60, "h": 3600}
+    text = "".join(f"{whole}.{rest}{unit}" for whole, rest, unit in parts)
+    exact = sum(Fraction(f"{whole}.{rest}") * units_s[unit] for whole, rest, unit in parts)
+    assert parse_seconds(text) == pytest.approx(exact, rel=1e-13)
+
+
+def test_a_tiny_time_does_not_become_zero():
+    """To `touch`, zero means never."""
+    assert parse_seconds("0.0000000001s") == 1e-10
+
+
+@pytest.mark.parametrize("line", ["put k v --ttl {}", "incr k --ttl={}"])
+def test_a_line_of_a_transaction_takes_a_unit(line):
+    with_unit, plain, other = (parse(f"then\n{line.format(ttl)}".encode()) for ttl in ("2m", "120", "2"))
+    assert with_unit == plain != other
 
 
 def test_no_option_takes_seconds_through_another_type():
@@ -52,7 +75,12 @@ def test_no_option_takes_seconds_through_another_type():
             yield from parameters(inner)
 
     commands = (root.get_command(click.Context(root), name) for name in COMMANDS if name != "node")
-    times = [one for command in commands for one in parameters(command) if one.name.endswith(("_s", "seconds"))]
+    times = [
+        one
+        for command in commands
+        for one in parameters(command)
+        if one.name.endswith(("_s", "seconds")) or isinstance(one.type, click.types.FloatParamType)
+    ]
     assert times
     assert [one.opts for one in times if not isinstance(one.type, Seconds)] == []
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -15,6 +15,7 @@ from paxoskv.cli.data.txn import fields
 from paxoskv.cli.data.txn.fields import Plan, Step
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
+from paxoskv.internal.durations import parse_seconds
 from paxoskv.internal.textfiles import check_quotes
 from paxoskv.internal.untrusted import shown
 from paxoskv.net.protocol import prefix_end
@@ -310,9 +311,8 @@ def _value(name: str, word: Word, kind: type) -> Any:
     """Return the value of the field `name`. Raises: BadRequest."""
     if kind is bytes:
         return word.text
-    number: Callable[[str], Any] = lease_number if name == "lease" else kind
     try:
-        return number(word.text.decode())
+        return {"lease": lease_number, "ttl_s": parse_seconds}.get(name, kind)(word.text.decode())
     except ValueError:
         raise BadRequest(f"{_shown(word)} is not a number") from None
 
