@@ -53,6 +53,13 @@ class Setting:
         """Whether the value is a number of seconds."""
         return "s" in self.key.split("_")
 
+    @property
+    def bounds(self) -> str:
+        """The range of a number or of a string's length, or "" if there is none."""
+        if self.least is None or self.kind is dict:
+            return ""
+        return f"{self.least:.15g} to {self.most:.15g}" + (" characters" if self.kind is str else "")
+
     def from_text(self, text: str) -> Any:
         """Return the value written as `text` on the command line or in the environment.
 
@@ -97,12 +104,10 @@ class Setting:
             return "one of " + ", ".join(self.choices)
         if self.kind in (int, float):
             noun = "a whole number" if self.kind is int else "a number of seconds" if self.is_time else "a number"
-            return noun if self.least is None else f"{noun} from {self.least:.15g} to {self.most:.15g}"
-        if self.kind is str and self.least is not None:
-            return f"a string of {self.least:g} to {self.most:g} characters"
-        return {bool: "true or false", dict: "a string like 1=HOST:PORT,2=HOST:PORT", Path: "a path"}.get(
-            self.kind, "a string"
-        )
+            return f"{noun} from {self.bounds}" if self.bounds else noun
+        if self.kind is str:
+            return f"a string of {self.bounds}" if self.bounds else "a string"
+        return {bool: "true or false", dict: "a string like 1=HOST:PORT,2=HOST:PORT", Path: "a path"}[self.kind]
 
     def _flag_from_text(self, text: str) -> bool:
         if text.lower() not in _TRUE + _FALSE:

@@ -73,8 +73,9 @@ def _setting_options(command: Callable[..., int]) -> Callable[..., int]:
     """Add one option per setting, named after it. Their texts are parsed by the setting itself."""
     for name, setting in reversed(settings().items()):
         default = NodeConfig.__dataclass_fields__[name].default
-        known = "" if default in (MISSING, None, "", False) else f" (default: {default})"
-        text = f"{setting.help[0].upper()}{setting.help[1:]}{known}."
+        known = "" if default in (MISSING, None, "", False) else f"default: {default}"
+        notes = "; ".join(filter(None, (setting.bounds, known)))
+        text = setting.help[0].upper() + setting.help[1:] + (f" ({notes})." if notes else ".")
         if setting.kind is bool:
             option = click.option(setting.flag, setting.key, is_flag=True, help=text)
         else:

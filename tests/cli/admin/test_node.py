@@ -24,3 +24,9 @@ def test_the_commands_in_the_help_describe_one_cluster(call):
     nodes = [load({"node": node, "dir": directory, "cluster": members}, {}) for node, directory in lines]
     assert [node.node for node in nodes] == sorted(nodes[0].cluster) == [1, 2, 3]
     assert len({node.directory for node in nodes}) == 3
+
+
+def test_the_help_names_bounds_and_defaults(call):
+    text = " ".join(call("node", "--help").out.decode().split())
+    assert "Maximum slots in flight (1 to 64; default: 16)." in text
+    assert "(1 to 100 characters; default: paxoskv)." in text
