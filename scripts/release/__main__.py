@@ -57,18 +57,8 @@ BUSY = {
 }
 """Each of these has the machine to itself."""
 STEPS = SIMULATED | WAITING | BUSY
-WITHOUT_SIMULATOR = {
-    "upgrade",
-    "slow-syncs",
-    "hung-disks",
-    "verify",
-    "hosts",
-    "hosts-newest",
-    "etcd",
-    "memory",
-    "previous",
-}
-"""These never import the simulator, so their stamps outlast a change of it."""
+WITHOUT_SIMULATOR = {"upgrade", "slow-syncs", "hung-disks", "verify", "hosts", "hosts-newest", "etcd", "memory"}
+"""These never import the simulator, so their stamps outlast a change of it. The tests of `previous` run `simulate`."""
 SIMULATOR = "paxoskv/proof/simulator/"
 
 
@@ -86,8 +76,15 @@ def run(name: str, command: str) -> bool:
     return code == 0
 
 
+def read_package() -> list[str]:
+    """Return the line of `git ls-tree` for each file of the package. Raises: ClickException unless it is committed."""
+    if output("git", "-C", ROOT, "status", "--porcelain", "paxoskv"):
+        raise click.ClickException("paxoskv/ differs from the last commit; commit the changes first")
+    return output("git", "-C", ROOT, "ls-tree", "-r", "HEAD", "paxoskv").splitlines()
+
+
 def digest(name: str, package: Sequence[str]) -> str:
-    """Return the hash of the files that a step uses. package: the line of `git ls-tree` for each file."""
+    """Return the hash of the files that a step uses."""
     used = (line for line in package if name not in WITHOUT_SIMULATOR or f"\t{SIMULATOR}" not in line)
     return hashlib.sha256("\n".join(used).encode()).hexdigest()
 
@@ -135,15 +132,14 @@ def main(steps: tuple[str, ...], only: bool) -> None:
     """
     if only and not steps:
         raise click.UsageError("--only needs the names of steps")
-    if output("git", "-C", ROOT, "status", "--porcelain", "paxoskv"):
-        raise click.ClickException("paxoskv/ differs from the last commit; commit the changes first")
-    package = output("git", "-C", ROOT, "ls-tree", "-r", "HEAD", "paxoskv").splitlines()
+    package = read_package()
     trials = stamps.open_trials(PREVIOUS_RELEASE)  # without the history, this fails before any step has run
     LOGS.mkdir(parents=True, exist_ok=True)
     run_steps(steps or open_steps(package), package)
     if trials and not steps:
         run("test-deploy", f"python -m scripts.deploy {' '.join(stamps.with_preparations(trials))}")
-    left = open_steps(package) + [f"the trial {trial}" for trial in stamps.open_trials(PREVIOUS_RELEASE)]
+    # The package is read again, because it may have changed while the steps ran.
+    left = open_steps(read_package()) + [f"the trial {trial}" for trial in stamps.open_trials(PREVIOUS_RELEASE)]
     if left := [name for name in left if name in steps or not only]:
         raise click.ClickException(f"not passed yet: {', '.join(left)}")
     click.echo("The named steps have passed." if only else "All steps have passed.")

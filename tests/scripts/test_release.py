@@ -19,6 +19,7 @@ from scripts.release import __main__ as release, branches, previous
 from tests.manual import read
 
 ROOT = release.ROOT
+GIT = "git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false"
 
 
 class Clone:
@@ -31,8 +32,7 @@ class Clone:
         subprocess.run(line, shell=True, cwd=self.root, check=True)
 
     def commit(self, change):
-        git = "git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false"
-        self.shell(f"{change} && git add paxoskv deploy && {git} commit -qm a")
+        self.shell(f"{change} && git add paxoskv deploy && {GIT} commit -qm a")
 
     def release(self, *arguments):
         (self.root / "ran").write_text("")
@@ -69,16 +69,21 @@ def test_a_step_runs_until_it_has_passed_with_the_present_package(clone):
     assert clone.release() == (0, ["one"])
 
 
+@pytest.mark.parametrize("then", ["true", f"git add paxoskv && {GIT} commit -qm b"])
+def test_a_release_fails_if_the_package_changes_while_it_runs(clone, then):
+    release.STEPS["one"] = f"touch paxoskv/b && {then}"
+    assert clone.release() == (1, ["verify"])
+
+
 def test_the_steps_that_outlast_a_change_of_the_simulator_cannot_import_it():
-    """They run the package, the scripts of upgrades and etcd, and the tests of hosts and of public behavior."""
-    folders = ["paxoskv", "scripts/etcd", "scripts/release", "tests/hosts", "tests/released"]
-    files = [file for name in (*folders, *previous.listed().public) for file in (ROOT / name).rglob("*.py")]
+    """They run the package, the scripts of upgrades and etcd, and the tests of hosts."""
+    folders = ["paxoskv", "scripts/etcd", "tests/hosts", "tests/released"]
+    files = [file for name in folders for file in (ROOT / name).rglob("*.py")]
     files += [*ROOT.glob("scripts/*.py"), *ROOT.glob("tests/*.py"), *ROOT.glob("tests/cluster/*.py")]
     importing = re.compile(r"^ *(from|import) paxoskv\.proof\b.*\bsimulator\b", re.MULTILINE)
     users = {str(file.relative_to(ROOT)) for file in files if importing.search(file.read_text())}
-    assert {name for name in users if not name.startswith((release.SIMULATOR, "tests/cli/proof/"))} == {
-        "paxoskv/cli/proof/simulate.py"
-    }
+    assert {name for name in users if not name.startswith(release.SIMULATOR)} == {"paxoskv/cli/proof/simulate.py"}
+    assert "previous" not in release.WITHOUT_SIMULATOR, "its tests of the command line run `simulate`"
     assert [name for name in release.WITHOUT_SIMULATOR if "simulate" in release.STEPS[name]] == []
 
 
