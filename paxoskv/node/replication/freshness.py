@@ -30,7 +30,7 @@ class Freshness:
 
     def _on_heartbeat(self, peer: NodeId, beat: Heartbeat) -> None:
         """Record the commit slot of a heartbeat that the core has accepted, if it comes from the current leader."""
-        if not beat.connected or beat.ballot != self._engine.ballot:
+        if not beat.connected or beat.ballot.node != peer or beat.ballot != self._engine.ballot:
             return
         if self._beats and self._beats[-1][0] == beat.commit_slot:
             self._beats.pop()
