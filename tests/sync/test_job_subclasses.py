@@ -72,3 +72,19 @@ def test_a_run_that_is_the_work_holds_the_lock(kv, wrap):
     job.reset()
     job.run_forever(wrap(job.run))
     assert (seen, job.is_done(job.period)) == ([(False, True)], True)
+
+
+def test_a_run_that_is_the_work_may_take_the_lock_through_its_base_class(kv):
+    seen = []
+
+    class Job(sync.PeriodicJob):
+        def run(self, _=None):
+            try:
+                return super().run(lambda: seen.append(self.is_held))
+            finally:
+                self.stop()
+
+    job = Job(kv, "name", **OPTIONS)
+    job.reset()
+    job.run_forever(job.run)
+    assert (seen, job.is_done(job.period)) == ([True], True)

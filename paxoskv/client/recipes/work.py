@@ -55,10 +55,13 @@ def check_work(work: object, *, is_blocking: bool = False) -> None:
 def through_run(job: Any, base: Any, work: Work, **options: bool) -> Work | None:
     """Return a call of the job's `run` with `work`, if a subclass of `base` has a `run` that takes these arguments.
 
-    A `run` that is itself the work must be called like any other work, with the lock held.
+    A `run` that is itself the work must be called like any other work, with the lock held. One that calls `super().run`
+    takes the lock itself.
     """
     if (work.func if isinstance(work, partial) else work) == job.run:
-        return None
+        code = getattr(inspect.unwrap(job.run), "__code__", None)
+        if code is None or not {"super", "run"} <= set(code.co_names):
+            return None
     try:
         inspect.signature(job.run).bind(work, **options)
     except TypeError:
