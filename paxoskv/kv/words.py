@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from msgspec.structs import asdict
 
 from paxoskv.kv import operations as ops, rights, schema
@@ -82,7 +80,7 @@ def _compare(target: int, relation: int, start: bytes, end: bytes | None, operan
     return f"{_TARGETS[target]} of {keys} {_RELATIONS[relation]} {_shown(operand)}"
 
 
-def _steps(steps: Iterable[schema.Command]) -> str:
+def _steps(steps: tuple[schema.Step, ...]) -> str:
     return f"({'; '.join(map(_phrase, steps))})"
 
 

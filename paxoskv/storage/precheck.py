@@ -21,6 +21,7 @@ FRAME_HEADER_BYTES = 24
 _MAGICS = {0x377F0682: "<", 0x377F0683: ">"}
 """Magic number -> byte order in which the checksums read their words."""
 _MASK = 0xFFFFFFFF
+_CYCLE = slice(12, 16)  # of a log's header: how often the log was reused from its beginning
 
 Sums = tuple[int, int]
 
@@ -141,10 +142,11 @@ def has_lost_log(directory: Path) -> bool:
 def _is_merged(log: Path, journal: Path) -> bool:
     """Whether a log is intact, holds a commit, and the database has the last committed version of each of its pages.
 
-    Only contents count, because the files of a copied directory are not linked. Raises: OSError.
+    Only contents count, because the files of a copied directory are not linked. A log in its first cycle proves
+    nothing: a tool has begun it, perhaps over a log that was truncated with its votes. Raises: OSError.
     """
     with log.open("rb") as file, journal.open("rb") as database:
-        if not is_readable(file.fileno()):
+        if not is_readable(file.fileno()) or not any(file.read(HEADER_BYTES)[_CYCLE]):
             return False
         try:
             pages = _committed_pages(log)

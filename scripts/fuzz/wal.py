@@ -43,6 +43,7 @@ def _history(directory: Path, rng: Random) -> tuple[bytes, list[bytes]]:
         connection.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute("CREATE TABLE votes(slot INTEGER PRIMARY KEY, value BLOB)")
+        connection.execute("PRAGMA wal_checkpoint").fetchall()  # a node marks its log only in a later cycle
         for _ in range(rng.randrange(1, 12)):
             connection.execute(rng.choice(("PRAGMA wal_checkpoint", "VACUUM", *["SELECT 1"] * 6))).fetchall()
             value = rng.randbytes(rng.choice((10, 1000, 2 * PAGE_BYTES)))

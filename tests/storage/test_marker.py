@@ -133,6 +133,19 @@ async def test_a_log_that_a_tool_has_truncated_proves_nothing(killed):
     await assert_refused(killed)
 
 
+@pytest.mark.parametrize("sql", ["VACUUM", "REINDEX", "PRAGMA user_version = 1"])
+async def test_a_tool_that_writes_cannot_make_up_for_a_truncated_log(killed, sql):
+    """Its own commit reaches the marker, and is merged."""
+    os.truncate(killed / WAL_NAME, 0)
+    look(killed, sql)
+    await assert_refused(killed)
+
+
+async def test_a_marker_without_a_commit_proves_nothing(killed):
+    os.truncate(killed / WAL_NAME, HEADER_BYTES + 100)
+    await assert_refused(killed)
+
+
 async def test_the_empty_marker_of_an_earlier_version_proves_nothing(killed, tmp_path):
     (killed / MARK_NAME).unlink()
     (killed / MARK_NAME).touch()
@@ -196,5 +209,7 @@ async def test_a_kill_after_idle_restarts_loses_nothing_on_any_build_of_sqlite(t
             numbers.add(journal.seq)
             assert (tmp_path / "live" / WAL_NAME).stat().st_size >= HEADER_BYTES + FRAME_BYTES
             killed = as_killed(tmp_path / "live", tmp_path / f"killed{restart}")
-        assert await slots_in(killed) == {1}
+        read = as_killed(killed, tmp_path / f"read{restart}")
+        look(read)
+        assert await slots_in(killed) == await slots_in(read) == {1}
     assert len(numbers) == 1, "P4: a start does not raise the sequence number"

@@ -33,8 +33,7 @@ SPARE_SHARE = 8
 
 LOG_BYTES = 8 << 20
 """The size that the write-ahead log may reach, regardless of free pages. Its file does not shrink either. The space
-that
-it may still need never counts as free, because nothing can be written or trimmed without the log.
+that it may still need never counts as free, because nothing can be written or trimmed without the log.
 """
 LOG_SHARE = 8
 """On a small disk, the log may take 1/LOG_SHARE of it."""
