@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Literal
@@ -80,8 +81,23 @@ def backup_command(
         return await (_recorded(kv, rotate(file, keep_days, save, warn), warn) if keep_days else save())
 
     try:
-        with written_to(path, client.as_json) as file:
+        with _explained(path, consistency), written_to(path, client.as_json) as file:
             made = run_loop(connected(client, partial(back_up, file)))
+    finally:
+        progress.end()
+    if client.as_json:
+        print_document({"file": str(path), **made._asdict()})
+    else:
+        keys = count_text(made.keys, "key")
+        print_written(path, f"revision {made.revision}, {keys}, {made.size_bytes:,} bytes, from node {made.node}")
+    return DONE
+
+
+@contextmanager
+def _explained(path: Path, consistency: str) -> Iterator[None]:
+    """Give the errors of a backup their remedies and exit codes."""
+    try:
+        yield
     except Unavailable as error:
         if consistency == "stale":
             raise
@@ -96,14 +112,6 @@ def backup_command(
         ) from None
     except OSError as error:
         raise unwritable(error.filename or path, error) from None
-    finally:
-        progress.end()
-    if client.as_json:
-        print_document({"file": str(path), **made._asdict()})
-    else:
-        keys = count_text(made.keys, "key")
-        print_written(path, f"revision {made.revision}, {keys}, {made.size_bytes:,} bytes, from node {made.node}")
-    return DONE
 
 
 async def _recorded(kv: Client, backup: Awaitable[BackupResult], warn: Callable[[str], None]) -> BackupResult:

@@ -109,15 +109,22 @@ def verify_command(
         return run_exhaustive(exhaustive, every, as_json)
     chosen, share = _chosen(faults), _etcd_share(clients, etcd_clients)
     root = _root(directory)
-    page_file = report or root / PAGE_NAME
-    history_file = history or page_file.with_name(HISTORY_NAME)
     planned = random.randrange(SEED_MAX) if seed is None else seed
     build = THIS if other_build is None else installed_for(other_build)
     options = Options(root, int(nodes), seconds, clients, planned, chosen, tuning(planned), build, share, recipes)
     if tls:
         certify(root / CERTIFICATES, range(1, options.nodes + LATER_MAX + 1))
         options = replace(options, certificates=root / CERTIFICATES)
-    repeat = _command_line(options, faults, other_build)
+    page_file = report or root / PAGE_NAME
+    history_file = history or page_file.with_name(HISTORY_NAME)
+    return _verify(options, _command_line(options, faults, other_build), directory, history_file, page_file, as_json)
+
+
+def _verify(
+    options: Options, repeat: str, directory: Path | None, history_file: Path, page_file: Path, as_json: bool
+) -> int:
+    """Perform a run, and report its verdict. repeat: its command line. directory: the one that the user has named."""
+    root = options.root
     try:
         evidence = _run(options, history_file, page_file)
     except CannotRun as error:
