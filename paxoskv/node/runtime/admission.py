@@ -15,18 +15,24 @@ from weakref import WeakSet
 
 from paxoskv.node.runtime.memory import Gauge
 
-CONNECTION_BYTES = 300 << 10
-"""What an idle TLS connection takes. Most of it is the event loop's buffer for reading."""
+CONNECTION_BYTES, RESIDENT_CONNECTION_BYTES = 300 << 10, 50 << 10
+"""What an idle TLS connection takes, and the part of it that is resident. The rest is an unused buffer for reading."""
+HTTP_SERVER_BYTES, RESIDENT_HTTP_SERVER_BYTES = 24 << 20, 15 << 20
+"""This is reserved until the first HTTP request has loaded aiohttp."""
 SPARE_PLACES = 32
 """When memory is tight, each port still takes this many more connections: for probes, `doctor` and deletes."""
-RESERVED_BYTES = 2 * SPARE_PLACES * CONNECTION_BYTES + (2 << 20)
-"""Memory is tight once only the spare places of both ports and a large value fit."""
-HTTP_SERVER_BYTES = 24 << 20
-"""This is reserved too until the first HTTP request has loaded aiohttp."""
+VALUE_BYTES = 2 << 20
 TURN_S = 3.0
 """After this time a spare place goes to a newcomer who finds no free one. Idle clients would keep them all."""
 
 log = logging.getLogger(__name__)
+
+
+def reserved_bytes(is_resident: bool) -> int:
+    """Return the room at which memory is tight: only the spare places of both ports and a large value still fit."""
+    connection_bytes = RESIDENT_CONNECTION_BYTES if is_resident else CONNECTION_BYTES
+    server_bytes = RESIDENT_HTTP_SERVER_BYTES if is_resident else HTTP_SERVER_BYTES
+    return 2 * SPARE_PLACES * connection_bytes + VALUE_BYTES + (0 if "aiohttp" in sys.modules else server_bytes)
 
 
 class Admission:
@@ -41,9 +47,8 @@ class Admission:
 
     def admits(self, sock: socket.socket) -> bool:
         """Return whether a new connection is served. If so, it counts until it is closed."""
-        reserved_bytes = RESERVED_BYTES + (0 if "aiohttp" in sys.modules else HTTP_SERVER_BYTES)
         # The process does not shrink when a connection ends, but the next one reuses that memory.
-        wanted_bytes = 0 if len(self._regular) < self._regular_max else reserved_bytes
+        wanted_bytes = 0 if len(self._regular) < self._regular_max else reserved_bytes(self._gauge.limits_resident)
         if self._gauge.spare_bytes(wanted_bytes) > wanted_bytes:
             self._regular.add(sock)
             self._regular_max = max(self._regular_max, len(self._regular))

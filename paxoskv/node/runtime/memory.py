@@ -92,12 +92,16 @@ def quota(configured_bytes: int) -> int:
 
 
 class Gauge:
-    """Measures the real memory of this process against its limits."""
+    """Measures the real memory of this process against its limits.
+
+    limits_resident: the tightest limit counts only resident pages, as that of a container does.
+    """
 
     def __init__(self, found: list[Limit]) -> None:
         self._limits = found
         self._give_back_s = -math.inf
-        self.safe_quota_bytes = safe_quota(min(limit.size_bytes for limit in found))
+        tightest = min(found, key=lambda one: one.size_bytes)
+        self.safe_quota_bytes, self.limits_resident = safe_quota(tightest.size_bytes), tightest.is_shared
 
     def spare_bytes(self, wanted_bytes: int = 0) -> float:
         """Return how much more the data may take. Free pages are given back if that is `wanted_bytes` or less."""

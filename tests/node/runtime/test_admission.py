@@ -5,7 +5,8 @@ import socket
 import pytest
 
 from paxoskv.node.runtime import admission
-from paxoskv.node.runtime.admission import CONNECTION_BYTES, RESERVED_BYTES, SPARE_PLACES, TURN_S, Admission
+from paxoskv.node.runtime.admission import CONNECTION_BYTES, SPARE_PLACES, TURN_S, Admission, reserved_bytes
+from paxoskv.node.runtime.memory import Gauge, Limit
 
 
 class Connection:
@@ -22,8 +23,10 @@ class Connection:
 class Port:
     """Its own gauge. Each connection beyond the most so far takes memory, which never comes back."""
 
+    limits_resident = False
+
     def __init__(self):
-        self.room_bytes, self.now_s, self.open, self.most = RESERVED_BYTES + 100 * CONNECTION_BYTES, 0, [], 0
+        self.room_bytes, self.now_s, self.open, self.most = reserved_bytes(False) + 100 * CONNECTION_BYTES, 0, [], 0
         self._admission = Admission(self, lambda: self.now_s)
 
     def spare_bytes(self, wanted_bytes):
@@ -52,6 +55,13 @@ def test_connections_are_refused_while_the_other_port_and_a_value_still_fit(port
     assert port.admitted_of(1000) == 100 + SPARE_PLACES
     assert port.spare_bytes(0) > SPARE_PLACES * CONNECTION_BYTES + (1 << 20)
     assert caplog.records[0].reason == "this node has no memory for more TLS connections"
+
+
+@pytest.mark.parametrize(("field", "admitted"), [("RssAnon", 1000), ("VmData", SPARE_PLACES)])
+def test_a_container_is_not_charged_for_buffers_that_are_not_resident(monkeypatch, field, admitted):
+    gauge = Gauge([Limit(1 << 40, "the machine", "RssAnon"), Limit(100 << 20, "the tightest", field)])
+    monkeypatch.setattr(gauge, "spare_bytes", lambda wanted_bytes: (20 << 20) + (512 << 10))
+    assert sum(map(Admission(gauge, lambda: 0).admits, [Connection() for _ in range(1000)])) == admitted
 
 
 def test_clients_that_come_back_reuse_the_memory_and_take_no_more(port):
