@@ -33,7 +33,7 @@ MAY_IMPORT = {
     "sockets": set(),
     "backlog": {"sockets"},
     "scheduler": set(),
-    "grpc": {"scheduler", "backlog", "untrusted"},
+    "grpc": {"scheduler", "backlog", "sockets", "untrusted"},
     "etcd": {"backlog", "sockets", "scheduler", "grpc", "interpreter", "node", "net", "kv", "packing", "untrusted"},
     "net": {"packing", "paxos", "sockets", "untrusted"},
     "storage": {"histogram", "paxos", "untrusted", "version"},
@@ -45,7 +45,8 @@ MAY_IMPORT = {
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
     | {"backlog", "durations", "errors", "grpc", "scheduler", "sockets", "starter"},
-    "web": {"scheduler", "backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "untrusted"},
+    "web": {"scheduler", "backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "untrusted"}
+    | {"sockets"},
     "simulator": JUDGING | {"client", "errors", "scheduler", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"}

@@ -16,6 +16,7 @@ from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.backlog import SMALL_BYTES, Backlog
 from paxoskv.internal.scheduler import Budget
+from paxoskv.internal.sockets import STUCK_S, StallTimer
 
 MESSAGE_BYTES_MAX = 2 << 20
 STREAMS_MAX = 4096
@@ -32,8 +33,6 @@ To measure the link, Go's client sends a ping with every piece of data that it r
 Answering at once would double the system calls on both sides.
 """
 HANDSHAKE_S = 15.0
-STUCK_S = 60.0
-"""A client that reads nothing for this long, while answers wait for it, is disconnected (H5)."""
 SENT_BYTE_S = 2e-9
 """The estimated time to encode and send a byte of a large response."""
 
@@ -113,7 +112,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
         self.sending: list[Parts] = []
         self._next_pong_s = 0.0
         self._pings: list[bytes] = []
-        self._timer = self.loop.call_later(HANDSHAKE_S, self._check_handshake)
+        self._timer: asyncio.TimerHandle | StallTimer = self.loop.call_later(HANDSHAKE_S, self._check_handshake)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -156,7 +155,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
 
     def _abort_when_stuck(self) -> None:
         self._timer.cancel()
-        self._timer = self.loop.call_later(STUCK_S, self.transport.abort)
+        self._timer = StallTimer(self.transport, STUCK_S)
 
     def _check_handshake(self) -> None:
         if not self.has_settings:

@@ -1,4 +1,4 @@
-"""What the kernel knows about a connection."""
+"""What the kernel knows about a connection, and the timer that ends one whose other side has stopped reading."""
 
 from __future__ import annotations
 
@@ -6,12 +6,16 @@ import socket
 import struct
 import sys
 from array import array
-from asyncio import Transport
+from asyncio import Transport, get_running_loop
 from contextlib import suppress
 from fcntl import ioctl
 from termios import TIOCOUTQ
 from typing import NamedTuple
 
+STUCK_S = 60.0
+"""A client that reads nothing for this long, while answers wait for it, is disconnected (H5)."""
+
+_CHECK_S = 1.0
 _SO_NWRITE = 0x1024
 """The socket option of macOS for the bytes in the send buffer. Python has no name for it."""
 _TCP_INFO = struct.Struct("=52xI64xQQ")
@@ -57,3 +61,35 @@ def unacknowledged_bytes(transport: Transport) -> int:
             else:
                 ioctl(sock.fileno(), TIOCOUTQ, answer)
     return answer[0]
+
+
+class StallTimer:
+    """Aborts a transport once its other side has read nothing for `stuck_s`. `cancel` or the end of `with` stops it.
+
+    delivered_s: replaces that limit while nothing is left to read.
+    """
+
+    def __init__(self, transport: Transport, stuck_s: float, delivered_s: float = STUCK_S) -> None:
+        self._transport = transport
+        self._stuck_s, self._delivered_s = stuck_s, delivered_s
+        self._check_s = min(_CHECK_S, stuck_s, delivered_s / 3)
+        self._timer = get_running_loop().call_later(self._check_s, self._check, 0, 0, 0.0)
+
+    def __enter__(self) -> None:
+        pass
+
+    def cancel(self, *_: object) -> None:
+        """Leave the transport alone."""
+        self._timer.cancel()
+
+    __exit__ = cancel
+
+    def _check(self, last_mark: int, last_bytes: int, idle_s: float) -> None:
+        buffered_bytes, socket_bytes = self._transport.get_write_buffer_size(), unacknowledged_bytes(self._transport)
+        seen = progress(self._transport)
+        mark = socket_bytes if seen is None else seen.acknowledged_bytes  # it changes when the other side reads
+        idle_s = self._check_s + (idle_s if mark == last_mark and buffered_bytes >= last_bytes else 0)
+        if idle_s >= (self._stuck_s if buffered_bytes or socket_bytes else self._delivered_s):
+            self._transport.abort()
+        else:
+            self._timer = get_running_loop().call_later(self._check_s, self._check, mark, buffered_bytes, idle_s)

@@ -11,13 +11,12 @@ import asyncio
 from collections import deque
 from typing import Any, cast
 
-from paxoskv.internal.sockets import unacknowledged_bytes
+from paxoskv.internal.sockets import STUCK_S, StallTimer
 
 PIECE_BYTES = 96 << 10
 """The most that is encrypted at a time. A connection keeps about this much, and smaller pieces cost more time."""
-CLOSING_CHECK_S = 1.0
-DELIVERED_CHECKS, STUCK_CHECKS = 2, 60
-"""A closing connection waits this long for the other side's TLS shutdown, and for it to read more of the rest."""
+SHUTDOWN_S = 3.0
+"""A closing connection that has delivered everything waits at most this long for the other side's TLS shutdown."""
 
 _HIGH_BYTES = 64 << 10
 """The default high-water mark of a TCP transport. The one below TLS holds this much before it takes no more."""
@@ -48,7 +47,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._queued_bytes = 0
         self._is_full = False  # the TLS transport has asked for a pause; only then is anything queued
         self._is_paused = False  # the protocol was asked for one
-        self._closing: asyncio.TimerHandle | None = None
+        self._closing: StallTimer | None = None
 
     # The event loop's side
 
@@ -73,7 +72,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def eof_received(self) -> None:
         self._protocol.eof_received()
-        self._begin_closing()  # the event loop shuts TLS down by itself now
+        self._begin_closing()
+        if self._queue:  # the event loop shuts TLS down by itself now, and sends only what it has got
+            rest, self._queue, self._queued_bytes = self._queue, deque(), 0
+            self._tls.writelines(rest)
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._closing is not None:
@@ -145,18 +147,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def _begin_closing(self) -> None:
         if not self.is_closing():
             self.data_received = lambda data: None  # type: ignore[method-assign]
-            self._check_closing(0, 0)
+            self._closing = StallTimer(self, STUCK_S, SHUTDOWN_S)
 
     def _shut_down_if_sent(self) -> None:
-        if not self._queue and not self._tls.is_closing():
+        if not (self._is_full or self._tls.is_closing()):
             self._tls.close()
-
-    def _check_closing(self, before_bytes: int, idle_checks: int) -> None:
-        """The kernel's queue tells what is left, because the socket's transport refills it."""
-        left_bytes = self._queued_bytes + unacknowledged_bytes(self)
-        idle_checks = idle_checks + 1 if left_bytes == before_bytes else 1
-        if idle_checks > (STUCK_CHECKS if left_bytes else DELIVERED_CHECKS):
-            self.abort()
-        else:
-            loop = asyncio.get_running_loop()
-            self._closing = loop.call_later(CLOSING_CHECK_S, self._check_closing, left_bytes, idle_checks)

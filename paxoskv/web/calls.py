@@ -12,8 +12,9 @@ from aiohttp import web
 from paxoskv.etcd.encodings import SLICE_BYTES
 from paxoskv.etcd.outbox import SharedParts
 from paxoskv.grpc.protobuf import Parts
-from paxoskv.grpc.server import SENT_BYTE_S, STUCK_S, Server
+from paxoskv.grpc.server import SENT_BYTE_S, Server
 from paxoskv.grpc.status import RpcError
+from paxoskv.internal.sockets import STUCK_S, StallTimer
 
 QUEUED_BYTES_MAX = 256 << 10
 STREAMED_BYTES_MAX = 256 << 10
@@ -92,18 +93,24 @@ class HttpCall:
             self._taken_bytes = len(response or b"")
         return response
 
+    def stall_timer(self) -> StallTimer:
+        """Return a timer for a write, which disconnects a client that reads nothing. Raises: ConnectionError."""
+        if self.transport is None or self.transport.is_closing():
+            raise ConnectionResetError("the client has gone")
+        return StallTimer(self.transport, STUCK_S)
+
     async def write(self, response: web.StreamResponse, data: bytes, head: bytes = b"") -> None:
-        """Write `head` and `data` in pieces, as fast as the client reads. Raises: TimeoutError, ConnectionError."""
+        """Write `head` and `data` in pieces, as fast as the client reads. Raises: ConnectionError."""
         for at in range(0, len(data) or 1, QUEUED_BYTES_MAX):
             if at:
                 await asyncio.sleep(0)
             piece = memoryview(data)[at : at + QUEUED_BYTES_MAX]
-            async with asyncio.timeout(STUCK_S):
+            with self.stall_timer():
                 await response.write(head + piece if head and not at else piece)
             self._count()
 
     async def write_parts(self, response: web.StreamResponse, parts: Parts) -> None:
-        """Write a large response as it is. Raises: TimeoutError, ConnectionError."""
+        """Write a large response as it is. Raises: ConnectionError."""
         async for part in self.paced(parts):
             await self.write(response, part)
 

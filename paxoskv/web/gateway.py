@@ -71,9 +71,11 @@ class Gateway:
                 response = await call.next_response()
                 if method.has_responses:
                     return await _stream(request, method, call, response, self._budget)
-                if response is not None and len(response) > SMALL_BYTES:  # aiohttp would keep it, uncounted
+                if response is not None and len(response) > QUEUED_BYTES_MAX:
                     return await self._send_large(request, method, call, response)
                 text = await _json(method, response or b"", self._budget)
+                if len(text) > SMALL_BYTES:
+                    return await _hand_over(request, text)
                 return web.Response(body=text, content_type="application/json")
         except RpcError as error:
             self.api.refuse(call, error)
@@ -218,6 +220,16 @@ def stream_failure(error: RpcError) -> bytes:
     """Return the last document of a stream that fails."""
     details = {"grpc_code": error.code, "http_code": _STATUSES.get(error.code, 500), "message": error.message}
     return msgspec.json.encode({"error": details})
+
+
+async def _hand_over(request: web.Request, text: bytes) -> web.StreamResponse:
+    """Give a whole answer to the transport, where it is counted. aiohttp would keep a body until the next request."""
+    response = web.StreamResponse(headers={"Content-Type": "application/json", "Content-Length": str(len(text))})
+    with disconnecting(request):
+        writer = await response.prepare(request)
+        assert isinstance(writer, StreamWriter), "the response was not prepared before"
+        await writer.write(text, drain=False)
+    return response
 
 
 def _streamed_response(request: web.Request) -> web.StreamResponse:

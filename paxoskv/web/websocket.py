@@ -12,7 +12,6 @@ from aiohttp.abc import AbstractStreamWriter
 
 from paxoskv.etcd.methods import Method
 from paxoskv.grpc.protobuf import Parts
-from paxoskv.grpc.server import STUCK_S
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.scheduler import Budget
 from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
@@ -64,9 +63,9 @@ async def _serve(
         gateway.begin(method, call)
         async with aclosing(documents(method, call, await call.next_response(), budget)) as texts:
             async for text in texts:
-                await (_send(socket, text) if isinstance(text, bytes) else _send_fragments(call, writer, text))
+                await (_send(call, socket, text) if isinstance(text, bytes) else _send_fragments(call, writer, text))
     except RpcError as error:
-        await _send(socket, stream_failure(error))
+        await _send(call, socket, stream_failure(error))
     finally:
         if reader is not None:
             reader.cancel()
@@ -90,8 +89,8 @@ async def _ignore_requests(socket: web.WebSocketResponse) -> None:
         await asyncio.sleep(0)
 
 
-async def _send(socket: web.WebSocketResponse, text: bytes) -> None:
-    async with asyncio.timeout(STUCK_S):
+async def _send(call: HttpCall, socket: web.WebSocketResponse, text: bytes) -> None:
+    with call.stall_timer():
         await socket.send_frame(text, WSMsgType.TEXT)
 
 
@@ -100,7 +99,7 @@ async def _send_fragments(call: HttpCall, writer: AbstractStreamWriter, text: Pa
     opcode, left_bytes = WSMsgType.TEXT, len(text)
     async for part in call.paced(text):
         left_bytes -= len(part)
-        async with asyncio.timeout(STUCK_S):  # in one write, because a pong may be sent at any time
+        with call.stall_timer():  # in one write, because a pong may be sent at any time
             await writer.write(bytes([opcode | (0 if left_bytes else _FINAL)]) + _length(len(part)) + part)
         opcode = WSMsgType.CONTINUATION
 

@@ -3,6 +3,7 @@
 import asyncio
 import random
 import socket
+import ssl
 import struct
 import weakref
 from contextlib import asynccontextmanager
@@ -10,7 +11,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from paxoskv.net import tls_transport
+from paxoskv.net.frames import frame
 from paxoskv.net.handshakes import TlsServer
+from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import Files, LiveServer, server_side
 from paxoskv.net.tls_transport import PIECE_BYTES
 from tests.certificates import Certificates
@@ -78,6 +81,14 @@ async def read(client, size_bytes):
         return await asyncio.to_thread(file.read, size_bytes)
 
 
+def send_shutdown(client):
+    """Send TLS's close_notify. The call then goes on to read, which a socket without data for it cannot do."""
+    client.setblocking(False)
+    with pytest.raises(ssl.SSLWantReadError):
+        client.unwrap()
+    client.settimeout(20)
+
+
 def test_what_waits_is_counted_and_arrives_in_order(run):
     async def story(sender, client):
         parts = [b"first", DATA, bytearray(b"small"), memoryview(DATA)[1:], b"", b"last"]
@@ -95,9 +106,25 @@ def test_what_waits_is_counted_and_arrives_in_order(run):
     run(story)
 
 
+def test_a_payload_that_is_not_copied_into_its_frame_keeps_its_place(run):
+    class Frames(FrameStream):
+        on_payload = on_closed = None
+
+    async def story(sender, client):
+        (frames := Frames(len(DATA) * 2)).connection_made(sender.transport)
+        frames.hello_done(0)
+        frames.start_bundling()
+        payloads = [b"before", DATA, b"after" * 1000]
+        for payload in payloads:
+            frames.send(payload)
+        whole = b"".join(map(frame, payloads))
+        assert await read(client, len(whole)) == whole
+
+    run(story)
+
+
 def test_a_steady_reader_gets_everything_before_the_connection_closes(run, monkeypatch):
-    monkeypatch.setattr(tls_transport, "CLOSING_CHECK_S", 0.01)
-    monkeypatch.setattr(tls_transport, "STUCK_CHECKS", 2000)
+    monkeypatch.setattr(tls_transport, "SHUTDOWN_S", 0.03)
 
     async def story(sender, client):
         sender.transport.write(DATA)
@@ -114,8 +141,18 @@ def test_a_steady_reader_gets_everything_before_the_connection_closes(run, monke
     run(story)
 
 
+def test_a_client_that_shuts_down_its_side_gets_what_was_written_before(run):
+    async def story(sender, client):
+        send_shutdown(client)
+        sender.transport.write(DATA)
+        await eventually(sender.transport.is_closing)
+        assert await read(client, len(DATA)) == DATA
+
+    run(story)
+
+
 def test_a_closing_connection_ends_if_nothing_is_read(run, monkeypatch):
-    monkeypatch.setattr(tls_transport, "CLOSING_CHECK_S", 0.001)
+    monkeypatch.setattr(tls_transport, "STUCK_S", 0.01)
 
     async def story(sender, client):
         sender.transport.write(DATA)

@@ -67,9 +67,11 @@ async def test_a_message_is_written_in_pieces_after_one_head(call, size_bytes):
 
 async def test_a_client_that_reads_nothing_is_given_up(call, monkeypatch):
     monkeypatch.setattr(calls, "STUCK_S", 0)
-    writing = asyncio.create_task(call.write(SimpleNamespace(write=lambda data: asyncio.Event().wait()), b"data"))
-    await asyncio.wait([writing], timeout=20)
-    assert isinstance(writing.exception(), TimeoutError)
+    call.transport.abort = (aborted := asyncio.Event()).set
+    call.transport.get_extra_info = lambda name: None
+    call.transport.get_write_buffer_size = lambda: 4
+    await asyncio.wait_for(call.write(SimpleNamespace(write=lambda data: aborted.wait()), b"data"), 20)
+    assert aborted.is_set()
 
 
 async def test_each_fragment_of_a_websocket_message_has_the_shortest_head(call):

@@ -12,7 +12,7 @@ from paxoskv.grpc.http2 import PREFACE
 from paxoskv.grpc.server import Server, ServerConnection
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.packing import pack
-from paxoskv.internal.sockets import keep_queue_short
+from paxoskv.internal.sockets import STUCK_S, keep_queue_short
 from paxoskv.internal.untrusted import shown
 from paxoskv.kv.commands import is_renewal
 from paxoskv.net import protocol, shapes
@@ -55,7 +55,7 @@ class ClientStream(FrameStream):
     turn count too, because a transport, such as uvloop's, may notice them only when the turn is over.
     """
 
-    stuck_s = 60.0
+    stuck_s = STUCK_S
     """A client that stalls for a while, in a debugger or under load, must not be treated as dead."""
 
     def __init__(self, clients: Clients) -> None:
@@ -68,7 +68,7 @@ class ClientStream(FrameStream):
         self._in_flight = 0
         self._has_answered = False
         self._is_paused = False
-        self._read_ahead_bytes = 0
+        self._read_ahead_bytes = self._held_before = 0
         self._held: deque[Callable[[], object]] = deque()
         self.caller = Caller("")
         self.reads_columns = self.reads_crc = False
@@ -176,6 +176,8 @@ class ClientStream(FrameStream):
 
     def _read_ahead(self, size_bytes: int) -> None:
         """Stop reading before the requests that are held back, or the answers to writes, take much memory."""
+        if not self._read_ahead_bytes:
+            self._held_before = len(self._held)
         self._read_ahead_bytes += size_bytes
         if self._transport and (
             self._read_ahead_bytes > READ_AHEAD_BYTES or self._transport.get_write_buffer_size() > WRITE_BYTES_MAX // 4
@@ -189,13 +191,19 @@ class ClientStream(FrameStream):
     def resume_writing(self) -> None:
         """Called by the transport when most of its buffer has been sent."""
         self._is_paused = False
+        self._read_again()
         self.on_turn()
 
     def on_turn(self) -> None:
-        """Build the postponed answers, as far as there is room. Read again once none is left."""
+        """Build the postponed answers, as far as there is room."""
         while self._held and self.is_writable:
             self._held.popleft()()
-        if self._read_ahead_bytes and not (self._held or self._is_paused) and self._transport and self.is_open:
+        if self._read_ahead_bytes and not self._is_paused:
+            self._read_again()
+
+    def _read_again(self) -> None:
+        """Read on if no more work is held back than before reading ahead. A watch that catches up always has some."""
+        if len(self._held) <= self._held_before and self._transport and self.is_open:
             self._read_ahead_bytes = 0
             self._transport.resume_reading()
 
