@@ -11,12 +11,12 @@ import uvloop
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.transport.connection import Listener, dial
 from paxoskv.grpc import client as grpc, http2
-from paxoskv.net.dialling import Dialler
+from paxoskv.net.dialling import Dialler, hand_over
 from paxoskv.net.exchange import exchange
 from paxoskv.net.link import PeerLink
 from paxoskv.net.peering import Hello
 from paxoskv.net.stream import FrameStream
-from tests.support import LOOPBACK
+from tests.support import LOOPBACK, eventually
 
 
 async def peer_link(port):
@@ -64,3 +64,21 @@ def test_a_connect_can_be_cancelled_in_the_turn_in_which_it_succeeds(monkeypatch
             while other_end.recv(1 << 16):  # until it is closed
                 pass
     assert errors == []
+
+
+def test_a_connect_that_is_cancelled_twice_still_tells_its_protocol_of_the_end():
+    """On a busy machine, two deadlines pass at once. A protocol that is not told would write to a closed transport."""
+    protocol = Mock(asyncio.Protocol)
+
+    async def story(sock):
+        task = asyncio.create_task(hand_over(sock, lambda: protocol))
+        for _ in range(2):
+            await asyncio.sleep(0)
+            task.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await task
+        await eventually(lambda: protocol.connection_lost.called)
+
+    with socket.create_server((LOOPBACK, 0)) as listener:
+        uvloop.run(story(socket.create_connection(listener.getsockname())))
+    assert protocol.connection_made.called

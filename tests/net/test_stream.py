@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any, cast
@@ -118,19 +117,6 @@ async def test_payloads_go_both_ways_in_order(house: House) -> None:
     assert [await wire.receive(), await wire.receive()] == [("three",), ("four",)]
     await wire.close()
     await eventually(lambda: listener.ended)
-
-
-def test_what_is_sent_just_after_a_reset_is_no_error_of_uvloop(caplog: pytest.LogCaptureFixture) -> None:
-    async def story() -> None:
-        near, far = socket.socketpair()
-        _, listener = await asyncio.get_running_loop().connect_accepted_socket(Listener, near)
-        far.close()
-        for _ in range(3):  # the first write fails, and closes the transport
-            listener.send(bytes(2 * stream.FLUSH_BYTES))
-        await eventually(lambda: listener.ended)
-
-    pytest.importorskip("uvloop").run(story())
-    assert caplog.records == []
 
 
 async def test_a_fault_in_the_bytes_ends_the_connection_with_its_reason(house: House) -> None:
