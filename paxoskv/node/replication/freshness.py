@@ -44,10 +44,10 @@ class Freshness:
         """Update the time of freshness. Call this periodically, because a leader forgets peers that are gone."""
         applied_slot = self._engine.machine.applied_slot
         while self._beats and self._beats[0][0] <= applied_slot:
-            self._note(self._beats.popleft()[1])
+            self.note(self._beats.popleft()[1])
         reached_s = self._engine.replica.reached_s(applied_slot, self._clock())
         if reached_s is not None:
-            self._note(reached_s)
+            self.note(reached_s)
 
     def age_ms(self) -> int | None:
         """Return how long ago the applied state was last complete, or None if it has not been since the start."""
@@ -58,5 +58,6 @@ class Freshness:
         """Return how long ago the last slot was applied. Log time has not advanced since."""
         return max(0, int((self._clock() - self._applied_s) * 1000))
 
-    def _note(self, fresh_s: float) -> None:
+    def note(self, fresh_s: float) -> None:
+        """The applied state has all writes that were acknowledged before `fresh_s`."""
         self._fresh_s = fresh_s if self._fresh_s is None else max(self._fresh_s, fresh_s)
