@@ -66,7 +66,7 @@ async def test_the_strings_of_redis_are_exported(tmp_path: Path, ports: PortLeas
 @pytest.mark.parametrize("page", [page for page in PAGES if page != "CHANGELOG.md"])
 def test_commands_and_flags_in_sentences_exist(page: str) -> None:
     for span in re.findall(r"`paxoskv\s([a-z][^`]*)`", read(page)):
-        command, words = app.root, span.split()
+        command, words = app.root, span.partition(" -- ")[0].split()
         while isinstance(command, click.Group) and words and words[0].islower() and not words[0].startswith("-"):
             command = command.get_command(click.Context(command), words.pop(0))
             assert command is not None, span

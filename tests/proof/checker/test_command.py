@@ -216,10 +216,10 @@ def test_the_judge_imports_nothing_of_what_it_judges() -> None:
     program = (
         "import sys, types; sys.modules['paxoskv'] = root = types.ModuleType('paxoskv')\n"
         "root.__path__ = [sys.argv[1]]\n"
-        "import paxoskv.proof.checker\n"
-        "print(*{name.removeprefix('paxoskv.proof.').removeprefix('paxoskv.').split('.')[0]\n"
+        "import paxoskv.proof.checker, re\n"
+        "print(*{re.sub(r'^paxoskv.((proof|internal)[.])?', '', name).split('.')[0]\n"
         "       for name in sys.modules if name.startswith('paxoskv.')})"
     )
     package = str(Path(paxoskv.__file__).parent)
     done = subprocess.run([sys.executable, "-c", program, package], capture_output=True, check=True, text=True)
-    assert sorted(done.stdout.split()) == ["checker", "proof", "report", "textfiles"]
+    assert sorted(done.stdout.split()) == ["checker", "internal", "proof", "report", "textfiles"]

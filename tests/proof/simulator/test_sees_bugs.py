@@ -101,7 +101,7 @@ def with_time_behind_open_slots(patch: pytest.MonkeyPatch) -> None:
 
 def with_ttls_that_do_not_wait_for_the_time(patch: pytest.MonkeyPatch) -> None:
     """P26."""
-    patch.setattr("paxoskv.node.keys.proposals.Proposals._needs_time", lambda self: False)
+    patch.setattr("paxoskv.node.keys.early_renewals.BatchTime.must_wait", lambda *_: False)
     patch.setattr("paxoskv.node.keys.early_renewals.EarlyRenewals.add", lambda self, commands: None)
 
 

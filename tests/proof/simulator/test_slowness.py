@@ -6,13 +6,13 @@ from paxoskv.proof.simulator import run_seed
 from paxoskv.proof.simulator.faults import slowness
 
 
-def run(monkeypatch, round_trip_s, sync_s, weather="lost packets", weather_s=0):
+def run(monkeypatch, round_trip_s, sync_s, weather="lost packets", weather_s=0, seed=1):
     monkeypatch.setattr(slowness, "WEATHERS", (weather,))
     monkeypatch.setattr(slowness, "WEATHER_S", weather_s)
     monkeypatch.setattr(slowness, "CALM_S", slowness.CALM_S if weather_s else 0)
     monkeypatch.setattr(slowness, "ROUND_TRIPS_S", (round_trip_s,))
     monkeypatch.setattr(slowness, "SYNCS_S", (sync_s,))
-    return run_seed(1, 3, (slowness.SLOWNESS,))
+    return run_seed(seed, 3, (slowness.SLOWNESS,))
 
 
 @pytest.mark.parametrize(("round_trip_s", "sync_s"), [(0.15, 0.0), (0.002, 2.0)])
@@ -30,7 +30,7 @@ def test_a_slow_cluster_serves_as_fast_as_it_can(monkeypatch, round_trip_s, sync
 )
 def test_a_rule_that_ignores_the_cost_of_waiting_is_noticed(monkeypatch, constant, value, complaint):
     monkeypatch.setattr(constant, value)
-    result = run(monkeypatch, 0.15, 0.0)
+    result = run(monkeypatch, 0.15, 0.0, seed=4)  # Not every seed makes most renewals meet an open slot.
     assert result.rule == "I14"
     assert complaint in result.violation
 
