@@ -11,12 +11,12 @@ import fcntl
 import heapq
 import itertools
 import os
+import platform
 import random
 import select
 import shutil
 import struct
 import subprocess
-import sys
 import time
 from collections import defaultdict
 from collections.abc import Iterator
@@ -51,7 +51,7 @@ def address_of(node: int) -> str:
 
 def why_unavailable() -> str | None:
     """Return why this machine or user cannot create the hosts, or None."""
-    if sys.platform != "linux" or not os.access("/dev/net/tun", os.W_OK) or shutil.which("ip") is None:
+    if platform.system() != "Linux" or not os.access("/dev/net/tun", os.W_OK) or shutil.which("ip") is None:
         return "they need Linux, root, /dev/net/tun and iproute2"
     try:
         with _visiting(None):
