@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv.node.replication.log_time import ALLOWANCE_S, ALLOWANCE_SHARE, LogClock
-from tests.paxos.scenarios.test_patience import SlowCluster
+from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, TIMEOUT_S
 
 

@@ -1,51 +1,15 @@
 """Slow links make a cluster slow, and do not stop it. Nothing that safety rests on becomes patient (P67)."""
 
-from itertools import permutations
-
 import pytest
 
-from paxoskv.paxos.effects import RESIGNED
 from paxoskv.paxos.lease import LeaseTerms
 from paxoskv.paxos.messages import Heartbeat
 from paxoskv.paxos.timing import Timing
-from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
+from tests.paxos.slow_links import SlowCluster
+from tests.paxos.world import TICK_S, TIMEOUT_S
 
 PATIENCE_S_MAX = Timing().patience_s_max
 FAILOVER_S = TIMEOUT_S + Timing().election_jitter_s + 2 * TICK_S
-
-
-class SlowCluster(Cluster):
-    """A cluster that node 1 leads, whose links delay messages. resignations: the reasons that leaders have given."""
-
-    def __init__(self, nodes=3, **options):
-        self._delays_s, self._travelling, self.resignations = {}, [], []
-        super().__init__(nodes, **options)
-        self.elect(1)
-
-    def slow_down(self, trip_s, only=None):
-        """Let a queue build up within a second, on all links or on those of one node."""
-        links = [link for link in permutations(self.nodes, 2) if only in (None, *link)]
-        for step in range(1, 11):
-            self._delays_s |= dict.fromkeys(links, trip_s / 2 * step / 10)
-            self.tick(0.1)
-
-    def speed_up(self):
-        self._delays_s.clear()
-
-    def settle(self):
-        while True:
-            self._travelling += [(self.now + self._delays_s.get((one.frm, one.to), 0), one) for one in self.wire]
-            self.wire = []
-            due = [packet for due_s, packet in self._travelling if due_s <= self.now]
-            if not due:
-                return
-            self._travelling = [entry for entry in self._travelling if entry[0] > self.now]
-            for packet in due:
-                self.hand(packet)
-
-    def carry_out(self, node, out):
-        self.resignations += [note.about for note in out.notes if note.reason == RESIGNED]
-        super().carry_out(node, out)
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
