@@ -52,7 +52,7 @@ COMPARISONS = {
         uses_etcd_api=False,
         rounds=4,
         rows="put:1 put:64 put:1000 put:64:tls put:64:10000 put:8:100000 put:8:1000000"
-        " get:1 get:64 get:64:tls txn:64 lease:64 range:8 watch:8",
+        " get:1 get:64 get:64:tls get:8:1000000:tls txn:64 lease:64 range:8 watch:8",
     ),
 }
 
