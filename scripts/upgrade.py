@@ -1,7 +1,8 @@
 """Upgrade a cluster of the previous release node by node under load: python -m scripts.upgrade --help
 
-The cluster is upgraded, downgraded, upgraded again, and its upgrade is finished. Meanwhile clients write, count, take a
-lock in turns, and watch leases and keys with a TTL run out. The released command line takes a backup at every stage.
+The cluster is upgraded, downgraded and upgraded again. Then all nodes are killed before another downgrade and upgrade,
+and the upgrade is finished. Meanwhile clients write, count, take a lock in turns, and watch leases and keys with a TTL
+run out. The released command line takes a backup and reads the status at every stage.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from pathlib import Path
 import click
 
 import paxoskv
+from paxoskv.cli.local.layout import certify
+from paxoskv.environment.choices import CERTIFICATES
 from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.process import THIS, Build
@@ -52,7 +55,7 @@ def demand(holds: object, otherwise: str) -> None:
 
 
 class Load:
-    """Clients that never stop. A call that fails ends the run, because a majority is always there."""
+    """Clients that never stop. A call that fails ends the run, because each outage is short."""
 
     def __init__(self, kv: paxoskv.Client) -> None:
         self.done: Counter[str] = Counter()
@@ -154,6 +157,8 @@ class Operator:
         await self._demand_way_back(is_open=True)
         await self._roll(self._previous)
         await self._roll(THIS)
+        await self._kill_all_and_start(self._previous)
+        await self._kill_all_and_start(THIS)
         await self._say(THIS, "upgrade", "finish", "--dry-run")
         await self._demand_way_back(is_open=True)
         is_changed = json.loads(await self._say(THIS, "upgrade", "finish", "-o", "json"))["changed"]
@@ -173,8 +178,28 @@ class Operator:
             await cluster.start(node)
             demand(await cluster.wait_until_caught_up(node, PATIENCE_S), f"node {node} does not catch up")
             await asyncio.sleep(self._pause_s)
+        await self._use_released_commands()
+
+    async def _kill_all_and_start(self, build: Build) -> None:
+        """Let a build open journals that the other has not closed. No node keeps a write in its memory."""
+        cluster = self._cluster
+        await asyncio.gather(*map(cluster.kill, cluster.nodes))
+        for node in cluster.nodes:
+            cluster.member(node).build = build
+            await cluster.start(node)
+        for node in cluster.nodes:
+            demand(await cluster.wait_until_caught_up(node, PATIENCE_S), f"node {node} does not start after a kill")
+        await asyncio.sleep(self._pause_s)
+        await self._use_released_commands()
+
+    async def _use_released_commands(self) -> None:
+        """Take a backup, and read the status. That bypasses the proxies, so the released client speaks TLS itself."""
         await self._say(self._previous, "backup", str(self._root / "backup"), "--overwrite")
         await self._say(THIS, "inspect", str(self._root / "backup"))
+        members = [self._cluster.member(node) for node in self._cluster.nodes]
+        files = {"--ca": "ca.pem", "--cert": "client-admin.pem", "--key": "client-admin.key"} if members[0].ssl else {}
+        flags = (f"{flag}={self._root / CERTIFICATES / name}" for flag, name in files.items())
+        await self._say(self._previous, "status", "--endpoints", ",".join(one.endpoint for one in members), *flags)
 
     async def _demand_way_back(self, is_open: bool) -> None:
         status = json.loads(await self._say(THIS, "status", "-o", "json"))
@@ -209,9 +234,15 @@ def checked_out(commit: str, directory: Path) -> Build:
     return "env", f"PYTHONPATH={directory}", sys.executable, "-P", "-m", "paxoskv"
 
 
-async def upgrade(root: Path, previous: Build, nodes: int, pause_s: float, round_trip_ms: float = 0) -> Counter[str]:
+async def upgrade(
+    root: Path, previous: Build, nodes: int, pause_s: float, round_trip_ms: float = 0, tls: bool = False
+) -> Counter[str]:
     """Do one run, and return how often each client has done its work. Raises: an ExceptionGroup of what went wrong."""
-    cluster = await Cluster.found(root, nodes, Shim(root, "no disk faults are needed"), 0, build=previous)
+    certificates = root / CERTIFICATES if tls else None
+    if certificates is not None:
+        certify(certificates, range(1, nodes + 1))
+    shim = Shim(root, "no disk faults are needed")
+    cluster = await Cluster.found(root, nodes, shim, 0, build=previous, certificates=certificates)
     try:
         await cluster.network.disturb(permutations(cluster.nodes, 2), Disturbance(delay_ms=round_trip_ms / 2))
         for node in cluster.nodes:
@@ -239,11 +270,12 @@ async def upgrade(root: Path, previous: Build, nodes: int, pause_s: float, round
 @click.option("--nodes", type=click.IntRange(3, 7), default=3, show_default=True)
 @click.option("--pause", "pause_s", type=click.FloatRange(0), default=2.0, help="Seconds after each restart.")
 @click.option("--round-trip-ms", type=click.FloatRange(0, 1_000), default=0.0, help="Between any two nodes.")
-def main(commit: str, nodes: int, pause_s: float, round_trip_ms: float) -> None:
+@click.option("--tls/--no-tls", default=True, show_default=True, help="Whether all ports of the nodes use TLS.")
+def main(commit: str, nodes: int, pause_s: float, round_trip_ms: float, tls: bool) -> None:
     """Upgrade, downgrade and upgrade a cluster under load. Exit with 1 if anything is lost or ends early."""
     with tempfile.TemporaryDirectory(prefix="paxoskv-upgrade-") as directory:
         root = Path(directory)
-        done = asyncio.run(upgrade(root, checked_out(commit, root / "released"), nodes, pause_s, round_trip_ms))
+        done = asyncio.run(upgrade(root, checked_out(commit, root / "released"), nodes, pause_s, round_trip_ms, tls))
     click.echo(json.dumps(done))
 
 

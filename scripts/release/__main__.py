@@ -37,7 +37,7 @@ SIMULATED = {
 they are the most likely to need a fix, which makes other steps run again."""
 WAITING = {
     "lint": "make lint docs",
-    "upgrade": "python -m scripts.upgrade --round-trip-ms 150",
+    "upgrade": "python -m scripts.upgrade --tls --round-trip-ms 150",
     "slow-syncs": f"{SLOW_SYNCS} --nodes 3 && {SLOW_SYNCS} --nodes 5",
     "hung-disks": f"{HUNG_DISKS} --nodes 3 && {HUNG_DISKS} --nodes 5",
     "verify": "paxoskv verify --seconds 30 --nodes 5 && paxoskv verify --seconds 60 --recipes",
