@@ -7,7 +7,7 @@
     QuotaExceeded    the same, because the store is full: delete keys, or raise the quota
     NoAnswer         the same, because no node answered during a timed wait; also a TimeoutError
     Overloaded       not applied: try again after `retry_after_s`
-    OutcomeUnknown   possibly applied, now or later: call `txn()` on this client until it succeeds, and then read
+    OutcomeUnknown   possibly applied, now or later: call `settle()` on this client until it succeeds, and then read
     Refused          not applied, because the current state does not allow it: see the subclass
     Compacted        that part of the history was discarded: start from the current revision
     InvalidValue     a stored value does not fit the type that it is read as: correct it; also a ValueError
@@ -27,7 +27,7 @@ All of them can be pickled, and so raised in the worker of a process pool.
 
 from __future__ import annotations
 
-HOW_TO_SETTLE = "To find out, call `txn()` on this client until that succeeds, and only then read"
+HOW_TO_SETTLE = "To find out, call `settle()` on this client until that succeeds, and only then read"
 """Ends the message of OutcomeUnknown. That write acknowledges the earlier ones, so the store refuses late copies."""
 
 
@@ -86,8 +86,8 @@ class OutcomeUnknown(PaxoskvError):
     The client has retried under the same session and sequence number until the deadline, so it is applied at most
     once (P25). Calling the method again would be a new write.
 
-    A read alone settles nothing, because the write can still be applied at a later failover. Call `txn()` without
-    arguments on the same client. Once that has succeeded, a read is final.
+    A read alone settles nothing, because the write can still be applied at a later failover. Call `settle()` on
+    the same client. Once that has succeeded, a read is final.
     """
 
 

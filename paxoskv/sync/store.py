@@ -243,6 +243,7 @@ class Store(Facade[aio.Store]):
     delete_range = blocking(aio.Store.delete_range)
     compact = blocking(aio.Store.compact)
     txn = gathering(aio.Store.txn)
+    settle = blocking(aio.Store.settle)
     lease = making(aio.Store.lease, Lease)
     grant = blocking(aio.Store.grant)
     keep_alive = blocking(aio.Store.keep_alive)

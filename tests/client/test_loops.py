@@ -36,6 +36,7 @@ CALLS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]] 
     "range": lambda kv: kv.range(),
     "revoke": lambda kv: kv.revoke(1),
     "scan": lambda kv: kv.scan(),
+    "settle": lambda kv: kv.settle(),
     "sorted_range": lambda kv: kv.sorted_range(),
     "status": lambda kv: kv.status(),
     "sync": lambda kv: kv.sync(),

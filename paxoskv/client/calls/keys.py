@@ -297,6 +297,11 @@ class KeyCalls(Calls):
         _, (_, _, _, result) = await self._write_keys(scoped(operation, scope), txn_parser(operation, scope))
         return result
 
+    async def settle(self) -> None:
+        """Ensure that each write of this client whose outcome is unknown has been applied, or never will be."""
+        deadline_s = self._deadline_s()
+        await self._state.writer.settle(deadline_s)
+
     async def _number(self, operation: ops.Operation[int]) -> tuple[int, int, int, Ballot]:
         """Run an operation whose result is a number. Return the number, revision, slot and ballot."""
         ballot, (_, revision, slot, number, *_) = await self._write_keys(scoped(operation, self._prefix))

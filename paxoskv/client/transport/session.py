@@ -30,9 +30,6 @@ CONFIRM_S = 0.5
 """A client that is idle for this long after a large reply confirms it. Otherwise only its next write would."""
 _CONFIRM_TIMEOUT_S = 30.0
 
-_NOTHING = (operations.txn((), ()),)
-"""The arguments of an empty transaction. It settles the writes in doubt, so it waits until `acked` covers them."""
-
 
 class Session:
     """The sequence numbers of one session.
@@ -154,11 +151,6 @@ class Writer:
                 await self._prove_connection(deadline_s)
             while True:
                 session = self._session or await self._opened(deadline_s)
-                if session.acked < session.in_doubt and args == _NOTHING:
-                    if self._loop.time() >= deadline_s:
-                        raise Unavailable("not sent in time: an earlier write of this client is not done")
-                    await asyncio.sleep(FIRST_S)
-                    continue
                 seq = session.begin()
                 try:
                     command = session.command(seq, encode, args)
@@ -204,8 +196,12 @@ class Writer:
         return ballot, reply
 
     async def settle(self, deadline_s: float) -> None:
-        """Make an empty write. deadline_s: loop time. Raises: PaxoskvError."""
-        await self.write(deadline_s, answers.write_answer, commands.write, _NOTHING)
+        """Make an empty write whose `acked` covers all writes in doubt. deadline_s: loop time. Raises: PaxoskvError."""
+        while self._session is not None and self._session.acked < self._session.in_doubt:
+            if self._loop.time() >= deadline_s:
+                raise Unavailable("not sent in time: an earlier write of this client is not done")
+            await asyncio.sleep(FIRST_S)
+        await self.write(deadline_s, answers.write_answer, commands.write, (operations.txn((), ()),))
 
     def forget_session(self) -> None:
         """Let the next write open a session, because the number of this one may now be another client's."""

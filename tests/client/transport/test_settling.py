@@ -13,7 +13,7 @@ from tests.support import eventually
 async def left_open(node, write):
     """Let a write end with an unknown outcome. Return a function that applies it, as a later failover would."""
     node.always["put"] = node.always["cas"] = node.always["incr"] = hold
-    with pytest.raises(OutcomeUnknown, match=r"or may still be .* `txn\(\)` on this client until that succeeds"):
+    with pytest.raises(OutcomeUnknown, match=r"or may still be .* `settle\(\)` on this client until that succeeds"):
         await write
     del node.always["put"], node.always["cas"], node.always["incr"]
     *_, request = (request for _, request in node.held if b"\x01k" in request[2])
@@ -27,7 +27,7 @@ async def test_a_read_does_not_settle_a_write(node, kv):
     assert (await kv.get("k")).value == b"late"
 
 
-@pytest.mark.parametrize("write", [lambda kv: kv.put("other", "v"), lambda kv: kv.txn()], ids=["put", "empty txn"])
+@pytest.mark.parametrize("write", [lambda kv: kv.put("other", "v"), lambda kv: kv.settle()], ids=["put", "settle"])
 async def test_a_later_write_of_the_same_client_settles_it(node, kv, write):
     apply_late = await left_open(node, kv.put("k", "late"))
     await write(kv)
@@ -35,12 +35,13 @@ async def test_a_later_write_of_the_same_client_settles_it(node, kv, write):
     assert not await kv.get("k")
 
 
-async def test_a_later_write_settles_nothing_while_an_older_one_is_open(node, kv):
+async def test_a_later_write_neither_waits_nor_settles_while_an_older_one_is_open(node, kv):
     node.always["delete"] = hold
     older = asyncio.create_task(kv.with_timeout(600).delete("older"))
     await eventually(lambda: node.held)
     apply_late = await left_open(node, kv.put("k", "late"))
     await kv.put("other", "v")
+    assert (await kv.txn()).succeeded
     assert not older.done()
     apply_late()
     assert (await kv.get("k")).value == b"late"
@@ -80,7 +81,7 @@ async def test_a_read_settles_a_write_whose_session_has_expired(node, kv):
     assert not await kv.get("k")
 
 
-async def test_an_empty_transaction_waits_for_a_release_that_the_client_retries_in_the_background(node, kv):
+async def test_settling_waits_for_a_release_that_the_client_retries_in_the_background(node, kv):
     """The program has seen all its calls end, and cannot know of that older write."""
     lock = client.Lock(kv, "lock")
     await lock.acquire()
@@ -90,8 +91,8 @@ async def test_an_empty_transaction_waits_for_a_release_that_the_client_retries_
     await eventually(lambda: len(node.held) == 2)
     apply_late = await left_open(node, kv.put("k", "late"))
     with pytest.raises(Unavailable, match="an earlier write of this client is not done"):
-        await kv.scoped("view/").txn()
-    settling = asyncio.create_task(kv.txn())
+        await kv.scoped("view/").settle()
+    settling = asyncio.create_task(kv.settle())
     await asyncio.sleep(0.1)
     del node.always["revoke"]
     node.held.clear()
@@ -101,10 +102,10 @@ async def test_an_empty_transaction_waits_for_a_release_that_the_client_retries_
     assert not await kv.get("k")
 
 
-async def test_an_empty_transaction_waits_for_nothing_if_no_write_is_in_doubt(node, kv):
+async def test_settling_waits_for_nothing_if_no_write_is_in_doubt(node, kv):
     node.always["delete"] = hold
     older = asyncio.create_task(kv.with_timeout(600).delete("older"))
     await eventually(lambda: node.held)
-    assert (await kv.txn()).succeeded
+    await kv.settle()
     assert not older.done()
     older.cancel()
