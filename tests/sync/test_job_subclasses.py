@@ -7,6 +7,7 @@ import pytest
 
 import paxoskv
 from paxoskv import sync
+from paxoskv.client.recipes.work import through_run
 
 OPTIONS = {"cron": "@yearly", "ttl_s": 60, "retry_delay_s": 0.01}
 
@@ -74,17 +75,43 @@ def test_a_run_that_is_the_work_holds_the_lock(kv, wrap):
     assert (seen, job.is_done(job.period)) == ([(False, True)], True)
 
 
-def test_a_run_that_is_the_work_may_take_the_lock_through_its_base_class(kv):
+class ThroughSuper(sync.PeriodicJob):
+    def run(self, _=None):
+        return super().run(self.work)
+
+
+class ThroughName(sync.PeriodicJob):
+    def run(self, _=None):
+        return sync.PeriodicJob.run(self, self.work)
+
+
+class ThroughMethod(sync.PeriodicJob):
+    def run(self, _=None):
+        return self.once()
+
+    def once(self):
+        return super().run(self.work)
+
+
+class InBlock(sync.PeriodicJob):
+    def run(self, _=None):
+        with self:
+            if not self.is_done(self.period):
+                self.work()
+                self.finish(self.period)
+
+
+@pytest.mark.parametrize("kind", [ThroughSuper, ThroughName, ThroughMethod, InBlock])
+def test_a_run_that_is_the_work_may_take_the_lock_itself(kv, kind):
     seen = []
 
-    class Job(sync.PeriodicJob):
-        def run(self, _=None):
-            try:
-                return super().run(lambda: seen.append(self.is_held))
-            finally:
-                self.stop()
+    class Job(kind):
+        def work(self):
+            seen.append(self.is_held)
+            self.stop()
 
     job = Job(kv, "name", **OPTIONS)
+    assert through_run(job, sync.PeriodicJob, job.run), "it would wait for its own lock"
     job.reset()
     job.run_forever(job.run)
     assert (seen, job.is_done(job.period)) == ([True], True)

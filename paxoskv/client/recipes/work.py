@@ -55,18 +55,27 @@ def check_work(work: object, *, is_blocking: bool = False) -> None:
 def through_run(job: Any, base: Any, work: Work, **options: bool) -> Work | None:
     """Return a call of the job's `run` with `work`, if a subclass of `base` has a `run` that takes these arguments.
 
-    A `run` that is itself the work must be called like any other work, with the lock held. One that calls `super().run`
-    takes the lock itself.
+    A `run` that is itself the work must be called like any other work, with the lock held. One that reaches the `run` of
+    its base class, or has a block with `is_done` and `finish`, takes the lock itself.
     """
     if (work.func if isinstance(work, partial) else work) == job.run:
-        code = getattr(inspect.unwrap(job.run), "__code__", None)
-        if code is None or not {"super", "run"} <= set(code.co_names):
+        kinds = type(job).__mro__
+        names = _names_in("run", [dict(vars(kind)) for kind in kinds if kind not in base.__mro__])
+        calls_base = "run" in names and names & {"super", *(kind.__name__ for kind in kinds[1:])}
+        if not (calls_base or {"is_done", "finish"} <= names):
             return None
     try:
         inspect.signature(job.run).bind(work, **options)
     except TypeError:
         return None
     return None if type(job).run is base.run else partial(job.run, work, **options)
+
+
+def _names_in(method: str, unread: list[dict[str, Any]]) -> set[str]:
+    """Return the names in a method's code, and in the methods that it names. unread: the members of each class."""
+    found = (inspect.unwrap(one) for members in unread if inspect.isfunction(one := members.pop(method, None)))
+    names = {name for one in found if inspect.isfunction(one) for name in one.__code__.co_names}
+    return names.union(*(_names_in(name, unread) for name in names))
 
 
 def failure_of(error: BaseException) -> str:
