@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from paxoskv.kv.job_runs import FOLDER, JobRun
 from paxoskv.kv.jobs import RECORD, JobRecord, parse_record
 
-NAME = b"paxoskv-backup"
+NAME = b"paxoskv-backup.keep-days"  # a user's own job may well be called paxoskv-backup
 PERIOD_S = 86_400.0
 KEY = NAME + FOLDER + f"{RECORD} {PERIOD_S}".encode()
 

@@ -60,7 +60,7 @@ def backup_command(
       paxoskv backup - | gzip > monday.db.gz
       paxoskv backup --keep-days 14 /mnt/backups
 
-    --keep-days is for a daily schedule. It records each run as the job paxoskv-backup, so that `paxoskv doctor` warns
+    --keep-days is for a daily schedule. It records each run as the job paxoskv-backup.keep-days, so that `doctor` warns
     when backups fail or stop. If the folder has no room, the oldest backups are deleted first, but never the last two.
     """
     if keep_days:

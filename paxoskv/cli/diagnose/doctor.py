@@ -18,7 +18,7 @@ from paxoskv.client.admin import advice, quota, sizes
 from paxoskv.client.admin.advice import WARNING, Problem
 from paxoskv.client.admin.jobs import job_reports
 from paxoskv.client.admin.survey import Survey
-from paxoskv.errors import PaxoskvError, PermissionDenied
+from paxoskv.errors import PaxoskvError
 from paxoskv.internal.untrusted import prose
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import BAD_STATES, Report
@@ -80,10 +80,6 @@ async def _check_jobs(target: Target, timeout_s: float) -> tuple[list[Problem], 
     try:
         async with connect(target.endpoints, timeout_s=timeout_s, **target.access.arguments()) as kv:
             bad = [(name, report) for name, report in await job_reports(kv, b"") if report.state in BAD_STATES]
-            try:
-                await kv.get(backup_job.KEY)  # the list silently omits what this user may not read
-            except PermissionDenied:
-                notes.append(f"{_UNCHECKED} in full: this user may not read the record of the scheduled backups")
     except PaxoskvError as error:
         return [], [f"{_UNCHECKED}: {error}"]
     backups = [_of_backups(report) for name, report in bad if name == backup_job.NAME]

@@ -35,6 +35,12 @@ def test_a_backup_without_the_option_writes_nothing_and_raises_no_alarm(run: Cal
     assert not alarm(run)
 
 
+def test_a_failed_job_that_a_user_has_named_after_the_backups_is_only_a_note(run: Call) -> None:
+    assert run("lock --once-per 86400 paxoskv-backup false").code == 1
+    assert b"note: failed jobs: 'paxoskv-backup'" in run("doctor").out
+    assert not alarm(run)
+
+
 def test_a_user_who_may_only_back_up_is_missed(run: Call, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for line in ("user add root", "user grant root admin", "user add night"):
         assert run(line).code == 0
@@ -54,7 +60,7 @@ def test_a_user_who_may_only_back_up_is_missed(run: Call, tmp_path: Path, monkey
     assert run(f"{nightly}/unmounted").code == 2
     assert "fail: cannot write the backup: No such file" in alarm(run)
     assert run("role allow nightly app/ --prefix").code == 0
-    assert b"may not read the record of the scheduled backups" in run("doctor --user night").out
+    assert b"jobs" not in run("doctor --user night").out
     assert (run(nightly).code, alarm(run)) == (0, "")
 
     assert run("role forbid-backup nightly").code == 0
@@ -64,7 +70,7 @@ def test_a_user_who_may_only_back_up_is_missed(run: Call, tmp_path: Path, monkey
         later.setattr(time, "time", lambda: now() + 49 * 3600)
         assert alarm(run) == "The scheduled backups have stopped. The last good one was taken 49 hours ago"
         assert run("doctor").code == 1
-        assert run("jobs forget paxoskv-backup").code == 0
+        assert run("jobs forget paxoskv-backup.keep-days").code == 0
         assert not alarm(run)
 
 
