@@ -118,6 +118,8 @@ def test_a_command_that_finds_no_node_at_the_default_addresses_suggests_cluster_
     outcome = call("--timeout", "0.3", *line.split())
     assert (outcome.code, "`paxoskv cluster up`" in outcome.err) == (3, True), outcome
     assert "paxoskv" not in call("--timeout", "0.3", "--endpoints", named, *line.split()).err.removeprefix("paxoskv")
+    if line in ("status", "doctor"):
+        assert not call("--timeout", "0.3", line, "-o", "json").err, "a script may parse both streams as one document"
 
 
 def test_a_folder_that_cannot_be_written_is_named(call: Call, tmp_path: Path, ports: PortLease) -> None:
