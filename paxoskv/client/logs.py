@@ -6,7 +6,7 @@ import logging
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
+from functools import partialmethod
 
 
 @contextmanager
@@ -19,13 +19,16 @@ def printing_errors() -> Iterator[None]:
             traceback.print_exc()
 
 
-class Log(logging.LoggerAdapter[logging.Logger]):
-    """Writes to the logger of this name."""
+class Log:
+    """Calls the methods of the logger of this name, which an application or its tests may have replaced."""
 
     def __init__(self, name: str | None) -> None:
-        super().__init__(logging.getLogger(name))
+        self._logger = logging.getLogger(name)
 
-    def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
-        """Log a message with the file and line of the caller."""
+    def _call(self, method: str, *args: object, **options: object) -> None:
         with printing_errors():
-            self.logger.log(level, msg, *args, stacklevel=2, **options)
+            getattr(self._logger, method)(*args, stacklevel=2, **options)
+
+    warning = partialmethod(_call, "warning")
+    error = partialmethod(_call, "error")
+    exception = partialmethod(_call, "exception")
