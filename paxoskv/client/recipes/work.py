@@ -55,8 +55,8 @@ def check_work(work: object, *, is_blocking: bool = False) -> None:
 def through_run(job: Any, base: Any, work: Work, **options: bool) -> Work | None:
     """Return a call of the job's `run` with `work`, if a subclass of `base` has a `run` that takes these arguments.
 
-    A `run` that is itself the work must be called like any other work, with the lock held. One that reaches the `run` of
-    its base class, or has a block with `is_done` and `finish`, takes the lock itself.
+    A `run` that is itself the work must be called like any other work, with the lock held. One that reaches the `run`
+    of its base class, or has a block with `is_done` and `finish`, takes the lock itself.
     """
     if (work.func if isinstance(work, partial) else work) == job.run:
         kinds = type(job).__mro__

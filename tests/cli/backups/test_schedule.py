@@ -22,7 +22,7 @@ def run(call: Call, monkeypatch: pytest.MonkeyPatch) -> Iterator[Call]:
     """Run a line against a real node."""
     monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "correct-horse")
     with paxoskv.testing.node() as node:
-        yield lambda line: call(*line.split(), "--endpoints", node.endpoints, "--timeout", str(PATIENCE_S))
+        yield lambda line: call("--endpoints", node.endpoints, "--timeout", str(PATIENCE_S), *line.split())
 
 
 def alarm(run: Call) -> str:
