@@ -17,6 +17,7 @@ from hashlib import scrypt
 import pytest
 from hypothesis import HealthCheck, settings
 
+from paxoskv.client.client import OPENED
 from paxoskv.internal.garbage import collect_seldom
 from tests.loops import close_late_connections, close_patiently
 from tests.support import POLL_S, RESERVED_PORTS, RUNS_LONG_TESTS, PortLease, processes_with
@@ -76,8 +77,12 @@ def pytest_fixture_setup() -> Generator[None, object, object]:
 
 
 def pytest_runtest_logfinish() -> None:
-    """Release the ports of the test's fake servers."""
+    """Release the ports of the test's fake servers, and forget its clients.
+
+    The client of a killed, simulated process stays open until it is collected. It would stop a later `redirect`.
+    """
     RESERVED_PORTS.release()
+    OPENED.clear()
 
 
 @pytest.fixture
