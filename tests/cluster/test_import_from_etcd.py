@@ -265,4 +265,4 @@ async def test_tls_and_a_password(kind, target, tmp_path_factory, ports, monkeyp
         assert "certificate" in (await copy(url, target, code=3))["error"]
         assert "--etcd-user" in (await copy(url, target, *tls, code=77))["error"]
         monkeypatch.setenv("ETCDCTL_PASSWORD", "open sesame")
-        assert (await copy(url, target, *tls, "--etcd-user", "root"))["keys"] == 1
+        assert (await copy(url, target, *tls, "--etcd-user", "root", "--timeout", "30"))["keys"] == 1
