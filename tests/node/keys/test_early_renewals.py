@@ -126,10 +126,12 @@ def test_the_renewals_that_are_owed_share_one_limit(busy, monkeypatch):
     assert not renewals.must_wait(queued * 3, is_distant=True)
 
 
-def test_a_new_leadership_owes_no_renewal(busy):
+def test_a_new_leadership_owes_neither_the_renewal_nor_the_time_before_it(busy):
     submit_after(busy, PAUSE_S, RENEWAL)
     busy.settle()
     proposed(busy)
     busy.lead_again()
     busy.pass_time(0.1)
-    assert not any(RENEWAL in batch.commands for batch in proposed(busy))
+    batches = proposed(busy)
+    assert not any(RENEWAL in batch.commands for batch in batches)
+    assert [batch.elapsed_ms for batch in batches if batch.commands] == [0]
