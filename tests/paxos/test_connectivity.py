@@ -203,3 +203,31 @@ def test_an_ack_from_a_non_member_proves_a_link_but_not_a_quorum() -> None:
     one.on_ack(2, ack(one.begin_round(MINE, 0, 1, T0, Effects())), T0)
     assert one.reaches(1, T0)
     assert one.reached_s(1, T0) == T0
+
+
+def test_the_patience_is_that_of_the_quorum_that_answers_and_outlasts_its_silence() -> None:
+    """P67: a slow peer that has vanished delays no failover, and a stall of all links does not end the patience."""
+    one = connectivity()
+    one.on_ack(3, ack(one.begin_round(MINE, 0, 1, T0, Effects())), T0 + 1)
+    later_s = T0 + TIMING.patience_s_max
+    number = one.begin_round(MINE, 0, 1, later_s, Effects())
+    assert (one.heard_members(later_s), one.has_quick_links, one.round_trip_s) == ([], False, 0.0)
+    one.on_ack(2, ack(number), later_s)
+    one.begin_round(MINE, 0, 1, later_s, Effects())
+    assert (one.heard_members(later_s), one.has_quick_links) == ([2], True)
+
+
+def test_only_a_follower_sends_fewer_heartbeats_on_slow_links() -> None:
+    for ballot in (MINE, NO_BALLOT):
+        one = connectivity()
+        one.on_ack(2, ack(one.begin_round(ballot, 0, 1, T0, Effects())), T0 + 0.25)
+        one.begin_round(ballot, 0, 1, T0 + 0.25, Effects())
+        assert one.is_due(T0 + 0.25 + TIMING.heartbeat_s) == (ballot == MINE)
+        assert one.is_due(T0 + 0.25 + TIMING.idle_follower_s)
+
+
+def test_a_follower_with_quick_links_is_a_rival_for_two_timeouts() -> None:
+    """P67: a leader must not resign for a follower that has long been silent."""
+    one = connectivity()
+    one.on_heartbeat(2, Heartbeat(NO_BALLOT, 0, 1, connected=True), T0)
+    assert [one.rival(T0 + timeouts * TIMING.election_timeout_s) for timeouts in (1.9, 2.1)] == [2, None]

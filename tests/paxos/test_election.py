@@ -230,3 +230,13 @@ def test_once_the_leader_of_a_higher_ballot_is_gone_one_of_a_lower_is_heard() ->
     one.on_gone(3, T0)
     assert one.hear_leader(2, B1, T0)
     assert one.leader == 2
+
+
+def test_a_rival_is_awaited_only_while_it_is_heard_and_never_beyond_the_patience() -> None:
+    """P19: a rival whose disk hangs announces its campaign again and again, and its Prepare never comes."""
+    one = election()
+    one.on_rival(B1, T0)
+    assert one.awaits_rival(LONG_S, T0 + 0.9 * TIMING.election_timeout_s)
+    assert not one.awaits_rival(LONG_S, T0 + 1.1 * TIMING.election_timeout_s)
+    one.on_rival(B1, T0 + LONG_S + 1)
+    assert not one.awaits_rival(LONG_S, T0 + LONG_S + 1)

@@ -22,10 +22,10 @@ def ack(number: int, ballot: Ballot = MINE, promised: Ballot = MINE) -> Heartbea
     return HeartbeatAck(ballot, number, promised)
 
 
-def confirmed(reads: LeaderReads, commit_slot: int = 9) -> Effects:
+def confirmed(reads: LeaderReads, commit_slot: int = 9, open_to: int = 99) -> Effects:
     """The effects of finishing the round and releasing at `commit_slot`."""
     out = Effects()
-    reads.finish_rounds(commit_slot, 99, out)
+    reads.finish_rounds(commit_slot, open_to, out)
     reads.release(commit_slot, out)
     return out
 
@@ -268,3 +268,13 @@ def test_asks_overlap_on_a_long_link_and_an_answer_serves_no_later_one():
     reads.release(9, out)
     reads.fail(out)
     assert (out.reads_ready, out.reads_failed) == ([1, 2], [3])
+
+
+def test_a_quorum_confirms_a_read_up_to_the_last_slot_that_it_decides() -> None:
+    """P17."""
+    reads = leader_reads()
+    reads.add(1)
+    reads.on_round(7, commit_slot=9, now=10.0)
+    reads.on_ack(2, ack(7))
+    assert confirmed(reads, open_to=8) == Effects()
+    assert confirmed(reads, open_to=9) == Effects(reads_ready=[1])

@@ -8,6 +8,7 @@ import pytest
 
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
 from paxoskv.paxos.effects import Effects, Note, SavePromise, SaveVote
+from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.log import SLOT_AHEAD_MAX, Log
 from paxoskv.paxos.messages import (
     Accept,
@@ -33,6 +34,9 @@ from paxoskv.paxos.plausibility import ROUND_JUMP_MAX, Implausible
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Role, Settings
 from paxoskv.paxos.timing import Timing
+from tests.paxos.members import change
+from tests.paxos.slow_links import SlowCluster
+from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 
 NOW = 100.0
 B1, B2, B3 = Ballot(1, 2), Ballot(2, 2), Ballot(3, 3)
@@ -658,3 +662,102 @@ def test_a_node_says_why_it_would_not_lead():
     behind.on_message(2, Heartbeat(B1, 5, 1, connected=True), NOW)
     reasons = [one.why_not_leading(NOW) for one in (learner, damaged, behind)]
     assert reasons == ["it has no vote", "it repairs its journal", "it is 5 slots behind"]
+
+
+# Times, and what the runtime asks about them
+
+
+def led(lease: LeaseTerms = NO_LEASES) -> Cluster:
+    """Return an idle cluster that node 1 leads. All its nodes have just exchanged heartbeats."""
+    c = Cluster(lease=lease)
+    c.elect(1)
+    c.now += 2 * Timing().heartbeat_s
+    c.run_timers()
+    c.settle()
+    return c
+
+
+def sleep_s(c: Cluster, node: int) -> float:
+    return c.replica(node).idle_until_s(c.now) - c.now
+
+
+@pytest.mark.parametrize("timeouts", [0.9, 1.1])
+def test_a_leader_remembers_that_it_was_out_of_touch_even_if_an_answer_precedes_its_tick(timeouts: float) -> None:
+    """P18: otherwise a pause of the cluster would count against leases."""
+    c = led()
+    c.now += timeouts * TIMEOUT_S
+    c.read(1)
+    c.settle()
+    assert c.replica(1).is_in_touch(c.now)
+    assert (c.replica(1).alone_s == c.now) == (timeouts > 1)
+
+
+def test_a_proposal_is_repeated_only_when_its_votes_are_overdue() -> None:
+    c = led()
+    c.propose(1, b"v")
+    repeats = [sent(c.replica(1).on_timer(c.now + share * Timing().repeat_s), Accept) for share in (0.9, 1.1, 1.2)]
+    assert [len(accepts) for accepts in repeats] == [0, 2, 0]
+
+
+def test_a_follower_serves_a_read_whose_two_round_trips_take_most_of_the_longest_patience() -> None:
+    c = SlowCluster()
+    c.slow_down(TIMEOUT_S)
+    c.slow_down(3 * TIMEOUT_S)
+    c.tick(8)  # The short round trips have to be forgotten first.
+    token = c.read(2)
+    c.tick(6 * TIMEOUT_S + 10 * TICK_S)
+    assert c.reads_done[token] == "ready"
+
+
+@pytest.mark.parametrize(("trip_s", "overlaps"), [(0.02, False), (0.16, True)])
+def test_a_leader_proposes_beside_a_slow_slot_only_if_its_links_are_slow(trip_s: float, overlaps: bool) -> None:
+    c = SlowCluster()
+    c.slow_down(trip_s)
+    c.propose(1, b"v")
+    assert (c.replica(1).pause_s(c.now + 1) <= 0) == overlaps
+
+
+@pytest.mark.parametrize("lease", [NO_LEASES, LeaseTerms(0.2, 0.01)])
+def test_an_idle_node_sleeps_until_its_next_heartbeat(lease: LeaseTerms) -> None:
+    """P58."""
+    c, timing = led(lease), Timing()
+    assert sleep_s(c, 1) == pytest.approx(timing.heartbeat_s if lease.are_granted else timing.idle_leader_s)
+    assert sleep_s(c, 2) == pytest.approx(timing.idle_follower_s)
+
+
+@pytest.mark.parametrize("node", [1, 2])
+def test_a_node_does_not_sleep_while_a_read_or_a_sync_is_open(node: int) -> None:
+    """P58."""
+    c = led()
+    c.read(node)
+    assert sleep_s(c, node) == 0
+    c.hold_disk(node)
+    c.write(1, b"v")
+    assert sleep_s(c, node) == 0
+
+
+def test_a_leader_does_not_sleep_during_a_write_or_a_transfer() -> None:
+    """P58: its timer repeats the messages that were lost."""
+    c = led()
+    c.propose(1, b"v")
+    assert sleep_s(c, 1) == 0
+    c.settle()
+    c.replica(1).hand_over(2, c.now)
+    assert sleep_s(c, 1) == 0
+
+
+def test_a_leader_does_not_sleep_while_members_change() -> None:
+    """P58: its timer fills the slots before the change."""
+    c = led()
+    c.propose(1, change((1, 2)))
+    c.settle()
+    assert (c.replica(1).members, sleep_s(c, 1)) == ((1, 2, 3), 0)
+
+
+def test_a_node_knows_how_many_chosen_slots_a_peer_lacks() -> None:
+    """Whether a member may be promoted, or another one may be spared, rests on this."""
+    one = replica(Log(5))
+    assert one.behind(2) is None
+    for commit_slot, behind in ((2, 3), (5, 0), (9, 0)):
+        one.on_message(2, Heartbeat(NO_BALLOT, commit_slot, 1, connected=True), NOW)
+        assert one.behind(2) == behind

@@ -362,11 +362,24 @@ def test_writes_go_on_while_no_ops_carry_the_log_to_the_new_members() -> None:
     c.propose(1, change((1, 2, 4)))
     c.settle()
     slot = c.propose(1, b"between")
+    assert c.replica(1).next_slot > slot + 1, "no-ops accompany a write, because a busy log is never idle"
     c.settle()
     assert c.chosen[slot] == b"between"
     assert c.replica(1).members == (1, 2, 3)
     c.tick(0.3)
     assert c.replica(1).members == (1, 2, 4)
+
+
+def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
+    """P26: a batch that carries time waits for all earlier slots, so a steady stream of no-ops would hold it up."""
+    c = Cluster(4, members=(1, 2, 3), window=32)
+    c.elect(1)
+    c.propose(1, change((1, 2, 4)))
+    c.settle()
+    c.run_timers()
+    c.drop(Accept)
+    c.run_timers()
+    assert c.on_wire(Accept) == []
 
 
 def test_no_ops_leave_half_of_the_window_to_writes() -> None:

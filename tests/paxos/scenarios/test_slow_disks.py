@@ -118,3 +118,24 @@ def test_a_slow_leader_stays_if_its_successor_does_not_take_over():
     c.tick(2 * TIMEOUT_S)
     assert c.replica(1).can_propose()
     assert [c.replica(node).ballot for node in c.nodes] == [ballot] * 3
+
+
+def test_a_proposal_that_has_only_just_been_sent_does_not_make_the_followers_look_slow():
+    """A busy leader always has such a proposal, and so it would never make way."""
+    c = led()
+    hang(c, 1)
+    c.tick(TIMEOUT_S + 0.15)
+    c.propose(1, b"more")
+    c.replica(1).is_backlogged = True
+    c.run_timers()
+    assert c.leaders() == []
+
+
+def test_one_slow_sync_extends_the_time_for_writes_only_while_slots_are_open():
+    c = led()
+    hang(c, 1)
+    c.tick(0.3)
+    c.release_disk(1)
+    assert [c.replica(node).sync_s(c.now) for node in (1, 2)] == [0, 0]
+    hang(c, 1)
+    assert c.replica(1).sync_s(c.now) == pytest.approx(0.3)
