@@ -35,6 +35,7 @@ class Connectivity:
     round: number of the latest round; only grows, so none is used twice in the life of a process (P23).
     round_trip_s: the time that the links need to the nearest quorum and back.
     patience_s: the patience with the links to that quorum. One bad link among good ones does not raise it.
+    may_lead: whether this follower's state and disk let it lead. Otherwise nobody should make way for it.
     """
 
     def __init__(self, peers: Sequence[NodeId], timing: Timing, first_round: int) -> None:
@@ -52,6 +53,7 @@ class Connectivity:
         self.round_trip_s = 0.0
         self._patience_s: dict[NodeId, float] = defaultdict(lambda: timing.election_timeout_s)
         self.patience_s = timing.election_timeout_s
+        self.may_lead = True
         self._rivals_s: dict[NodeId, float] = {}  # when each follower with quick links to a quorum last said so
         self._next_s = 0.0
         self._regular_round = first_round
@@ -107,8 +109,8 @@ class Connectivity:
             self._next_s = now + (self._timing.idle_follower_s if is_sparing else self._timing.heartbeat_s)
             self._regular_s, self._told_slot = now, commit_slot
             self._regular_round, self._quickest = self.round, []
-        is_connected = self.reaches(quorum_peers, now) and (ballot != NO_BALLOT or self.has_quick_links)
-        beat = Heartbeat(ballot, commit_slot, self.round, is_connected)
+        would_lead = ballot != NO_BALLOT or (self.may_lead and self.has_quick_links)
+        beat = Heartbeat(ballot, commit_slot, self.round, would_lead and self.reaches(quorum_peers, now))
         out.send_now += [Envelope(peer, beat) for peer in peers]
         return self.round
 

@@ -18,7 +18,7 @@ class Heartbeat(Struct, frozen=True):
     commit_slot: last slot of the prefix that the sender knows to be chosen.
     round:       number of this round trip; the ack echoes it. Never reused under one ballot (P23).
     connected:   the sender completed round trips with a quorum within the last election timeout. The age of a stale
-                 read rests on that. A follower says so only if those links have also been quick lately (P67).
+                 read rests on that. A follower says so only if it could lead, with links that are quick (P67).
     """
 
     ballot: Ballot

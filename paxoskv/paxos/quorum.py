@@ -48,6 +48,11 @@ class Quorums:
             return cls(ordered, count // 2 + 1, count // 2 + 1)
         return cls(ordered, count - phase2 + 1, phase2)
 
+    @property
+    def larger(self) -> int:
+        """The number of members that a node needs to win an election, and then to choose values."""
+        return max(self.phase1, self.phase2)
+
     def is_phase1(self, nodes: Collection[NodeId]) -> bool:
         """Whether these distinct members may elect. The caller excludes non-members and duplicates (P11)."""
         return len(nodes) >= self.phase1

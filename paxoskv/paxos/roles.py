@@ -150,17 +150,20 @@ class Roles(State):
 
         A slow disk is no reason, because the peers choose values without our vote. It has to hang, or to hold up writes
         by its backlog. Disks also hang together, and reads would then stop for nothing. So the members that are not
-        known to be late themselves must be enough for a successor.
+        known to be late themselves must be enough for a successor. Those that we cannot hear may be dead, so they count
+        only once our disk hangs.
         """
         disk, quorums = self._disk, self._quorums
         if disk.is_full:
             has_waited = now - disk.turned_s > self._timing.repeat_s
             return "this node's disk is full" if has_waited and not leader.starved_by else None
-        if not disk.is_stalled(now, self._stalls.allowance_s + (0 if self.is_backlogged else self._timing.hung_s)):
+        is_hung = disk.is_stalled(now, self._stalls.allowance_s + self._timing.hung_s)
+        if not is_hung and not (self.is_backlogged and disk.is_stalled(now, self._stalls.allowance_s)):
             return None
         heard = self._connectivity.heard_members(now)
         late = leader.late_voters(heard, now - self._timing.repeat_s)
-        if late == heard or len(quorums.members) - 1 - len(late) < max(quorums.phase1, quorums.phase2):
+        others = len(quorums.members) - 1 if is_hung else len(heard)
+        if late == heard or others - len(late) < quorums.larger:
             return None
         return f"this node's disk has finished no write for {disk.waited_s(now):.1f} s, while others vote in time"
 
@@ -216,6 +219,7 @@ class Roles(State):
 
     def _follow(self, now: float, out: Effects) -> None:
         patience_s = self._connectivity.patience_s
+        self._connectivity.may_lead = not self._election.is_barred and not self._disk.is_stalled(now)
         if not self._follower_reads.is_idle:
             self._follower_reads.fail_overdue(now - patience_s - self.round_trip_s, out)
             self._ask_for_reads(now, out)
@@ -328,7 +332,7 @@ class Roles(State):
         if self._transfer and self._transfer.is_silent(now):
             return
         ballot = self._leader.ballot if self._leader else NO_BALLOT
-        need = (self._quorums.phase2 if self._leader else self._quorums.phase1) - 1
+        need = (self._quorums.phase2 if self._leader else self._quorums.larger) - 1
         number = self._connectivity.begin_round(ballot, self.log.commit_slot, need, now, out, for_reads=for_reads)
         if self._leader_reads and self._leader_reads.wants_round(self._connectivity.round_trip_s, now):
             self._leader_reads.on_round(number, self.log.commit_slot, now)

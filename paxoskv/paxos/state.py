@@ -242,4 +242,4 @@ class State:
 
     def _reaches_quorums(self, now: float) -> bool:
         """Whether round trips prove that this node could win an election, and choose values."""
-        return self._connectivity.why_unfit(max(self._quorums.phase1, self._quorums.phase2) - 1, now) is None
+        return self._connectivity.why_unfit(self._quorums.larger - 1, now) is None

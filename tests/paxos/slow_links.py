@@ -14,9 +14,9 @@ class SlowCluster(Cluster):
         super().__init__(nodes, **options)
         self.elect(1)
 
-    def slow_down(self, trip_s, only=None):
-        """Let a queue build up within a second, on all links or on those of one node."""
-        links = [link for link in permutations(self.nodes, 2) if only in (None, *link)]
+    def slow_down(self, trip_s, only=None, spared=()):
+        """Let a queue build up within a second, on all links or on those of one node. spared: sets of two nodes."""
+        links = [link for link in permutations(self.nodes, 2) if only in (None, *link) and {*link} not in spared]
         for step in range(1, 11):
             self._delays_s |= dict.fromkeys(links, trip_s / 2 * step / 10)
             self.tick(0.1)

@@ -144,11 +144,12 @@ def test_a_leader_is_in_touch_with_a_phase_2_quorum(phase1: int, phase2: int) ->
 
 
 @each_size
-def test_a_follower_is_connected_if_it_could_be_elected(phase1: int, phase2: int) -> None:
-    for reached in (phase1 - 1, phase1):
+def test_a_follower_is_connected_if_it_could_be_elected_and_choose_values(phase1: int, phase2: int) -> None:
+    needed = max(phase1, phase2)
+    for reached in (needed - 1, needed):
         one = replica(phase2)
         reach(one, *range(2, reached + 1))
-        assert claims(one.on_timer(NOW + 0.06)) == {reached == phase1}
+        assert claims(one.on_timer(NOW + 0.06)) == {reached == needed}
 
 
 def test_a_majority_does_not_elect_where_two_votes_choose() -> None:

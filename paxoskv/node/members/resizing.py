@@ -142,7 +142,7 @@ class Picture(NamedTuple):
     def needed(self) -> int:
         """How many voters the cluster needs to elect a leader and to choose values."""
         quorums = PlannedChange(self.known.phase2, self.known.members, 0).quorums
-        return max(quorums.phase1, quorums.phase2)
+        return quorums.larger
 
 
 # Records

@@ -36,7 +36,7 @@ def failure_tolerance(quorums: Quorums, sight: Reachability) -> int:
     Two voters count as connected if both report it. If k + 1 voters could lead, one of them survives any k failures and
     loses at most k followers. When many links are missing, the cluster may tolerate a few more failures than this.
     """
-    needed, count = max(quorums.phase1, quorums.phase2), len(quorums.members)
+    needed, count = quorums.larger, len(quorums.members)
     missing = Counter(chain.from_iterable(gaps(quorums.members, sight)))
     able = sorted((count - missing[node] for node in quorums.members), reverse=True)
     return max((failed for failed, there in enumerate(able) if there - failed >= needed), default=0)
@@ -119,4 +119,4 @@ class Views:
 
     def _tolerance_max(self) -> int:
         quorums = self._replica.quorums
-        return len(quorums.members) - max(quorums.phase1, quorums.phase2)
+        return len(quorums.members) - quorums.larger

@@ -200,7 +200,7 @@ def why_not_able(planned: PlannedChange, able: Collection[int]) -> str | None:
     """
     quorums = planned.quorums
     missing = [node for node in quorums.members if node not in able]
-    needed = max(quorums.phase1, quorums.phase2)
+    needed = quorums.larger
     if len(quorums.members) - len(missing) >= needed:
         return None
     return (

@@ -222,7 +222,7 @@ class Ending:
         sound = [node for node in nodes if not node.retired and node not in lost]
         quorums = electorate.of(electorate.newest_slot, nodes[0].config.quorums)
         voters = [node for node in sound if node.node in quorums.members]
-        need = max(quorums.phase1, quorums.phase2)
+        need = quorums.larger
         if len(voters) < need:
             return []
         knowing = [node.node for node in voters if self._scene.durable_commit(node) >= electorate.newest_slot - 1]

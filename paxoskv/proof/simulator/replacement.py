@@ -158,7 +158,7 @@ class Rejoins:
         machine = self.unready.get(address)
         if machine is None:
             machine = Rejoin(self, address, node, rng)
-            spare = len(self.quorums.members) - max(self.quorums.phase1, self.quorums.phase2)
+            spare = len(self.quorums.members) - self.quorums.larger
             if machine.is_voter and sum(one.is_voter for one in self.unready.values()) >= spare:
                 return None
             self.unready[address] = machine

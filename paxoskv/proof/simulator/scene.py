@@ -122,7 +122,7 @@ class Scene:
         if node.disk.foreign:
             return False
         quorums = node.config.quorums
-        spare = len(quorums.members) - max(quorums.phase1, quorums.phase2)
+        spare = len(quorums.members) - quorums.larger
         lost = sum(bool(other.disk.ruined) for other in self.cluster.nodes.values() if other is not node)
         return lost < spare or rng.random() < 0.05
 

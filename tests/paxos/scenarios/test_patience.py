@@ -50,6 +50,27 @@ def test_a_leader_makes_way_if_only_its_own_links_are_slow():
     assert c.resignations == ["this node's links are slow, and those of node 2 are not"]
 
 
+@pytest.mark.parametrize("obstacle", ["state", "disk"])
+def test_a_leader_makes_no_way_for_a_node_that_cannot_lead(obstacle):
+    c = SlowCluster(5)
+    if obstacle == "state":
+        c.carry_out(c.nodes[2], c.replica(2).bar(True, c.now))
+    else:
+        c.hold_disk(2)
+    c.propose(1, b"v")
+    c.tick(1)
+    c.slow_down(1.5 * TIMEOUT_S, spared=[{2, 3}, {2, 4}])
+    c.tick(3)
+    assert (c.leaders(), c.resignations) == ([1], [])
+
+
+def test_a_leader_makes_no_way_for_a_node_whose_quick_links_could_choose_no_value():
+    c = SlowCluster(5, phase2=4)
+    c.slow_down(1.5 * TIMEOUT_S, spared=[{2, 3}])
+    c.tick(3)
+    assert (c.leaders(), c.resignations) == ([1], [])
+
+
 def test_a_leader_that_has_made_way_lets_the_others_campaign_first():
     c = SlowCluster()
     c.cut_one_way(2, 1)

@@ -70,6 +70,16 @@ def test_a_leader_whose_backlog_holds_up_writes_makes_way_for_better_disks(slow,
     assert (c.leaders() == [1]) == stays
 
 
+def test_a_leader_with_a_backlog_stays_if_a_successor_would_need_its_disk():
+    c = led()
+    c.crash(3)
+    c.tick(1)
+    hang(c, 1)
+    c.replica(1).is_backlogged = True
+    c.tick(TIMEOUT_S + 0.15)
+    assert c.leaders() == [1]
+
+
 def test_a_leader_with_a_hung_disk_makes_way_for_a_quorum_that_it_cannot_see():
     c = led()
     c.cut(1, 3)
