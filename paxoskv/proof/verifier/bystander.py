@@ -34,11 +34,13 @@ async def bystander(endpoints: Sequence[str]) -> AsyncIterator[None]:
     """Run the program during a block, and for one more round at its end. Raises: Suffered."""
     command = *module_command(__name__), *endpoints
     process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=STDOUT)
+    assert process.stdin is not None, "it is a pipe"
     assert process.stdout is not None, "it is a pipe"
     try:
         await process.stdout.readline()
         yield
-        said, _ = await process.communicate(b"stop")
+        process.stdin.close()  # on uvloop, a write would raise RuntimeError if the program has exited
+        said, _ = await process.communicate()
     finally:
         with suppress(ProcessLookupError):
             process.kill()
@@ -49,7 +51,7 @@ async def bystander(endpoints: Sequence[str]) -> AsyncIterator[None]:
 
 
 async def _run(endpoints: Sequence[str]) -> None:
-    """Write, read and watch the key until standard input has data or ends."""
+    """Write, read and watch the key until standard input ends."""
     async with connect(endpoints, timeout_s=ANSWER_S) as kv, Lock(kv, KEY) as lock, kv.watch(KEY) as watch:
         print("ready", flush=True)  # noqa: T201 - the verifier waits for it
         events = aiter(watch)

@@ -1,6 +1,9 @@
 """The clients of the memory fault: the bystander reports harm, and the watchers beside it are served."""
 
+import asyncio
+
 import pytest
+import uvloop
 
 from paxoskv import connect
 from paxoskv.proof.verifier import large_answers
@@ -19,6 +22,24 @@ async def test_the_bystander_passes_until_its_lock_is_taken_away(tmp_path, ports
         with pytest.raises(Suffered, match=r"exited with 1: .*(GuardFailed|LeaseLost)"):
             async with bystander([config.listen_client]):
                 await kv.delete_range(f"{KEY}/")
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_bystander_that_has_exited_before_the_end_of_the_block_is_reported(monkeypatch, run):
+    started, start = [], asyncio.create_subprocess_exec
+
+    async def recording(*command, **pipes):
+        started.append(await start(*command, **pipes))
+        return started[0]
+
+    async def story():
+        async with bystander(["not:an:endpoint"]):
+            await started[0].wait()
+            await eventually(started[0].stdin.is_closing)
+
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", recording)
+    with pytest.raises(Suffered, match=r"exited with 1: .*BadRequest"):
+        run(story())
 
 
 async def test_the_watcher_that_decodes_nothing_has_a_watch(tmp_path, ports):
