@@ -12,6 +12,7 @@ from paxoskv.net.protocol import ProtocolError
 from tests.client.fake import BALLOT, raw
 from tests.cluster.wire import plain_client, wire
 from tests.node.client_port.ports import fill, port as port
+from tests.security import security as security
 
 ENTRIES = (Entry(b"s/a", b"", 1, NUMBER_MAX, 3, 0), Entry(b"s/b", b"value", 4, 5, 6, 2**64 - 1))
 KEYS, VALUES = [entry.key for entry in ENTRIES], [entry.value for entry in ENTRIES]

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cache
 from pathlib import Path
+from ssl import SSLContext
 from types import TracebackType
 from typing import Self
 
@@ -146,6 +147,8 @@ class Cluster:
     flags: for every node, besides `patience`. absent: members that are not started at entry.
     """
 
+    ssl: SSLContext | None = None  # for its clients
+
     def __init__(
         self,
         directory: Path,
@@ -205,7 +208,7 @@ class Cluster:
 
     def connect(self, timeout_s: float = 60.0) -> paxoskv.Client:
         """Return a client of the cluster, for `async with`."""
-        return paxoskv.connect(self.endpoints, timeout_s=timeout_s)
+        return paxoskv.connect(self.endpoints, timeout_s=timeout_s, ssl=self.ssl)
 
     def start(self, *numbers: int, bootstrap: bool = False) -> None:
         """Start the nodes named, all that do not run if none is."""

@@ -11,6 +11,7 @@ import pytest_asyncio
 from tests.cli.conftest import call as call
 from tests.cluster.clusters import Cluster
 from tests.cluster.prey import Prey, prey_in
+from tests.security import security as security, security_of
 from tests.support import PortLease
 
 HERE = Path(__file__).parent
@@ -24,9 +25,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def prey(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Prey]:
+async def prey(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Prey]:
     """A cluster that the tests of a module attack one after the other."""
-    async with prey_in(tmp_path_factory.mktemp("prey")) as prey:
+    async with prey_in(tmp_path_factory.mktemp("prey"), security_of(request)) as prey:
         yield prey
 
 

@@ -11,6 +11,7 @@ from paxoskv.net.frames import frame
 from paxoskv.net.peering import PEER_MAGIC, Hello, Life
 from tests.cluster.clusters import Cluster, Node
 from tests.cluster.wire import Wire, wire
+from tests.security import PLAIN, Security
 from tests.support import PortLease, eventually
 
 MEMBER = 3
@@ -81,11 +82,11 @@ class Prey:
 
 
 @asynccontextmanager
-async def prey_in(directory: Path) -> AsyncIterator[Prey]:
+async def prey_in(directory: Path, security: Security = PLAIN) -> AsyncIterator[Prey]:
     """A cluster to be attacked, with its ports."""
     lease = PortLease()
     try:
-        async with Cluster(directory, lease, absent=[MEMBER]) as cluster:
+        async with security.applied_to(Cluster(directory, lease, absent=[MEMBER])) as cluster:
             cluster_id = (await cluster[1].status())["cluster"]
             yield Prey(cluster, cluster_id)
     finally:

@@ -31,6 +31,7 @@ from tests.cluster.wire import (
     plain_client,
     wire,
 )
+from tests.security import LONG_TLS
 from tests.support import PortLease
 
 HELLO = frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
@@ -230,10 +231,11 @@ async def test_the_largest_value_is_written_and_read(prey: Prey) -> None:
         await kv.delete(key)
 
 
+@pytest.mark.parametrize("prey", LONG_TLS, indirect=True)
 async def test_slow_greetings_end_in_time_and_disturb_nobody(prey: Prey) -> None:
     """H5: a hundred connections to each port that drip a byte now and then."""
     ports = [prey.victim.client_port, prey.victim.peer_port] * 50
-    connections = [await Wire.dial(port) for port in ports]
+    connections = [await Wire.dial(port, prey.victim.ssl) for port in ports]
     dripping = asyncio.create_task(_drip(connections))
     async with prey.cluster.connect() as kv:
         for number in range(50):
@@ -255,13 +257,14 @@ async def _drip(connections: list[Wire]) -> None:
 
 
 @pytest.mark.parametrize("mode", [LIN, STALE], ids=["linearizable", "stale"])
+@pytest.mark.parametrize("prey", LONG_TLS, indirect=True)
 async def test_a_client_that_asks_for_everything_and_reads_nothing(prey: Prey, mode: int) -> None:
     """H5: it gets no more memory and no more time than a few pages take, and everybody else is served."""
     async with prey.cluster.connect() as kv:
         await asyncio.gather(*(kv.put(b"large/%d" % number, b"x" * 50_000) for number in range(30)))
         leader = await prey.cluster.leader()
         rss_bytes = leader.rss_bytes
-        async with plain_client(leader.client_port) as hog:
+        async with plain_client(leader.client_port, leader.ssl) as hog:
             hog.pause_reading()
             for _ in range(1_000):
                 hog.ask(R, mode, b"", b"", 0, 0)
@@ -270,10 +273,10 @@ async def test_a_client_that_asks_for_everything_and_reads_nothing(prey: Prey, m
             assert leader.rss_bytes - rss_bytes < 32 << 20
 
 
+@pytest.mark.parametrize("prey", LONG_TLS, indirect=True)
 async def test_many_clients_that_come_and_go(prey: Prey) -> None:
-    clients = [await PlainClient.dial(prey.victim.client_port) for _ in range(300)]
-    for client in clients[::2]:
-        await client.hello()
+    ways = [PlainClient.welcomed, PlainClient.dial] * 150
+    clients = [await connect(prey.victim.client_port, prey.victim.ssl) for connect in ways]
     for client in clients:
         await client.close()
 

@@ -19,6 +19,7 @@ from paxoskv.net import protocol
 from tests.cluster.clusters import Cluster
 from tests.cluster.prey import Prey
 from tests.cluster.wire import plain_client
+from tests.security import LONG_TLS
 from tests.support import PortLease, eventually
 
 PATIENCE_S = 60.0
@@ -117,12 +118,16 @@ async def _watches(endpoint: str, count: int) -> bool:
     return bool((await paxoskv.node_status(endpoint, timeout_s=PATIENCE_S))["watches"] == count)
 
 
+@pytest.mark.parametrize("prey", LONG_TLS, indirect=True)
 async def test_watchers_that_never_read_cost_no_memory_and_no_writes(prey: Prey) -> None:
     """H5, P33: 200 of them, while 40 MB are written that all of them want to hear of."""
     async with prey.cluster.connect(PATIENCE_S) as kv:
         leader = await prey.cluster.leader()
         rss_bytes = leader.rss_bytes
-        async with plain_client(leader.client_port) as hog, plain_client(leader.client_port) as reader:
+        async with (
+            plain_client(leader.client_port, leader.ssl) as hog,
+            plain_client(leader.client_port, leader.ssl) as reader,
+        ):
             for client, count in ((hog, 200), (reader, 1)):
                 for watch in [client.ask(protocol.WATCH, b"flood", b"", 0, 0) for _ in range(count)]:
                     assert (await client.answer(watch))[0] == protocol.OK

@@ -11,6 +11,7 @@ from paxoskv import QuotaExceeded
 from paxoskv.client.admin import advice, quota, survey
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY
 from tests.cluster.clusters import Cluster
+from tests.security import with_tls_in_long_runs
 from tests.support import eventually
 
 VALUE = bytes(100_000)
@@ -45,10 +46,11 @@ async def test_the_smallest_quota_applies_while_its_node_is_down_and_a_larger_st
 
 
 @pytest.mark.linux
+@with_tls_in_long_runs
 async def test_a_node_whose_quota_exceeds_its_memory_refuses_growth_and_exits_only_if_its_data_do_not_fit(
-    tmp_path, ports
+    security, tmp_path, ports
 ):
-    cluster = Cluster(tmp_path, ports, count=1, flags=("--quota-bytes", str(1 << 30)))
+    cluster = security.applied_to(Cluster(tmp_path, ports, count=1, flags=("--quota-bytes", str(1 << 30))))
     cluster[1].through = ["sh", "-c", 'ulimit -d 450000 && exec "$@"', "sh"]
     async with cluster, cluster.connect() as kv:
         with pytest.raises(QuotaExceeded, match=r"quota of 94\.2 MB that node 1 sets"):  # noqa: PT012

@@ -7,6 +7,7 @@ import random
 import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from ssl import SSLContext
 from typing import Any, Self
 
 from paxoskv.kv import commands
@@ -51,9 +52,9 @@ class Wire:
         self._payloads: list[bytes] = []
 
     @classmethod
-    async def dial(cls, port: int) -> Self:
+    async def dial(cls, port: int, ssl: SSLContext | None = None) -> Self:
         """Connect to a port of the loopback interface."""
-        return cls(*await asyncio.open_connection(LOOPBACK, port))
+        return cls(*await asyncio.open_connection(LOOPBACK, port, ssl=ssl))
 
     def write(self, raw: bytes) -> None:
         """Send bytes as they are."""
@@ -111,9 +112,9 @@ class PlainClient(Wire):
     number = 0
 
     @classmethod
-    async def welcomed(cls, port: int) -> Self:
+    async def welcomed(cls, port: int, ssl: SSLContext | None = None) -> Self:
         """Connect and exchange greetings. The caller has to close the client."""
-        client = await cls.dial(port)
+        client = await cls.dial(port, ssl)
         await client.hello()
         return client
 
@@ -172,9 +173,9 @@ async def wire(port: int) -> AsyncIterator[Wire]:
 
 
 @asynccontextmanager
-async def plain_client(port: int) -> AsyncIterator[PlainClient]:
+async def plain_client(port: int, ssl: SSLContext | None = None) -> AsyncIterator[PlainClient]:
     """A welcomed client of the node at a client port."""
-    client = await PlainClient.dial(port)
+    client = await PlainClient.dial(port, ssl)
     try:
         await client.hello()
         yield client

@@ -14,7 +14,8 @@ from paxoskv.net.frames import HELLO_FRAME_BYTES_MAX, frame
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act, FrameStream
 from tests.cluster.wire import Wire
-from tests.support import LOOPBACK, eventually, stop_listening
+from tests.security import Security, also_with_tls, security as security
+from tests.support import eventually
 
 WRITE_BYTES_MAX = 1 << 20
 
@@ -76,7 +77,8 @@ class Listener(FrameStream):
 class House:
     """A listening port. streams, wires: the two ends of every connection, in their order."""
 
-    def __init__(self) -> None:
+    def __init__(self, security: Security) -> None:
+        self._security = security
         self.streams: list[Listener] = []
         self.wires: list[Wire] = []
         self.port = 0
@@ -88,19 +90,17 @@ class House:
     async def pair(self) -> tuple[Wire, Listener]:
         """Return both ends of a new connection."""
         count = len(self.streams)
-        self.wires.append(wire := await Wire.dial(self.port))
+        self.wires.append(wire := await Wire.dial(self.port, self._security.client()))
         await eventually(lambda: len(self.streams) > count and self.streams[-1].is_open)
         return wire, self.streams[-1]
 
 
 @pytest.fixture
-async def house() -> AsyncIterator[House]:
+async def house(security: Security) -> AsyncIterator[House]:
     """An open port."""
-    house = House()
-    server = await asyncio.get_running_loop().create_server(house.open_door, LOOPBACK, 0)
-    house.port = server.sockets[0].getsockname()[1]
-    yield house
-    await stop_listening(server)
+    house = House(security)
+    async with security.listening(house.open_door) as house.port:
+        yield house
     for wire in house.wires:
         await wire.close()
     await eventually(lambda: all(listener.ended for listener in house.streams))
@@ -119,6 +119,7 @@ async def test_payloads_go_both_ways_in_order(house: House) -> None:
     await eventually(lambda: listener.ended)
 
 
+@also_with_tls
 async def test_a_fault_in_the_bytes_ends_the_connection_with_its_reason(house: House) -> None:
     wire, listener = await house.pair()
     wire.send("good")
@@ -216,6 +217,7 @@ async def test_the_other_side_may_vanish(house: House) -> None:
     assert len(listener.ended) == 1
 
 
+@also_with_tls
 async def test_a_reader_that_is_too_slow_is_cut_off(house: House) -> None:
     """P33: its queue is bounded, and so is the memory of the node."""
     wire, listener = await house.pair()
@@ -230,6 +232,7 @@ async def test_a_reader_that_is_too_slow_is_cut_off(house: House) -> None:
     assert f"more than {WRITE_BYTES_MAX} bytes wait to be read by" in listener.ended[0]
 
 
+@also_with_tls
 async def test_closing_lets_what_was_said_leave_first(house: House) -> None:
     wire, listener = await house.pair()
     for number in range(100):
@@ -238,6 +241,7 @@ async def test_closing_lets_what_was_said_leave_first(house: House) -> None:
     assert [items[0] for items in await wire.until_closed()] == list(range(100))
 
 
+@also_with_tls
 async def test_aborting_waits_for_nobody(house: House) -> None:
     wire, listener = await house.pair()
     wire.pause_reading()

@@ -17,6 +17,7 @@ from paxoskv.kv import rights
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET
 from paxoskv.net import passwords
 from tests.cluster.clusters import Cluster
+from tests.security import security as security
 from tests.support import LOOPBACK, PortLease
 from tests.web.browser import WIDE, Browser, Tab, browser
 

@@ -61,9 +61,11 @@ async def running(config: NodeConfig, is_ready: bool = True, ssl: SSLContext | N
             yield visitor
 
 
-async def plain_connection(stack: AsyncExitStack, address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def plain_connection(
+    stack: AsyncExitStack, address: str, ssl: SSLContext | None = None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Open a connection that lasts as long as the stack."""
-    reader, writer = await asyncio.open_connection(*parse_address(address))
+    reader, writer = await asyncio.open_connection(*parse_address(address), ssl=ssl)
     stack.callback(_abort, writer)  # it keeps the writer: newer Pythons close the connection of an unreferenced one
     return reader, writer
 

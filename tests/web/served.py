@@ -8,12 +8,16 @@ from typing import NamedTuple
 import aiohttp
 import msgspec
 
+from paxoskv.net.handshakes import _NEVER_S
+from paxoskv.net.tls_transport import TlsTransport
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.entries import to_id
 from paxoskv.web.http1 import Http1
 from paxoskv.web.site import Site
 from tests.etcd.direct import ready
 from tests.node.live import idle
+from tests.security import PLAIN
+from tests.support import LOOPBACK
 
 
 class Answer(NamedTuple):
@@ -28,12 +32,13 @@ class Answer(NamedTuple):
 
 
 class _Pairs(aiohttp.BaseConnector):
-    def __init__(self, connect):
+    def __init__(self, connect, tls):
         super().__init__()
-        self._connect = connect
+        self._connect, self._tls = connect, tls
 
     async def _create_connection(self, *request, **options):
-        _, protocol = await asyncio.get_running_loop().create_connection(self._factory, sock=await self._connect())
+        sock = await self._connect()
+        _, protocol = await asyncio.get_running_loop().create_connection(self._factory, sock=sock, **self._tls)
         return protocol
 
 
@@ -49,11 +54,13 @@ class _Accepted(asyncio.Protocol):
 class Port:
     """node: a `Direct`. http: a session with a cookie jar. has_room: for the next connections."""
 
-    def __init__(self, node, site, server):
+    def __init__(self, node, site, server, security):
         self.node, self.site, self._server, self.has_room, self._writers = node, site, server, True, []
+        self._context, self._handshakes = security.server(), []
+        self._tls = {"ssl": security.client(), "server_hostname": LOOPBACK} if self._context else {}
         jar, timeout = aiohttp.CookieJar(), aiohttp.ClientTimeout()
         self.http = aiohttp.ClientSession(
-            "http://localhost", connector=_Pairs(self._connect), cookie_jar=jar, timeout=timeout
+            "http://localhost", connector=_Pairs(self._connect, self._tls), cookie_jar=jar, timeout=timeout
         )
 
     async def _connect(self):
@@ -62,12 +69,26 @@ class Port:
             return self._server.accept(transport, self.has_room)
 
         near, far = socket.socketpair()
-        await asyncio.get_running_loop().connect_accepted_socket(lambda: _Accepted(accept), far)
+        serve = asyncio.get_running_loop().connect_accepted_socket
+        if self._context:
+            handshake = serve(
+                lambda: TlsTransport(_Accepted(accept)), far, ssl=self._context, ssl_shutdown_timeout=_NEVER_S
+            )
+            self._handshakes.append(asyncio.create_task(handshake))
+        else:
+            await serve(lambda: _Accepted(accept), far)
         return near
+
+    async def open_socket(self):
+        """Return a new connection that reads only when it is told to."""
+        sock = await self._connect()
+        if self._context:
+            return await asyncio.to_thread(self._tls["ssl"].wrap_socket, sock, server_hostname=LOOPBACK)
+        return sock
 
     async def send(self, data):
         """Send bytes on a new connection. Return its reader and its writer."""
-        reader, writer = await asyncio.open_connection(sock=await self._connect())
+        reader, writer = await asyncio.open_connection(sock=await self._connect(), **self._tls)
         self._writers.append(writer)
         writer.write(data)
         return reader, writer
@@ -92,6 +113,7 @@ class Port:
         self.http.cookie_jar.update_cookies({logins.cookie: cookie})
 
     async def close(self):
+        await asyncio.gather(*self._handshakes)
         await self.http.close()
         for writer in self._writers:
             writer.transport.abort()
@@ -100,12 +122,12 @@ class Port:
 
 
 @asynccontextmanager
-async def port(is_open=True, wants_certificate=False):
+async def port(is_open=True, wants_certificate=False, security=PLAIN):
     """Serve a node until the end of the block. is_open: it has loaded its state."""
     node, site = await ready(), Site(None)
     if is_open:
         site.open(node.api, node.etcd)
-    served = Port(node, site, await Http1.start(site, AllowedHosts([], is_local=True), wants_certificate))
+    served = Port(node, site, await Http1.start(site, AllowedHosts([], is_local=True), wants_certificate), security)
     try:
         yield served
     finally:

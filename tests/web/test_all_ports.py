@@ -7,6 +7,7 @@ import re
 import zlib
 from collections import Counter
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from io import BytesIO
 
@@ -29,6 +30,7 @@ from paxoskv.node.keys import retries
 from paxoskv.node.settings import parse_address
 from paxoskv.web import server
 from scripts.fuzz.grpc import framed, request_headers
+from tests.security import with_tls_in_long_runs
 from tests.support import eventually
 from tests.web.nodes import config_in, plain_connection, running
 
@@ -45,8 +47,8 @@ class ClientPort:
         messages = (protocol.MAGIC, protocol.PROTOCOL), (protocol.WATCH, 1, key, key + b"\0", 1, protocol.PREVIOUS)
         return b"".join(frame(protocol.encode(*message)) for message in messages)
 
-    async def connect(self, stack, address):
-        self.kv = await stack.enter_async_context(paxoskv.connect(address, timeout_s=30))
+    async def connect(self, stack, address, ssl=None):
+        self.kv = await stack.enter_async_context(paxoskv.connect(address, timeout_s=30, ssl=ssl))
 
     async def put(self, key, value):
         await self.kv.put(key, value)
@@ -73,8 +75,8 @@ class Grpc(Etcd):
         frames = (http2.SETTINGS, 0, 0), (http2.HEADERS, http2.END_HEADERS, 1, headers), (http2.DATA, 0, 1, request)
         return http2.PREFACE + b"".join(http2.frame(*one) for one in frames)
 
-    async def connect(self, stack, address):
-        self.channel = await stack.enter_async_context(await connect(*parse_address(address)))
+    async def connect(self, stack, address, ssl=None):
+        self.channel = await stack.enter_async_context(await connect(*parse_address(address), ssl))
 
     def set_header(self, name, value):
         self.channel.metadata[name.encode()] = value.encode()
@@ -110,8 +112,8 @@ class Json(Etcd):
 
 
 @pytest.fixture
-def config(tmp_path, ports):
-    return config_in(tmp_path, ports)
+def config(tmp_path, ports, security):
+    return replace(config_in(tmp_path, ports), **security.settings())
 
 
 @pytest.fixture
@@ -121,8 +123,8 @@ def small_budget(monkeypatch):
 
 
 @pytest.fixture
-async def http(config, caplog):
-    async with running(config) as visitor:
+async def http(config, security, caplog):
+    async with running(config, ssl=security.client()) as visitor:
         yield visitor.session
     assert [record.message for record in caplog.get_records("call") if record.exc_info] == []
 
@@ -141,9 +143,9 @@ async def port(request, config, stack):
     return one
 
 
-async def opened(stack, address, request):
+async def opened(stack, address, request, ssl=None):
     """Send bytes on a new connection, and return its reader."""
-    reader, writer = await plain_connection(stack, address)
+    reader, writer = await plain_connection(stack, address, ssl)
     writer.write(request)
     return reader
 
@@ -329,15 +331,21 @@ async def test_large_headers_fail_only_their_call(config, stack):
     [[ClientPort] * 3, [Grpc] * 3, [Json] * 3, [ClientPort, Grpc, Json]],
     ids=["client port", "gRPC", "JSON", "all"],
 )
-async def test_watchers_that_do_not_read_share_one_budget(small_budget, config, stack, monkeypatch, caplog, kinds):
+@with_tls_in_long_runs
+async def test_watchers_that_do_not_read_share_one_budget(
+    small_budget, config, security, stack, monkeypatch, caplog, kinds
+):
     """H5. All but the one with the largest backlog are disconnected."""
     writer = ClientPort()
-    await writer.connect(stack, config.listen_client)
+    await writer.connect(stack, config.listen_client, security.client())
     keys = {b"k%d" % number: kind for number, kind in enumerate(kinds)}  # watchers of one key would share their events
     for key in [*keys] * 5:  # more than the kernel takes
         await writer.put(key, bytes(1_400_000))
     monkeypatch.setattr(backlog, "STALLED_CHECKS", 2)
-    watchers = [await opened(stack, getattr(config, one.setting), one.watch_request(key)) for key, one in keys.items()]
+    watchers = [
+        await opened(stack, getattr(config, one.setting), one.watch_request(key), security.client())
+        for key, one in keys.items()
+    ]
     await eventually(
         lambda: caplog.messages.count("client disconnected: too many answers wait to be read") >= len(watchers) - 1, 30
     )
@@ -360,9 +368,10 @@ async def test_a_json_event_that_is_written_in_pieces_is_one_chunk(http, port):
     assert list(map(len, values)) == [1_333_336, 8]
 
 
-async def test_renewals_go_on_while_their_responses_wait_behind_a_large_read(config, http, stack):
+@with_tls_in_long_runs
+async def test_renewals_go_on_while_their_responses_wait_behind_a_large_read(security, config, http, stack):
     port = Grpc()
-    await port.connect(stack, config.http_address)
+    await port.connect(stack, config.http_address, security.client())
     for number in range(16):
         await port.put(b"%d" % number, bytes(1 << 20))
     await port.call(methods.GRANT, 600, 7)

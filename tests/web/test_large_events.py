@@ -6,6 +6,7 @@ import json
 import tracemalloc
 import weakref
 from contextlib import AsyncExitStack
+from dataclasses import replace
 
 import pytest
 from hypothesis import given, strategies as st
@@ -20,6 +21,7 @@ from paxoskv.node.api import Events
 from paxoskv.node.keys import watch_groups
 from paxoskv.web.entries import to_id
 from tests.etcd.conftest import dial
+from tests.security import with_tls_in_long_runs
 from tests.support import eventually
 from tests.web.nodes import config_in, running
 
@@ -41,11 +43,16 @@ def test_json_events_are_the_transcoded_ones_of_protobuf(some, revision, has_pre
 class Node:
     """A node with a small budget. Each method begins a watch, and returns a function that waits for `count` events."""
 
-    def __init__(self, config, http, stack, kv):
-        self.config, self.http, self.stack, self.kv = config, http, stack, kv
+    def __init__(self, config, http, stack, kv, security):
+        self.config, self.http, self.stack, self.kv, self.security = config, http, stack, kv, security
+
+    async def channel(self):
+        return await self.stack.enter_async_context(await dial(self.config.http_address, self.security.client()))
 
     async def own(self, start, first=0):
-        kv = await self.stack.enter_async_context(paxoskv.connect(self.config.listen_client, timeout_s=60))
+        kv = await self.stack.enter_async_context(
+            paxoskv.connect(self.config.listen_client, timeout_s=60, ssl=self.security.client())
+        )
         watch = await self.stack.enter_async_context(kv.watch(start=start, end=b"e", previous=True))
 
         changes = aiter(watch)
@@ -57,7 +64,7 @@ class Node:
         return receive
 
     async def grpc(self, start, first=0):
-        channel = await self.stack.enter_async_context(await dial(self.config.http_address))
+        channel = await self.channel()
         stream = self.stack.enter_context(client.stream(channel, methods.WATCH))
         stream.send(_request(start, first))
         return await _one_response(stream.receive)
@@ -72,7 +79,7 @@ class Node:
         return await _one_response(receive)
 
     async def stalled_grpc(self):
-        channel = await self.stack.enter_async_context(await dial(self.config.http_address))
+        channel = await self.channel()
         self.stack.enter_context(client.stream(channel, methods.WATCH)).send(_request(b"d/", 1))
         channel.transport.pause_reading()
         self.stack.callback(channel.transport.abort)
@@ -108,9 +115,10 @@ async def _one_response(receive):
 
 
 @pytest.fixture
-async def node(tmp_path, ports, monkeypatch, caplog):
+async def node(tmp_path, ports, security, monkeypatch, caplog):
     monkeypatch.setattr(backlog, "BYTES_MAX", BUDGET_BYTES)
-    config, take, add = config_in(tmp_path, ports), backlog.Reservation.take, encodings.Encoding._append
+    config = replace(config_in(tmp_path, ports), **security.settings())
+    take, add = backlog.Reservation.take, encodings.Encoding._append
 
     def measured_take(self, more_bytes):
         take(self, more_bytes)
@@ -121,9 +129,9 @@ async def node(tmp_path, ports, monkeypatch, caplog):
         one.encoded += 1
         add(self, event)
 
-    async with running(config) as visitor, AsyncExitStack() as stack:
-        kv = await stack.enter_async_context(paxoskv.connect(config.listen_client, timeout_s=60))
-        one = Node(config, visitor.session, stack, kv)
+    async with running(config, ssl=security.client()) as visitor, AsyncExitStack() as stack:
+        kv = await stack.enter_async_context(paxoskv.connect(config.listen_client, timeout_s=60, ssl=security.client()))
+        one = Node(config, visitor.session, stack, kv, security)
         one.peak_bytes = one.encoded = 0
         monkeypatch.setattr(backlog.Reservation, "take", measured_take)
         monkeypatch.setattr(encodings.Encoding, "_append", counted_add)
@@ -137,6 +145,7 @@ async def fill(node):
 
 
 @pytest.mark.parametrize("port", ["grpc", "json", "websocket"])
+@with_tls_in_long_runs
 async def test_watchers_share_the_encoding_of_a_put_and_of_a_large_delete(node, port):
     await fill(node)
     watchers = [await getattr(node, port)(b"d/") for _ in range(6)]
@@ -149,6 +158,7 @@ async def test_watchers_share_the_encoding_of_a_put_and_of_a_large_delete(node, 
 
 
 @pytest.mark.parametrize("port", ["grpc", "json", "websocket"])
+@with_tls_in_long_runs
 async def test_an_idle_watcher_does_not_keep_its_last_events_in_memory(node, port, monkeypatch):
     """The budget no longer counts them, so a few idle watchers could end the node."""
     alive, finish = weakref.WeakSet(), encodings.Encoding.finish
@@ -161,6 +171,7 @@ async def test_an_idle_watcher_does_not_keep_its_last_events_in_memory(node, por
 
 
 @pytest.mark.parametrize("measured_max", [50_000, 3], ids=["of known size", "of unknown size"])
+@with_tls_in_long_runs
 async def test_watchers_of_different_ranges_take_turns_at_a_delete_beyond_the_budget(node, monkeypatch, measured_max):
     monkeypatch.setattr(watch_groups, "MEASURED_EVENTS_MAX", measured_max)
     await fill(node)
@@ -174,6 +185,7 @@ async def test_watchers_of_different_ranges_take_turns_at_a_delete_beyond_the_bu
 
 
 @pytest.mark.parametrize("port", ["own", "grpc", "json", "websocket"])
+@with_tls_in_long_runs
 async def test_an_ordinary_event_arrives_while_a_huge_answer_keeps_the_budget(node, port):
     await node.kv.put(b"d/k", bytes(100_000))
     async with node.http.get("/page/value", params={"id": to_id(b"d/k")}):  # it makes the backlog known
@@ -183,6 +195,7 @@ async def test_an_ordinary_event_arrives_while_a_huge_answer_keeps_the_budget(no
         assert await asyncio.wait_for(watcher(1), 30) == [(b"d/k", bytes(100_000))]
 
 
+@with_tls_in_long_runs
 async def test_a_watch_that_is_cancelled_within_a_revision_gives_its_memory_back(node, monkeypatch):
     def cancelling(stream, events, watches):
         on_events(stream, events, watches)
@@ -192,17 +205,18 @@ async def test_a_watch_that_is_cancelled_within_a_revision_gives_its_memory_back
     await fill(node)
     revision, on_events = (await node.kv.delete_range(b"d/")).revision, watches_of_etcd._Stream.on_events
     monkeypatch.setattr(watches_of_etcd._Stream, "on_events", cancelling)
-    channel = await node.stack.enter_async_context(await dial(node.config.http_address))
+    channel = await node.channel()
     with client.stream(channel, methods.WATCH) as stream:
         stream.send(_request(b"d/", revision))
         assert [(await stream.receive()).canceled for _ in range(2)] == [False, True]
         assert (node.peak_bytes > 0, node.backlog.reserved_bytes) == (True, 0)
 
 
+@with_tls_in_long_runs
 async def test_a_watch_that_falls_behind_within_a_revision_gets_all_of_it_once(node, monkeypatch):
     """Its call is busy with the other watch, which ends in the middle of the revision."""
     await fill(node)
-    channel = await node.stack.enter_async_context(await dial(node.config.http_address))
+    channel = await node.channel()
     revision = (await node.kv.delete_range(b"d/")).revision
     await node.kv.put(b"d/later", b"v")
     with client.stream(channel, methods.WATCH) as stream:
@@ -216,6 +230,7 @@ async def test_a_watch_that_falls_behind_within_a_revision_gets_all_of_it_once(n
 
 
 @pytest.mark.parametrize("port", ["grpc", "json"])
+@with_tls_in_long_runs
 async def test_a_watcher_that_does_not_read_gives_up_its_memory_when_another_waits(node, monkeypatch, caplog, port):
     monkeypatch.setattr(outbox, "CHECK_S", 0.02)
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 64 << 20)  # one response, larger than the kernel's buffers
@@ -231,6 +246,7 @@ async def test_a_watcher_that_does_not_read_gives_up_its_memory_when_another_wai
 
 
 @pytest.mark.parametrize("port", ["grpc", "json"])
+@with_tls_in_long_runs
 async def test_a_watcher_that_leaves_within_a_response_frees_it_without_the_garbage_collector(node, monkeypatch, port):
     """The budget gives its room to the next response at once."""
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 64 << 20)

@@ -17,6 +17,7 @@ from paxoskv.web.entries import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SH
 from paxoskv.web.logins import LEASE_MS
 from tests.client.admin.rows import answering
 from tests.node.live import BOTH, BUDGET_BYTES, idle
+from tests.security import also_with_tls
 from tests.virtual_time import NOW, on_virtual_time
 from tests.web.served import port
 
@@ -246,11 +247,12 @@ async def test_a_download_has_a_harmless_name_and_type():
             assert headers["Content-Type"] == "application/octet-stream"
 
 
+@also_with_tls
 @on_virtual_time
-async def test_a_download_waits_a_while_for_memory_and_counts_until_it_is_read():
+async def test_a_download_waits_a_while_for_memory_and_counts_until_it_is_read(security):
     """H5."""
-    async with port() as served:
-        backlog, value = served.node.backlog, bytes(1_000_000)
+    async with port(security=security) as served:
+        backlog, value = served.node.backlog, bytes(1_500_000)  # more than the kernel and the client's TLS take
         await served.node.put(b"k", value=value)
         with await backlog.reserve(BUDGET_BYTES):
             began_s, answer = NOW.now_s, await served.get("/page/value", id=b"k")

@@ -22,6 +22,7 @@ from paxoskv.node.settings import parse_address
 from paxoskv.web.entries import to_id
 from scripts.fuzz.grpc import framed
 from tests.etcd.conftest import Etcd, dial
+from tests.security import with_tls_in_long_runs
 from tests.support import eventually
 from tests.web.nodes import config_in, plain_connection, running
 
@@ -100,17 +101,17 @@ of_etcd = pytest.mark.parametrize("port", ETCD, indirect=True)
 
 
 @pytest.fixture
-def config(tmp_path, ports):
-    return replace(config_in(tmp_path, ports), history_events_max=32)
+def config(tmp_path, ports, security):
+    return replace(config_in(tmp_path, ports), history_events_max=32, **security.settings())
 
 
 @pytest.fixture
-async def source(config, monkeypatch, caplog):
+async def source(config, security, monkeypatch, caplog):
     """The reads of a node with a small budget. They must leave nothing behind."""
     made, make = [], reader.Reader.__init__
     monkeypatch.setattr(reader.Reader, "__init__", lambda *given: made.append(given[2]) or make(*given))
     monkeypatch.setattr(backlog, "BYTES_MAX", BUDGET_BYTES)
-    async with running(config) as visitor:
+    async with running(config, ssl=security.client()) as visitor:
         yield made[0], visitor.session
         await eventually(lambda: not made[0].backlog.used_bytes and not made[0].machine.store.history.holds, 20)
     assert [record.message for record in caplog.get_records("call") if record.exc_info] == []
@@ -122,8 +123,11 @@ def budget(source):
 
 
 @pytest.fixture(params=[ClientPort, *ETCD, Page])
-async def port(request, config, source):
-    async with paxoskv.connect(config.listen_client, timeout_s=30) as kv, await dial(config.http_address) as channel:
+async def port(request, config, security, source):
+    async with (
+        paxoskv.connect(config.listen_client, timeout_s=30, ssl=security.client()) as kv,
+        await dial(config.http_address, security.client()) as channel,
+    ):
         yield request.param(kv, Etcd(channel), source[1])
 
 
@@ -208,6 +212,7 @@ async def test_a_range_is_answered_only_when_many_expired_keys_have_been_removed
 # Memory
 
 
+@with_tls_in_long_runs
 async def test_ordinary_reads_pass_a_huge_answer_and_another_that_waits_for_it(port, budget):
     revision = (await port.kv.put("large", LARGE)).revision
     with await budget.reserve(3 * BUDGET_BYTES):
@@ -220,6 +225,7 @@ async def test_ordinary_reads_pass_a_huge_answer_and_another_that_waits_for_it(p
         assert (float(found["answer_budget_bytes"]), float(found["answers_waiting"])) == (BUDGET_BYTES, 1)
 
 
+@with_tls_in_long_runs
 async def test_a_wait_for_memory_ends_when_its_caller_has_given_up(port, budget):
     budget.spare_bytes = 0
     await port.kv.put("large", LARGE)
@@ -230,6 +236,7 @@ async def test_a_wait_for_memory_ends_when_its_caller_has_given_up(port, budget)
         await eventually(lambda: not budget.is_awaited, 20)
 
 
+@with_tls_in_long_runs
 async def test_a_large_value_waits_for_memory_and_a_small_one_does_not(port, budget):
     budget.spare_bytes = 0
     revision = (await port.kv.put_many({"large": LARGE, "small": "1"})).revision
@@ -243,6 +250,7 @@ async def test_a_large_value_waits_for_memory_and_a_small_one_does_not(port, bud
 
 
 @of_ranges
+@with_tls_in_long_runs
 async def test_a_range_that_has_waited_for_memory_shows_one_revision(port, budget):
     budget.spare_bytes = 0
     await port.kv.put_many({"k1": LARGE, "k2": "old"})
@@ -257,6 +265,7 @@ async def test_a_range_that_has_waited_for_memory_shows_one_revision(port, budge
 
 
 @of_etcd
+@with_tls_in_long_runs
 async def test_a_read_without_memory_is_refused_in_the_end_and_a_delete_changes_nothing(port, budget, monkeypatch):
     monkeypatch.setattr(reader, "ROOM_S", 0.01)
     await port.kv.put_all({b"k%02d" % number: LARGE for number in range(12)})
@@ -267,6 +276,7 @@ async def test_a_read_without_memory_is_refused_in_the_end_and_a_delete_changes_
 
 
 @of_etcd
+@with_tls_in_long_runs
 async def test_a_transaction_whose_ranges_exceed_the_budget_is_refused(port):
     await port.kv.put_all({b"k%02d" % number: LARGE for number in range(12)})
     whole = m.RequestOp(request_range=m.RangeRequest(b"k", b"l"))
@@ -292,11 +302,12 @@ def json_range(prefix):
 
 
 @pytest.mark.parametrize("port", [Grpc], indirect=True)
-async def test_many_large_lists_at_once_stay_near_the_budget(port, config):
+@with_tls_in_long_runs
+async def test_many_large_lists_at_once_stay_near_the_budget(security, port, config):
     await port.kv.put_all({b"k%02d" % number: LARGE for number in range(30)})
 
     async def size_of_list():
-        stream, writer = await asyncio.open_connection(*parse_address(config.http_address))
+        stream, writer = await asyncio.open_connection(*parse_address(config.http_address), ssl=security.client())
         with closing(writer):
             writer.write(json_range(b"k"))
             size_bytes = 0
@@ -315,13 +326,16 @@ async def test_many_large_lists_at_once_stay_near_the_budget(port, config):
 
 
 @of_ranges
-async def test_clients_that_stop_reading_do_not_keep_others_from_their_answers(port, config, budget, monkeypatch):
+@with_tls_in_long_runs
+async def test_clients_that_stop_reading_do_not_keep_others_from_their_answers(
+    security, port, config, budget, monkeypatch
+):
     monkeypatch.setattr(backlog, "STALLED_CHECKS", 2)
     values = {b"k%02d" % number: LARGE for number in range(60)}  # more than the kernel takes
     await port.kv.put_all(values)
     async with AsyncExitStack() as stack:
         for _ in range(3):
-            _, writer = await plain_connection(stack, config.http_address)
+            _, writer = await plain_connection(stack, config.http_address, security.client())
             writer.write(json_range(b"k"))
         await eventually(lambda: budget.is_awaited, 20)
         assert await port.range(b"k0") == {key: value for key, value in values.items() if key < b"k1"}

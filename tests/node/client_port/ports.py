@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from ssl import SSLContext
 
 import pytest
 
@@ -15,7 +16,8 @@ from paxoskv.net import protocol
 from paxoskv.node.client_port.clients import Clients, ClientStream
 from tests.cluster.wire import plain_client
 from tests.node.lab import Event, Lab, serve
-from tests.support import LOOPBACK, eventually, stop_listening
+from tests.security import Security
+from tests.support import eventually
 
 LIMITS = KvLimits(key_bytes_max=64, value_bytes_max=1 << 17)
 REQUESTS_MAX = 8
@@ -46,6 +48,7 @@ class Port:
         self.clients = Clients(self.service.api)
         self.clients._leader = lambda: self.leader
         self.number = 0
+        self.ssl: SSLContext | None = None
 
     @property
     def served(self) -> int:
@@ -53,12 +56,6 @@ class Port:
         machine = self.lab.engine.machine
         assert isinstance(machine, CountingMachine)
         return machine.ranges
-
-    async def listen(self) -> asyncio.Server:
-        """Open the port."""
-        server = await asyncio.get_running_loop().create_server(lambda: ClientStream(self.clients), LOOPBACK, 0)
-        self.number = server.sockets[0].getsockname()[1]
-        return server
 
     def _sync_soon(self, event: Event) -> None:
         """A disk that is as quick as the loop."""
@@ -70,19 +67,19 @@ class Port:
 
 
 @pytest.fixture
-async def port() -> AsyncIterator[Port]:
+async def port(security: Security) -> AsyncIterator[Port]:
     """An open port."""
     port = Port()
-    server = await port.listen()
-    yield port
-    await stop_listening(server)
+    port.ssl = security.client()
+    async with security.listening(lambda: ClientStream(port.clients)) as port.number:
+        yield port
     port.clients.close("the test is over")
     await eventually(lambda: not len(port.clients))
 
 
 async def fill(port: Port, count: int, value_bytes: int) -> None:
     """Put `count` keys."""
-    async with plain_client(port.number) as client:
+    async with plain_client(port.number, port.ssl) as client:
         session = await client.open_session()
         for seq in range(1, count + 1):
             put = commands.put(session, seq, seq - 1, b"k%04d" % seq, b"v" * value_bytes)

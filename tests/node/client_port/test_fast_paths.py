@@ -10,11 +10,13 @@ from paxoskv.kv import commands
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller
 from paxoskv.node.client_port.bundles import Bundles
+from paxoskv.node.client_port.clients import ClientStream
 from tests.cluster.wire import wire
 from tests.kv.logs import FOUNDING, KEYS, new_permissions
 from tests.node.client_port.ports import Port
 from tests.node.lab import OPEN, Answers, do
-from tests.support import eventually, seeds, stop_listening
+from tests.security import PLAIN
+from tests.support import eventually, seeds
 
 SESSIONS = {"root": 1, "ana": 2, "bob": 3}
 
@@ -65,8 +67,7 @@ class Users:
 
 async def answers_at_the_client_port(seed):
     users, outcomes = Users(seed), []
-    server = await users.port.listen()
-    async with wire(users.port.number) as client:
+    async with PLAIN.listening(lambda: ClientStream(users.port.clients)) as number, wire(number) as client:
         client.send(protocol.MAGIC, protocol.PROTOCOL, [protocol.BUNDLES])
         await client.receive()
         (stream,) = users.port.clients._streams
@@ -81,7 +82,6 @@ async def answers_at_the_client_port(seed):
                     said = await client.receive()
                     answers += said if type(said[0]) is tuple else [said]
                 outcomes.append(users.outcome(sorted(answers)))
-    await stop_listening(server)
     await eventually(lambda: not len(users.port.clients))
     return outcomes
 

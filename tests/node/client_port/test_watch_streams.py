@@ -9,6 +9,7 @@ from paxoskv.net import protocol
 from paxoskv.node.client_port.clients import PAUSE_BYTES
 from tests.cluster.wire import PlainClient, plain_client
 from tests.node.client_port.ports import Port, port as port
+from tests.security import also_with_tls
 from tests.support import eventually
 
 VALUE = b"v" * 100_000
@@ -32,9 +33,10 @@ async def events(client: PlainClient, watch: int, last: int) -> list[tuple[Any, 
             return changes
 
 
+@also_with_tls
 async def test_a_client_that_stops_reading_is_told_the_rest_when_it_reads_again(port: Port) -> None:
     """It costs the node its place in the history, and a transport that is full."""
-    async with plain_client(port.number) as slow, plain_client(port.number) as quick:
+    async with plain_client(port.number, port.ssl) as slow, plain_client(port.number, port.ssl) as quick:
         watch = slow.ask(protocol.WATCH, b"", b"", 0, 0)
         assert (await slow.answer(watch))[0] == protocol.OK
         slow.pause_reading()
