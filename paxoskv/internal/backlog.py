@@ -259,7 +259,7 @@ class Backlog:
 
     def _measure_buffers(self) -> None:
         for transport, connection in list(self._buffering.items()):
-            buffered_bytes = 0 if transport.is_closing() else transport.get_write_buffer_size()
+            buffered_bytes = transport.get_write_buffer_size()
             if buffered_bytes < connection.buffered_bytes:
                 connection.idle_checks = 0
             self._set_buffered(transport, connection, buffered_bytes)
@@ -275,7 +275,7 @@ class Backlog:
     # What waits for each connection
 
     def add(self, transport: Transport, abort: Callable[[], object] | None = None, has_windows: bool = False) -> None:
-        """Include a connection until it closes. abort: replaces that of the transport."""
+        """Include a connection until it is closed and empty. abort: replaces that of the transport while it is open."""
         self._connections[transport] = _Connection(abort or transport.abort, has_windows)
 
     def forget(self, transport: Transport) -> None:
@@ -287,7 +287,7 @@ class Backlog:
 
     def count(self, transport: Transport, queued_bytes: int = 0) -> None:
         """A connection has got or sent something large. queued_bytes: all that waits outside its transport."""
-        if (connection := self._connections.get(transport)) is None or transport.is_closing():
+        if (connection := self._connections.get(transport)) is None:
             return
         self.size_bytes += queued_bytes - connection.queued_bytes
         connection.queued_bytes, connection.idle_checks = queued_bytes, 0
@@ -302,7 +302,7 @@ class Backlog:
         """Measure all transports, and enforce the limits. is_due: this is one of the calls at regular intervals."""
         waiting: dict[Transport, _Connection] = {}
         for transport, connection in list(self._connections.items()):
-            if transport.is_closing():
+            if transport.is_closing() and not transport.get_write_buffer_size():
                 self.forget(transport)
             elif (buffered_bytes := transport.get_write_buffer_size()) or connection.size_bytes:
                 is_idle = buffered_bytes >= connection.buffered_bytes and (buffered_bytes or connection.has_windows)
@@ -334,4 +334,4 @@ class Backlog:
                 fields = {"remote": remote, "unread_bytes": connection.size_bytes}
                 log.warning("client disconnected: too many answers wait to be read", extra=fields)
                 self.forget(transport)
-                connection.abort()
+                (transport.abort if transport.is_closing() else connection.abort)()

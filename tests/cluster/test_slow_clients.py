@@ -215,6 +215,23 @@ async def test_hundreds_of_clients_that_do_not_read_end_no_node(serving, way):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("way", [own, page])
+async def test_hundreds_of_clients_that_close_their_side_and_do_not_read_end_no_node(serving, way):
+    def ask_and_close():
+        sock = served.ask(way, b"large")
+        time.sleep(0.01)  # a node builds no answer for a client that has closed its side already
+        sock.shutdown(socket.SHUT_WR)
+
+    async with serving(limit_mib=300) as served:
+        await asyncio.to_thread(served.read, way, b"small")
+        for _ in range(400):
+            with suppress(OSError):  # the node may refuse it
+                await asyncio.to_thread(ask_and_close)
+        assert await served.node.stop() == 0
+        assert "short of memory" not in served.node.said()
+
+
+@pytest.mark.long
 async def test_a_steady_reader_gets_its_whole_answer_before_the_connection_closes(serving):
     def read_slowly(way):
         with HTTPResponse(served.ask(way, b"large", "Connection: close")) as response:

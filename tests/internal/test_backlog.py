@@ -4,6 +4,7 @@ import asyncio
 import socket
 
 import pytest
+import uvloop
 
 from paxoskv.internal.backlog import (
     BYTES_MAX,
@@ -36,7 +37,7 @@ class Transport:
         return self.is_aborted
 
     def abort(self):
-        self.is_aborted = True
+        self.is_aborted, self.buffered_bytes = True, 0
 
 
 def wait(backlog, meanwhile=lambda: None):
@@ -304,3 +305,33 @@ async def test_a_client_that_reads_only_from_the_buffer_of_the_kernel_is_not_sta
             backlog.check()
             assert not transport.is_closing()
         await eventually(lambda: backlog.check() or transport.is_closing())
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+@pytest.mark.parametrize("end", ["the client leaves", "the room is needed"])
+def test_a_closing_connection_counts_while_it_holds_answers(run, end):
+    async def story(near, client):
+        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(asyncio.Protocol, near)
+        try:
+            await close(transport, client)
+        finally:
+            if transport.get_write_buffer_size():
+                transport.abort()
+
+    async def close(transport, client):
+        backlog = Backlog(4 * MIB)
+        backlog.add(transport, abort=lambda: None)  # a protocol that has closed its transport does nothing more
+        transport.write(bytes(4 * MIB))
+        transport.close()
+        wait(backlog)
+        assert backlog.size_bytes > 3 * MIB
+        if end == "the client leaves":
+            client.close()
+        else:
+            backlog.hold(2 * MIB, lambda: None)
+        await eventually(lambda: backlog.check() or not (backlog._connections or transport.get_write_buffer_size()))
+        assert backlog.size_bytes == 0
+
+    near, client = socket.socketpair()
+    with near, client:
+        run(story(near, client))

@@ -160,6 +160,8 @@ class ClientStream(FrameStream):
     def on_closed(self, reason: str) -> None:
         self._held.clear()
         self._clients.forget(self)
+        if self._transport:
+            self._clients.api.backlog.forget(self._transport)
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
