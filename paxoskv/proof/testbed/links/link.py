@@ -53,7 +53,7 @@ class Link:
         ssl: SSLContext | None = None,
     ) -> None:
         self.is_raw = is_raw
-        self._ssl = ssl
+        self.ssl = ssl
         self.forward = forward
         self.backward = backward
         self._port = port
@@ -101,18 +101,19 @@ class Link:
             except BaseException:
                 sock.close()
                 raise
-            await hand_over(sock, lambda: protocol, ssl=self._ssl, server_hostname=self._ssl and LOOPBACK)
+            await hand_over(sock, lambda: protocol, ssl=self.ssl, server_hostname=self.ssl and LOOPBACK)
         except ConnectionRefusedError:
             if not self._target_is_down:
                 self._target_is_down = True
                 self.spawn(self._poll_target())
             raise
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `work` as a task, and keep a reference to it."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     async def _listen_or_not(self) -> None:
         async with self._serving:
@@ -220,6 +221,7 @@ class _Connection:
         self.dialler = _End(self)
         self._target = _End(self)
         self._link = link
+        self._dialling: asyncio.Task[None] | None = None
         self._forth = Wire(link.forward, self.dialler, self._target, self.reset, link.is_raw)
         self._back = Wire(link.backward, self._target, self.dialler, self.reset, link.is_raw)
 
@@ -240,7 +242,7 @@ class _Connection:
         if self._link.refuses:
             self.reset()
         else:
-            self._link.spawn(self._dial())
+            self._dialling = self._link.spawn(self._dial())
 
     def on_lost(self, end: _End) -> None:
         """Handle the loss of one end. The other end is closed after the data in transit has arrived."""
@@ -248,6 +250,8 @@ class _Connection:
         self.wire_from(end).end()
         if not self.dialler.is_there and not self._target.is_there:
             self._link.connections.discard(self)
+            if self._link.ssl and self._dialling:  # a busy node skips only the handshakes of those who have hung up
+                self._dialling.cancel()
 
     def reset(self) -> None:
         """Reset both ends. Data in transit is lost."""
