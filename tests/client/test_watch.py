@@ -10,11 +10,13 @@ import pytest
 from paxoskv import client
 from paxoskv.client import events, ops
 from paxoskv.client.transport import state
+from paxoskv.client.transport.session import SILENT_S_MAX
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
-from tests.client.fake import FakeNode, FakeStore, hold, raw, refuse
+from tests.client.fake import FakeNode, FakeStore, drop, hold, raw, refuse
 from tests.support import eventually
+from tests.virtual_time import suspend
 
 PATIENCE_S = 30.0
 
@@ -672,3 +674,14 @@ async def test_an_unknown_status_ends_a_watch_for_a_while_only(node: FakeNode) -
     async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
         await kv.put("k", "v")
         assert (await watch.next(PATIENCE_S)).value == b"v"
+
+
+async def test_a_write_after_a_silence_does_not_wait_for_the_watches_of_its_client(node: FakeNode) -> None:
+    """A node answers a sync only after all earlier events, which takes many seconds behind a huge delete."""
+    async with client.connect(node.endpoint) as kv, kv.watch("other"):
+        await kv.put("k", "1")
+        node.always["sync"] = hold
+        suspend(2 * SILENT_S_MAX)
+        node.plan["cancel"].append(drop)  # the connection is still tested before the write is sent
+        await kv.put("k", "2")
+        assert (node.accepted, len(node.received("put"))) == (2, 2)

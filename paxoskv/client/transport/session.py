@@ -227,8 +227,11 @@ class Writer:
                 await self.settle(self._loop.time() + _CONFIRM_TIMEOUT_S)
 
     async def _prove_connection(self, deadline_s: float) -> None:
-        """Test the connection with an empty read, which is safe to retry. Raises: PaxoskvError."""
-        request = self._channel.request(answers.sync_answer, deadline_s, False, protocol.SYNC, protocol.STALE)
+        """Test the connection with an empty request, which is safe to retry. Raises: PaxoskvError."""
+        if len(self._channel.streams):  # a sync would wait for the watches, none of which has the number 0
+            request = self._channel.request(tuple, deadline_s, False, protocol.CANCEL, 0)
+        else:
+            request = self._channel.request(answers.sync_answer, deadline_s, False, protocol.SYNC, protocol.STALE)
         await self._channel.perform(request)
 
     async def _opened(self, deadline_s: float) -> Session:
