@@ -14,6 +14,7 @@ from paxoskv.launcher.nodes import LocalNode, Status, deadline, leader_of, poll,
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.launcher.process import THIS, Build, Child, NodeProcess, config_text
 from paxoskv.node.config import NO_HTTP, NodeConfig, load
+from paxoskv.node.runtime.memory import safe_quota
 from paxoskv.proof.testbed.links.disturbance import CLIENTS
 from paxoskv.proof.testbed.links.link import client_context
 from paxoskv.proof.testbed.links.network import Addresses, Network
@@ -24,6 +25,8 @@ STOP_TIMEOUT_S = 60.0
 SLOW_STATUS_TIMEOUT_S = 20.0
 LATER_MAX = 16
 """The most nodes that can join later. Their routes are in the founders' configuration files from the start."""
+TLS_BYTES = 32 << 20
+"""What the manual adds to a node's memory for 32 ordinary TLS connections, and 16 that carry large values."""
 
 
 OnEnd = Callable[[int, int, str], None]
@@ -66,7 +69,7 @@ class Cluster:
     """All nodes and the network between them. Create it with `found`, and end it with `close`.
 
     on_end: called when a node exits unexpectedly. build: the version of nodes that join later.
-    memory_bytes: the resource limit of the nodes that are started from now on, or None.
+    memory_bytes: the resource limit of the nodes that are started from now on, or None. TLS adds TLS_BYTES.
     """
 
     def __init__(
@@ -209,8 +212,11 @@ class Cluster:
             environment = self._shim.environment(member.page.path, member.directory, member.durable)
         command = ["--config", str(member.config_file), "--dir", str(member.directory), *arguments]
         build = member.build
-        if self.memory_bytes is not None:
-            build = ("/bin/sh", "-c", f'ulimit -d {self.memory_bytes >> 10} && exec "$@"', "sh", *build)
+        if (limit_bytes := self.memory_bytes) is not None:
+            if member.ssl is not None:
+                command += ["--quota-bytes", str(safe_quota(limit_bytes))]  # or data would take that room
+                limit_bytes += TLS_BYTES
+            build = ("/bin/sh", "-c", f'ulimit -d {limit_bytes >> 10} && exec "$@"', "sh", *build)
         member.process = process = PipedProcess(command, member.log, build, environment)
         member.is_paused = False
         if may_end:
