@@ -298,3 +298,9 @@ async def test_a_value_arrives_although_a_tls_record_takes_longer_than_the_longe
         finally:
             channel.leave("the test is over")
             await asyncio.wait(dialled)
+
+
+def test_the_idle_threads_of_libuv_leave_a_resource_limit_to_the_clients(cluster):
+    """Each has a stack of 8 MiB. They start when a node first dials a peer."""
+    threads = [Path(f"/proc/{node.running.pid}/task").glob("*/comm") for node in cluster]
+    assert max(sum(name.read_text() == "libuv-worker\n" for name in names) for names in threads) <= 1

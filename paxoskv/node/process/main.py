@@ -38,6 +38,7 @@ def run(config: NodeConfig, extra_ports: Iterable[ExtraPort] = ()) -> int:
         return USAGE
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     threading.stack_size(THREAD_STACK_BYTES)
+    os.environ.setdefault("UV_THREADPOOL_SIZE", "1")  # libuv's threads have such stacks too, and only parse addresses
     memory.tune_heap()
     collect_seldom()
     gc.freeze()  # the collection after loading need not visit the modules
