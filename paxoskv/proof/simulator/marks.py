@@ -143,6 +143,7 @@ MARKS: dict[str, str] = {
     "lock released": "one command writes a result and ends a lease (P27)",
     "outcome unknown": "a client gives up a write that may have been applied",
     "denied": "a user asks for what no role allows",
+    "renewal without rights": "a user renews a lease, but may write none of its keys (P56)",
     "write refused": "a client is told that a write surely was not applied",
     "forwarded write loses its leader": "a follower does not hear what became of a write",
     "no room on the links": "a write has waited for the links to a quorum in vain (P46)",

@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import product
 from typing import Any
 
 from paxoskv.kv import commands, operations as ops, quota, replies, schema
@@ -62,6 +63,7 @@ class Model:
     oldest: the present one of each node. jumps: 0, and each revision to which the store was raised.
     electorate: the members of each slot. limits: those of the machines.
     quota_bytes: the quota that a command has set, or 0. closed: the sessions that a leader has closed to make room.
+    governed_slot: the last slot that may have changed permissions.
     """
 
     def __init__(self, limits: KvLimits) -> None:
@@ -78,7 +80,7 @@ class Model:
         self.jumps = [0]
         self.lapsed = self.beside_overdue = 0
         self.repeats = self.txn_repeats = self.expired = self.late = self.refused = self.extended = self.resumed = 0
-        self.quota_bytes = self.closed = 0
+        self.quota_bytes = self.closed = self.governed_slot = 0
         self.electorate = Electorate()
         self._batch_slot = 0
         self.limits = limits
@@ -279,8 +281,16 @@ class Model:
             return self._reply(replies.TOO_MANY_SESSIONS)
         self._opened += 1
         self._sessions[self._opened] = _Session(self.now_ms)
-        self.permissions.owners["session", self._opened] = user
+        self._set_owner(("session", self._opened), user)
         return self._reply(replies.APPLIED, self._opened)
+
+    def _set_owner(self, owned: tuple[str, int], user: str | None) -> None:
+        """Record an owner. Whenever their number reaches a power of two, forget the owners of what has ended."""
+        owners = self.permissions.owners | {owned: user}
+        if user is not None and sum(owner is not None for owner in owners.values()).bit_count() == 1:
+            alive = {owned, *product(["session"], self._sessions), *product(["lease"], self.leases.alive)}
+            owners = {one: owner for one, owner in owners.items() if one in alive}
+        self.permissions.owners = owners
 
     # Writes
 
@@ -289,6 +299,7 @@ class Model:
         if not self.permissions.may(user, deed):
             return self._reply(replies.DENIED)
         if deed[0] == commands.GOVERN:
+            self.governed_slot = self.applied_slot
             return self._reply(self.permissions.change(user, deed[1]))
         if deed[0] == commands.REVOKE and not self.permissions.may_end(user, deed[1]):
             return self._reply(replies.LEASE_NOT_FOUND)
@@ -300,7 +311,7 @@ class Model:
         else:
             reply = self._reply(*(special(self, *deed[1:]) if special is not None else self._try(deed)))
         if deed[0] in (commands.GRANT, commands.GRANT_WITH) and reply[0] == replies.APPLIED:
-            self.permissions.owners["lease", reply[3]] = None if self._shared[reply[3]] else user
+            self._set_owner(("lease", reply[3]), None if self._shared[reply[3]] else user)
         self.done.setdefault(deed, []).append(Done(deed, self.applied_slot, reply))
         return reply
 
@@ -342,7 +353,7 @@ class Model:
             return refusal
         ahead = (self._line_for(user, directory),) if directory else ()
         outcome = self._try(txn, lease)
-        self.permissions.owners["lease", lease] = user
+        self._set_owner(("lease", lease), user)
         if outcome[0] != replies.APPLIED:
             return outcome
         self._grant(ttl_ms, lease)

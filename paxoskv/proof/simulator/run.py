@@ -149,7 +149,7 @@ class Run(Watcher):
         habits = Habits(**plan.habits)
         hosts = range(PROGRAM_HOST, PROGRAM_HOST + plan.programs)
         self._programs = [Program(world, network, host, cluster.nodes, habits, self._judge) for host in hosts]
-        self._users = Users(world, network, cluster.nodes, hosts, self.marks) if plan.users else None
+        self._users = Users(world, network, cluster.nodes, hosts, self._judge) if plan.users else None
         self._scene = Scene(world, network, cluster, self._programs, self._judge, plan.sync_s)
 
     def _equip(self, node: SimulatedNode) -> None:

@@ -14,7 +14,7 @@ from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.queries import Query, Selection
 from paxoskv.kv.replies import APPLIED
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller, Refusal, ShortCall
+from paxoskv.node.answers import Caller, Refusal, ShortCall, Waiter
 from paxoskv.node.api import NodeApi, WriteResult
 from paxoskv.node.keys.retries import Write
 from paxoskv.node.reader import Reading
@@ -23,10 +23,10 @@ from paxoskv.proof.simulator.calls.desk import ANY
 from paxoskv.proof.simulator.judge import Open
 from paxoskv.proof.simulator.model_history import Interval, Question
 from paxoskv.proof.simulator.scene import Scene
-from paxoskv.proof.simulator.users import PROGRAM
+from paxoskv.proof.simulator.users import FICKLE_KEY, PROGRAM
 
 SHARE = 0.25
-"""The share of the runs that have such callers."""
+"""The share of the runs that have such callers, besides all runs with users."""
 PAUSE_S = 0.08
 LIST_PAUSE_S = 0.5
 """The mean time between the pages of a list."""
@@ -69,11 +69,13 @@ class Sessionless:
         if node.process is not None and node.server is not None:
             request = self._put if self._rng.random() < 0.7 else self._get
             node.process.report(request, node.server.api, self._rng.choice(ANY))
+            if self._caller.user:  # a follower may not know yet that the guest has lost or gained this permission
+                node.process.report(self._put, node.server.api, FICKLE_KEY, Caller("a guest", "guest"))
             if self._list_rng.random() < PAUSE_S / LIST_PAUSE_S:
                 node.process.report(self._begin_page, node.server.api)
         self._scene.later(self._rng.expovariate(1 / PAUSE_S), self.next)
 
-    def _put(self, api: NodeApi, key: bytes) -> None:
+    def _put(self, api: NodeApi, key: bytes, guest: Caller | None = None) -> None:
         self._puts += 1
         value = b"sessionless.%d" % self._puts
         op = self._judge.attempt("write", key, value, operations.put(key, value))
@@ -87,12 +89,21 @@ class Sessionless:
                 self._judge.lose(op, outcome.message)
             else:
                 self._judge.fail(op, str(outcome))
+                model, is_denied = self._judge.model, "no role of the user guest" in str(outcome)
+                if is_denied and model.governed_slot <= op.floor and model.permissions.may("guest", op.deed):
+                    self._judge.complain(f"a guest was denied {key!r}, which slot {model.governed_slot} had allowed")
 
-        write = Write(api._retries, self._caller, op.deed, None, done, api.scheduler.clock())
+        write = Write(api._retries, guest or self._caller, op.deed, None, done, api.scheduler.clock())
         api._retries.submit(write)
 
     def _get(self, api: NodeApi, key: bytes) -> None:
         api.when_fresh(ShortCall(), False, partial(self._on_fresh, api, self._judge.ask("get", key)))
+        least = self._judge.model.revision + 2  # programs seldom ask a node that has to wait for their revision
+        api.read(protocol.AT_LEAST, least, partial(self._on_reached, api, least), Waiter.of_read(lambda _: None))
+
+    def _on_reached(self, api: NodeApi, least: int, _: Waiter) -> None:
+        if api.state.revision < least:
+            self._judge.complain(f"a read of at least revision {least} was served at {api.state.revision}")
 
     def _on_fresh(self, api: NodeApi, op: Open, refusal: Refusal | None) -> None:
         if refusal is not None:

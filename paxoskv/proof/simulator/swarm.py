@@ -71,7 +71,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         kernel_bytes=rng.choice((200, 4_000) if forced else (200, 4_000, 1 << 16, 1 << 16)),
         ending=rng.getrandbits(32),
         users=bool(kinds) and users.are_wanted(seed),  # enabling them ends sessions; a calm run must lose none
-        sessionless=bool(kinds) and sessionless.are_wanted(seed),
+        sessionless=bool(kinds) and (sessionless.are_wanted(seed) or users.are_wanted(seed)),
         upgraded=Random(f"{seed}/upgraded").random() < 0.3,
         events=_events(rng, safety_s, _theme(rng, kinds)),
     )

@@ -8,18 +8,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from itertools import count, cycle
+from contextlib import suppress
+from itertools import chain, count, cycle
 from random import Random
 from typing import Any, Final
 
 from paxoskv.client import ops
 from paxoskv.client.admin import users
 from paxoskv.client.client import Client
-from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Unavailable
-from paxoskv.kv import rights
+from paxoskv.client.transport.answers import write_answer
+from paxoskv.errors import BadRequest, OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Refused, Unavailable
+from paxoskv.kv import commands, operations as raw, rights
 from paxoskv.proof.simulator.calls.desk import ANY, KEYS
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
-from paxoskv.proof.simulator.marks import Marks
+from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.network import Network
 from paxoskv.proof.simulator.process import Process
 from paxoskv.proof.simulator.world import World
@@ -33,8 +35,11 @@ ROOT, GUEST, OPERATOR = 90, 91, 92
 PROGRAM: Final = "program"
 OWN_KEY = b"guest"
 READ_ONLY_KEY, FICKLE_KEY, NEXT_KEY = b"guest\0", b"guest.", b"guest/"
-"""The guest may read every key from its own up to NEXT_KEY. Whether it may write FICKLE_KEY keeps changing."""
+"""The guest may read every key from its own up to FICKLE_KEY. What it may do with that key keeps changing."""
 TIMEOUT_S = 2.0
+
+_LEASES = range(1 << 50, (1 << 50) + 3)
+"""The administrator and the guest use the same few numbers, so that each meets the leases of the other."""
 
 _FOUNDING = (
     (rights.SET_USER, "root", b"", b"secret"),
@@ -43,7 +48,7 @@ _FOUNDING = (
     (rights.GIVE, PROGRAM, rights.ADMIN),
     (rights.SET_USER, "guest", b"", b""),
     (rights.ALLOW, "guests", OWN_KEY, OWN_KEY + b"\0", rights.READ | rights.WRITE),
-    (rights.ALLOW, "guests", OWN_KEY, NEXT_KEY, rights.READ),
+    (rights.ALLOW, "guests", OWN_KEY, FICKLE_KEY, rights.READ),
     (rights.GIVE, "guest", "guests"),
     (rights.ENFORCE, 1),
 )
@@ -70,11 +75,12 @@ class Users:
     """The administrator and the guest. It also assigns a user to the programs on `hosts`."""
 
     def __init__(
-        self, world: World, network: Network, nodes: Iterable[int], hosts: Iterable[int], marks: Marks
+        self, world: World, network: Network, nodes: Iterable[int], hosts: Iterable[int], judge: Judge
     ) -> None:
         self._world = world
         self._nodes = nodes
-        self._marks = marks
+        self._marks = judge.marks
+        self._model = judge.model
         self._rng = world.rng("users")
         self._are_enforced = False
         self._puts = count()
@@ -109,8 +115,9 @@ class Users:
                 async with self._client() as client:
                     await users.govern(client, *_FOUNDING)
                     self._are_enforced = True
-                    for access in cycle((rights.WRITE, 0)):
-                        await asyncio.sleep(self._rng.uniform(0.01, 1.0))
+                    for access in cycle((rights.READ | rights.WRITE, 0, rights.WRITE, rights.READ)):
+                        await self._use_lease(client, (OWN_KEY, FICKLE_KEY, READ_ONLY_KEY))
+                        await asyncio.sleep(self._rng.uniform(0.01, 0.5))
                         await users.govern(client, (rights.ALLOW, "guests", FICKLE_KEY, NEXT_KEY, access))
             except PaxoskvError:
                 await asyncio.sleep(self._rng.uniform(0.01, 0.2))
@@ -125,6 +132,9 @@ class Users:
                 async with self._client() as client:
                     for _ in range(self._rng.randrange(1, 20)):
                         await self._try(client)
+                        await self._use_lease(client, (OWN_KEY, FICKLE_KEY, FICKLE_KEY))
+                        with suppress(PermissionDenied):  # a node that is far behind knows of no users
+                            await self._renew(client)
             except (Unavailable, OutcomeUnknown, Overloaded):
                 continue
 
@@ -136,18 +146,61 @@ class Users:
             self._marks.hit("denied")
         else:
             self._world.fail("rights", f"a guest may not see or change {key!r}, but received {found!r:.200}")
-        await asyncio.sleep(self._rng.uniform(0.001, 0.1))
+        with suppress(TimeoutError, PaxoskvError):
+            await asyncio.wait_for(self._watch(client), self._rng.uniform(0.001, 0.15))
         await self._try_together(client)
 
     async def _try_together(self, client: Client) -> None:
         """Make several puts or gets in one turn. They travel as a bundle, which a node checks as a whole."""
         are_puts = self._rng.random() < 0.7
         keys = self._rng.choices((OWN_KEY, FICKLE_KEY, READ_ONLY_KEY, NEXT_KEY), (4, 3, 1, 1), k=3)
-        # The model knows a write by its value.
-        calls = [client.put(key, b"guest.%d" % next(self._puts)) if are_puts else client.get(key) for key in keys]
+        calls = [client.put(key, self._value()) if are_puts else client.get(key) for key in keys]
         for key, outcome in zip(keys, await asyncio.gather(*calls, return_exceptions=True), strict=True):
             if not isinstance(outcome, BaseException):
                 if key == NEXT_KEY or (are_puts and key == READ_ONLY_KEY):
                     self._world.fail("rights", f"a guest may not use {key!r} so, but received {outcome!r:.200}")
             elif not isinstance(outcome, PermissionDenied):
                 raise outcome
+
+    async def _watch(self, client: Client) -> None:
+        """Check that no event arrives from a time since which the guest may not read all watched keys (P56)."""
+        model = self._model
+        async with client.watch(start=OWN_KEY, end=NEXT_KEY) as watch:
+            async for batch in watch.batches():
+                is_allowed = model.permissions.may("guest", raw.read_range(OWN_KEY, NEXT_KEY))
+                if not is_allowed and batch.revision > model.revision_at(model.governed_slot):
+                    self._world.fail("rights", f"a guest may no longer watch its keys, but received {batch!r:.200}")
+
+    async def _use_lease(self, client: Client, keys: tuple[bytes, ...]) -> None:
+        """Grant a lease, attach keys to it, and sometimes end it. The model knows what each step may do."""
+        rng, lease = self._rng, self._rng.choice(_LEASES)
+        puts = [raw.put(key, self._value(), lease) for key in rng.sample(keys, rng.choice((1, 2)))]
+        is_absent = raw.compare(raw.ABSENT, raw.EQUAL, OWN_KEY, None)
+        grant = (commands.GRANT_WITH, 1500, lease, rng.choice((0, commands.SHARED)))
+        attach = rng.choice((puts[0], raw.txn((), puts), raw.txn([is_absent], (), puts)))
+        end = rng.choice(((commands.REVOKE, lease), (commands.RELEASE, (), (), (), lease)))
+        for deed in (grant, attach, end) if rng.random() < 0.3 else (grant, attach):
+            with suppress(Refused, BadRequest):  # RELEASE is a bad request until an upgrade is finished
+                await client._write(write_answer, commands.write, deed)
+
+    async def _renew(self, client: Client) -> None:
+        """Check that the leader renews no lease if the guest may write none of its keys (P56).
+
+        The leader decides by its own state. If it has answered both writes, that state lies between their slots.
+        """
+        model, before, renewal = self._model, await client.txn(), commands.keep_alive(_LEASES)
+        ballot, (_, _, slot, ttls_ms) = await client._state.writer.write_freely(
+            client._deadline_s(), write_answer, renewal
+        )
+        if ballot != before.ballot or model.governed_slot > before.slot:
+            return
+        for lease, ttl_ms in zip(_LEASES, ttls_ms, strict=True):
+            held = [model.held_at(lease, one) for one in range(before.slot, slot + 1)]
+            if all(held) and not any(model.permissions.may("guest", raw.delete(key)) for key in chain(*held)):
+                self._marks.hit("renewal without rights")
+                if ttl_ms:
+                    self._world.fail("rights", f"slot {slot} renews lease {lease} for a guest, with the keys {held[0]}")
+
+    def _value(self) -> bytes:
+        """Return a new value, because the model knows a write by its value."""
+        return b"guest.%d" % next(self._puts)
