@@ -89,7 +89,7 @@ class Sessionless:
                 self._judge.lose(op, outcome.message)
             else:
                 self._judge.fail(op, str(outcome))
-                model, is_denied = self._judge.model, "no role of the user guest" in str(outcome)
+                model, is_denied = self._judge.model, "guest may write" in str(outcome)
                 if is_denied and model.governed_slot <= op.floor and model.permissions.may("guest", op.deed):
                     self._judge.complain(f"a guest was denied {key!r}, which slot {model.governed_slot} had allowed")
 

@@ -75,7 +75,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         upgraded=Random(f"{seed}/upgraded").random() < 0.3,
         events=_events(rng, safety_s, _theme(rng, kinds)),
     )
-    plan = _perhaps_distant(plan) if tuple(kinds) == ALL else plan
+    plan = _perhaps_large(_perhaps_distant(plan)) if tuple(kinds) == ALL else plan
     plan = perhaps_with_bulk(perhaps_with_leases(plan, () if tuple(kinds) == ALL else kinds), kinds)
     plan = perhaps_with_long_slots(perhaps_with_members(plan, kinds, _RUINOUS), kinds)
     return perhaps_with_quota(plan) if kinds else plan
@@ -88,6 +88,20 @@ def _perhaps_distant(plan: Plan) -> Plan:
         return plan
     mood = plan.mood | {"base_s": rng.choice((0.003, 0.008))}
     return replace(plan, mood=mood, habits=plan.habits | {"locks": 0.1, "holders": rng.choice((0, 2))})
+
+
+def _perhaps_large(plan: Plan) -> Plan:
+    """Let some runs treat votes, replies, revisions and leases as large, and sessions as full."""
+    if Random(f"{plan.seed}/large").random() >= 0.25:
+        return plan
+    knobs = {
+        "paxoskv.paxos.acceptor.NAMED_BYTES_MIN": 1,
+        "paxoskv.paxos.leader.NAMED_BYTES_MIN": 1,
+        "paxoskv.kv.kept_replies.SHARED_BYTES_MIN": 2,
+        "paxoskv.kv.segments.BULK_KEYS_MAX": 4,  # as in production, no transaction of plain puts has more keys
+        "paxoskv.kv.store.BULK_KEYS_MAX": 1,
+    }
+    return replace(plan, knobs=plan.knobs | knobs, limits=plan.limits | {"session_replies_max": 2})
 
 
 def _settings(rng: Random, nodes: int, tiny: bool) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from itertools import chain, count, cycle
+from itertools import chain, count
 from random import Random
 from typing import Any, Final
 
@@ -51,6 +51,13 @@ _FOUNDING = (
     (rights.ALLOW, "guests", OWN_KEY, FICKLE_KEY, rights.READ),
     (rights.GIVE, "guest", "guests"),
     (rights.ENFORCE, 1),
+)
+
+_REMOVALS = (
+    (rights.TAKE, "guest", "guests"),
+    (rights.DROP_ROLE, "guests"),
+    (rights.DROP_USER, "guest"),
+    (rights.DROP_USER, "root"),  # this would lock the administrator out, so it is denied
 )
 
 _FORBIDDEN: tuple[Callable[[Client, bytes], Awaitable[Any]], ...] = (
@@ -109,16 +116,18 @@ class Users:
         return Client([f"127.0.0.1:{CLIENT_PORT + node}" for node in self._nodes], TIMEOUT_S, max_in_flight=8)
 
     async def _govern(self) -> None:
-        """Create the users, which is harmless to repeat. Then keep changing a permission."""
+        """Create the users, which is harmless to repeat. Change a permission, remove more, and begin again."""
         while True:
             try:
                 async with self._client() as client:
                     await users.govern(client, *_FOUNDING)
                     self._are_enforced = True
-                    for access in cycle((rights.READ | rights.WRITE, 0, rights.WRITE, rights.READ)):
+                    for access in (rights.READ | rights.WRITE, 0, rights.WRITE, rights.READ) * 2:
                         await self._use_lease(client, (OWN_KEY, FICKLE_KEY, READ_ONLY_KEY))
                         await asyncio.sleep(self._rng.uniform(0.01, 0.5))
                         await users.govern(client, (rights.ALLOW, "guests", FICKLE_KEY, NEXT_KEY, access))
+                    await users.govern(client, self._rng.choice(_REMOVALS))
+                    await asyncio.sleep(self._rng.uniform(0.01, 0.3))
             except PaxoskvError:
                 await asyncio.sleep(self._rng.uniform(0.01, 0.2))
 
@@ -133,7 +142,7 @@ class Users:
                     for _ in range(self._rng.randrange(1, 20)):
                         await self._try(client)
                         await self._use_lease(client, (OWN_KEY, FICKLE_KEY, FICKLE_KEY))
-                        with suppress(PermissionDenied):  # a node that is far behind knows of no users
+                        with suppress(PermissionDenied):  # the guest may have been removed
                             await self._renew(client)
             except (Unavailable, OutcomeUnknown, Overloaded):
                 continue
@@ -177,10 +186,12 @@ class Users:
         puts = [raw.put(key, self._value(), lease) for key in rng.sample(keys, rng.choice((1, 2)))]
         is_absent = raw.compare(raw.ABSENT, raw.EQUAL, OWN_KEY, None)
         grant = (commands.GRANT_WITH, 1500, lease, rng.choice((0, commands.SHARED)))
-        attach = rng.choice((puts[0], raw.txn((), puts), raw.txn([is_absent], (), puts)))
+        acquire = (commands.ACQUIRE, (), puts, (), rng.choice(_LEASES), 1500, (b"host", 1, 0), b"l/.lock/")
+        move = raw.put_with(rng.choice(keys), b"", lease, raw.KEEP_VALUE | raw.MUST_EXIST)
+        attach = rng.choice((puts[0], acquire, move, raw.txn((), puts), raw.txn([is_absent], (), puts)))
         end = rng.choice(((commands.REVOKE, lease), (commands.RELEASE, (), (), (), lease)))
         for deed in (grant, attach, end) if rng.random() < 0.3 else (grant, attach):
-            with suppress(Refused, BadRequest):  # RELEASE is a bad request until an upgrade is finished
+            with suppress(Refused, BadRequest):  # ACQUIRE and RELEASE are bad requests until an upgrade is finished
                 await client._write(write_answer, commands.write, deed)
 
     async def _renew(self, client: Client) -> None:

@@ -17,6 +17,7 @@ def test_a_guest_is_denied_what_no_role_allows() -> None:
     result = run_seed(SEED, nodes=3)
     assert result.passed, result.violation
     assert result.marks["denied"]
+    assert result.marks["renewal without rights"]
 
 
 def test_a_guest_that_gets_what_no_role_allows_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

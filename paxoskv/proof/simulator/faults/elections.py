@@ -10,7 +10,7 @@ from paxoskv.kv import commands
 from paxoskv.kv.gate import admit_own
 from paxoskv.net import codec
 from paxoskv.node.answers import Callback, Caller, Waiter
-from paxoskv.paxos.messages import Accepted, Ask, Learn, Prepare, Promise
+from paxoskv.paxos.messages import Accepted, Ask, Learn, Prepare, Promise, TakeOver
 from paxoskv.paxos.replica import Role
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.faults.disks import flipped
@@ -147,19 +147,23 @@ def _submit(at: SimulatedNode, command: bytes) -> None:
 def transfers(scene: Scene, rng: Random) -> None:
     """Whatever the outcome, writes continue and no read is stale (P24).
 
-    Sometimes votes reach the leader late, so that it transfers leadership while slots are open.
+    Sometimes votes reach the leader late, so that it transfers leadership while slots are open. Sometimes its
+    announcement arrives only after it has given up the transfer, and relies on a new lease.
     """
     leader = scene.leader()
     if leader is not None and rng.random() < 0.4:
         towards = [scene.network.link(node, leader.node) for node in scene.ids if node != leader.node]
-        scene.while_it_lasts(towards, 1.0, lambda link: _hold_votes(link, 2 * leader.config.heartbeat_s))
+        scene.while_it_lasts(towards, 1.0, lambda link: _hold(link, _ACCEPTED, 2 * leader.config.heartbeat_s))
     for _ in range(rng.randrange(1, 5)):
         at, successor = scene.cluster.nodes[rng.choice(scene.ids)], rng.choice(scene.ids)
         scene.later(rng.choice((0.0, 0.01, 0.1, 0.5)), partial(_want, at, successor))
+    if leader is not None and leader.config.lease_reads and rng.random() < 0.5:
+        away = [scene.network.link(leader.node, node) for node in scene.ids if node != leader.node]
+        scene.while_it_lasts(away, 1.0, lambda link: _hold(link, codec.TAGS[TakeOver], leader.config.lease_s))
 
 
-def _hold_votes(link: Link, held_s: float) -> None:
-    link.mood = replace(link.mood, held_tags=(_ACCEPTED,), held_s=held_s)
+def _hold(link: Link, tag: int, held_s: float) -> None:
+    link.mood = replace(link.mood, held_tags=(tag,), held_s=held_s)
 
 
 def _want(at: SimulatedNode, successor: int) -> None:
