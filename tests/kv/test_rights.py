@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from paxoskv.kv import commands, rights
+from paxoskv.kv import commands, operations, rights
 from paxoskv.kv.gate import FEATURES, admit, features_needed
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, DENIED, NO_SUCH_USER
@@ -187,3 +187,16 @@ def test_an_ordinary_user_can_change_only_its_own_existing_password() -> None:
     assert state.change("machine", (SET_PASSWORD, "machine", b"m", 0)) == DENIED, "only its certificate lets it in"
     assert state.change(None, (SET_PASSWORD, "ana", b"d", 0)) == DENIED
     assert state.users["ana"].verifier == b"c"
+
+
+@pytest.mark.parametrize("is_otherwise", [False, True])
+def test_no_branch_of_a_transaction_attaches_a_key_to_the_lease_of_another_user(is_otherwise: bool) -> None:
+    machine = Machine(LIMITS)
+    root, ana = Client(machine), Client(machine, "ana")
+    root.govern((SET_USER, "root", b"", b"secret"), (GIVE, "root", ADMIN), (ENFORCE, 1))
+    root.govern((SET_USER, "ana", b"", b""), (ALLOW, "all", b"", b"", rights.READ | rights.WRITE), (GIVE, "ana", "all"))
+    never_holds = operations.compare(operations.ABSENT, operations.NOT_EQUAL, b"absent", None)
+    for owner, code in ((ana, APPLIED), (root, DENIED)):
+        put = operations.put(b"k", b"v", owner.send(owner.write(commands.grant, 1000))[3])
+        txn = operations.txn([never_holds], [], [put]) if is_otherwise else operations.txn([], [put])
+        assert ana.send(ana.write(commands.write, txn))[0] == code

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 import paxoskv
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode
@@ -46,3 +48,11 @@ async def test_no_renewal_of_a_lost_lease_is_sent_after_an_outage(node: FakeNode
         await node.start()
         await asyncio.sleep(5)
         assert not node.payloads
+
+
+async def test_the_answer_to_a_renewal_does_not_confirm_a_later_one(node: FakeNode) -> None:
+    """P24. Renewals leave after 3 s and 6 s. Only the first is answered by 8 s, and the second may never arrive."""
+    async with paxoskv.connect(node.endpoint) as kv, kv.lease(9) as lease:
+        slow_down(node, 4.0)
+        await asyncio.sleep(8)
+        assert lease.left_s == pytest.approx(3 + 9 - 8, abs=0.5)
