@@ -158,6 +158,9 @@ class Users:
         with suppress(TimeoutError, PaxoskvError):
             await asyncio.wait_for(self._watch(client), self._rng.uniform(0.001, 0.15))
         await self._try_together(client)
+        if record := self._model.record_at(FICKLE_KEY, self._model.applied_slot):
+            with suppress(PermissionDenied):  # a cas needs both permissions
+                await client.cas(FICKLE_KEY, self._value(), revision=self._rng.choice(record[1:3]))
 
     async def _try_together(self, client: Client) -> None:
         """Make several puts or gets in one turn. They travel as a bundle, which a node checks as a whole."""

@@ -67,9 +67,7 @@ async def txn(desk: Desk) -> None:
 
 async def single(desk: Desk) -> None:
     """Put under conditions, or delete a range."""
-    if (share := desk.rng.random()) < 0.15:
-        await _cas_by_revision(desk)
-    elif share < 0.6:
+    if desk.rng.random() < 0.6:
         await _put_with(desk)
     else:
         await _delete_range(desk)
@@ -103,15 +101,6 @@ async def _transact(desk: Desk, deed: raw.Operation) -> tuple[int, Result] | Non
     results = as_raw_results(deed, result)
     desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, *results))
     return results
-
-
-async def _cas_by_revision(desk: Desk) -> None:
-    key = desk.rng.choice(ANY)
-    record = desk.judge.model.record_at(key, desk.judge.applied_slot)
-    deed = (commands.CAS, key, desk.mark, commands.REVISION, desk.rng.choice(record[1:3]) if record else 0)
-    op = desk.open(desk.judge.attempt("write", key, desk.mark, deed))
-    _, reply = await desk.client._write(write_answer, commands.write, deed)
-    desk.judge.wrote(op, reply)
 
 
 async def _put_with(desk: Desk) -> None:
