@@ -17,7 +17,16 @@ from paxoskv.client import ops
 from paxoskv.client.admin import users
 from paxoskv.client.client import Client
 from paxoskv.client.transport.answers import write_answer
-from paxoskv.errors import BadRequest, OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Refused, Unavailable
+from paxoskv.errors import (
+    BadRequest,
+    Compacted,
+    OutcomeUnknown,
+    Overloaded,
+    PaxoskvError,
+    PermissionDenied,
+    Refused,
+    Unavailable,
+)
 from paxoskv.kv import commands, operations as raw, rights
 from paxoskv.proof.simulator.calls.desk import ANY, KEYS
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
@@ -40,6 +49,8 @@ TIMEOUT_S = 2.0
 
 _LEASES = range(1 << 50, (1 << 50) + 3)
 """The administrator and the guest use the same few numbers, so that each meets the leases of the other."""
+_LEASED_KEYS = (b"guest.1", b"guest.2")
+"""They share the permission of FICKLE_KEY, but no plain put takes them out of their lease."""
 
 _FOUNDING = (
     (rights.SET_USER, "root", b"", b"secret"),
@@ -123,7 +134,7 @@ class Users:
                     await users.govern(client, *_FOUNDING)
                     self._are_enforced = True
                     for access in (rights.READ | rights.WRITE, 0, rights.WRITE, rights.READ) * 2:
-                        await self._use_lease(client, (OWN_KEY, FICKLE_KEY, READ_ONLY_KEY))
+                        await self._use_lease(client, (OWN_KEY, READ_ONLY_KEY, *_LEASED_KEYS))
                         await asyncio.sleep(self._rng.uniform(0.01, 0.5))
                         await users.govern(client, (rights.ALLOW, "guests", FICKLE_KEY, NEXT_KEY, access))
                     await users.govern(client, self._rng.choice(_REMOVALS))
@@ -132,7 +143,10 @@ class Users:
                 await asyncio.sleep(self._rng.uniform(0.01, 0.2))
 
     async def _visit(self) -> None:
-        """Try forbidden requests, once permissions are enforced."""
+        await asyncio.gather(*map(self._repeat, (self._try, self._watch, self._renew)))
+
+    async def _repeat(self, step: Callable[[Client], Awaitable[None]]) -> None:
+        """Repeat a step of the guest, once permissions are enforced."""
         while True:
             await asyncio.sleep(self._rng.uniform(0.01, 0.2))
             if not self._are_enforced:
@@ -140,10 +154,9 @@ class Users:
             try:
                 async with self._client() as client:
                     for _ in range(self._rng.randrange(1, 20)):
-                        await self._try(client)
-                        await self._use_lease(client, (OWN_KEY, FICKLE_KEY, FICKLE_KEY))
-                        with suppress(PermissionDenied):  # the guest may have been removed
-                            await self._renew(client)
+                        with suppress(PermissionDenied, Compacted):
+                            await step(client)
+                        await asyncio.sleep(self._rng.uniform(0.001, 0.15))
             except (Unavailable, OutcomeUnknown, Overloaded):
                 continue
 
@@ -155,12 +168,9 @@ class Users:
             self._marks.hit("denied")
         else:
             self._world.fail("rights", f"a guest may not see or change {key!r}, but received {found!r:.200}")
-        with suppress(TimeoutError, PaxoskvError):
-            await asyncio.wait_for(self._watch(client), self._rng.uniform(0.001, 0.15))
         await self._try_together(client)
         if record := self._model.record_at(FICKLE_KEY, self._model.applied_slot):
-            with suppress(PermissionDenied):  # a cas needs both permissions
-                await client.cas(FICKLE_KEY, self._value(), revision=self._rng.choice(record[1:3]))
+            await client.cas(FICKLE_KEY, self._value(), revision=self._rng.choice(record[1:3]))
 
     async def _try_together(self, client: Client) -> None:
         """Make several puts or gets in one turn. They travel as a bundle, which a node checks as a whole."""
@@ -202,6 +212,7 @@ class Users:
 
         The leader decides by its own state. If it has answered both writes, that state lies between their slots.
         """
+        await self._use_lease(client, (OWN_KEY, *_LEASED_KEYS))
         model, before, renewal = self._model, await client.txn(), commands.keep_alive(_LEASES)
         ballot, (_, _, slot, ttls_ms) = await client._state.writer.write_freely(
             client._deadline_s(), write_answer, renewal
