@@ -200,3 +200,11 @@ def test_no_branch_of_a_transaction_attaches_a_key_to_the_lease_of_another_user(
         put = operations.put(b"k", b"v", owner.send(owner.write(commands.grant, 1000))[3])
         txn = operations.txn([never_holds], [], [put]) if is_otherwise else operations.txn([], [put])
         assert ana.send(ana.write(commands.write, txn))[0] == code
+
+
+def test_a_user_who_was_removed_gets_no_session() -> None:
+    root = Client(Machine(LIMITS))
+    root.govern((SET_USER, "root", b"v", b""), (GIVE, "root", ADMIN), (SET_USER, "ana", b"v", b""), (ENFORCE, 1))
+    ana = Client(root.machine, "ana")
+    assert root.govern((rights.DROP_USER, "ana")) == APPLIED
+    assert ana.send(commands.open_session())[0] == DENIED

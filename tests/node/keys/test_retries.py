@@ -134,3 +134,19 @@ def test_writes_beyond_the_window_wait_and_cancelled_ones_are_dropped(cluster, m
     for _ in range(3):
         cluster.apply()
     assert (len(cluster.outcomes), cluster.machine.revision, cluster.retries.is_idle) == (4, 3, True)
+
+
+def test_writes_that_wait_in_an_expired_session_move_to_the_next(cluster, monkeypatch):
+    monkeypatch.setattr(retries, "WINDOW", 1)
+    cluster.put()
+    for after_ms in EXPIRY_MS, 0, 0, 0:
+        cluster.apply(after_ms)
+    assert (len(cluster.outcomes), cluster.machine.revision, cluster.retries.is_idle) == (2, 2, True)
+
+
+def test_a_write_is_not_repeated_after_its_client_has_left(cluster):
+    cluster.apply()
+    cluster.put(call := SimpleNamespace(is_open=True))
+    call.is_open = False
+    cluster.refuse(protocol.UNAVAILABLE)
+    assert (cluster.outcomes[-1].status, len(cluster.attempts)) == (protocol.UNAVAILABLE, 0)
