@@ -8,7 +8,8 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import commands, digest, lines, operations as ops, replies
+from paxoskv.internal.packing import pack
+from paxoskv.kv import commands, digest, lines, operations as ops, replies, rights
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.machine import Machine
@@ -152,3 +153,16 @@ def test_the_random_logs_reach_every_reply() -> None:
         if min(codes[code] for code in every) >= 5:
             return
     raise AssertionError(codes)
+
+
+def test_both_refuse_a_renewal_whose_batch_first_removes_its_user() -> None:
+    machine, model = Machine(LIMITS), Model(LIMITS)
+    founding = [(rights.SET_USER, name, b"v", b"") for name in ("root", "ana")]
+    founding += [(rights.GIVE, "root", rights.ADMIN), (rights.GIVE, "ana", rights.ADMIN), (rights.ENFORCE, 1)]
+    first = [commands.open_session(), commands.grant(1, 1, 0, 1000)]
+    first += [commands.govern(1, seq, seq - 1, action) for seq, action in enumerate(founding, 2)]
+    second = [("root", commands.govern(1, 7, 6, (rights.DROP_USER, "ana"))), ("ana", commands.keep_alive([1]))]
+    for slot, batch in enumerate(([("root", one) for one in first], second), 1):
+        value = commands.encode_batch(10, [pack((commands.ON_BEHALF, 0, 0, 0, *one)) for one in batch])
+        assert machine.apply(slot, value) == model.apply(slot, value)
+    assert machine.lease(1).remaining_ms == model.leases.alive[1].expires_ms - model.now_ms == 990

@@ -127,7 +127,8 @@ class Model:
         self.applied_slot = slot
         self.now_ms += elapsed_ms
         self._end_sessions()
-        self._save_leases(decoded)
+        if any(lease.expires_ms < self.now_ms for lease in self.leases.alive.values()):
+            self._save_leases(decoded)
         self._end_leases(self.limits.expiry_keys_max)
         self._end_keys(min(self.limits.expiry_keys_max, _EXPIRY_KEYS_MAX))
         held, is_behind = len(self._keys) + len(self.leases.alive), self._is_behind()
