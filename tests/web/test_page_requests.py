@@ -247,6 +247,16 @@ async def test_a_download_has_a_harmless_name_and_type():
             assert headers["Content-Type"] == "application/octet-stream"
 
 
+@on_virtual_time
+async def test_a_head_request_for_a_download_gets_the_length_and_no_body():
+    async with port() as served:
+        await served.node.put(b"k", value=b"value")
+        request = f"HEAD /page/value?id={to_id(b'k')} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+        reader, _ = await served.send(request.encode())
+        assert b"Content-Length: 5\r\n" in await reader.readuntil(b"\r\n\r\n")
+        assert await reader.read() == b""
+
+
 @also_with_tls
 @on_virtual_time
 async def test_a_download_waits_a_while_for_memory_and_counts_until_it_is_read(security):
