@@ -23,7 +23,7 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import connected, run_loop
 from paxoskv.client import Client, access
 from paxoskv.client.results import BackupResult
-from paxoskv.errors import DiskFull, PaxoskvError, Unavailable
+from paxoskv.errors import DiskFull, NoAnswer, PaxoskvError
 from paxoskv.net import protocol
 
 
@@ -98,7 +98,7 @@ def _explained(path: Path, consistency: str) -> Iterator[None]:
     """Give the errors of a backup their remedies and exit codes."""
     try:
         yield
-    except Unavailable as error:
+    except NoAnswer as error:  # `client_options` adds this advice to the other errors of a missing quorum
         if consistency == "stale":
             raise
         raise type(error)(f"{error}. Without a quorum, --consistency stale saves the state of one node") from error

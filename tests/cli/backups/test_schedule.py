@@ -12,6 +12,8 @@ import pytest
 import paxoskv
 from paxoskv.backup import draft
 from paxoskv.backup.schema import BackupDamaged
+from paxoskv.client import Client
+from paxoskv.errors import NoAnswer
 from paxoskv.kv import backup_job
 from paxoskv.net import protocol
 from tests.cli.conftest import PATIENCE_S, Call
@@ -99,3 +101,13 @@ def test_a_first_run_that_fails_while_the_cluster_works_is_reported(run, tmp_pat
 def test_the_option_needs_a_folder(call: Call, folder: str) -> None:
     refused = call("backup", "--keep-days", "14", folder, "--endpoints", "127.0.0.1:1")
     assert (refused.code, "needs a folder" in refused.err) == (2, True)
+
+
+@pytest.mark.parametrize(("error", "hints"), [(paxoskv.Unavailable, 1), (NoAnswer, 1), (paxoskv.DiskFull, 0)])
+def test_a_stale_backup_is_suggested_once_and_only_if_it_may_help(run, tmp_path, monkeypatch, error, hints) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise error("trouble")
+
+    monkeypatch.setattr(Client, "backup", fail)
+    failed = run(f"backup {tmp_path}/monday.db")
+    assert (failed.code, failed.err.count("--consistency stale")) == (3, hints)
