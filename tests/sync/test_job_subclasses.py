@@ -1,6 +1,7 @@
 """`run_forever` makes each attempt through the `run` of a subclass, which may decline it or catch its error."""
 
 import asyncio
+import operator
 from functools import partial
 
 import pytest
@@ -101,7 +102,33 @@ class InBlock(sync.PeriodicJob):
                 self.finish(self.period)
 
 
-@pytest.mark.parametrize("kind", [ThroughSuper, ThroughName, ThroughMethod, InBlock])
+class InLambda(sync.PeriodicJob):
+    def run(self, _=None):
+        return operator.call(lambda: sync.PeriodicJob.run(self, self.work))
+
+
+def decorated(method):
+    return lambda self, _=None: method(self)
+
+
+class UnderDecorator(sync.PeriodicJob):
+    @decorated
+    def run(self):
+        return super().run(self.work)
+
+
+def run_once(job):
+    return sync.PeriodicJob.run(job, job.work)
+
+
+class ThroughHelper(sync.PeriodicJob):
+    def run(self, _=None):
+        return run_once(self)
+
+
+@pytest.mark.parametrize(
+    "kind", [ThroughSuper, ThroughName, ThroughMethod, InBlock, InLambda, UnderDecorator, ThroughHelper]
+)
 def test_a_run_that_is_the_work_may_take_the_lock_itself(kv, kind):
     seen = []
 

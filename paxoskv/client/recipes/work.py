@@ -73,9 +73,25 @@ def through_run(job: Any, base: Any, work: Work, **options: bool) -> Work | None
 
 def _names_in(method: str, unread: list[dict[str, Any]]) -> set[str]:
     """Return the names in a method's code, and in the methods that it names. unread: the members of each class."""
-    found = (inspect.unwrap(one) for members in unread if inspect.isfunction(one := members.pop(method, None)))
-    names = {name for one in found if inspect.isfunction(one) for name in one.__code__.co_names}
+    names = {name for members in unread for name in _names_of(members.pop(method, None), set())}
     return names.union(*(_names_in(name, unread) for name in names))
+
+
+def _names_of(function: object, seen: set[object]) -> set[str]:
+    """Return the names in a function, in the functions that it defines or wraps, and in its module's helpers."""
+    if not inspect.isfunction(function) or function in seen:
+        return set()
+    seen.add(function)
+    codes = [function.__code__]
+    for code in codes:
+        codes += filter(inspect.iscode, code.co_consts)
+    names = {name for code in codes for name in code.co_names}
+    named = filter(inspect.isfunction, map(function.__globals__.get, names))
+    others = [inspect.unwrap(function), *(one for one in named if one.__globals__ is function.__globals__)]
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # The cell is empty.
+            others.append(cell.cell_contents)
+    return names.union(*(_names_of(one, seen) for one in others))
 
 
 def failure_of(error: BaseException) -> str:
