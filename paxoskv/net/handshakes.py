@@ -43,7 +43,7 @@ class TlsServer:
 
     make: creates the protocol of a connection. has_room: whether a new connection may take a file descriptor.
     timeout_s: the limit for a handshake. admits: whether there is memory for a connection.
-    on_connected: called with each connection whose handshake has succeeded.
+    on_connected: called with each connection whose handshake has succeeded. may_grow: see `TlsTransport`.
     """
 
     def __init__(
@@ -56,12 +56,13 @@ class TlsServer:
         on_connected: Callable[[asyncio.BaseTransport], None] = lambda transport: None,
         timeout_s: float = HANDSHAKE_TIMEOUT_S,
         admits: Callable[[socket.socket], bool] = lambda sock: True,
+        may_grow: Callable[[], bool] = lambda: True,
     ) -> None:
         self._sock = sock
         self._make = make
         self._tls = tls
         self._has_room = has_room
-        self._admits = admits
+        self._admits, self._may_grow = admits, may_grow
         self._timeout_s = timeout_s
         self._on_connected = on_connected
         self._loop = asyncio.get_running_loop()
@@ -174,7 +175,7 @@ class TlsServer:
 
     async def _handshake(self, stranger: socket.socket) -> None:
         with suppress(OSError):  # a TLS or network error, already reported to the other side and the log
-            transport = TlsTransport(self._make())
+            transport = TlsTransport(self._make(), self._may_grow)
             await self._loop.connect_accepted_socket(
                 lambda: transport,
                 stranger,

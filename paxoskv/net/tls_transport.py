@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from typing import Any, cast
 
 from paxoskv.internal.sockets import STUCK_S, StallTimer
 
 PIECE_BYTES = 96 << 10
 """The most that is encrypted at a time. A connection keeps about this much, and smaller pieces cost more time."""
+SMALL_PIECE_BYTES = 4 << 10
+"""The same while memory is tight. The handshake has left a buffer of about this size, so a connection hardly grows."""
 SHUTDOWN_S = 3.0
 """A closing connection that has delivered everything waits at most this long for the other side's TLS shutdown."""
 
@@ -38,9 +41,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     """The transport of `protocol`, and the protocol of the event loop's TLS transport, which needs no shutdown timeout.
 
     Data waits in a queue here, and is encrypted a piece at a time while the socket takes it.
+    may_grow: whether there is memory for the buffer that large pieces need.
     """
 
-    def __init__(self, protocol: asyncio.BaseProtocol) -> None:
+    def __init__(self, protocol: asyncio.BaseProtocol, may_grow: Callable[[], bool] = lambda: True) -> None:
+        self._may_grow, self._piece_bytes = may_grow, SMALL_PIECE_BYTES
         self.set_protocol(protocol)
         self.set_write_buffer_limits()
         self._queue: deque[bytes] = deque()
@@ -91,14 +96,16 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if self._closing is not None:
             return
-        if len(data) <= PIECE_BYTES and not self._is_full:
+        if len(data) > self._piece_bytes and self._piece_bytes < PIECE_BYTES and self._may_grow():
+            self._piece_bytes = min(len(data), PIECE_BYTES)  # a later, larger write asks again
+        if len(data) <= self._piece_bytes and not self._is_full:
             self._tls.write(data)
             return
         view = memoryview(data)
-        for at in range(0, len(view), PIECE_BYTES):
+        for at in range(0, len(view), self._piece_bytes):
             if self._tls.is_closing():
                 return
-            piece = view[at : at + PIECE_BYTES]
+            piece = view[at : at + self._piece_bytes]
             if self._is_full:
                 self._queue.append(bytes(piece))  # a view would keep all of the data, and count only a part
                 self._queued_bytes += len(piece)

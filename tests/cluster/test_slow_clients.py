@@ -269,6 +269,24 @@ async def test_idle_clients_leave_memory_for_writes_and_room_for_newcomers(many_
 
 
 @pytest.mark.long
+async def test_clients_that_were_admitted_while_idle_can_all_read_a_large_value(many_files, serving):
+    def connect_and_then_read():
+        socks = []
+        with suppress(OSError):  # the node refuses one in the end
+            while len(socks) < 700 and (sock := served.ask(own, b"small")).recv(1 << 20):
+                socks.append(sock)
+        for sock in socks:
+            sock.sendall(own(b"large").removeprefix(HELLO))
+            with sock.makefile("rb") as file:
+                assert len(file.read(200_000)) == 200_000
+
+    async with serving(limit_mib=300) as served:
+        await served.kv.put("large", VALUE[:200_000])
+        await asyncio.to_thread(connect_and_then_read)
+        assert "short of memory" not in served.node.said()
+
+
+@pytest.mark.long
 async def test_a_value_arrives_although_a_tls_record_takes_longer_than_the_longest_silence(serving):
     dialled = []
 

@@ -45,6 +45,10 @@ class Admission:
         self._regular_max = 0
         self._spare: dict[socket.socket, float] = {}  # with the end of its turn, oldest first
 
+    def has_room(self) -> bool:
+        """Whether a connection may take more memory than an idle one."""
+        return self._gauge.spare_bytes() > reserved_bytes(self._gauge.limits_resident)
+
     def admits(self, sock: socket.socket) -> bool:
         """Return whether a new connection is served. If so, it counts until it is closed."""
         # The process does not shrink when a connection ends, but the next one reuses that memory.

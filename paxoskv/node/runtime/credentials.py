@@ -151,7 +151,8 @@ class Credentials:
         server = partial(TlsServer, sock, make, context, backlog)
         if whom == "peers":  # their connections are tracked only after they have identified themselves
             return server(partial(has_files_left, SPARE_OF_PEERS), timeout_s=ANSWER_S_MAX)
-        return server(has_files_left, self._tls_connections.add, admits=Admission(memory.Gauge(memory.limits())).admits)
+        admission = Admission(memory.Gauge(memory.limits()))
+        return server(has_files_left, self._tls_connections.add, admits=admission.admits, may_grow=admission.has_room)
 
     async def watch(self, check_s: float = CHECK_S) -> None:
         """Load renewed files, and close connections whose certificates are no longer valid, until cancelled.
