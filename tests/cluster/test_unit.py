@@ -44,9 +44,7 @@ def place() -> Iterator[Path]:
 
 
 def unprivileged() -> list[str]:
-    """Return the command that drops all rights but those of the unit; empty if there are none to drop."""
-    if os.getuid() != 0:
-        return []
+    """Return the command that drops all rights but those of the unit."""
     user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", f"--groups={GROUP}"]
     command = [*user, "--inh-caps=-all", "--bounding-set=-all", "--no-new-privs"]
     if shutil.which("setpriv") is None or subprocess.run([*command, sys.executable, "-c", "import paxoskv"]).returncode:
@@ -85,7 +83,8 @@ def told(manager: socket.socket, word: str) -> list[str]:
     return heard
 
 
-def test_the_unit_serves_with_tls_before_it_reports_ready(place: Path, ports: PortLease) -> None:
+@pytest.mark.parametrize("is_own_user", [False, pytest.param(True, marks=pytest.mark.root)])
+def test_the_unit_serves_with_tls_before_it_reports_ready(place: Path, ports: PortLease, is_own_user: bool) -> None:
     unit = dict(line.partition("=")[::2] for line in read("deploy/paxoskv@.service").splitlines() if "=" in line)
     here = {
         "/opt/paxoskv/bin": str(Path(sys.executable).parent),
@@ -95,7 +94,7 @@ def test_the_unit_serves_with_tls_before_it_reports_ready(place: Path, ports: Po
     }
     command = re.sub("|".join(here), lambda match: here[match[0]], unit["ExecStart"])
     assert (unit["Type"], unit["SupplementaryGroups"]) == ("notify", "paxoskv")
-    as_user = unprivileged()
+    as_user = unprivileged() if is_own_user else []
     install(place, ports)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(place / "notify"))

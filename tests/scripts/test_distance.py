@@ -25,6 +25,7 @@ def test_no_scene_is_faster_than_its_link_or_its_disk(tmp_path, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.root
 def test_downloads_really_fill_the_queues_of_the_links(tmp_path, monkeypatch):
     if why := hosts.why_unavailable():
         pytest.skip(f"no hosts: {why}")
