@@ -6,7 +6,7 @@ import socket
 import struct
 import sys
 from array import array
-from asyncio import Transport, get_running_loop
+from asyncio import BaseTransport, Transport, get_running_loop
 from contextlib import suppress
 from fcntl import ioctl
 from termios import TIOCOUTQ
@@ -21,6 +21,8 @@ _SO_NWRITE = 0x1024
 _TCP_INFO = struct.Struct("=52xI64xQQ")
 """Of Linux's `tcp_info`: tcpi_last_data_recv, tcpi_bytes_acked and tcpi_bytes_received."""
 _UNSENT_BYTES_MAX = 128 << 10
+TCP_RTO_MAX_MS = 44
+"""The socket option of Linux 6.15 for the longest wait before a packet is repeated. Its least value is a second."""
 
 
 class Progress(NamedTuple):
@@ -45,6 +47,13 @@ def keep_queue_short(transport: Transport) -> None:
     if (sock := transport.get_extra_info("socket")) is not None and sock.fileno() >= 0:
         with suppress(OSError, AttributeError):  # not every system has the option
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
+
+
+def repeat_packets_soon(transport: BaseTransport) -> None:
+    """Let TCP repeat a lost packet within a second. Lost acknowledgements can stretch its estimate to many seconds."""
+    if sys.platform == "linux" and (sock := transport.get_extra_info("socket")) is not None:
+        with suppress(OSError):  # older kernels lack the option
+            sock.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, 1000)
 
 
 def unacknowledged_bytes(transport: Transport) -> int:

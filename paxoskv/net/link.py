@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Callable, Hashable, Sequence
 from typing import Protocol
 
+from paxoskv.internal.sockets import repeat_packets_soon
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, retrieve_error
 from paxoskv.net.flow import PIECE_BYTES, Lane
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX
@@ -72,6 +73,7 @@ class _Outbound(FrameStream):
             self.welcome.set_exception(refused)
             self.abort(str(refused))
             return
+        repeat_packets_soon(transport)
         hello = self._hello()
         self._introduced_as = hello.life
         self.send(hello.encode())

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 
+from paxoskv.internal.sockets import TCP_RTO_MAX_MS
 from paxoskv.net import dialling, protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from paxoskv.net.link import PeerLink
@@ -139,6 +141,17 @@ async def test_a_link_introduces_itself_and_looks_at_the_answer_before_it_is_use
     link.send(protocol.encode("now"))
     await eventually(lambda: peer.got)
     assert peer.got == [("now",)]
+
+
+@pytest.mark.linux
+async def test_tcp_repeats_a_lost_packet_within_a_second(link: PeerLink) -> None:
+    await eventually(lambda: link.is_up)
+    sock = link._stream._transport.get_extra_info("socket")
+    try:
+        longest_ms = sock.getsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS)
+    except OSError:
+        pytest.skip("this kernel is older than Linux 6.15")
+    assert longest_ms == 1000
 
 
 async def test_a_lost_connection_is_dialled_again_and_what_was_said_meanwhile_is_lost(
