@@ -95,6 +95,13 @@ async def test_a_removed_log_is_missed(killed):
     await assert_refused(killed)
 
 
+async def test_a_copy_of_the_marker_replaces_a_removed_log_after_the_refusal(killed):
+    (killed / WAL_NAME).unlink()
+    await assert_refused(killed)
+    shutil.copy(killed / MARK_NAME, killed / WAL_NAME)
+    assert await slots_in(killed) == SLOTS
+
+
 async def test_a_removed_log_is_missed_if_only_its_last_commit_is_not_merged(killed):
     whole = (killed / MARK_NAME).read_bytes()
     os.truncate(killed / WAL_NAME, len(whole) - FRAME_BYTES)
