@@ -4,7 +4,7 @@ The far node is cut off while clients write 50 MB, which take at least 4 s on it
 keys, both stores usually send all 100 MB. If they write 100 MB and delete half, the near nodes are defragmented:
 paxoskv then sends a checkpoint of 50 MB, while etcd sends its log of all the writes.
 
-If only the first leader's syncs are slow, paxoskv elects another leader, so a put takes far less than one slow sync.
+If only the first leader's syncs are slow, its followers choose values without it, so a put takes far less than a sync.
 """
 
 from __future__ import annotations
