@@ -44,7 +44,7 @@ class Pod:
 
 
 class Kubelet:
-    """directory: gets the volumes, the logs, and a script enter-POD-CONTAINER for each container that runs."""
+    """directory: gets the volumes, the logs, and a script enter-POD-UID-CONTAINER for each container that runs."""
 
     def __init__(self, api: Api, directory: Path) -> None:
         self._api = api
@@ -89,7 +89,8 @@ class Kubelet:
         enter += ["--ro-bind", str(DEPLOY / "embedded-app.py"), "/app.py", "--chdir", "/", "--cap-add", "ALL"]
         enter += ["setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups", "env", "-i"]
         enter += [f"{key}={value}" for key, value in self._variables(pod.manifest, container).items()]
-        write_script(self._directory / f"enter-{name}-{container['name']}", f'exec {shlex.join(enter)} "$@"')
+        script = f"enter-{name}-{pod.manifest['metadata']['uid']}-{container['name']}"
+        write_script(self._directory / script, f'exec {shlex.join(enter)} "$@"')
         with (self._directory / f"{name}.log").open("a") as log:
             return subprocess.Popen([*enter, *container["command"], *container.get("args", ())], stdout=log, stderr=log)
 

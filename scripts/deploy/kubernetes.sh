@@ -5,7 +5,9 @@ client() { paxoskv --timeout 60 "$@"; }
 
 kubectl() {  # `kubectl exec POD -c CONTAINER ... -- COMMAND` needs a real kubelet
     [[ $1 == exec ]] || { command kubectl "$@"; return; }
-    local enter=("$HOME/enter-${2#deploy/}"*"-$4")
+    local uid=  # here, a deleted pod may still run after `kubectl delete` has returned
+    [[ $2 == deploy/* ]] || uid=$(command kubectl get pod "$2" -o 'jsonpath={.metadata.uid}') || return
+    local enter=("$HOME/enter-${2#deploy/}-"*"$uid-$4")
     while [[ $1 != -- ]]; do shift; done
     "${enter[0]}" "${@:2}"
 }
