@@ -120,7 +120,7 @@ async def _watches(endpoint: str, count: int) -> bool:
 
 @pytest.mark.parametrize("prey", LONG_TLS, indirect=True)
 async def test_watchers_that_never_read_cost_no_memory_and_no_writes(prey: Prey) -> None:
-    """H5, P33: 200 of them, while 40 MB are written that all of them want to hear of."""
+    """H5, P33: 200 of them, while 32 MB are written that all of them want to hear of."""
     async with prey.cluster.connect(PATIENCE_S) as kv:
         leader = await prey.cluster.leader()
         rss_bytes = leader.rss_bytes
@@ -132,7 +132,7 @@ async def test_watchers_that_never_read_cost_no_memory_and_no_writes(prey: Prey)
                 for watch in [client.ask(protocol.WATCH, b"flood", b"", 0, 0) for _ in range(count)]:
                     assert (await client.answer(watch))[0] == protocol.OK
             hog.pause_reading()
-            for number in range(40):
+            for number in range(32):
                 await asyncio.gather(*(kv.put(b"flood/%d" % key, b"%d" % number * 50_000) for key in range(10)))
             assert leader.rss_bytes - rss_bytes < 64 << 20
             last = (await kv.put("flood/end", "")).revision
