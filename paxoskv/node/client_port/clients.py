@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -39,6 +40,9 @@ PAUSE_BYTES = 1 << 20
 READ_AHEAD_BYTES = 256 << 10
 """Meanwhile the node reads this much more of its requests, so that its leases are still renewed."""
 
+SLOW_READER_S = 0.1
+"""A client whose pause lasts this long gets a short queue in the kernel. That would slow down a quick reader."""
+
 ENDPOINTS_SENT_MAX = 12
 """This many endpoints of any length fit into the first frame that a client accepts."""
 
@@ -68,6 +72,7 @@ class ClientStream(FrameStream):
         self._in_flight = 0
         self._has_answered = False
         self._is_paused = False
+        self._slow_timer: asyncio.TimerHandle | None = None
         self._read_ahead_bytes = self._held_before = 0
         self._held: deque[Callable[[], object]] = deque()
         self.caller = Caller("")
@@ -174,7 +179,7 @@ class ClientStream(FrameStream):
         """Called by the transport above PAUSE_BYTES."""
         self._is_paused = True
         if self._transport:
-            keep_queue_short(self._transport)
+            self._slow_timer = self._loop.call_later(SLOW_READER_S, keep_queue_short, self._transport)
 
     def _read_ahead(self, size_bytes: int) -> None:
         """Stop reading before the requests that are held back, or the answers to writes, take much memory."""
@@ -193,6 +198,8 @@ class ClientStream(FrameStream):
     def resume_writing(self) -> None:
         """Called by the transport when most of its buffer has been sent."""
         self._is_paused = False
+        if self._slow_timer:
+            self._slow_timer.cancel()
         self._read_again()
         self.on_turn()
 
