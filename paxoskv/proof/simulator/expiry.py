@@ -92,7 +92,9 @@ class ExpiryWatch:
         self._waits: dict[NodeId, _Wait] = {}
 
     def on_message(self, replica: Replica) -> None:
-        """A core is about to hear a message, which may end a time without a quorum."""
+        """A core is about to hear a message, which may end a time without a quorum, or begin a leadership."""
+        if replica._leader is None:  # after a change of members, it may lead anew under its ballot before its next tick
+            self._waits.pop(replica.node, None)
         wait = self._waits.get(replica.node)
         if wait is not None and (process := self._cluster.nodes[replica.node].process) is not None:
             wait.was_alone |= not replica.is_in_touch(process.clock.read())
