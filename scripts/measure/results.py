@@ -51,10 +51,11 @@ class Table(msgspec.Struct):
         return Spread.of([turn[figure] for turn in self.rows[row][side]])
 
     def ratio(self, row: str, rival: str, figure: str) -> Spread | None:
-        """Return paxoskv's figure over a rival's, round by round. None if the rival has no such figure."""
-        pairs = zip(self.rows[row][OURS], self.rows[row].get(rival, ()), strict=False)
-        ratios = [ours[figure] / theirs[figure] for ours, theirs in pairs if theirs[figure]]
-        return Spread.of(ratios) if ratios else None
+        """Return paxoskv's figure over a rival's, round by round. None if the rival lacks it in any round."""
+        pairs = list(zip(self.rows[row][OURS], self.rows[row].get(rival, ()), strict=False))
+        if not pairs or not all(theirs[figure] for _, theirs in pairs):
+            return None
+        return Spread.of([ours[figure] / theirs[figure] for ours, theirs in pairs])
 
     def document(self) -> dict[str, Any]:
         """Return the table for programs: each row has its spreads by side, its ratios by rival, and its turns."""

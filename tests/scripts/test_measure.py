@@ -92,7 +92,7 @@ def test_a_single_round_shows_no_range():
 
 
 def test_a_figure_of_zero_has_no_ratio():
-    turns = {"paxoskv": [{"value": 2.0}], "etcd": [{"value": 0.0}]}
+    turns = {"paxoskv": [{"value": 2.0}] * 3, "etcd": [{"value": 0.0}, {"value": 0.0}, {"value": 1.0}]}
     table = Table({"paxoskv": "paxoskv", "etcd": "etcd"}, {"memory, MB": turns})
     assert page.markdown(table).split()[-6:] == ["|", "2.00", "|", "0", "|", "|"]
 
