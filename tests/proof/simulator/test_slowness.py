@@ -4,6 +4,8 @@ import pytest
 
 from paxoskv.proof.simulator import run_seed
 from paxoskv.proof.simulator.faults import slowness
+from paxoskv.proof.simulator.plan import Plan
+from paxoskv.proof.simulator.run import run_plan
 
 
 def run(monkeypatch, round_trip_s, sync_s, weather="lost packets", weather_s=0, seed=1):
@@ -58,3 +60,10 @@ def test_an_impatient_leader_is_noticed(monkeypatch, constant, weather):
 def test_an_early_renewal_that_is_not_repeated_is_noticed(monkeypatch):
     monkeypatch.setattr("paxoskv.node.keys.early_renewals.EarlyRenewals.add", lambda *_: None)
     assert run(monkeypatch, 0.15, 0.0).rule == "I8"
+
+
+def test_programs_wait_long_enough_for_a_cluster_that_takes_one_command_per_round_trip():
+    settings = {"election_timeout_s": 0.8, "window": 1, "batch_commands_max": 1}
+    habits = {"workers": 4, "reads": 0.01, "timeout_s": 0.5}
+    usual = Plan(seed=3, nodes=3, safety_s=1.0, programs=4, settings=settings, habits=habits)
+    assert run_plan(slowness.slow_plan(usual)).violation == ""

@@ -25,12 +25,16 @@ WEATHER_S, CALM_S = 15, 12.0
 CALLS = 12
 SLACK_S = 0.015
 DEFAULT_TIMEOUT_S = 5.0
+QUEUED_ROUND_TRIPS = 30
+"""If a seed allows only one command per round trip, a call may have to wait for a command of every other task."""
 
 
 def slow_plan(usual: Plan) -> Plan:
     """Return a run with default settings and only this fault. Every third seed has its usual faults, on long links."""
     if usual.seed % 3 == 0:
-        return replace(usual, mood={**usual.mood, "base_s": usual.settings["election_timeout_s"] / 10})
+        base_s = usual.settings["election_timeout_s"] / 10
+        timeout_s = usual.habits["timeout_s"] + QUEUED_ROUND_TRIPS * 2 * base_s
+        return replace(usual, mood={**usual.mood, "base_s": base_s}, habits={**usual.habits, "timeout_s": timeout_s})
     events = (FaultEvent(1.0, SLOWNESS, usual.ending),)
     return Plan(usual.seed, usual.nodes, safety_s=2.0, programs=1, habits={"operations_max": 0}, events=events)
 
