@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -138,7 +139,7 @@ def _run_many(as_json: bool, seeds: range, nodes: int | None, kinds: Sequence[st
         progress.end()
     wall_s = time.perf_counter() - began_s
     document = _document(totals, seeds, kinds, wall_s, jobs)
-    print_result(as_json, document, _text(document))
+    print_result(as_json, document, _text(document, nodes, kinds))
     missed = (
         document["marks_missed"] if len(seeds) >= MARKS_DEMANDED_FROM_SEEDS and len(kinds) == len(CATALOGUE) else []
     )
@@ -167,7 +168,7 @@ def _document(totals: Totals, seeds: range, kinds: Sequence[str], wall_s: float,
     }
 
 
-def _text(document: dict[str, Any]) -> str:
+def _text(document: dict[str, Any], nodes: int | None, kinds: Sequence[str]) -> str:
     d = document
     lines = [
         f"{d['passed']} of {d['seeds']} seeds passed, from seed {d['first_seed']} on",
@@ -178,7 +179,10 @@ def _text(document: dict[str, Any]) -> str:
     ]
     lines += [f"seed {seed} FAILED: {violation}" for seed, violation in d["violations"].items()]
     if d["failed"]:
-        lines.append(f"to trace it: paxoskv simulate --seed {d['failed'][0]} --trace")
+        options = f" --nodes {nodes}" if nodes else ""  # with other options, a seed produces another run
+        if len(kinds) < len(CATALOGUE):
+            options += f" --faults {shlex.quote(','.join(kinds) or 'none')}"
+        lines.append(f"to trace it: paxoskv simulate --seed {d['failed'][0]}{options} --trace")
     return "\n".join(lines)
 
 

@@ -6,6 +6,7 @@ import asyncio
 import json
 import math
 import os
+import shlex
 import signal
 import sys
 from collections.abc import Callable
@@ -132,6 +133,15 @@ def test_a_failing_seed_has_exit_code_1_and_is_named(capsys: pytest.CaptureFixtu
     d = document(capsys)
     assert (d["passed"], d["failed"]) == (0, [int(seed)])
     assert "I6" in d["violations"][seed] or "I5" in d["violations"][seed]
+
+
+@pytest.mark.usefixtures("forgetful_sessions")
+def test_the_suggested_command_repeats_the_failure(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run("--seeds", "4", "--nodes", "5", "--faults", f"{KINDS},late promises", "--jobs", "1") == 1
+    lines = capsys.readouterr().out.splitlines()
+    failure = next(line for line in lines if " FAILED: " in line)
+    assert run(*shlex.split(lines[-1].removeprefix("to trace it: paxoskv simulate "))) == 1
+    assert failure in capsys.readouterr().out.splitlines()
 
 
 @pytest.mark.long
