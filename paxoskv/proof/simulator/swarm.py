@@ -78,7 +78,19 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
     plan = _perhaps_large(_perhaps_distant(plan)) if tuple(kinds) == ALL else plan
     plan = perhaps_with_bulk(perhaps_with_leases(plan, () if tuple(kinds) == ALL else kinds), kinds)
     plan = perhaps_with_long_slots(perhaps_with_members(plan, kinds, _RUINOUS), kinds)
-    return perhaps_with_quota(plan) if kinds else plan
+    return _fit_transfers(perhaps_with_quota(plan) if kinds else plan)
+
+
+def _fit_transfers(plan: Plan) -> Plan:
+    """Keep what is sent ahead within a forced queue. On a real link, the window starts far below any allowed queue."""
+    if (queue_bytes := plan.forced.get("peer_queue_bytes_max")) is None:
+        return plan
+    part_bytes = plan.knobs["paxoskv.node.state.sender.PART_BYTES_MAX"]
+    knobs = {
+        "paxoskv.net.read_ahead.AHEAD_BYTES_MAX": queue_bytes // 4,
+        "paxoskv.node.state.receivers.PART_SCALE_MAX": queue_bytes // 2 // part_bytes,
+    }
+    return replace(plan, knobs=plan.knobs | knobs)
 
 
 def _perhaps_distant(plan: Plan) -> Plan:
