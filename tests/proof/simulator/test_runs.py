@@ -14,12 +14,15 @@ from typing import Any
 import pytest
 
 from paxoskv import paxos
+from paxoskv.net import read_ahead
+from paxoskv.node.state import receivers, sender
 from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds, trace
 from paxoskv.proof.simulator.ending import Ending
 from paxoskv.proof.simulator.faults import wrong_states
 from paxoskv.proof.simulator.judge import Judge
-from paxoskv.proof.simulator.knobs import TICK
+from paxoskv.proof.simulator.knobs import TICK, turned
 from paxoskv.proof.simulator.plan import FaultEvent
+from paxoskv.proof.simulator.world import World
 
 HASHES = """
 from paxoskv.proof.simulator import run_seed, swarm
@@ -46,6 +49,15 @@ def test_operations_that_are_open_at_the_end_count_as_unknown_in_the_verdict(mon
     result = run_seed(1, kinds=())
     assert result.passed, result.violation
     assert unknown[0] > 0
+
+
+def test_a_forced_queue_holds_all_that_a_transfer_sends_ahead():
+    plans = [plan for plan in map(draw, range(1, 60)) if "peer_queue_bytes_max" in plan.forced]
+    assert plans
+    for plan in plans:
+        with turned(plan.knobs, plan.limits, World(plan.seed)):
+            largest_part_bytes = sender.PART_BYTES_MAX * receivers.PART_SCALE_MAX
+            assert read_ahead.AHEAD_BYTES_MAX + largest_part_bytes < plan.forced["peer_queue_bytes_max"]
 
 
 @pytest.mark.usefixtures("short_lives")
