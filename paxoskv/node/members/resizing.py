@@ -296,13 +296,18 @@ def _in_the_way(picture: Picture) -> list[Member]:
     """Return the unlisted and the replaced voters, if the announced stops would otherwise cost the quorum.
 
     The cluster cannot wait for GONE_S or for equal lists then, because without a quorum it could remove nobody.
+    A removal that saves no quorum is left out, because the voter may only be cut off, and could bring the quorum back.
     """
     seen, voters = picture.seen, picture.voters
     staying = [node for node in voters if seen[node].is_able and seen[node].intent == STAYS]
     if len(staying) >= picture.needed or all(seen[node].intent == STAYS for node in voters):
         return []
     unlisted = [member for member in _unlisted(picture) if member.part == VOTER]
-    return sorted(unlisted or _replaced(picture), key=lambda member: seen[member.node].runs)
+    removable = sorted(unlisted or _replaced(picture), key=lambda member: seen[member.node].runs)
+    rest = [seen[node] for node in voters if all(member.node != node for member in removable)]
+    able = [one for one in rest if one.is_able]
+    stopping = any(one.intent != STAYS for one in able)  # They stop one at a time.
+    return removable if len(able) - stopping > len(rest) // 2 else []
 
 
 def _replaced(picture: Picture) -> list[Member]:

@@ -106,6 +106,18 @@ def test_a_replaced_voter_is_removed_only_to_save_the_quorum() -> None:
     assert due(cluster(lists(*THREE), leaving, GONE._replace(was_listed=False), lists(1, 2, 4))) is None
 
 
+def test_a_voter_that_is_cut_off_stays_if_its_removal_would_not_save_the_quorum() -> None:
+    """Node 3 has taken the place of a fourth address, which the two others still list."""
+    picture = cluster(lists(1, 2, 4, intent=WANTS_TO_STOP), lists(1, 2, 4), AWAY)
+    assert due(picture) is None
+    assert "still counts on node 3" in resizing.why_not_stop(picture).reason
+
+
+def test_two_replicas_that_want_to_stop_do_not_prevent_a_removal() -> None:
+    leaving = lists(*THREE, intent=WANTS_TO_STOP)
+    assert due(cluster(lists(*THREE), leaving, leaving, AWAY, AWAY)) == ChangeRequest(REMOVE, 5)
+
+
 presences = st.sampled_from([GONE, AWAY, OLDER]) | st.builds(
     lambda nodes, intent, is_able: lists(*nodes, intent=intent, is_able=is_able),
     st.sampled_from([(), (1,), THREE, (1, 2, 4), FIVE]),
