@@ -190,10 +190,14 @@ class Connectivity:
         """Return the other members that this node `hears`."""
         return [peer for peer in self._members if self.hears(peer, now)]
 
-    def rival(self, now: float) -> NodeId | None:
-        """Return a follower with quick links to a quorum. Its word outlasts a silence that begins right after it."""
+    def rivals(self, now: float) -> list[NodeId]:
+        """Return the followers that could lead. Their word outlasts a silence that begins right after it."""
         since_s = now - 2 * self._timing.election_timeout_s
-        return next((peer for peer in self._members if self._rivals_s.get(peer, _NEVER_S) >= since_s), None)
+        return [peer for peer in self._members if self._rivals_s.get(peer, _NEVER_S) >= since_s]
+
+    def rival(self, now: float) -> NodeId | None:
+        """Return a follower with quick links to a quorum."""
+        return next(iter(self.rivals(now)), None)
 
     def why_unfit(self, quorum_peers: int, now: float) -> str | None:
         """Return why this node's links are too bad for a leader, or None. Slow ones will do if nobody has better."""

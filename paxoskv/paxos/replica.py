@@ -322,8 +322,13 @@ class Replica(Roles):
 
         Also refuse while another candidate that has our promise makes progress. A candidate that outbids it would have
         to fetch the same votes again (P46).
+
+        A leader whose writes are stopped by full disks makes way for a follower that answers its Full in this way (P9).
         """
-        if self._leader or self._election.hears_leader(now):
+        if self._leader and self._leader.starved_by and sender in self._able_followers(now):
+            self._resign(f"full disks stop its writes, and node {sender} reaches a quorum that has room", now, out)
+            self._election.yield_to(sender, now)
+        elif self._leader or self._election.hears_leader(now):
             out.note("consent refused: a leader is heard", f"node {sender} asks, and node {self.leader} leads")
         elif self._hold.is_on(now):
             out.note("consent held back for a lease", f"node {sender} asks")
@@ -439,8 +444,18 @@ class Replica(Roles):
             self._leader.on_lacks(sender, msg, out)
 
     def _on_full(self, sender: NodeId, msg: Full, now: float, out: Effects) -> None:
+        """A leader notes a full disk. A follower offers to take over if it reaches a quorum that has room (P9)."""
         if self._leader and msg.ballot == self._leader.ballot:
             self._leader.on_full(sender, now)
+        elif sender == self._election.leader and self._connectivity.may_lead:
+            able = len(self._able_followers(now)) + 1
+            if self.node in self._quorums.members and able >= self._quorums.larger:
+                attempt = self._connectivity.round  # It is not the election's, so a Grant is ignored.
+                out.send_now.append(Envelope(sender, Ask(attempt)))
+
+    def _able_followers(self, now: float) -> list[NodeId]:
+        """Return the followers that we hear, and whose disks and links would let them lead."""
+        return [peer for peer in self._connectivity.rivals(now) if self.hears(peer, now)]
 
     def _on_accepted(self, sender: NodeId, msg: Accepted, now: float, out: Effects) -> None:
         leader = self._leader

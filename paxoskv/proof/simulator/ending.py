@@ -115,17 +115,12 @@ class Ending:
         """End the losses and delays on the links of a leader that was not healed. Its cuts remain.
 
         The healed nodes keep a leader that they hear, however poor its links are. That is slow, but not a violation.
-
-        The cuts end too if full disks stop the leader's writes. It stays to serve reads, because it cannot tell whether
-        the members that it does not hear are dead (P9).
         """
         scene = self._scene
         if (leader := scene.leader()) is not None and leader not in core:
             hosts = [node.node for node in (leader, *core)] + [program.host for program in scene.programs]
             for link in scene.network.links(hosts):
                 link.calm()
-                if leader.replica is not None and leader.replica.starved_by:
-                    scene.network.restore(link)
 
     def _demand_followers(self, core: list[SimulatedNode]) -> None:
         """A node that exchanges heartbeats with the leader follows it. Otherwise it could serve no client (I11)."""

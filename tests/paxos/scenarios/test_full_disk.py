@@ -158,6 +158,40 @@ def test_a_disk_that_is_full_beside_a_dead_node_leaves_no_quorum() -> None:
     assert c.leaders() in ([2], [3]), "two of three have space, and none of them is the former leader"
 
 
+@pytest.mark.parametrize("link", [(1, 3), (3, 1)])
+def test_a_leader_with_a_full_disk_makes_way_for_a_quorum_that_it_cannot_hear(link) -> None:
+    c = Cluster()
+    c.elect(1)
+    c.cut_one_way(*link)
+    c.tick(2.0)
+    fill(c, 1)
+    c.tick_until("another leads", leader_in=[2, 3], within_s=2.0)
+    c.write(c.leaders()[0], b"a")
+
+
+def test_a_leader_that_reaches_only_a_full_disk_and_one_other_makes_way() -> None:
+    c = Cluster(5)
+    c.elect(1)
+    c.cut(1, 4)
+    c.cut(1, 5)
+    fill(c, 2)
+    c.tick(4.0)
+    (leader,) = c.leaders()
+    assert leader in (3, 4, 5)
+    c.write(leader, b"a")
+
+
+def test_a_leader_stays_if_a_follower_reaches_a_quorum_only_with_full_disks() -> None:
+    """Each election would use up some of the reserve that reads depend on."""
+    c = Cluster(5)
+    c.elect(1)
+    ballot = c.replica(1).ballot
+    c.crash(5)
+    fill(c, 3, 4)
+    c.tick(10.0)
+    assert (c.leaders(), c.replica(1).ballot, c.replica(1).starved_by) == ([1], ballot, (3, 4))
+
+
 def test_only_full_disk_reports_of_members_for_the_current_ballot_count() -> None:
     """P31: what was said to another leadership, or long ago, or by somebody without a vote, starves nobody."""
     c = Cluster(4, members=(1, 2, 3))
