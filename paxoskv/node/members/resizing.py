@@ -296,7 +296,7 @@ def _in_the_way(picture: Picture) -> list[Member]:
     """Return the unlisted and the replaced voters, if the announced stops would otherwise cost the quorum.
 
     The cluster cannot wait for GONE_S or for equal lists then, because without a quorum it could remove nobody.
-    A removal that saves no quorum is left out, because the voter may only be cut off, and could bring the quorum back.
+    A silent voter stays if its removal saves no quorum. It may only be cut off, and could bring the quorum back.
     """
     seen, voters = picture.seen, picture.voters
     staying = [node for node in voters if seen[node].is_able and seen[node].intent == STAYS]
@@ -307,7 +307,7 @@ def _in_the_way(picture: Picture) -> list[Member]:
     rest = [seen[node] for node in voters if all(member.node != node for member in removable)]
     able = [one for one in rest if one.is_able]
     stopping = any(one.intent != STAYS for one in able)  # They stop one at a time.
-    return removable if len(able) - stopping > len(rest) // 2 else []
+    return [member for member in removable if seen[member.node].runs or len(able) - stopping > len(rest) // 2]
 
 
 def _replaced(picture: Picture) -> list[Member]:

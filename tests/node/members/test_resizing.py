@@ -118,6 +118,11 @@ def test_two_replicas_that_want_to_stop_do_not_prevent_a_removal() -> None:
     assert due(cluster(lists(*THREE), leaving, leaving, AWAY, AWAY)) == ChangeRequest(REMOVE, 5)
 
 
+def test_a_surplus_replica_that_stops_is_removed_even_if_that_saves_no_quorum() -> None:
+    leaving = lists(*THREE, intent=WANTS_TO_STOP)
+    assert due(cluster(lists(1, 2), leaving, leaving, phase2=1)) == ChangeRequest(REMOVE, 3)
+
+
 presences = st.sampled_from([GONE, AWAY, OLDER]) | st.builds(
     lambda nodes, intent, is_able: lists(*nodes, intent=intent, is_able=is_able),
     st.sampled_from([(), (1,), THREE, (1, 2, 4), FIVE]),
