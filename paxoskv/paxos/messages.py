@@ -198,8 +198,8 @@ class TakeOver(Struct, frozen=True):
 class Full(Struct, frozen=True):
     """The sender's disk is full, so it does not vote for `ballot` (P9). Repeated with every heartbeat while that lasts.
 
-    A node that does not send it is assumed to have room. A leader sends it if full disks stop its writes while some
-    member does not answer.
+    A node that does not send it is assumed to have room. A leader sends it to its followers if it stays because
+    some member does not answer.
     """
 
     ballot: Ballot

@@ -323,11 +323,11 @@ class Replica(Roles):
         Also refuse while another candidate that has our promise makes progress. A candidate that outbids it would have
         to fetch the same votes again (P46).
 
-        A leader whose writes are stopped by full disks makes way for a follower that answers its Full in this way (P9).
+        A leader with a full disk makes way for a follower that asks (P9). One with room stays, because its successors
+        could do the same for ever: a member of 0.6.0 seems able even while its disk is full.
         """
-        if self._leader and self._leader.starved_by and sender in self._able_followers(now):
-            self._resign(f"full disks stop its writes, and node {sender} reaches a quorum that has room", now, out)
-            self._election.yield_to(sender, now)
+        if self._leader and self._disk.is_full and sender in self._able_followers(now):
+            self._resign(f"this node's disk is full, and node {sender} reaches a quorum that has room", now, out)
         elif self._leader or self._election.hears_leader(now):
             out.note("consent refused: a leader is heard", f"node {sender} asks, and node {self.leader} leads")
         elif self._hold.is_on(now):

@@ -340,7 +340,7 @@ class Roles(State):
             out.send_now += [Envelope(peer, Standing(self._candidate.ballot)) for peer in self._peers]
         if self._disk.is_full and self._election.leader and not for_reads:
             out.send_now.append(Envelope(self._election.leader, Full(self._election.leader_ballot)))
-        if self._leader and self._leader.starved_by and not for_reads:
+        if self._disk.is_full and self._leader and self._leader.starved_by and not for_reads:
             heard = self._connectivity.heard_members(now)
             if len(heard) + 1 < len(self._quorums.members):  # A follower may reach the others, who may have room.
                 out.send_now += [Envelope(peer, Full(ballot)) for peer in heard]

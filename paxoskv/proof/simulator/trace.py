@@ -80,7 +80,7 @@ def in_words(message: m.Message) -> str:
         case m.TakeOver(ballot, _, commit_slot, successor):
             return f"TakeOver: {ballot} hands over to node {successor}, commit {commit_slot}"
         case m.Full(ballot):
-            return f"Full: no votes for {ballot}, because a disk is full"
+            return f"Full: no votes for {ballot}, because the disk is full"
         case m.ReadAnswer(_, ballot, read_slot, commit_slot):
             return f"ReadAnswer {ballot}: read at slot {read_slot}, commit {commit_slot}"
 
