@@ -303,8 +303,10 @@ def _in_the_way(picture: Picture) -> list[Member]:
     if len(staying) >= picture.needed or all(seen[node].intent == STAYS for node in voters):
         return []
     unlisted = [member for member in _unlisted(picture) if member.part == VOTER]
-    removable = sorted(unlisted or _replaced(picture), key=lambda member: seen[member.node].runs)
-    rest = [seen[node] for node in voters if all(member.node != node for member in removable)]
+    replaced = _replaced(picture)
+    removable = sorted(unlisted or replaced, key=lambda member: seen[member.node].runs)
+    going = {member.node for member in (*unlisted, *replaced)}  # The replaced ones go after the unlisted ones.
+    rest = [seen[node] for node in voters if node not in going]
     able = [one for one in rest if one.is_able]
     stopping = any(one.intent != STAYS for one in able)  # They stop one at a time.
     return [member for member in removable if seen[member.node].runs or len(able) - stopping > len(rest) // 2]

@@ -123,6 +123,12 @@ def test_a_surplus_replica_that_stops_is_removed_even_if_that_saves_no_quorum() 
     assert due(cluster(lists(1, 2), leaving, leaving, phase2=1)) == ChangeRequest(REMOVE, 3)
 
 
+def test_an_unlisted_voter_is_removed_if_removing_a_replaced_one_too_saves_the_quorum() -> None:
+    """Three replicas have moved to new addresses, one by one, and each has kept the list that it started with."""
+    leaving = lists(1, 2, 3, intent=WANTS_TO_STOP)
+    assert due(cluster(AWAY, AWAY, leaving, lists(2, 3, 4), lists(3, 4, 5), node=5)) == ChangeRequest(REMOVE, 1)
+
+
 presences = st.sampled_from([GONE, AWAY, OLDER]) | st.builds(
     lambda nodes, intent, is_able: lists(*nodes, intent=intent, is_able=is_able),
     st.sampled_from([(), (1,), THREE, (1, 2, 4), FIVE]),
