@@ -7,7 +7,7 @@ import pytest
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
 from paxoskv.paxos.connectivity import Connectivity
 from paxoskv.paxos.effects import SaveVote
-from paxoskv.paxos.messages import Accept, AcceptAgain, CatchUp, Full, Lacks, Prepare, Promise
+from paxoskv.paxos.messages import Accept, AcceptAgain, Ask, CatchUp, Full, Lacks, Prepare, Promise
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import Cluster, Packet
 
@@ -168,6 +168,29 @@ def test_a_leader_with_a_full_disk_makes_way_for_a_quorum_that_it_cannot_hear(li
     fill(c, 1)
     c.tick_until("another leads", leader_in=[2, 3], within_s=2.0)
     c.write(c.leaders()[0], b"a")
+
+
+@pytest.mark.parametrize(("full", "leaders"), [((), [1]), ((1, 2), [1]), ((1,), [])])
+def test_only_a_leader_with_a_full_disk_resigns_on_a_late_ask_of_a_follower_with_room(full, leaders) -> None:
+    c = Cluster()
+    c.elect(1)
+    c.crash(3)
+    c.tick(1.0)
+    fill(c, *full)
+    c.tick(1.0)
+    c.hand(Packet(2, 1, Ask(7)))
+    assert c.leaders() == leaders
+
+
+def test_a_follower_with_a_full_disk_does_not_offer_to_take_over() -> None:
+    c = Cluster()
+    c.elect(1)
+    c.cut(1, 3)
+    c.tick(1.0)
+    fill(c, 2)
+    c.tick(1.0)
+    c.hand(Packet(1, 2, Full(c.replica(1).ballot)))
+    assert not c.on_wire(Ask, frm=2)
 
 
 def test_a_leader_stays_if_a_follower_reaches_a_quorum_only_with_full_disks() -> None:
