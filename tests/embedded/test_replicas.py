@@ -181,8 +181,9 @@ async def test_one_node_becomes_three_and_the_commands_for_that_still_succeed(re
 async def test_a_stop_that_would_cost_the_quorum_waits_for_the_absent_replica(replicas: Replicas, caplog) -> None:
     await replicas.start(0, 1, 2)
     await replicas.are_ready()
-    await replicas.stop(2)
-    assert "waits before it stops" not in caplog.text
+    await replicas.stop(2)  # it may wait for a moment: a ready replica knows the leader, but perhaps not yet the third
+    assert "stops although it is needed" not in caplog.text
+    caplog.clear()
     stopping = asyncio.create_task(replicas.stop(1))
     await eventually(lambda: "waits before it stops" in caplog.text, PATIENCE_S)
     await replicas.kv[0].put("k", "v")
