@@ -246,8 +246,9 @@ def test_tables_can_be_measured_separately_and_the_page_names_the_commit_of_each
     assert [run.invoke(f"--only={name}").exit_code for name in ("size", "recovery")] == [0, 0]
     assert run.taken == [("size", None), ("recovery", None)]
     text, commit = " ".join(run.page().split()), stored.tables["locks"].commit or stored.machine["commit"]
-    assert f'"From Python" is from commit {commit}' in text
-    assert '"A large state" is from' not in text
+    [sentence] = [one for one in text.split(". ") if f" from commit {commit}" in one]
+    assert '"From Python"' in sentence
+    assert '"A large state"' not in text
     assert page.markdown(stored.tables["locks"]) in run.page()
     assert page.markdown(stored.tables["size"]) not in run.page()
     stored.machine["processor"] = "faster"
