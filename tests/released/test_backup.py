@@ -30,6 +30,7 @@ HERE = Path(__file__).parent
         "2d90bef5/backup",
         "6f916c1b/backup",
         "8d3ec490/backup",
+        "a68cde65/backup",
     ],
 )
 async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name: str, tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from tests.support import LOOPBACK, PortLease
 HERE = Path(__file__).parent
 
 PLAIN = ["9b4d3c3", "d7ebf96", "d556886b", "95817bd3"]
-LIVED_IN = ["2d90bef5", "6f916c1b", "8d3ec490"]
+LIVED_IN = ["2d90bef5", "6f916c1b", "8d3ec490", "a68cde65"]
 
 
 @pytest.fixture(params=PLAIN + LIVED_IN)
