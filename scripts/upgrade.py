@@ -31,7 +31,7 @@ from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.links.disturbance import Disturbance
 from paxoskv.proof.testbed.shim.library import Shim
 
-PREVIOUS_RELEASE = "8d3ec490"
+PREVIOUS_RELEASE = "a68cde65"
 UNFINISHED_RELEASE = "95817bd3"
 """The newest release whose upgrade to this one has something to finish."""
 ROOT = Path(__file__).parents[1]

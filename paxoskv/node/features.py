@@ -37,7 +37,7 @@ MEMORY_REPORTS: Final = "memory reports"
 """The node can be told that a member is short of memory, and the quota of a node that waits to join."""
 QUICK_LINKS: Final = "quick links"
 """The node, as a follower, calls itself connected only if its links are quick. A leader may then make way for it."""
-RELEASE: Final = "release 0.7"
+RELEASE: Final = "release 0.8"
 """Nothing waits for this. Nodes notice an upgrade by a change of features, and a release may add no other."""
 
 FEATURES = gate.FEATURES | {
