@@ -21,6 +21,8 @@ _SO_NWRITE = 0x1024
 _TCP_INFO = struct.Struct("=52xI64xQQ")
 """Of Linux's `tcp_info`: tcpi_last_data_recv, tcpi_bytes_acked and tcpi_bytes_received."""
 _UNSENT_BYTES_MAX = 128 << 10
+TCP_NOTSENT_LOWAT = {"linux": 25, "darwin": 0x201}.get(sys.platform)
+"""The socket option that limits the unsent bytes in the kernel. A Python built for older systems lacks the name."""
 TCP_RTO_MAX_MS = 44
 """The socket option of Linux 6.15 for the longest wait before a packet is repeated. Its least value is a second."""
 
@@ -44,9 +46,9 @@ def progress(transport: Transport) -> Progress | None:
 
 def keep_queue_short(transport: Transport) -> None:
     """Let the kernel take little more than it can send at once. What it has taken delays every later answer."""
-    if (sock := transport.get_extra_info("socket")) is not None and sock.fileno() >= 0:
-        with suppress(OSError, AttributeError):  # not every system has the option
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
+    if TCP_NOTSENT_LOWAT and (sock := transport.get_extra_info("socket")) is not None and sock.fileno() >= 0:
+        with suppress(OSError):  # some sandboxes lack the option
+            sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
 
 
 def repeat_packets_soon(transport: BaseTransport) -> None:
