@@ -164,6 +164,7 @@ def test_a_listen_error_has_an_exit_code_and_a_remedy_for_its_cause(error: OSErr
     assert remedy in str(failure)
 
 
+@pytest.mark.linux  # macOS queues at most 128 connections
 async def test_a_burst_of_connections_fits_the_listen_backlog(tmp_path: Path, ports: PortLease) -> None:
     """After a failover, while the node has something else to do; who finds none tries again after a second."""
     config = config_in(tmp_path, ports)
