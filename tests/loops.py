@@ -31,7 +31,9 @@ def close_late_connections() -> None:
     """Work around asyncio, which leaks a connection if its server closes in the turn after accepting it."""
     hand_over = asyncio.SelectorEventLoop._accept_connection2
 
-    async def hand_over_or_close(loop, factory, connection, extra, sslcontext=None, server=None, *more, **named) -> None:
+    async def hand_over_or_close(
+        loop, factory, connection, extra, sslcontext=None, server=None, *more, **named
+    ) -> None:
         if server is not None and not server.sockets:
             connection.close()
         else:

@@ -298,7 +298,11 @@ class KeyCalls(Calls):
         return result
 
     async def settle(self) -> None:
-        """Ensure that each write of this client whose outcome is unknown has been applied, or never will be."""
+        """Ensure that each write of this client whose outcome is unknown has been applied, or never will be.
+
+        This includes its writes from before it was closed and entered again, and from before a fork.
+        Raises: Unavailable, Overloaded or OutcomeUnknown while the cluster cannot take a write. Call it again then.
+        """
         deadline_s = self._deadline_s()
         await self._state.writer.settle(deadline_s)
 

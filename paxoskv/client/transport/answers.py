@@ -260,6 +260,11 @@ write_answer = reply_to(PUT)
 put_with_answer = reply_to(PUT_WITH)
 
 
+def any_reply(answer: Fields) -> None:
+    """Check the answer to a command whose reply does not matter, and may be that of another command."""
+    checked(answer, _Write)
+
+
 def line_answer(answer: Fields) -> WriteAnswer:
     """Check the answer to an ACQUIRE that puts one key, and names a line."""
     ballot, reply = reply_to(ACQUIRE)(answer)

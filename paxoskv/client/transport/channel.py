@@ -61,6 +61,7 @@ class Channel(Listener):
     streams: the watches, which use the same connection as the requests.
     on_detached: called with each lease that a notice names.
     closed_because: why it takes no more requests and watches, "" while it does.
+    cluster: that of its connections, "" before the first.
     """
 
     def __init__(
@@ -82,6 +83,7 @@ class Channel(Listener):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = 0.0
         self.closed_because = ""
+        self.cluster = ""
         self.features = Features(clock)
         self.outage = Outage()
         self._oldest = 0
@@ -168,6 +170,7 @@ class Channel(Listener):
     def adopt(self, connection: Connection) -> None:
         """Switch to `connection`, and resend the requests that the previous one has not answered."""
         before, self.connection = self.connection, connection
+        self.cluster = connection.cluster
         self.features.on_welcome(connection.features)
         self.is_failing, self._failing_since_s = False, None
         self._silence_s = max(self._silence_s_min, connection.greeting_s)

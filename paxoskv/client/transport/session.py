@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
+from typing import NamedTuple
 
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import CROWDED, REFUSALS, Refusal, WriteAnswer, refused
@@ -30,6 +31,27 @@ CONFIRM_S = 0.5
 """A client that is idle for this long after a large reply confirms it. Otherwise only its next write would."""
 _CONFIRM_TIMEOUT_S = 30.0
 
+_NOTHING = operations.txn((), ())
+
+
+class Leftover(NamedTuple):
+    """A session whose writes may still be applied, although its client was closed or belongs to a parent process.
+
+    slot: one that its cluster had applied. command: makes the outcome of those writes final, and is safe to repeat.
+    """
+
+    cluster: str
+    id: int
+    slot: int
+    command: bytes
+
+    def precedes(self, session: Session) -> bool:
+        """Whether a session that was opened later is one of the same cluster, as far as a client can tell.
+
+        Nodes that were wiped and founded with the same token count their sessions and slots from the start again.
+        """
+        return self.cluster == session.cluster and self.id < session.id and self.slot < session.slot
+
 
 class Session:
     """The sequence numbers of one session.
@@ -37,12 +59,15 @@ class Session:
     acked: the highest number such that no write up to it will ever be sent again: its reply is here, or its caller
     has given up. The state machine may forget their replies, and refuses copies that come late.
     in_doubt: the highest number of a write that has ended without a known outcome.
+    cluster: the cluster that opened it. slot: that of its latest reply.
     """
 
-    __slots__ = ("_begun", "_finished", "acked", "id", "in_doubt")
+    __slots__ = ("_begun", "_finished", "acked", "cluster", "id", "in_doubt", "slot")
 
-    def __init__(self, id: int) -> None:
+    def __init__(self, id: int, cluster: str = "", slot: int = 0) -> None:
         self.id = id
+        self.cluster = cluster
+        self.slot = slot
         self.acked = self.in_doubt = 0
         self._begun = 0
         self._finished: set[int] = set()
@@ -66,6 +91,27 @@ class Session:
         while self._finished and self.acked + 1 in self._finished:
             self.acked += 1
             self._finished.remove(self.acked)
+
+    def left_closed(self) -> list[Leftover]:
+        """Return what remains to be done if the client ends now. Unfinished writes are then in doubt too."""
+        if not self.in_doubt and self.acked == self._begun:
+            return []
+        # A parent process may go on to use the next number, and the command would then count as a duplicate.
+        command = commands.close_session(self.id, commands.NUMBER_MAX, commands.NUMBER_MAX - 1)
+        return [Leftover(self.cluster, self.id, self.slot, command)]
+
+    def left_to_parent(self) -> list[Leftover]:
+        """Return what a forked child must do about the writes in doubt, while its parent goes on using the session.
+
+        An empty write takes the number of the last of them, and acknowledges the others. That is not possible while an
+        older write is unfinished. The child then closes the session, which the parent handles like an expiry.
+        """
+        if not self.in_doubt:
+            return []
+        if self.acked < self.in_doubt:
+            return self.left_closed()
+        command = commands.write(self.id, self.in_doubt, self.in_doubt - 1, _NOTHING)
+        return [Leftover(self.cluster, self.id, self.slot, command)]
 
 
 class WriteLimit:
@@ -112,11 +158,17 @@ class Writer:
 
     Opening a session is safe to retry, because an unused session expires.
     clock: monotonic seconds, including suspended time.
+    leftovers: of the client's previous writer. They are ended before the first write, which therefore settles them too.
     first_opened_s: when the first session was opened, by that clock. `write` has sent nothing before.
     """
 
     def __init__(
-        self, channel: Channel, random: Random, clock: Callable[[], float], background: BackgroundTasks
+        self,
+        channel: Channel,
+        random: Random,
+        clock: Callable[[], float],
+        background: BackgroundTasks,
+        leftovers: Iterable[Leftover],
     ) -> None:
         self._channel = channel
         self._random = random
@@ -126,6 +178,8 @@ class Writer:
         self._heard_s = self.first_opened_s = 0.0
         self._loop = asyncio.get_running_loop()
         self._session: Session | None = None
+        self._unused: Session | None = None  # It is open, and waits until the leftovers have ended.
+        self._leftovers = list(leftovers)
         self._opening = asyncio.Lock()
         self._limit = WriteLimit(UNFINISHED_MAX)
 
@@ -169,6 +223,7 @@ class Writer:
                 finally:
                     session.finish(seq)
                 self._heard_s = self._clock()
+                session.slot = reply[2]
                 if reply[0] == replies.APPLIED or reply[0] == replies.COMPARE_FAILED:
                     if type(reply[-1]) is tuple and not self._is_confirming and len(pack(reply)) >= LARGE_REPLY_BYTES:
                         self._is_confirming = True
@@ -201,21 +256,32 @@ class Writer:
             if self._loop.time() >= deadline_s:
                 raise Unavailable("not sent in time: an earlier write of this client is not done")
             await asyncio.sleep(FIRST_S)
-        await self.write(deadline_s, answers.write_answer, commands.write, (operations.txn((), ()),))
+        await self.write(deadline_s, answers.write_answer, commands.write, (_NOTHING,))
 
-    def forget_session(self) -> None:
-        """Let the next write open a session, because the number of this one may now be another client's."""
-        self._session = None
+    def leftovers(self) -> list[Leftover]:
+        """Return what the client's next writer must end. This one is closed, or else belongs to a parent process."""
+        if self._session is None:
+            return self._leftovers
+        return self._leftovers + (self._session.left_closed() if self.is_closed else self._session.left_to_parent())
+
+    def forget_sessions(self) -> None:
+        """Let the next write open a session, because the numbers of all earlier ones may now be other clients'."""
+        self._session = self._unused = None
+        self._leftovers = []
 
     async def close(self, deadline_s: float) -> None:
-        """Close the session if a node can be asked to; otherwise it expires by itself."""
-        session, self._session = self._session, None
-        if session is None or self._channel.closed_because:
+        """Close the session if a node can be asked to. Otherwise it expires, unless the next writer ends it first."""
+        session = self._session or self._unused
+        if session is None or self.is_closed:
             return
+        self._session = self._unused = None
+        self._leftovers += session.left_closed()
         command = commands.close_session(session.id, session.begin(), session.acked)
         request = self._channel.request(answers.write_answer, deadline_s, True, protocol.WRITE, command)
         with contextlib.suppress(PaxoskvError):
-            await self._channel.perform(request)
+            _, reply = await self._channel.perform(request)
+            if reply[0] not in CROWDED:
+                self._leftovers = [one for one in self._leftovers if one.id != session.id]
 
     async def _confirm_when_idle(self) -> None:
         """Send an empty transaction, whose `acked` lets the nodes forget the replies that have arrived."""
@@ -245,15 +311,36 @@ class Writer:
         except TimeoutError:
             raise Unavailable("not sent in time: the session of this client is still being opened") from None
         try:
-            if self._session is None:
-                _, (_, _, _, id, *_) = await self.write_freely(
-                    deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
-                )
-                self._session = Session(id)
-                self.first_opened_s = self.first_opened_s or self._clock()
+            while self._session is None:
+                if self._unused is None:
+                    await self._open(deadline_s)
+                elif self._leftovers:
+                    await self._end(self._leftovers[0], deadline_s)
+                else:
+                    self._session, self._unused = self._unused, None
+                    self.first_opened_s = self.first_opened_s or self._clock()
             return self._session
         finally:
             self._opening.release()
+
+    async def _open(self, deadline_s: float) -> None:
+        """Open a session, and drop the leftovers that it shows to be another cluster's. Raises: PaxoskvError."""
+        _, (_, _, slot, id, *_) = await self.write_freely(
+            deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
+        )
+        self._unused = session = Session(id, self._channel.cluster, slot)
+        self._leftovers = [one for one in self._leftovers if one.precedes(session)]
+
+    async def _end(self, leftover: Leftover, deadline_s: float) -> None:
+        """Send the command of a leftover. Raises: PaxoskvError, but never OutcomeUnknown.
+
+        Any reply will do. The command has run, or its number was used or acknowledged, or the session is gone. A
+        session always has room for the write that follows `acked`.
+        """
+        request = self._channel.request(answers.any_reply, deadline_s, False, protocol.WRITE, leftover.command)
+        request.is_urgent = True
+        await self._channel.perform(request)
+        self._leftovers = [one for one in self._leftovers if one is not leftover]
 
     async def _wait_for_room(self, request: Request, reply: replies.Reply, encode: Callable[[], bytes]) -> WriteAnswer:
         """Retry until the deadline, after a reply that the state machine has no room for the request.
