@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Callable, Container
 from functools import partial
 from struct import Struct
@@ -120,8 +119,6 @@ class ServerConnection(http2.Connection["ServerCall"]):
         self.server.backlog.add(self.transport, has_windows=True)
         self.peername = ":".join(map(str, (transport.get_extra_info("peername") or ())[:2]))
         self.certificate: dict[str, Any] | None = transport.get_extra_info("peercert")
-        if (sock := transport.get_extra_info("socket")) is not None:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # an idle client may vanish without a word
         self.send_settings({http2.MAX_CONCURRENT_STREAMS: STREAMS_MAX, http2.INITIAL_WINDOW_SIZE: _STREAM_WINDOW})
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -44,18 +44,28 @@ def progress(transport: Transport) -> Progress | None:
     return None
 
 
+def set_option(transport: BaseTransport, level: int, option: int, value: int) -> None:
+    """Set a socket option of a connection, if the system allows it. All options of connections are set through this.
+
+    The other side can reset a connection at any time, even before it is accepted, and macOS then refuses every option
+    with EINVAL. The next read reports the reset, and ends that connection alone. Older kernels and some sandboxes lack
+    an option, and the connection works without it.
+    """
+    with suppress(OSError):
+        if (sock := transport.get_extra_info("socket")) is not None and sock.fileno() >= 0:
+            sock.setsockopt(level, option, value)
+
+
 def keep_queue_short(transport: Transport) -> None:
     """Let the kernel take little more than it can send at once. What it has taken delays every later answer."""
-    if TCP_NOTSENT_LOWAT and (sock := transport.get_extra_info("socket")) is not None and sock.fileno() >= 0:
-        with suppress(OSError):  # some sandboxes lack the option
-            sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
+    if TCP_NOTSENT_LOWAT is not None:
+        set_option(transport, socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
 
 
 def repeat_packets_soon(transport: BaseTransport) -> None:
     """Let TCP repeat a lost packet within a second. Lost acknowledgements can stretch its estimate to many seconds."""
-    if sys.platform == "linux" and (sock := transport.get_extra_info("socket")) is not None:
-        with suppress(OSError):  # older kernels lack the option
-            sock.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, 1000)
+    if sys.platform == "linux":
+        set_option(transport, socket.IPPROTO_TCP, TCP_RTO_MAX_MS, 1000)
 
 
 def unacknowledged_bytes(transport: Transport) -> int:

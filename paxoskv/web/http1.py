@@ -110,6 +110,7 @@ class Http1:
             loop=loop,
             access_log=None,  # type: ignore[arg-type]  # aiohttp documents None
             keepalive_timeout=IDLE_S,
+            tcp_keepalive=False,  # it is on already, and aiohttp's call fails on macOS if the client has just left
             auto_decompress=False,  # aiohttp would inflate even a refused body, all in one turn of the loop (P42)
         )
         if not has_room:
