@@ -53,6 +53,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._is_full = False  # the TLS transport has asked for a pause; only then is anything queued
         self._is_paused = False  # the protocol was asked for one
         self._closing: StallTimer | None = None
+        self._kept_bytes = 0  # what the event loop may hold for a client that has shut down its side
 
     # The event loop's side
 
@@ -76,9 +77,15 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._protocol.resume_writing()
 
     def eof_received(self) -> None:
+        """The event loop shuts TLS down by itself now, and sends only what it has got. So it gets the whole queue.
+
+        It keeps that twice, in the buffer for encrypting and in the socket's transport, and reports neither for long.
+        This memory counts until the connection is lost, which happens as soon as the kernel has taken the last byte.
+        """
         self._protocol.eof_received()
         self._begin_closing()
-        if self._queue:  # the event loop shuts TLS down by itself now, and sends only what it has got
+        self._kept_bytes = max(self.get_write_buffer_size() + self._queued_bytes, _HIGH_BYTES)
+        if self._queue:
             rest, self._queue, self._queued_bytes = self._queue, deque(), 0
             self._tls.writelines(rest)
 
@@ -86,7 +93,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if self._closing is not None:
             self._closing.cancel()
         self._queue.clear()
-        self._queued_bytes, self._is_full = 0, False
+        self._queued_bytes, self._kept_bytes, self._is_full = 0, 0, False
         protocol, self._tls = self._protocol, _Lost()
         self.set_protocol(self._tls)
         protocol.connection_lost(exc)
@@ -116,6 +123,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._protocol.pause_writing()
 
     def get_write_buffer_size(self) -> int:
+        if self._kept_bytes:
+            return self._kept_bytes
         return self._queued_bytes + self._tls.get_write_buffer_size() + _HIGH_BYTES if self._is_full else 0
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:

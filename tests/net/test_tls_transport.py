@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from paxoskv.internal.backlog import Backlog
 from paxoskv.net import tls_transport
 from paxoskv.net.frames import frame
 from paxoskv.net.handshakes import TlsServer
@@ -147,6 +148,25 @@ def test_a_client_that_shuts_down_its_side_gets_what_was_written_before(run):
         sender.transport.write(DATA)
         await eventually(sender.transport.is_closing)
         assert await read(client, len(DATA)) == DATA
+
+    run(story)
+
+
+def test_a_client_that_shuts_down_its_side_counts_against_the_budget_until_it_is_gone(run):
+    """The event loop does not report what it has passed on to the socket's transport."""
+
+    async def story(sender, client):
+        send_shutdown(client)
+        (backlog := Backlog()).add(sender.transport)
+        sender.transport.write(DATA)
+        await eventually(sender.transport.is_closing)
+        received = await read(client, len(DATA) // 3)
+        backlog.check()
+        assert backlog.size_bytes >= len(DATA)
+        assert received + await read(client, len(DATA) - len(received)) == DATA
+        await eventually(lambda: "lost" in sender.calls)
+        backlog.check()
+        assert backlog.size_bytes == 0
 
     run(story)
 
