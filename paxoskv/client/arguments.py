@@ -5,7 +5,7 @@ A wrong Python type raises TypeError. A value that can never work raises BadRequ
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 
 from paxoskv.errors import BadRequest
@@ -18,6 +18,8 @@ T = TypeVar("T")
 
 _SECONDS_BITS_MAX = 1_000
 """A larger number of seconds cannot be added to a clock's time, which is a float."""
+
+PAIRS = "a dict, or a list of keys with their values"
 
 
 def to_int(what: str, given: int) -> int:
@@ -66,6 +68,23 @@ def to_items(what: str, expected: str, given: Iterable[T], is_item: Callable[[T]
         if not items or all(map(is_item, items)):
             return items
     raise TypeError(f"{what} must be {expected}, not {shown(given)}")
+
+
+def to_pairs(
+    given: Mapping[str, T] | Mapping[bytes, T] | Iterable[tuple[str | bytes, T]],
+) -> Iterator[tuple[str | bytes, T]]:
+    """Return the keys and values of a dict, or of any collection of pairs. Raises: TypeError."""
+    if isinstance(given, Mapping):
+        return iter(given.items())
+    if isinstance(given, (str, bytes)):
+        raise TypeError(f"items must be {PAIRS}, not {shown(given)}")
+    return map(_to_pair, given)
+
+
+def _to_pair(given: T) -> T:
+    if isinstance(given, (str, bytes)):  # Python would unpack two characters as a key and its value.
+        raise TypeError(f"items must be {PAIRS}, but one of them is {shown(given)}")
+    return given
 
 
 Revisions = tuple[int, int]

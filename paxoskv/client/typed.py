@@ -6,14 +6,13 @@ import asyncio
 import re
 from abc import abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
-from contextlib import aclosing
 from types import TracebackType
 from typing import Generic, NamedTuple, Self, TypeVar
 
-from paxoskv.client.arguments import to_bytes, to_patience_s
+from paxoskv.client.arguments import to_bytes, to_key, to_pairs, to_patience_s
 from paxoskv.client.calls.base import Consistency, LeaseLike, Text
 from paxoskv.client.calls.ranges import RangeCalls
-from paxoskv.client.calls.watches import WatchCalls
+from paxoskv.client.calls.watches import KeyObserver, WatchCalls
 from paxoskv.client.codecs import JSON as JSON, Codec as Codec, with_unknown_fields
 from paxoskv.client.events import Event
 from paxoskv.client.results import CasResult, DeleteResult, Entry, PutResult
@@ -119,8 +118,7 @@ class TypedStore(Generic[T]):
         ttl_s: float | None = None,
     ) -> PutResult:
         """Set several keys atomically, like the client's `put_many`."""
-        given: Iterable[tuple[Text, T]] = items.items() if isinstance(items, Mapping) else items
-        encoded = [(key, self._codec.encode(value)) for key, value in given]
+        encoded = [(key, self._codec.encode(value)) for key, value in to_pairs(items)]
         return await self._store.put_many(encoded, lease=lease, ttl_s=ttl_s)
 
     async def cas(
@@ -186,11 +184,10 @@ class TypedStore(Generic[T]):
         """Return a watch of exactly one key. The other arguments are those of `watch`."""
         return TypedWatch(self, self._store.watch_key(key, revision=revision, after=after, previous=previous), key)
 
-    async def observe(self, key: Text) -> AsyncGenerator[T | None, None]:
+    def observe(self, key: Text) -> AsyncGenerator[T | None, None]:
         """Yield the value of `key` and then every change to it, with None while it does not exist."""
-        async with aclosing(self._store.observe(key)) as entries:
-            async for entry in entries:
-                yield None if entry is None else self._decoded(entry)
+        entries = KeyObserver(self._store, to_key(key)).items()
+        return entries.map(lambda entry: None if entry is None else self._decoded(entry))
 
     def scoped(self, prefix: Text) -> TypedStore[T]:
         """Return a view in which every key is relative to `prefix`."""

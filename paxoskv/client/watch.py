@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable
 from contextlib import suppress
+from functools import partial
 from types import TracebackType
 from typing import Self
 
 from paxoskv.client.arguments import Interval, to_patience_s
 from paxoskv.client.events import Batch, Event, WatchStream
+from paxoskv.client.iterators import LastingRead, Resumable
+from paxoskv.client.transport.answers import SyncAnswer
 from paxoskv.client.transport.state import ClientState, WatchKeepalive
 
 
@@ -24,7 +27,8 @@ class Watch:
     garbage-collected closes itself.
 
     A watch continues through reconnections, failovers and node failures. It delivers each change once, in revision
-    order (P29). Reading has no timeout.
+    order (P29). Reading has no timeout. A step that is cancelled, for example by `asyncio.wait_for`, loses no change,
+    and its iterator can go on.
     Raises: Compacted if the reader is too slow or the start revision too old; Unavailable if no node answers at the
     start, or the client closes.
     """
@@ -47,6 +51,7 @@ class Watch:
         self._timeout_s = timeout_s
         self._cut = cut
         self._stream: WatchStream | None = None
+        self._current_revision: LastingRead[SyncAnswer] = LastingRead()
         self._dropped: weakref.finalize[..., Watch]
         self._is_closed = False
         self._is_entered = False
@@ -73,30 +78,22 @@ class Watch:
     ) -> None:
         self.close()
 
-    async def __aiter__(self) -> AsyncGenerator[Event, None]:
+    def __aiter__(self) -> AsyncGenerator[Event, None]:
         """Yield every change."""
-        try:
-            while True:
-                yield await self.next()
-        finally:
-            self._leave()
+        return Resumable(self.next, self._leave)
 
-    async def batches(self, *, progress: bool = False) -> AsyncGenerator[Batch, None]:
+    def batches(self, *, progress: bool = False) -> AsyncGenerator[Batch, None]:
         """Yield every revision that has changes, as a batch of all of them.
 
         progress: also yield an empty batch now and then, which means that nothing changed up to its revision.
         """
-        try:
-            while True:
-                yield await self._next_batch(progress)
-        finally:
-            self._leave()
+        return Resumable(partial(self._next_batch, progress), self._leave)
 
     async def next(self, timeout_s: float | None = None) -> Event:
         """Return the next change. Raises: TimeoutError if none arrives in time.
 
         The timeout begins once the watch has started, which is subject to the client's own timeout. No change after a
-        TimeoutError is missed. Cancelling the first call may leave the watch unstarted, so enter it first.
+        TimeoutError or a cancellation is missed.
         """
         if self._at == len(self._batch.events):
             batch = self._pop()
@@ -185,7 +182,7 @@ class Watch:
         """Open the stream, unless the watch was closed or started by another task while the revision was fetched."""
         first = self._first_revision
         if first is None:
-            first = (await self._state.keepalive.sync(deadline_s)).revision + 1
+            first = (await self._current_revision.result(partial(self._state.keepalive.sync, deadline_s))).revision + 1
         if self._stream is None and not self._is_closed:
             stream = WatchStream(self._interval, self._options, first, self._cut)
             self._state.keepalive.open(stream)
@@ -197,6 +194,11 @@ class Watch:
         """Close the watch at the end of a loop over it, unless a `with` block is responsible for that."""
         if not self._is_entered:
             self.close()
+
+
+def next_batch(watch: Watch) -> Awaitable[Batch]:
+    """Return the next revision of a watch that has changes. Cancelling loses nothing."""
+    return watch._next_batch(False)
 
 
 def _drop(loop: asyncio.AbstractEventLoop, keepalive: WatchKeepalive, stream: WatchStream) -> None:

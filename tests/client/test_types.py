@@ -22,6 +22,9 @@ CALLS: dict[str, tuple[Callable[[Any], Awaitable[Any]], str]] = {
     "no lease to revoke": (lambda kv: kv.revoke(None), "a Lease or its number, not None"),
     "one text for many items": (lambda kv: kv.put_many("ab"), "items must be a dict"),
     "texts for many items": (lambda kv: kv.put_many(["ab", "cd"]), "items must be a dict"),
+    "one text for all items": (lambda kv: kv.put_all("ab"), "items must be a dict"),
+    "texts for all items": (lambda kv: kv.put_all(["ab", "cd"]), "items must be a dict.* one of them is 'ab'"),
+    "bytes among all items": (lambda kv: kv.put_all(iter([("a", "b"), b"cd"])), "one of them is 2 bytes"),
     "a number for many items": (lambda kv: kv.put_many(5), "items must be a dict"),
     "one text for many keys": (lambda kv: kv.get_many("ab"), "keys must be a list of str or bytes, not 'ab'"),
     "no keys": (lambda kv: kv.get_many(None), "keys must be a list"),
@@ -77,6 +80,12 @@ async def test_a_call_with_a_wrong_type_says_what_it_expects(
         with pytest.raises(TypeError, match=expected):
             await call(kv)
     assert node.payloads == []
+
+
+@pytest.mark.parametrize("items", ["ab", ["ab"], {"ab"}, ("ab", "cd")])
+async def test_a_typed_view_takes_no_text_for_a_pair(items: Any) -> None:
+    with pytest.raises(TypeError, match="items must be a dict"):
+        await client.connect("a:1").typed(str).put_many(items)
 
 
 @pytest.mark.parametrize(("call", "expected"), OUT_OF_RANGE.values(), ids=OUT_OF_RANGE)

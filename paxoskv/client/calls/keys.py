@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from paxoskv.client import ops, outcomes
-from paxoskv.client.arguments import to_bytes, to_items, to_key, to_revision
+from paxoskv.client.arguments import PAIRS, to_bytes, to_items, to_key, to_pairs, to_revision
 from paxoskv.client.calls.base import Calls, Consistency, LeaseLike, Text, attachment, explained, lease_id, read_mode
 from paxoskv.client.results import (
     AppendResult,
@@ -135,7 +135,7 @@ class KeyCalls(Calls):
         The limit is that of a transaction, 128 operations by default. Use `put_all` for more keys.
         """
         given: Iterable[tuple[Text, Text]] = items.items() if isinstance(items, Mapping) else items
-        pairs = to_items("items", "a dict, or a list of keys with their values", given, _is_pair)
+        pairs = to_items("items", PAIRS, given, _is_pair)
         attached, expiry = attachment(lease, ttl_s)
         puts = [operations.put(self.whole_key(key), to_bytes("value", value), attached) for key, value in pairs]
         if expiry:
@@ -148,8 +148,7 @@ class KeyCalls(Calls):
 
         items: as for `put_many`, or a generator. After an error, only some keys are written. It is safe to call again.
         """
-        given: Iterable[tuple[Text, Text]] = items.items() if isinstance(items, Mapping) else items
-        pairs = ((to_key(key), to_bytes("value", value)) for key, value in given)
+        pairs = ((to_key(key), to_bytes("value", value)) for key, value in to_pairs(items))
         return await write_all(pairs, partial(self.put_many, lease=lease, ttl_s=ttl_s))
 
     async def delete(self, key: Text, *, previous: bool = False) -> DeleteResult:

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import suppress
-from typing import TypeVar
+from functools import partial
+from typing import Generic, TypeVar
 
 from paxoskv.client.arguments import Interval, interval, to_key, to_revision
 from paxoskv.client.calls.base import Consistency, Text
 from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.events import Event
-from paxoskv.client.results import Continuation, Entries, Entry
-from paxoskv.client.watch import Watch
+from paxoskv.client.iterators import LastingRead, Resumable
+from paxoskv.client.results import Continuation, Entries, Entry, GetResult
+from paxoskv.client.watch import Watch, next_batch
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
 from paxoskv.internal.untrusted import shown
 from paxoskv.net import protocol
 
 T = TypeVar("T")
+FoundT = TypeVar("FoundT")
 
 _RETRY_S = 0.2
 
@@ -79,9 +82,9 @@ class WatchCalls(KeyCalls, RangeCalls):
         """Yield the entry of `key` and then every change to it, with None while it does not exist.
 
         This continues through failovers and outages. If the reader is so slow that the next change has been compacted,
-        it skips to the current entry.
+        it skips to the current entry. A step that is cancelled, for example by `asyncio.wait_for`, loses nothing.
         """
-        return self._observe(to_key(key))
+        return KeyObserver(self, to_key(key)).items()
 
     def observe_range(
         self, prefix: Text | None = None, *, start: Text | None = None, end: Text | None = None
@@ -90,47 +93,110 @@ class WatchCalls(KeyCalls, RangeCalls):
 
         The arguments are those of `range`. Each dict is a full copy, so use a `Cache` for thousands of keys.
         """
-        return self._observe_range(interval(prefix, start, end))
+        return _RangeObserver(self, interval(prefix, start, end)).items()
 
-    async def _observe(self, key: bytes) -> AsyncGenerator[Entry | None, None]:
-        """Yield a key's entry, and then each new one."""
-        found = await self.get(key)
-        yield found.entry
-        last, revision = found.entry, found.revision
+
+class Observer(ABC, Generic[FoundT, T]):
+    """Reads some keys and follows them with a watch. It reads them again if the watch cannot go on.
+
+    Its state is in attributes, and not in a generator, so that a cancelled step loses nothing.
+    """
+
+    def __init__(self, read: Callable[[], Awaitable[FoundT]]) -> None:
+        self._read = read
+        self._reading: LastingRead[FoundT] = LastingRead()
+        self._watch: Watch | None = None
+        self._has_begun = False
+
+    def items(self) -> Resumable[T]:
+        """Return the iterator over the states of the keys."""
+        return Resumable(self._step, self._end)
+
+    @abstractmethod
+    def _load(self, found: FoundT) -> Watch:
+        """Take the result of a read as the state, and return a watch of the changes after it."""
+
+    @abstractmethod
+    async def _advance(self, watch: Watch) -> bool:
+        """Apply changes until there is a state to yield. Return False if the keys have to be read again."""
+
+    @abstractmethod
+    def _current(self) -> T:
+        """Return the state."""
+
+    async def _step(self) -> T:
         while True:
-            with suppress(Compacted):  # then read again
-                async with self.watch(key=key, revision=revision + 1) as events:
-                    async for event in events:
-                        last = event.entry
-                        yield last
-            found = await retried(lambda: self.get(key))
-            if found.entry != last:
-                yield found.entry
-            last, revision = found.entry, found.revision
+            try:
+                if self._watch is None:
+                    if await self._read_news():
+                        return self._current()
+                elif await self._advance(self._watch):
+                    return self._current()
+                else:
+                    self._end()
+            except Compacted:  # then read again
+                self._end()
 
-    async def _observe_range(self, where: Interval) -> AsyncGenerator[Entries, None]:
-        """Yield a range's entries, and again after every revision that changes them."""
-        entries, revision = await _entries(self, where)
-        yield Entries(entries)
-        while True:
-            with suppress(Compacted):
-                async with self.watch(start=where.start, end=where.end, revision=revision + 1) as events:
-                    async for batch in events.batches():
-                        for event in batch.events:
-                            if event.entry is None:
-                                entries.pop(event.key, None)
-                            else:
-                                entries[event.key] = event.entry
-                        yield Entries(sorted(entries.items()))
-            before = entries
-            entries, revision = await retried(lambda: _entries(self, where))
-            if entries != before:
-                yield Entries(entries)
+    async def _read_news(self) -> bool:
+        """Read the keys, and return whether there is a state to yield. Only the first read fails in an outage."""
+        found = await self._reading.result(partial(retried, self._read) if self._has_begun else self._read)
+        before = self._current()
+        self._watch = self._load(found)
+        is_first, self._has_begun = not self._has_begun, True
+        return is_first or self._current() != before
+
+    def _end(self) -> None:
+        self._reading.cancel()
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None
 
 
-async def _entries(kv: RangeCalls, where: Interval) -> tuple[dict[bytes, Entry], int]:
-    entries, revision = await read_all(kv, where)
-    return {entry.key: entry for entry in entries}, revision
+class KeyObserver(Observer[GetResult, Entry | None]):
+    """Yields a key's entry, and then each new one."""
+
+    def __init__(self, kv: WatchCalls, key: bytes) -> None:
+        super().__init__(partial(kv.get, key))
+        self._kv = kv
+        self._key = key
+        self._entry: Entry | None = None
+
+    def _load(self, found: GetResult) -> Watch:
+        self._entry = found.entry
+        return self._kv.watch(key=self._key, revision=found.revision + 1)
+
+    async def _advance(self, watch: Watch) -> bool:
+        self._entry = (await watch.next()).entry
+        return True
+
+    def _current(self) -> Entry | None:
+        return self._entry
+
+
+class _RangeObserver(Observer[tuple[list[Entry], int], Entries]):
+    """Yields a range's entries, and again after every revision that changes them."""
+
+    def __init__(self, kv: WatchCalls, where: Interval) -> None:
+        super().__init__(partial(read_all, kv, where))
+        self._kv = kv
+        self._where = where
+        self._entries: dict[bytes, Entry] = {}
+
+    def _load(self, found: tuple[list[Entry], int]) -> Watch:
+        entries, revision = found
+        self._entries = {entry.key: entry for entry in entries}
+        return self._kv.watch(start=self._where.start, end=self._where.end, revision=revision + 1)
+
+    async def _advance(self, watch: Watch) -> bool:
+        for event in (await next_batch(watch)).events:
+            if event.entry is None:
+                self._entries.pop(event.key, None)
+            else:
+                self._entries[event.key] = event.entry
+        return True
+
+    def _current(self) -> Entries:
+        return Entries(sorted(self._entries.items()))
 
 
 async def read_all(

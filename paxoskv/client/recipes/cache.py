@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import copy
 from abc import abstractmethod
-from collections.abc import AsyncGenerator, ItemsView, Iterator, Mapping, ValuesView
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Callable, ItemsView, Iterator, Mapping, ValuesView
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast, overload
 
@@ -13,11 +13,13 @@ from paxoskv.client.arguments import to_bytes
 from paxoskv.client.calls.base import Text
 from paxoskv.client.codecs import Codec
 from paxoskv.client.events import Event
+from paxoskv.client.iterators import Resumable
 from paxoskv.client.recipes.line import to_store
-from paxoskv.client.recipes.mirror import Mirror, Unchanged
+from paxoskv.client.recipes.mirror import Mirror
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, decode_entry, decode_event, is_data, store_of
+from paxoskv.client.watch import Watch
 from paxoskv.errors import BadRequest, Compacted
 
 D = TypeVar("D")
@@ -151,38 +153,15 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
         such as the address of a service that has left.
         Raises: Compacted during iteration, if a change was compacted before the reader asked for it.
         """
-        return self._events(self._undecoded_changes())
+        return self._undecoded_changes().map(self._event)
 
-    async def _events(self, changes: AsyncGenerator[Event, None]) -> AsyncGenerator[EventT, None]:
-        async with aclosing(changes):
-            async for event in changes:
-                yield self._event(event)
-
-    def _undecoded_changes(self) -> AsyncGenerator[Event, None]:
+    def _undecoded_changes(self) -> Resumable[Event]:
         self._mirror.check()
-        return self._changes(self._mirror.unchanged)
+        changes = _Changes(self._mirror, partial(self._kv.watch, self._prefix, previous=True), self._is_shown)
+        return Resumable(changes.step, changes.end)
 
-    async def _changes(self, seen: Unchanged) -> AsyncGenerator[Event, None]:
-        """Yield the changes that follow a state of the cache.
-
-        The watch starts as late as the cache knows that state to last, so a compaction of other keys does not matter.
-        """
-        mirror, has_yielded = self._mirror, False
-        while mirror.first_revision is None:
-            await mirror.move_on()
-        while True:
-            first = seen.until + 1
-            try:
-                async with self._kv.watch(self._prefix, revision=first, previous=True) as events:
-                    async for event in events:
-                        if self._typed is None or is_data(self._kv, self._prefix, event.key, event.entry):
-                            await mirror.reach(event.revision)
-                            has_yielded = True
-                            yield event
-            except Compacted as error:
-                await mirror.reach(error.revision)
-                if has_yielded or seen.until < max(first, error.revision):
-                    raise
+    def _is_shown(self, event: Event) -> bool:
+        return self._typed is None or is_data(self._kv, self._prefix, event.key, event.entry)
 
     def _find(self, key: bytes) -> Entry | None:
         entry = self._mirror.get(self._scope + key)
@@ -207,3 +186,47 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
         if self._typed is None:
             return cast("dict[bytes, EntryT]", entries)
         return {key: self._decoded(entry) for key, entry in entries.items()}
+
+
+class _Changes:
+    """The changes that follow the present state of a cache. A cancelled step loses none of them.
+
+    The watch starts as late as the cache knows that state to last, so a compaction of other keys does not matter.
+    """
+
+    def __init__(self, mirror: Mirror, watch: Callable[..., Watch], is_shown: Callable[[Event], bool]) -> None:
+        self._mirror = mirror
+        self._new_watch = watch
+        self._is_shown = is_shown
+        self._seen = mirror.unchanged
+        self._watch: Watch | None = None
+        self._first = 0
+        self._event: Event | None = None  # It has arrived, but the cache may not include it yet.
+        self._has_yielded = False
+
+    async def step(self) -> Event:
+        """Return the next change, once the cache includes it. Raises: Compacted."""
+        while self._mirror.first_revision is None:
+            await self._mirror.move_on()
+        while self._event is None:
+            if self._watch is None:
+                self._first = self._seen.until + 1
+                self._watch = self._new_watch(revision=self._first)
+            try:
+                event = await self._watch.next()
+            except Compacted as error:  # The watch raises it again if this step is cancelled.
+                await self._mirror.reach(error.revision)
+                if self._has_yielded or self._seen.until < max(self._first, error.revision):
+                    raise
+                self.end()
+            else:
+                self._event = event if self._is_shown(event) else None
+        await self._mirror.reach(self._event.revision)
+        event, self._event, self._has_yielded = self._event, None, True
+        return event
+
+    def end(self) -> None:
+        """Close the watch."""
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None

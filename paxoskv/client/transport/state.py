@@ -45,16 +45,15 @@ class WatchKeepalive:
         self._loop = asyncio.get_running_loop()
         self._keeping: asyncio.Task[None] | None = None
 
-    async def sync(self, deadline_s: float) -> SyncAnswer:
-        """Return the store's current revision, and record that the watches have all events up to it.
+    def sync(self, deadline_s: float) -> asyncio.Future[SyncAnswer]:
+        """Ask for the store's current revision, and record that the watches have all events up to it.
 
         deadline_s: loop time. Raises: PaxoskvError.
         """
         channel = self._channel
         parse = partial(self._synced, channel.streams.reached)
         request = channel.request(parse, deadline_s, False, protocol.SYNC, protocol.LINEARIZABLE)
-        answer: SyncAnswer = await channel.perform(request)
-        return answer
+        return channel.perform(request)
 
     def open(self, stream: WatchStream) -> None:
         """Start a watch, and the keepalive if it is the first. Raises: RuntimeError if the client is closed."""
