@@ -74,11 +74,7 @@ def to_pairs(
     given: Mapping[str, T] | Mapping[bytes, T] | Iterable[tuple[str | bytes, T]],
 ) -> Iterator[tuple[str | bytes, T]]:
     """Return the keys and values of a dict, or of any collection of pairs. Raises: TypeError."""
-    if isinstance(given, Mapping):
-        return iter(given.items())
-    if isinstance(given, (str, bytes)):
-        raise TypeError(f"items must be {PAIRS}, not {shown(given)}")
-    return map(_to_pair, given)
+    return iter(given.items()) if isinstance(given, Mapping) else map(_to_pair, given)
 
 
 def _to_pair(given: T) -> T:
