@@ -51,7 +51,7 @@ SAFETY_RULES = {
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""
-MUTANTS_MAX = 200
+MUTANTS_MAX = 210
 """A release runs all of them."""
 
 

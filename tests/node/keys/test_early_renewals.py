@@ -7,8 +7,9 @@ from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.node.keys import early_renewals
 from paxoskv.node.keys.queues import Submitted
+from paxoskv.node.replication.log_time import LogClock
 from paxoskv.paxos.replica import Replica
-from tests.node.keys.proposing import ProposalsHarness, lease_of, proposed, submit_after
+from tests.node.keys.proposing import IDLE_MS, ProposalsHarness, lease_of, proposed, submit_after
 
 LEASE, TTL_MS, PAUSE_S = 1, 5_000, 1 / 32
 RENEWAL = commands.keep_alive([LEASE])
@@ -135,3 +136,14 @@ def test_a_new_leadership_owes_neither_the_renewal_nor_the_time_before_it(busy):
     batches = proposed(busy)
     assert not any(RENEWAL in batch.commands for batch in batches)
     assert [batch.elapsed_ms for batch in batches if batch.commands] == [0]
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_renewal_waits_until_the_first_batch_of_a_leader_is_applied(busy, is_first):
+    """The recovered slots before that batch may change permissions."""
+    engine = busy.lab.engine
+    clock = LogClock(engine, busy.lab.clock, IDLE_MS, 1.0)
+    clock.is_running = not is_first
+    renewals = early_renewals.EarlyRenewals(engine.machine, KvLimits())
+    early_renewals.BatchTime(clock, renewals).stamp(engine.replica.next_slot, [])
+    assert renewals.must_wait([Submitted(*admit(RENEWAL, KvLimits()), None, 0.0)], is_distant=True) == is_first
