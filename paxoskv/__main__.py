@@ -18,7 +18,9 @@ def main() -> None:
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     collect_seldom()  # before the rest is imported
     from paxoskv import cli
+    from paxoskv.cli.common.options import make_input_wait
 
+    make_input_wait()
     gc.freeze()  # modules are never garbage
     try:
         cli.main()

@@ -1,12 +1,14 @@
-"""Options that several commands share, and the conversion of arguments to bytes."""
+"""Options that several commands share, the conversion of arguments to bytes, and standard input."""
 
 from __future__ import annotations
 
 import base64
 import functools
+import io
 import math
 import os
 import re
+import select
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -284,6 +286,39 @@ def standard_input() -> TextIO:
     if sys.stdin is None:
         raise click.UsageError("Standard input is closed.")
     return sys.stdin
+
+
+class _WaitingInput(io.RawIOBase):
+    """Waits for data even if the descriptor is non-blocking. Python's own reader takes a pause there for the end.
+
+    The flag is not cleared, because the program that has set it shares the descriptor, and may rely on it.
+    """
+
+    def __init__(self, fd: int) -> None:
+        self._file = io.FileIO(fd, closefd=False)
+
+    def fileno(self) -> int:
+        return self._file.fileno()
+
+    def isatty(self) -> bool:
+        return self._file.isatty()
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        while True:
+            count: int | None = self._file.readinto(buffer)
+            if count is not None:
+                return count
+            select.select([self], [], [])
+
+
+def make_input_wait() -> None:
+    """Replace `sys.stdin` with a stream whose reads wait for data. Call this before anything is read."""
+    if sys.stdin is not None:
+        buffer = io.BufferedReader(_WaitingInput(sys.stdin.fileno()))
+        sys.stdin = io.TextIOWrapper(buffer, sys.stdin.encoding, sys.stdin.errors, newline="\n")
 
 
 def check_raw(is_raw: bool, as_json: bool, has_value: bool = True) -> None:

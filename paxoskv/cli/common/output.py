@@ -6,6 +6,7 @@ import base64
 import io
 import json
 import os
+import select
 import sys
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -157,7 +158,21 @@ class OutputLost(Exception):
         self.is_unread = isinstance(cause, BrokenPipeError)
 
 
-class _Output(io.FileIO):
+class _Waiting(io.FileIO):
+    """Waits for room even if the descriptor is non-blocking, as another program that shares it may have left it.
+
+    The flag is not cleared, because that program may rely on it.
+    """
+
+    def write(self, data: Any) -> int:
+        while True:
+            written: int | None = super().write(data)
+            if written is not None:
+                return written
+            select.select([], [self], [])
+
+
+class _Output(_Waiting):
     """Raises `OutputLost`, which cannot be mistaken for an error of the network or of another file."""
 
     @cached_property
@@ -175,7 +190,7 @@ class _Output(io.FileIO):
             raise OutputLost(error) from error
 
 
-class _Messages(io.FileIO):
+class _Messages(_Waiting):
     """Ignores write errors: they cannot be reported anywhere, and must not change the exit code."""
 
     def write(self, data: Any) -> int:
@@ -187,7 +202,7 @@ class _Messages(io.FileIO):
 
 @contextmanager
 def guarded() -> Iterator[None]:
-    """Within the block, a write error on stdout raises `OutputLost`, and one on stderr is ignored."""
+    """Within the block, writes wait for room. A write error on stdout raises `OutputLost`; one on stderr is ignored."""
     before = sys.stdout, sys.stderr
     sys.stdout, sys.stderr = _over(sys.stdout, _Output), _over(sys.stderr, _Messages)
     try:

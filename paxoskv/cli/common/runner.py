@@ -13,9 +13,9 @@ from paxoskv.client import Client, connect
 Result = TypeVar("Result")
 
 
-def perform(client: ClientOptions, work: Callable[[Client], Awaitable[Result]]) -> Result:
-    """Run `work` with a connected client in an event loop of its own. Raises: PaxoskvError."""
-    return asyncio.run(connected(client, work))
+def perform(client: ClientOptions, work: Callable[[Client], Awaitable[Result]], *, wait: bool = True) -> Result:
+    """Run `work` with a client in an event loop of its own. wait: as in `connect`. Raises: PaxoskvError."""
+    return asyncio.run(connected(client, work, wait=wait))
 
 
 async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Result]], *, wait: bool = True) -> Result:
@@ -24,14 +24,16 @@ async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Re
         return await work(kv)
 
 
-def run_loop(work: Coroutine[Any, Any, Result]) -> Result:
+def run_loop(work: Coroutine[Any, Any, Result], *, shares_streams: bool = False) -> Result:
     """Run `work` with `run_fast`.
 
     SIGTERM and SIGHUP act like Ctrl-C: they cancel `work`, which can then stop what it has started.
+    shares_streams: `work` starts a process that inherits the standard streams. It then runs on asyncio's own loop,
+    because uvloop would clear O_NONBLOCK on those streams, for every program that shares them.
     Raises: KeyboardInterrupt.
     """
     try:
-        return run_fast(_with_signals(work))
+        return (asyncio.run if shares_streams else run_fast)(_with_signals(work))
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None
 

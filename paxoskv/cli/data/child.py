@@ -42,8 +42,9 @@ def check_command(name: str) -> None:
 async def run_child(
     command: Sequence[str], holding: Holding, variables: Mapping[str, str], on_signal: Callable[[], None]
 ) -> int:
-    """Run `command` and return its exit code, or 128 + N if signal N ended it. Call this within `run_loop`.
+    """Run `command` and return its exit code, or 128 + N if signal N ended it.
 
+    Call this within `run_loop`, with `shares_streams`.
     variables: added to its environment. If `holding` is lost, the command and its descendants get SIGTERM, and SIGKILL
     10 s later. The same happens if this process gets SIGHUP, or dies. SIGTERM is only forwarded. The command handles
     Ctrl-C itself: it gets SIGINT from the terminal, or from this process if there is no terminal.

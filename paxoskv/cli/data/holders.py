@@ -118,8 +118,15 @@ def _confirm(name: bytes, chosen: Sequence[Placed]) -> None:
         click.echo(f"holds  {_described(line, party)}", err=True)
     if sys.stdin is None or not sys.stdin.isatty():
         raise click.UsageError("Nobody can be asked, because the input is not a terminal: add --yes.")
-    if not click.confirm(f"A holder may still be working. Free {shown(name)}?", err=True):
-        raise Failure(NOT_MET, "declined", "nothing was freed")
+    while True:  # `click.confirm` would read the terminal past sys.stdin, and give up if it is non-blocking
+        click.echo(f"A holder may still be working. Free {shown(name)}? [y/N]: ", nl=False, err=True)
+        if not (typed := sys.stdin.readline()):
+            raise click.Abort
+        answer = typed.strip().lower()
+        if answer in ("y", "yes"):
+            return
+        if answer in ("", "n", "no"):
+            raise Failure(NOT_MET, "declined", "nothing was freed")
 
 
 async def _free(kv: Client, chosen: Sequence[Placed]) -> list[Placed]:

@@ -143,8 +143,8 @@ def lock_command(
 
     if forever:  # A refused login ends the command, but a store that is down does not.
         with suppress(Unavailable):
-            return run_loop(connected(client, work))
-    return run_loop(connected(client, work, wait=not forever))
+            return run_loop(connected(client, work), shares_streams=True)
+    return run_loop(connected(client, work, wait=not forever), shares_streams=True)
 
 
 def _check_schedule(
@@ -211,7 +211,8 @@ def elect_command(
     if listen:
         return run_loop(connected(client, lambda kv: _listen(kv, name, client.as_json)))
     return run_loop(
-        connected(client, lambda kv: _campaign(kv, client, name, os.fsencode(value or ""), command, **waiting))
+        connected(client, lambda kv: _campaign(kv, client, name, os.fsencode(value or ""), command, **waiting)),
+        shares_streams=True,
     )
 
 
