@@ -58,7 +58,8 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
     comment.
 
     Files for etcdctl also work: an empty line can end each section instead of a heading, and its comparisons and its
-    put, get and del are accepted, with all options except --rev and --ignore-value.
+    put, get and del are accepted, with all options except --rev and --ignore-value. As there, `del A B` deletes every
+    key from A up to B, with a warning.
 
     A FILE that starts with { is JSON, which also supports nested transactions. Add _base64 to a field name for binary
     data:
@@ -73,6 +74,7 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
     plan = _plan(file, interactive)
     if not (plan.compare or plan.then or plan.otherwise):
         raise BadRequest("the transaction is empty: see paxoskv txn --help")
+    _warn(plan)
     result = perform(client, lambda kv: kv.txn(**plan.arguments()))
     if client.as_json:
         print_document({"succeeded": result.succeeded, "results": results.documents(plan, result), **place(result)})
@@ -116,7 +118,13 @@ def _ask() -> Plan:
         click.echo(f"{text.SECTIONS[section]}: {words}", err=True)
         while line := next_line().strip():
             _add(plan, section, line)
+            _warn(plan)  # at once, while Ctrl-C can still prevent the transaction
     return plan
+
+
+def _warn(plan: Plan) -> None:
+    while plan.warnings:
+        print_message(f"warning: {plan.warnings.pop(0)}")
 
 
 def _add(plan: Plan, section: int, line: bytes) -> None:

@@ -25,11 +25,12 @@ class Step:
 
 @dataclass(slots=True)
 class Plan:
-    """A transaction. Results are printed in the order of the branch that ran."""
+    """A transaction. Results are printed in the order of the branch that ran. warnings: those not yet printed."""
 
     compare: list[ops.Compare] = field(default_factory=list)
     then: list[Step] = field(default_factory=list)
     otherwise: list[Step] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
     def branch(self, succeeded: bool) -> Sequence[Step]:
         """Return the steps that were carried out."""

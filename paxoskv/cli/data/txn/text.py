@@ -190,7 +190,7 @@ def add(plan: Plan, section: int, line: bytes, is_etcdctl: bool = False) -> None
         plan.compare.append(_compare(split(line, punctuated=True, is_etcdctl=is_etcdctl)))
     elif section < len(SECTIONS):
         (plan.then if section == 1 else plan.otherwise).append(
-            _step(_words(line, punctuated=False, is_etcdctl=is_etcdctl))
+            _step(_words(line, punctuated=False, is_etcdctl=is_etcdctl), plan.warnings)
         )
     else:
         raise BadRequest("a transaction has three sections, and this is a fourth: an empty line ends a section")
@@ -229,8 +229,8 @@ def _compare(words: Sequence[Word]) -> ops.Compare:
     return fields.compare(target, _span(given, "key"), relation, operand)
 
 
-def _step(words: Iterator[Word]) -> Step:
-    """Parse an operation: its name, arguments and options. Raises: BadRequest."""
+def _step(words: Iterator[Word], warnings: list[str]) -> Step:
+    """Parse an operation: its name, arguments and options. Add to `warnings`. Raises: BadRequest."""
     typed = next(words).text.decode(errors="replace")
     op = _SHORT_OPERATIONS.get(typed, typed)
     if op not in fields.OPERATIONS:
@@ -245,9 +245,23 @@ def _step(words: Iterator[Word]) -> Step:
         positions[RANGE_END] = bytes
     needed = 1 if typed == "del" else form.needed
     given = _arguments(words, positions, options | OPTIONS.get(typed, {}), needed)
+    deleted = (given["key"], given[RANGE_END]) if typed == "del" and given.get(RANGE_END) else None
     if typed in OPTIONS:
         op, given = translated(typed, given)
-    return fields.step(op, _span(given, next(iter(positions))))
+    step = fields.step(op, _span(given, next(iter(positions))))
+    if deleted:
+        warnings.append(_describe_deletion(*deleted))
+    return step
+
+
+def _describe_deletion(start: bytes, end: bytes) -> str:
+    """Return the warning for `del` with two words, which may have been meant as one key."""
+    first, last = (shown(key.decode(errors="backslashreplace")) for key in (start, end))
+    extent = "to the last key" if end == b"\0" else f"up to but excluding {last}"
+    return (
+        f"del with two words deletes every key from {first} {extent}. Put a key that has a space in quotes, as in"
+        ' del "my key". To delete a range without this warning, write del START --end END'
+    )
 
 
 def _span(given: dict[str, Any], first: str) -> dict[str, Any]:
