@@ -1,4 +1,4 @@
-"""Converts JSON exports from other stores, and recognizes binary files that cannot be imported."""
+"""Converts JSON exports from other stores, and recognizes files that cannot be imported."""
 
 from __future__ import annotations
 
@@ -107,6 +107,31 @@ def _number(name: str, content: Any) -> float:
         if (moment := datetime.fromisoformat(content)).tzinfo is not None:
             return moment.timestamp()
     raise ValueError(f'has an "{name}" that is no Unix time, nor a date such as 2031-01-31T12:00:00Z: {shown(content)}')
+
+
+_V2_MARKS: Final = frozenset({"modifiedIndex", "createdIndex"})
+_V2_TO_LINES: Final = "jq 'del(.prevNode) | .. | select(.key? and (.dir | not)) | {key, value}'"
+
+
+def name_of_document(document: Any) -> str | None:
+    """Identify a saved answer of etcd's v2 API, and say what to do with it. Return None for any other document.
+
+    Settings can have a "node" too, so the fields inside it decide.
+    """
+    if not isinstance(document, dict):
+        return None
+    if {"errorCode", "message", "index"} <= document.keys():
+        return f"an error message of etcd's v2 API, and has no keys: {shown(document['message'])}"
+    node = document.get("node")
+    is_answer = isinstance(node, dict) and _is_v2_node(node)
+    if is_answer or (_is_v2_node(document) and isinstance(document.get("nodes"), list)):  # as after `jq .node`
+        return f"an answer of etcd's v2 API: use `{_V2_TO_LINES} FILE | paxoskv import -`"
+    return None
+
+
+def _is_v2_node(node: Mapping[str, Any]) -> bool:
+    """Whether an object is a key or a directory of etcd's v2 API. The root directory has no name and no indexes."""
+    return not _V2_MARKS.isdisjoint(node) or (node.get("dir") is True and node.keys() <= {"key", "dir", "nodes"})
 
 
 _PACKED: Final = {

@@ -39,6 +39,12 @@ class WrongFile(BadRequest):
     """The file is not an export. The message says what it is, and what to do with it."""
 
 
+def refuse_if_known(document: Any) -> None:
+    """Raises: WrongFile for a document that is known to be neither an export nor settings."""
+    if name := import_formats.name_of_document(document):
+        raise WrongFile(f"this is {name}")
+
+
 class Line(NamedTuple):
     """A key in a file, with its line number. has_lease: it had a lease or a TTL when it was exported.
 
@@ -165,7 +171,9 @@ class _Reader:
         """The line of the first entry without a format whose value could be base64."""
 
     def entries_in(self, document: Any, number: int) -> Iterator[Line]:
-        """Yield the entries in a document: one, or a list of them. Raises: BadLine."""
+        """Yield the entries in a document: one, or a list of them. Raises: BadLine, WrongFile."""
+        if not (self._format or self._remarks.entries):
+            refuse_if_known(document)
         entries, formats = document, set()
         if isinstance(document, dict) and "key" not in document:
             is_etcd = "header" in document or "kvs" in document

@@ -12,7 +12,7 @@ from contextlib import suppress
 from datetime import date, time
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from paxoskv.cli.migration.import_parser import WrongFile
+from paxoskv.cli.migration.import_parser import WrongFile, refuse_if_known
 from paxoskv.client import Store, ops
 from paxoskv.client.arguments import interval
 from paxoskv.client.calls.watches import read_all
@@ -65,12 +65,13 @@ class SettingsFile(dict[bytes, bytes]):
 
 
 def is_settings(path: str) -> bool:
-    """Whether a file is TOML by its name, or one JSON object without the fields of an export."""
+    """Whether a file is TOML by its name, or one JSON object without the fields of an export. Raises: WrongFile."""
     if path.lower().endswith(".toml"):
         return True
     if path != "-" and os.path.isfile(path):  # a pipe can be read only once
         with suppress(OSError, ValueError, RecursionError), open(path, "rb") as file:
             document = json.loads(to_utf8(file.read(BYTES_MAX)))
+            refuse_if_known(document)
             return isinstance(document, dict) and bool(document) and _OF_EXPORTS.isdisjoint(map(str.lower, document))
     return False
 

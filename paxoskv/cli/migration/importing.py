@@ -120,11 +120,14 @@ def import_command(
     if any(etcd.values()):
         raise click.UsageError("--once, --keep-revision and the --etcd options need --from-etcd.")
     rules = Rules(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line, keep_ttl)
-    if whole or format == import_settings.FORMAT or (format is None and import_settings.is_settings(path)):
-        return _import_settings(client, path, rules, is_whole=whole, delete=delete)
-    if delete:
-        raise click.UsageError("To use --delete, you need --from-etcd or a file of settings: see --format.")
-    return _import_file(client, path, format, rules)
+    try:
+        if whole or format == import_settings.FORMAT or (format is None and import_settings.is_settings(path)):
+            return _import_settings(client, path, rules, is_whole=whole, delete=delete)
+        if delete:
+            raise click.UsageError("To use --delete, you need --from-etcd or a file of settings: see --format.")
+        return _import_file(client, path, format, rules)
+    except (WrongFile, NotText) as error:
+        raise Failure(USAGE, "wrong_file", f"{path} cannot be imported: {error}") from None
 
 
 def _import_settings(client: ClientOptions, path: str, rules: Rules, *, is_whole: bool, delete: bool) -> int:
@@ -143,13 +146,10 @@ def _import_settings(client: ClientOptions, path: str, rules: Rules, *, is_whole
         return work, warnings
 
     with ExitStack() as stack:
-        try:
-            file = import_settings.read_settings(_opened(path, stack), path)
-            if delete and not file:  # as when the program before a pipe has failed
-                raise WrongFile("it is empty. To delete all settings, use `paxoskv delete PREFIX --prefix`")
-            return _print(client, *perform(client, run))
-        except (WrongFile, NotText) as error:
-            raise Failure(USAGE, "wrong_file", f"{path} cannot be imported: {error}") from None
+        file = import_settings.read_settings(_opened(path, stack), path)
+    if delete and not file:  # as when the program before a pipe has failed
+        raise WrongFile("it is empty. To delete all settings, use `paxoskv delete PREFIX --prefix`")
+    return _print(client, *perform(client, run))
 
 
 def _import_file(client: ClientOptions, path: str, format: str | None, rules: Rules) -> int:
@@ -169,8 +169,8 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Ru
             may_be_settings = not (format or remarks.entries or "--format" in str(error))
             advice = f"{import_settings.advise(path)}. " if may_be_settings else ""
             raise Failure(USAGE, "bad_line", f"{error}. {advice}{work.how_to_resume() if work else ''}") from None
-        except WrongFile as error:
-            raise Failure(USAGE, "wrong_file", f"{path} cannot be imported: {error}") from None
+        except WrongFile:  # nothing was imported, so there is nothing to resume
+            raise
         except BaseException:
             progress.end()
             if work is not None:
