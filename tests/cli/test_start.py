@@ -11,7 +11,7 @@ from tests.cli.conftest import PIPE, Shell, ending
 
 UNNEEDED = {
     *("paxoskv.node", "paxoskv.paxos", "paxoskv.storage", "paxoskv.web", "paxoskv.kv.machine", "paxoskv.backup"),
-    *("paxoskv.client.recipes", "paxoskv.sync", "paxoskv.launcher", "paxoskv.proof"),
+    *("paxoskv.client.recipes", "paxoskv.sync", "paxoskv.launcher", "paxoskv.proof", "paxoskv.cli.data.waiting"),
     *("uvloop", "sortedcontainers", "sqlite3", "cryptography", "click.shell_completion"),
     *("pathlib", "hashlib", "difflib", "tempfile", "tomllib", "importlib.metadata"),
 }

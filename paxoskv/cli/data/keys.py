@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import os
 from collections.abc import Mapping, Sequence
@@ -36,7 +37,7 @@ from paxoskv.cli.common.output import (
     print_result,
 )
 from paxoskv.cli.common.runner import perform
-from paxoskv.client import CasResult, Client, Consistency, GetResult, PutResult
+from paxoskv.client import CasResult, Client, Consistency, Event, GetResult, PutResult
 from paxoskv.kv.operations import NUMBER_MAX
 
 _ttl = click.option("--ttl", "ttl_s", type=Seconds(min=0, min_open=True), help="Time to live of KEY.")
@@ -108,6 +109,8 @@ def put_command(
     is_flag=True,
     help="Print the value as base64. If KEY itself is given in base64, the value is printed unencoded.",
 )
+@click.option("--wait", "wait_s", type=Seconds(0, 1e9), default=0, help="Wait up to SECONDS for KEY to exist.")
+@click.option("--default", metavar="VALUE", help="If KEY does not exist, print VALUE as given, and exit with code 0.")
 @read_options
 @client_options()
 def get_command(
@@ -115,29 +118,43 @@ def get_command(
     key: str,
     is_raw: bool,
     is_base64: bool,
+    wait_s: float,
+    default: str | None,
     consistency: Consistency,
     revision: int | None,
     min_revision: int | None,
 ) -> int:
     """Print the value of KEY; exit code 1 if it does not exist.
 
+    --wait continues through failovers, and while the cluster starts. When the time is up, the command reads KEY once
+    more, within --timeout. If that read fails, the exit code is 3, even with --default.
+
+    With --default, JSON has the field `found`. Its `slot` is null if KEY was created during the wait.
+
     \b
       paxoskv get config/color
+      paxoskv get config/color --default blue          blue if the key does not exist
+      paxoskv get db/address --wait 2m                 as soon as the key exists
       paxoskv get config/app.toml --raw > app.toml     the exact bytes, without a newline after them
       paxoskv get config/color -o json                 with revisions, version and lease
       paxoskv get config/color --revision 17           the value at that revision
     """
     check_raw(is_raw, client.as_json)
+    if wait_s and revision is not None:
+        raise click.UsageError("Give --wait or --revision, not both.")
     names = _names(key, is_base64, is_raw)
     options = {"consistency": consistency, "revision": revision, "min_revision": min_revision}
-    name, result = perform(client, lambda kv: _first(kv, names, options))
+    name, result = perform(client, lambda kv: _get(kv, names, options, wait_s), wait=not wait_s)
     encoded = is_base64 and name == os.fsencode(key)
+    fallback = None if default is None else os.fsencode(default)
     if client.as_json:
-        print_document(_get_document(name, result, encoded))
+        print_document(_get_document(name, result, encoded, fallback))
     elif result.entry is not None:
         value = result.entry.value
         print_value(base64.b64encode(value) if encoded else value, is_raw)
-    if result.entry is None:
+    elif fallback is not None:
+        print_value(fallback, is_raw)
+    if result.entry is None and fallback is None:
         print_message(f"key {shown(name)} does not exist")
         return NOT_MET
     return DONE
@@ -154,6 +171,19 @@ def _names(key: str, is_base64: bool, is_raw: bool) -> list[bytes]:
     with suppress(click.UsageError):
         return [to_bytes(key, True), to_bytes(key, False)]
     return [to_bytes(key, False)]
+
+
+async def _get(
+    kv: Client, names: Sequence[bytes], options: Mapping[str, Any], wait_s: float
+) -> tuple[bytes, GetResult | Event]:
+    """Return a key and its read, or the event that has created it within `wait_s`."""
+    if wait_s:
+        from paxoskv.cli.data.waiting import wait_for_any  # imported late, so that a plain `get` starts faster
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                return await wait_for_any(kv, names, lambda: _first(kv, names, options))
+    return await _first(kv, names, options)
 
 
 async def _first(kv: Client, names: Sequence[bytes], options: Mapping[str, Any]) -> tuple[bytes, GetResult]:
@@ -310,8 +340,8 @@ def _print_put(result: PutResult, previous: bool, is_raw: bool) -> None:
         print_value(result.previous.value, is_raw)
 
 
-def _get_document(key: bytes, result: GetResult, encoded: bool) -> dict[str, Any]:
-    """Return the document of a get; for an absent key `value` is null and there are no fields of an entry.
+def _get_document(key: bytes, result: GetResult | Event, encoded: bool, default: bytes | None) -> dict[str, Any]:
+    """Return the document of a get. An absent key has no fields of an entry, and its `value` is `default` or null.
 
     encoded: the value is base64 even if it is text.
     """
@@ -320,6 +350,12 @@ def _get_document(key: bytes, result: GetResult, encoded: bool) -> dict[str, Any
         entry = entry_document(result.entry)
     if encoded and entry.pop("value", None) is not None and result.entry is not None:
         entry["value_base64"] = base64.b64encode(result.entry.value).decode("ascii")
+    if default is not None:
+        if result.entry is None:
+            entry = {**blob_field("key", key), **blob_field("value", default)}
+        entry["found"] = result.entry is not None
+    if isinstance(result, Event):  # a watch does not learn positions in the log
+        return {**entry, "revision": result.revision, "slot": None}
     return {**entry, **place(result), **age(result.age_s)}
 
 
