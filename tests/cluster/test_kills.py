@@ -6,6 +6,7 @@ what their increments add up to, and all replicas are equal.
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import sys
 from collections.abc import AsyncIterator
@@ -15,8 +16,9 @@ from random import Random
 import pytest
 
 import paxoskv
+from paxoskv.node.keys.proposals import PIPELINED_COMMANDS
 from tests.cluster.clusters import Cluster, environment
-from tests.cluster.workload import Workload, check
+from tests.cluster.workload import WRITES, Account, Workload, check
 from tests.support import PortLease, eventually
 
 WARM = 200
@@ -105,20 +107,22 @@ async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts
 ) -> None:
     """What it missed has long left the others' memory and comes from their journals; then it is one of a majority."""
     async with Cluster(tmp_path, ports, flags=["--batch-commands-max", "1"]) as cluster:
-        async with Workload(cluster, writers=12) as load:
+        async with Workload(cluster) as load:
             await load.progress(WARM)
             away, stays = await cluster.followers()
             away.kill()
             missed_from = (await stays.status())["commit_slot"]
+            await _put_many(cluster, load.account, MISSED_SLOTS)
 
             async def far_enough() -> bool:
                 return bool((await stays.status())["commit_slot"] > missed_from + MISSED_SLOTS)
 
-            await eventually(far_enough, within_s=240, what=f"{MISSED_SLOTS} slots")
+            await eventually(far_enough, within_s=60, what=f"{MISSED_SLOTS} slots")
             away.start()
             await away.serves()
             await load.progress(WARM)
         await cluster.agreement()
+        assert (await away.status())["compacted_slot"] == 0, "it has copied a checkpoint instead of the slots"
         (await cluster.leader()).kill()
         await cluster.leader(node.number for node in cluster if node.runs)
         cluster.start()
@@ -161,6 +165,22 @@ async def test_orderly_ends_and_crashes_leave_the_same_data(cluster: Cluster) ->
         assert {entry.key: entry async for entry in _everything(cluster)} == before
         assert (await cluster.agreement())[0] > slot
     await check(cluster, load.account)
+
+
+async def _put_many(cluster: Cluster, account: Account, count: int) -> None:
+    """Write `count` keys, so many at a time that the leader proposes a slot before the previous one is chosen.
+
+    Many slots then share one sync. With a sync for each slot, a slow disk would take minutes.
+    """
+    keys = (WRITES + b"many/%d" % number for number in range(count))
+
+    async def put_some(kv: paxoskv.Client) -> None:
+        for key in keys:
+            account.acked[key] = (key, (await kv.put(key, key)).revision)
+
+    async with cluster.connect() as kv, asyncio.TaskGroup() as group:
+        for _ in range(PIPELINED_COMMANDS + 64):
+            group.create_task(put_some(kv))
 
 
 async def _everything(cluster: Cluster) -> AsyncIterator[paxoskv.Entry]:
