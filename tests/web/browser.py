@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import os
 import shutil
+import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import aiohttp
 
@@ -33,7 +33,9 @@ FLAGS = (
     "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,InitialWebUI,WebUIReloadButton,PreloadTopChromeWebUI,"
     "SpareRendererForSitePerProcess",
     "--remote-debugging-port=0",
-    *(["--no-sandbox"] if os.getuid() == 0 else []),
+    # The sandbox starts neither for root nor where user namespaces are denied, as on Ubuntu 24.04. The browser opens
+    # only our own pages.
+    "--no-sandbox",
 )
 START_S = 60
 LOOK_S = 0.05
@@ -249,28 +251,38 @@ async def steered(session: aiohttp.ClientSession, path: str) -> AsyncIterator[Ta
             await asyncio.gather(hearing, return_exceptions=True)
 
 
+async def _started(process: asyncio.subprocess.Process, directory: Path, output: IO[bytes]) -> list[str]:
+    """Return the port and the path at which a new browser is steered.
+
+    Raises: AssertionError with the browser's output, if it ends or does not start in time.
+    """
+    file = directory / "DevToolsActivePort"
+
+    def address() -> list[str] | None:
+        assert process.returncode is None, f"{CHROMIUM} did not start: it ended with code {process.returncode}"
+        lines = file.read_text().split("\n") if file.exists() else []
+        return lines[:2] if len(lines) > 1 else None
+
+    try:
+        return await eventually(address, START_S, f"the start of {CHROMIUM}")
+    except AssertionError as error:
+        output.seek(0)
+        raise AssertionError(f"{error}. It printed:\n{output.read().decode(errors='replace')}") from None
+
+
 @asynccontextmanager
 async def browser(directory: Path) -> AsyncIterator[Browser]:
     """A browser with an empty profile in `directory`, until the end of the block."""
     assert CHROMIUM is not None
-    process = await asyncio.create_subprocess_exec(
-        *mortal(),
-        CHROMIUM,
-        *FLAGS,
-        f"--user-data-dir={directory}",
-        stdout=asyncio.subprocess.DEVNULL,
-        stderr=asyncio.subprocess.DEVNULL,
-        start_new_session=True,
-    )
-    file = directory / "DevToolsActivePort"
-    try:
-        port, path = await eventually(
-            lambda: file.exists() and len(lines := file.read_text().split("\n")) > 1 and lines[:2], START_S, "a browser"
-        )
-        async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session, steered(session, path) as main:
-            yield Browser(session, main)
-            await main.call("Browser.close")
-    finally:
-        with suppress(ProcessLookupError):
-            process.terminate()
-        await process.wait()
+    with tempfile.TemporaryFile() as output:
+        command = [*mortal(), CHROMIUM, *FLAGS, f"--user-data-dir={directory}"]
+        process = await asyncio.create_subprocess_exec(*command, stdout=output, stderr=output, start_new_session=True)
+        try:
+            port, path = await _started(process, directory, output)
+            async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session, steered(session, path) as main:
+                yield Browser(session, main)
+                await main.call("Browser.close")
+        finally:
+            with suppress(ProcessLookupError):
+                process.terminate()
+            await process.wait()
