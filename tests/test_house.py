@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 import paxoskv
 from tests.conftest import SESSION_VARIABLE
@@ -144,7 +145,19 @@ def test_the_package_and_its_metadata_state_the_same_version() -> None:
 def test_the_constraints_name_exact_versions_and_nothing_else(file: str) -> None:
     lines = (ROOT / ".ci" / file).read_text(encoding="utf-8").splitlines()
     assert lines
-    assert [line for line in lines if not re.fullmatch(r"[\w.-]+==[\w.]+", line)] == []
+    assert [line for line in lines if not re.fullmatch(r"[\w.-]+==[\w.]+(; .+)?", line)] == []
+
+
+@pytest.mark.parametrize("system", ["linux x86_64", "darwin x86_64", "darwin arm64"])
+def test_the_constraints_name_one_version_of_each_package_on_each_system(system: str) -> None:
+    """A package has two lines if its newest version lacks a wheel for some Macs."""
+    lines = (ROOT / ".ci" / "constraints.txt").read_text(encoding="utf-8").splitlines()
+    pins = [Requirement(line.partition("#")[0]) for line in lines]
+    platform, machine = system.split()
+    for python in ("3.11", "3.15"):
+        there = {"sys_platform": platform, "platform_machine": machine, "python_version": python}
+        chosen = [pin.name for pin in pins if pin.marker is None or pin.marker.evaluate(there)]
+        assert sorted(chosen) == sorted({pin.name for pin in pins})
 
 
 def test_the_lowest_versions_are_those_that_the_project_allows() -> None:
