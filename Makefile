@@ -19,7 +19,7 @@ MADE_IN := .venv/.made-in
 MOVED := $(shell test -s $(MADE_IN) && test "$$(cat $(MADE_IN))" != "$$(pwd -P)" && echo moved)
 # What to look for, the version in .ci/constraints.txt first; `make setup PYTHON=/path/to/python` decides otherwise.
 PYTHON ?=
-PYTHONS := $(or $(PYTHON),python3.11 python3 python3.12 python3.13 python3.14)
+PYTHONS := $(or $(PYTHON),python3.11 python3 python3.12 python3.13 python3.14 python3.15)
 # Of a new cluster: clients of node 1 connect to the port after it.
 BASE_PORT ?=
 # Parallel processes. By default two cores are kept busy, which takes four test processes: tests wait half of the time.
@@ -39,6 +39,8 @@ CORE := tests/paper tests/paxos tests/proof/simulator/test_short_run.py tests/cl
 SLOW := $(addprefix kv/test_,against_model commands determinism forgetting operations quota snapshot) \
 	storage/test_damage storage/test_flips client/test_types cli/data/test_jobs cli/data/test_job_endings cli/data/test_locks
 CORE := $(filter-out $(SLOW:%=tests/%.py),$(CORE))
+# The part of CORE that `make test-rest` leaves out, as patterns of make.
+LEAVE_OUT ?= %
 # Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
@@ -59,7 +61,7 @@ test: $(INSTALLED)  ## the core tests: Paxos, storage, the node, the client, com
 	@exec $(PYTEST) $(CORE)
 
 test-rest: $(INSTALLED)  ## the tests that `make test` leaves out
-	@exec $(PYTEST) $(addprefix --ignore=,$(CORE))
+	@exec $(PYTEST) $(addprefix --ignore=,$(filter $(LEAVE_OUT),$(CORE)))
 
 test-all: $(INSTALLED)  ## all tests; 10 minutes
 	@exec $(PYTEST)
@@ -82,7 +84,7 @@ fix: $(INSTALLED)  ## repair what the linter can, and format
 	$(BIN)/ruff check --fix
 	$(BIN)/ruff format
 
-coverage: $(INSTALLED)  ## list the branches of Paxos, store, storage, backups and recipes that no test takes; quickest on 3.14
+coverage: $(INSTALLED)  ## list the branches of Paxos, store, storage, backups and recipes that no test takes; quickest from 3.14 on
 	rm -rf build/coverage
 	$(BIN)/coverage run -m pytest $(PARALLEL)
 	$(BIN)/coverage combine --quiet

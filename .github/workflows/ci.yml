@@ -1,4 +1,4 @@
-# Runs .ci/run for each change, and the simulator with fresh seeds each night.
+# Runs .ci/run and the README's commands on macOS for each change, and the simulator with fresh seeds each night.
 name: CI
 
 on:
@@ -29,7 +29,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: |
-            3.14
+            3.15
             3.11
       - uses: mamba-org/setup-micromamba@v2  # it fetches another build of SQLite
         with:
@@ -37,6 +37,28 @@ jobs:
       - run: .ci/run
         env:
           PAXOSKV_CI_SUDO: "1"
+
+  macos:
+    if: github.event_name != 'schedule'
+    runs-on: macos-15
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.15"]
+    env:
+      PYTHON: python${{ matrix.python }}
+      PIP_ONLY_BINARY: ":all:"  # the runner has a compiler, but a developer's Mac must not need one
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: .ci/try-readme
+      - run: make test
 
   seeds:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
