@@ -15,10 +15,25 @@ from paxoskv.client import Client
 from paxoskv.client.admin.jobs import change_job, job_names, job_reports
 from paxoskv.client.recipes.line import directory
 from paxoskv.errors import BadRequest, PermissionDenied
+from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import Action, NotPossible, Report
 from paxoskv.kv.job_runs import LAST, JobRun, parse_run
 
 _OUTCOMES = {"pause": "is paused", "resume": "is resumed", "rerun": "is due again", "forget": "is forgotten"}
+_BACKUP_OUTCOMES = {
+    "pause": "has only its alarm paused",
+    "resume": "has its alarm resumed",
+    "rerun": "only records the backups",
+    "forget": "is forgotten until the next scheduled backup",
+}
+_BACKUP_EFFECTS = {
+    "pause": "only the alarm is paused: backups are still taken and old ones deleted, but failures are not reported",
+    "rerun": "this starts no backup: to take one now, run `paxoskv backup --keep-days DAYS FOLDER`",
+}
+_BACKUP_SCHEDULE = (
+    "the schedule of the backups is in whatever runs `paxoskv backup --keep-days`: the systemd unit "
+    "paxoskv-backup.timer, the Compose service `backup`, a CronJob of Kubernetes, or your crontab"
+)
 
 
 async def last_runs(kv: Client, prefix: bytes) -> dict[bytes, JobRun]:
@@ -95,7 +110,12 @@ def _change(client: ClientOptions, name: str, action: Action, schedule: str | No
             raise Failure(NOT_MET, error.code, str(error)) from None
 
     perform(client, change)
-    print_result(client.as_json, blob_field("name", os.fsencode(name)), f"{name!r} {_OUTCOMES[action]}")
+    is_of_backups = os.fsencode(name) == backup_job.NAME
+    outcome = (_BACKUP_OUTCOMES if is_of_backups else _OUTCOMES)[action]
+    print_result(client.as_json, blob_field("name", os.fsencode(name)), f"{name!r} {outcome}")
+    if is_of_backups and action in _BACKUP_EFFECTS:
+        print_message(_BACKUP_EFFECTS[action])
+        print_message(_BACKUP_SCHEDULE)
     return DONE
 
 

@@ -76,6 +76,22 @@ def test_a_user_who_may_only_back_up_is_missed(run: Call, tmp_path: Path, monkey
         assert not alarm(run)
 
 
+def test_a_change_to_the_record_says_that_it_does_not_reach_the_schedule(run: Call, tmp_path: Path) -> None:
+    name = backup_job.NAME.decode()
+    assert run(f"backup --keep-days 1 {tmp_path}/unmounted").code == 2
+    paused = run(f"jobs pause {name}")
+    assert (paused.code, b"only its alarm" in paused.out, alarm(run)) == (0, True, "")
+    as_json = run(f"jobs pause {name} -o json")
+    assert (as_json.document, as_json.err) == ({"name": name}, paused.err)
+    assert "only the alarm is paused" in paused.err
+    assert b"alarm resumed" in run(f"jobs resume {name}").out
+    assert alarm(run)
+    for again in run(f"rerun {name}"), run(f"jobs rerun {name}"):
+        assert (again.code, b"due again" in again.out, "starts no backup" in again.err) == (0, False, True)
+        assert "paxoskv-backup.timer" in again.err
+    assert "paxoskv-backup.timer" in paused.err
+
+
 def test_a_backup_that_cannot_be_recorded_succeeds(run: Call, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nodes of 0.6.0 do not know the request."""
     monkeypatch.setattr(protocol, "RECORD_BACKUP", 99)
