@@ -57,6 +57,10 @@ def through_run(job: Any, base: Any, work: Work, **options: bool) -> Work | None
 
     A `run` that is itself the work must be called like any other work, with the lock held. One that reaches the `run`
     of its base class, or has a block with `is_done` and `finish`, takes the lock itself.
+
+    The names in its code only suggest which kind it is, so the job warns if a `run` takes no lock after all. Holding
+    the lock for both kinds would not do: a `run` that returns early, to be called again later in the period, would
+    then look like work that has succeeded.
     """
     if (work.func if isinstance(work, partial) else work) == job.run:
         kinds = type(job).__mro__
