@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partialmethod
 
+from paxoskv.client.log_locks import share_log_locks
+
 
 @contextmanager
 def printing_errors() -> Iterator[None]:
@@ -27,6 +29,7 @@ class Log:
 
     def _call(self, method: str, *args: object, **options: object) -> None:
         with printing_errors():
+            share_log_locks()  # Under gevent, the blocking client's loop has a real thread.
             getattr(self._logger, method)(*args, stacklevel=2, **options)
 
     warning = partialmethod(_call, "warning")

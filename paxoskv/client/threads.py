@@ -12,6 +12,7 @@ import encodings.idna  # noqa: F401 - else the first lookup imports it in the ba
 import os
 import sys
 import threading
+import time
 import traceback
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -20,12 +21,17 @@ from functools import partial
 from typing import Any, TypeVar
 
 from paxoskv.client.caller import BLOCKED
+from paxoskv.client.log_locks import share_log_locks
 
 T = TypeVar("T")
 Start = Callable[[Callable[[], None]], object]
 
 RealLock = _thread.RLock
 """A reentrant lock that gevent leaves alone. Its holder must not wait for anything that switches greenlets."""
+
+_USER_CODE = "paxoskv user code"
+_TURN_S = 0.005
+"""How long a call in a real thread under eventlet waits before that thread's other greenlets get a turn."""
 
 _BESIDE_EVENTLET: set[int] = set()
 """The native IDs of the threads that `start_real_thread` runs under eventlet, whose locks cannot wake them."""
@@ -73,11 +79,26 @@ def new_wakeup(*, may_switch: bool = True) -> tuple[Callable[[], object], Callab
     if gevent is not None:
         running = gevent.monkey.get_original("_thread", "allocate_lock")()
     elif _BESIDE_EVENTLET and threading.get_native_id() in _BESIDE_EVENTLET:
-        running = patched_eventlet().patcher.original("_thread").allocate_lock()
+        eventlet = patched_eventlet()
+        running = eventlet.patcher.original("_thread").allocate_lock()
+        if may_switch and hasattr(eventlet.hubs._threadlocal, "hub"):  # Without a hub, it has no other greenlets.
+            running.acquire()
+            return running.release, partial(_acquire_by_turns, running, eventlet)
     else:
         running = _thread.allocate_lock()
     running.acquire()
     return running.release, running.acquire
+
+
+def _acquire_by_turns(real_lock: Any, eventlet: Any, timeout: float) -> bool:
+    """Wait for a real lock, and let this thread's greenlets run meanwhile. One of them may be what it waits for."""
+    until_s = time.monotonic() + timeout
+    while True:
+        eventlet.sleep(0)  # This comes first, or a series of quick calls would give the others no turn.
+        if real_lock.acquire(timeout=_TURN_S):
+            return True
+        if time.monotonic() >= until_s:
+            return False
 
 
 def wait_for(outcome: Future[Any], notice_s: float, *, may_switch: bool = True) -> None:
@@ -91,7 +112,7 @@ def wait_for(outcome: Future[Any], notice_s: float, *, may_switch: bool = True) 
         pass
 
 
-def start_thread(run: Callable[[], None], name: str = "paxoskv user code") -> Callable[[], None]:
+def start_thread(run: Callable[[], None], name: str = _USER_CODE) -> Callable[[], None]:
     """Run a function in a real daemon thread. Return a function that waits for its end. Raises: RuntimeError."""
     gevent = patched_gevent()
     if gevent is None:
@@ -112,10 +133,10 @@ def start_thread(run: Callable[[], None], name: str = "paxoskv user code") -> Ca
     return lambda: wait_for(ended, threading.TIMEOUT_MAX)
 
 
-def start_real_thread(run: Callable[[], None]) -> object:
+def start_real_thread(run: Callable[[], None], name: str = _USER_CODE) -> object:
     """Run a function in a real thread even under eventlet, where `start_thread` starts a greenlet."""
     if (eventlet := patched_eventlet()) is None:
-        return start_thread(run)
+        return start_thread(run, name)
 
     def run_marked() -> None:
         _BESIDE_EVENTLET.add(threading.get_native_id())
@@ -146,6 +167,7 @@ def in_thread(function: Callable[[], T], start: Start = start_thread) -> asyncio
     def run() -> None:
         BLOCKED.set(None)
         try:
+            share_log_locks()
             result = function()
         except StopIteration as error:  # a future of asyncio refuses it, and would never end
             outcome.set_exception(RuntimeError(f"the function raised {error!r}"))

@@ -78,7 +78,10 @@ def _warning_if_blocked(what: str, spawn: Start) -> Iterator[None]:
                 await asyncio.sleep(BLOCKED_S / 8)
                 await asyncio.wait([in_thread(int, spawn)], timeout=BLOCKED_S)
         if loop.time() - began_s >= BLOCKED_S:
-            remedy = "if it computes or waits in C code, add it with `real_thread=True`"
+            remedy = (
+                "if it computes or waits in C code, add it with `real_thread=True`. It must then share no connection, "
+                "queue or lock with greenlets, and no log handler that has a connection or a queue"
+            )
             log.warning("%s may have blocked all other greenlets for %g s or more: %s", what, BLOCKED_S, remedy)
 
     probing = loop.create_task(probe(loop.time()))

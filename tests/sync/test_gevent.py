@@ -8,6 +8,8 @@ from importlib.util import find_spec
 
 import pytest
 
+import paxoskv
+
 PROGRAM = """
 import sys
 if sys.argv[2] == "preloaded":  # as with gunicorn --preload
@@ -156,3 +158,28 @@ def test_tls_works_when_gevent_patches_late(tmp_path, ports, moment):
     command = [sys.executable, "-W", "ignore", "-c", TLS, *arguments]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, done.stdout) == (0, "b'v'\n"), done.stderr
+
+
+BACKUP = """
+import sys
+from paxoskv import sync
+
+kv = sync.connect(sys.argv[1], timeout_s=60)
+kv.put("k", "v")
+sizes = []
+print(kv.backup(sys.argv[2], progress=lambda *sizes_now: sizes.append(sizes_now)).keys, bool(sizes))
+"""
+
+
+@pytest.mark.parametrize(
+    ("module", "start"),
+    [pytest.param("gevent", GEVENT, marks=pytest.mark.long), ("eventlet", EVENTLET)],
+    ids=["gevent", "eventlet"],
+)
+def test_a_patched_program_can_take_a_backup(tmp_path, module, start):
+    if find_spec(module) is None:
+        pytest.skip(f"{module} is not installed")
+    with paxoskv.testing.node() as node:
+        command = [sys.executable, "-W", "ignore", "-c", start + BACKUP, node.endpoints, tmp_path / "monday.db"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stdout) == (0, "1 True\n"), done.stderr

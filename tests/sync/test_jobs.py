@@ -9,6 +9,7 @@ from importlib.util import find_spec
 import pytest
 
 from paxoskv import sync
+from tests.sync.greenlets import patching
 
 PROGRAM = """
 import os, signal, sys, threading, time, paxoskv
@@ -403,14 +404,6 @@ def test_a_signal_handler_of_gevent_waits_for_a_run_that_computes(node, job):
     assert run(node, end, start="import gevent.monkey; gevent.monkey.patch_all()") == (0, "1\nTrue\n", "")
 
 
-def patching(library):
-    """Return the code with which a program lets gevent or eventlet patch it."""
-    if find_spec(library) is None:
-        pytest.skip(f"{library} is not installed")
-    call = {"gevent": "from gevent import monkey; monkey.patch_all()", "eventlet": "eventlet.monkey_patch()"}[library]
-    return f"import warnings; warnings.simplefilter('ignore'); import {library}; {call}\n"
-
-
 def test_a_signal_handler_that_exits_lets_a_waiting_greenlet_end(node, job):
     act = "act = lambda: gevent.get_hub().loop.run_callback(signal.raise_signal, 15)"
     end = f"signal.signal(15, lambda *_: sys.exit()); {act}; jobs.start(); time.sleep(60)"
@@ -450,6 +443,35 @@ def test_a_run_that_blocks_the_other_greenlets_names_the_option(node, job, libra
     code, output, errors = run(node, QUERY_IN_C.format(blocked_s=0.1, tenths=3), patching(library))
     assert (code, output) == (0, "1\nTrue query result view\n"), errors
     assert errors.count("the job 'name' may have blocked all other greenlets") == errors.count("real_thread=True") == 1
+
+
+THREADS_OF_A_JOB = """
+lock = paxoskv.sync.Lock(kv, "lock", ttl_s=60)
+steps = []
+
+def wait_for_lock():
+    with lock:
+        steps.append("waiter")
+
+def act():
+    with lock:
+        (waiter := threading.Thread(target=wait_for_lock)).start()
+        while len(lock.contenders()) < 2:
+            time.sleep(0.01)
+        steps.append("holder")
+    waiter.join()
+
+jobs.start()
+while not steps:
+    time.sleep(0.01)
+print(jobs.stop(), *steps)
+"""
+
+
+@pytest.mark.parametrize("library", [pytest.param("gevent", marks=pytest.mark.long), "eventlet"])
+def test_a_waiting_call_lets_the_other_greenlets_of_a_real_thread_run(node, job, library):
+    code, output, errors = run(node, THREADS_OF_A_JOB, patching(library) + "REAL_THREAD = True")
+    assert (code, output) == (0, "1\nTrue holder waiter\n"), errors
 
 
 def test_a_signal_handler_waits_for_a_job_with_a_real_thread(node, job):

@@ -15,7 +15,7 @@ from paxoskv.backup.draft import Draft, StateDamaged, StateTooNew
 from paxoskv.backup.reader import Backup
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.results import BackupResult
-from paxoskv.client.threads import Outcome, start_thread, user_code
+from paxoskv.client.threads import Outcome, start_real_thread, user_code
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.connection import Connection, LoginDoubted, check_cluster
 from paxoskv.client.transport.login import Security
@@ -45,13 +45,14 @@ QUEUE_S_MAX = 0.1
 class _Drafting:
     """Writes a draft in a separate thread, so that it does not block the event loop. For `async with`.
 
-    The thread is its own, because Python's thread pools refuse work in an `atexit` handler.
+    The thread is its own, because Python's thread pools refuse work in an `atexit` handler. It is a real one even
+    under eventlet, where a greenlet that waited for the next part would block all others.
     """
 
     def __init__(self, path: Path, overwrite: bool) -> None:
         self._draft = Draft(path, overwrite)
         self._jobs: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
-        start_thread(self._work, "paxoskv-backup")
+        start_real_thread(self._work, "paxoskv-backup")
 
     async def __aenter__(self) -> Self:
         try:
