@@ -141,6 +141,10 @@ class Loop:
         self._ready.append(handle)
         return handle
 
+    def call_soon_threadsafe(self, callback: Callable[..., object], *args: Any) -> None:
+        """Run in the process's next turn, unless it is gone. A finalizer may call this during any other's turn."""
+        self._process.report(callback, *args)
+
     def call_later(self, delay: float, callback: Callable[..., object], *args: Any, context: object = None) -> Handle:
         """Run after a delay, in seconds of this process."""
         return self.call_at(self._process.clock.read() + delay, callback, *args)
