@@ -21,6 +21,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
+from paxoskv.errors import PaxoskvError
 from paxoskv.sync.thread import Acquisition, Link, LoopThread, left
 
 A = TypeVar("A")
@@ -58,6 +59,11 @@ class Facade(Generic[A_co]):
 
     def _refuse_fork(self) -> None:
         """Raises: RuntimeError if this object stands for something that the parent process has."""
+
+    def _park_if_exiting(self) -> None:
+        """Call this after an error of a method that does not use the loop. See `LoopThread.park_if_exiting`."""
+        if (link := self._client_link()) is not None:
+            link.thread.park_if_exiting()
 
 
 class Part(Facade[A_co]):
@@ -160,7 +166,11 @@ def making(
     @_named_after(method)
     def make(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> F:
         self._refuse_fork()
-        return face(method(self._aio, *args, **kwargs), self)
+        try:
+            return face(method(self._aio, *args, **kwargs), self)
+        except (RuntimeError, PaxoskvError):
+            self._park_if_exiting()
+            raise
 
     return make
 

@@ -66,11 +66,19 @@ class Cache(Bound[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entr
 
     def __getitem__(self, key: Text) -> EntryT:
         self._refuse_fork()
-        return self._aio[key]
+        try:
+            return self._aio[key]
+        except (RuntimeError, PaxoskvError):
+            self._park_if_exiting()
+            raise
 
     def __contains__(self, key: object) -> bool:
         self._refuse_fork()
-        return key in self._aio
+        try:
+            return key in self._aio
+        except (RuntimeError, PaxoskvError):
+            self._park_if_exiting()
+            raise
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._copy())
@@ -115,7 +123,11 @@ class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
     @property
     def current(self) -> T:
         """The last good settings, loaded at the first use. A change replaces the object, so its fields fit together."""
-        return self._loaded().current
+        try:
+            return self._loaded().current
+        except (RuntimeError, PaxoskvError):
+            self._park_if_exiting()
+            raise
 
     error = Attribute[PaxoskvError | None](aio.Settings.error)
     """Why `current` differs from what is stored: InvalidValue, a refusal, or Unavailable at the start."""
@@ -153,6 +165,7 @@ class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
     def _loaded(self) -> aio.Settings[T]:
         """Return the asyncio settings, which are open in this process. Raises: SettingsClosed."""
         if not self._is_ours() and (link := self._client_link()) is not None and link.is_closed:
+            self._park_if_exiting()
             raise SettingsClosed("the client is closed")
         self._open_for_use()
         if self._is_closed:

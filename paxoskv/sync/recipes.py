@@ -37,6 +37,7 @@ from paxoskv.sync.facade import (
 )
 from paxoskv.sync.jobs import KEPT, Kept, LentThread, stop_at_exit
 from paxoskv.sync.mirrors import Cache as Cache  # a released import path
+from paxoskv.sync.parking import staying_awake
 from paxoskv.sync.store import Lost, Store, asyncio_store
 from paxoskv.sync.thread import Acquisition, LoopThread, left
 
@@ -172,11 +173,12 @@ class Election(Holding[aio.Election]):
             with terms.term(), self, terms.work(self):
                 call_blocking(work)
                 if stop is not None:
-                    try:
-                        self.lost.wait()
-                    finally:
-                        with terms.stopping():
-                            call_blocking(stop)
+                    with staying_awake():  # An exit ends the term, and what `work` has started may outlive the process.
+                        try:
+                            self.lost.wait()
+                        finally:
+                            with terms.stopping():
+                                call_blocking(stop)
             for pause_s in terms.pauses():
                 time.sleep(pause_s)
 

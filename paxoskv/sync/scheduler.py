@@ -17,6 +17,7 @@ from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_
 from paxoskv.client.threads import Start, in_thread, start_real_thread, start_thread, work_starter
 from paxoskv.sync.facade import Part, direct
 from paxoskv.sync.jobs import KEPT, Kept, deferred, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
+from paxoskv.sync.parking import staying_awake
 from paxoskv.sync.recipes import Holding, PeriodicJob
 from paxoskv.sync.store import Store, asyncio_store
 
@@ -136,7 +137,7 @@ class Scheduler(Part[_WithThreads]):
         timeout_s: by default `stop_timeout_s`. Work that still runs then is treated as at its time limit.
         """
         self._starts_in_workers = False
-        if deferred(partial(self.stop, timeout_s)):
+        if deferred(staying_awake()(partial(self.stop, timeout_s))):  # The exit waits for a deferred call.
             return False
         return not self._is_kept() or self._running().call(self._aio.stop(timeout_s))
 

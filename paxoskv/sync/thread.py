@@ -16,6 +16,7 @@ from paxoskv.client import host
 from paxoskv.client.caller import BLOCKED, acting_holder
 from paxoskv.client.threads import Outcome, RealLock, new_wakeup, start_thread, wait_for
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
+from paxoskv.sync.parking import park, staying_awake
 
 LINGER_S = 2.0
 """How long running tasks may take to finish when the loop is stopped."""
@@ -84,6 +85,7 @@ class LoopThread:
         self._is_stopped = False
         self._ended: Future[None] = Outcome()
         self._thread_id = 0
+        self._exiting_id = 0
         created: Outcome[asyncio.AbstractEventLoop] = Outcome()
         try:
             self._join = start_thread(partial(self._run, created), f"paxoskv {what}")
@@ -107,7 +109,17 @@ class LoopThread:
         """Raises: RuntimeError, as `call` would."""
         self.refuse_fork()
         if self._is_stopped:
-            raise RuntimeError(f"the {self._what} is closed")
+            self.park_if_exiting()
+            raise self._closed()
+
+    def begin_exit(self) -> None:
+        """Record that this thread is ending the process. From now on, no call returns to another daemon thread."""
+        self._exiting_id = threading.get_ident()
+
+    def park_if_exiting(self) -> None:
+        """Never return to a daemon thread after `begin_exit`. Call this before reporting what closing has caused."""
+        if self._exiting_id and self._exiting_id != threading.get_ident() and not self.is_inherited:
+            park()
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` on the loop, and return its result or raise its error.
@@ -129,7 +141,10 @@ class LoopThread:
                 call.abandon(self._loop)
                 error.add_note("interrupted while waiting: a write may have been applied, once, or not at all")
                 self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
+            self.park_if_exiting()
             raise
+        if self._exiting_id:  # Even a result can come from closing, such as that of `lost.wait()`.
+            self.park_if_exiting()
         if call.error is None:
             return call.result
         try:
@@ -164,6 +179,9 @@ class LoopThread:
                 self._loop.call_soon_threadsafe(self._stopped.set)
         return self._ended
 
+    def _closed(self) -> RuntimeError:
+        return RuntimeError(f"the {self._what} is closed")
+
     def _wait_for_callbacks(self) -> None:
         """Wait until the loop has run what it was given so far, or for CLEAN_UP_S."""
         wake, wait = new_wakeup()
@@ -178,7 +196,7 @@ class LoopThread:
                 self.refuse_fork()
             with self._submitting:
                 if self._is_stopped:
-                    self.check()
+                    raise self._closed()
                 running = call.run(work, threading.current_thread(), on_end)
                 self._loop.call_soon_threadsafe(self._loop.create_task, running)
         except RuntimeError:
@@ -196,7 +214,8 @@ class LoopThread:
         self._thread_id = threading.get_ident()
         created.set_result(loop)
         try:
-            with asyncio.Runner(loop_factory=lambda: loop) as runner:
+            # The collector can run a finalizer of the program on this thread, and that can use a client.
+            with staying_awake(), asyncio.Runner(loop_factory=lambda: loop) as runner:
                 runner.run(self._serve())
         finally:
             self._thread_id = 0  # a later thread may get the same number

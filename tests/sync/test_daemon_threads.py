@@ -1,0 +1,170 @@
+"""The exit of a program closes its clients without waking the daemon threads that wait in a call."""
+
+import subprocess
+import sys
+from importlib.util import find_spec
+
+import pytest
+
+from tests.client.fake import FakeNode
+
+START = """
+import atexit, dataclasses, os, sys, threading, time
+from paxoskv import Unavailable, sync
+
+def connect():
+    return sync.connect(sys.argv[1], timeout_s=60).open()
+
+def say(text):
+    os.write(1, f"{text}\\n".encode())
+
+def start(work, *, daemon=True):
+    def run():
+        try:
+            work()
+        finally:
+            say(f"{work.__name__} has ended")
+    thread = threading.Thread(target=run, daemon=daemon)
+    thread.start()
+    return thread
+
+def linger():
+    '''Give threads that the closing has woken the time to show it. This hook runs after that of an open client.'''
+    from paxoskv.client import host
+    host.after_exit_handlers(lambda: time.sleep(0.2))
+"""
+
+WAITS = """
+@dataclasses.dataclass
+class Config:
+    size: int = 1
+
+kv, other = connect(), connect()
+sync.Lock(other, "taken").acquire()
+sync.Election(other, "led").campaign()
+ready = threading.Semaphore(0)
+
+def forever(call):
+    ready.release()
+    while True:
+        call()
+        time.sleep(0.001)
+
+def wait(call, *args):
+    ready.release()
+    call(*args)
+
+def watch(): wait(list, kv.watch("k"))
+def batches(): wait(list, kv.watch("k").batches())
+def typed_watch(): wait(list, kv.typed(int).watch("k"))
+def observe(): wait(list, kv.observe("k"))
+def observe_range(): wait(list, kv.observe_range("k"))
+def get(): forever(lambda: kv.get("k"))
+def scan(): forever(lambda: list(kv.scan("taken")))
+def lock(): wait(sync.Lock(kv, "taken").acquire)
+def barrier(): wait(sync.Barrier(kv, "barrier", 2).enter)
+def queue(): wait(sync.Queue(kv, "queue").get)
+def claim(): wait(sync.Queue(kv, "queue").claim().__enter__)
+def leaders(): wait(list, sync.Election(kv, "led").observe())
+def settings_change(): wait(sync.Settings(kv, "config/", Config).open().changed)
+def settings_read():
+    settings = sync.Settings(kv, "config/", Config).open()
+    forever(lambda: settings.current)
+def lost_lease():
+    with kv.lease(600) as lease: wait(lease.lost.wait)
+def checked_lock():
+    with sync.Lock(kv, "free") as held: forever(held.check)
+def cache_changes():
+    with sync.Cache(kv, "k") as cache: wait(list, cache.changes())
+def cache_get():
+    with sync.Cache(kv, "k") as cache: forever(lambda: cache.get("k"))
+def cache_contains():
+    with sync.Cache(kv, "k") as cache: forever(lambda: "k" in cache)
+def partitioner():
+    with sync.Partitioner(kv, "parts", ["a"]) as member:
+        member.share()
+        wait(member.changed)
+
+works = [
+    watch, batches, typed_watch, observe, observe_range, get, scan, lock, barrier, queue, claim, leaders,
+    settings_change, settings_read, lost_lease, checked_lock, cache_changes, cache_get, cache_contains, partitioner,
+]
+for work in works:
+    start(work)
+for work in works:
+    assert ready.acquire(timeout=60)
+linger()
+sys.exit(7)
+"""
+
+EVENTLET = """
+import contextlib, io
+with contextlib.redirect_stderr(io.StringIO()):  # eventlet prints complaints of its own while it patches.
+    import eventlet
+    eventlet.monkey_patch()
+"""
+PATCHES = {
+    "threads": "",
+    "gevent": "from gevent import monkey; monkey.patch_all()",
+    "eventlet": EVENTLET,
+}
+
+
+def run(node: FakeNode, program: str, patch: str = "") -> tuple[int, str, str]:
+    """Return the exit code, the output and the errors of a program."""
+    command = [sys.executable, "-c", patch + START + program, node.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    return done.returncode, done.stdout, done.stderr
+
+
+@pytest.mark.parametrize("kind", ["threads", "gevent", pytest.param("eventlet", marks=pytest.mark.long)])
+def test_no_call_returns_to_a_daemon_thread(node, kind):
+    if kind != "threads" and find_spec(kind) is None:
+        pytest.skip(f"{kind} is not installed")
+    assert run(node, WAITS, PATCHES[kind]) == (7, "", "")
+    assert node.received("revoke"), "the exit has closed the clients"
+
+
+FOLLOWING = """
+def main(daemon=True):
+    global kv, thread
+    kv = connect()
+    events = iter(kv.watch("k"))
+    def follow():
+        try:
+            list(events)
+        except (Unavailable, RuntimeError):  # The second is for a call that begins after the closing.
+            say("woken")
+    thread = start(follow, daemon=daemon)
+"""
+WAKING = {
+    "close in an exit handler": "main(); atexit.register(lambda: (kv.close(), thread.join()))",
+    "close_all": "main(); sync.close_all(); thread.join()",
+}
+
+
+@pytest.mark.parametrize("ending", WAKING.values(), ids=WAKING)
+def test_an_explicit_close_raises_in_a_daemon_thread(node, ending):
+    assert run(node, FOLLOWING + ending) == (0, "woken\nfollow has ended\n", "")
+
+
+def test_the_exit_wakes_a_thread_that_python_has_yet_to_join(node):
+    """A forked worker of `multiprocessing` has this order in Python 3.11."""
+    ending = "main(daemon=False); atexit._run_exitfuncs()"
+    assert run(node, FOLLOWING + ending) == (0, "woken\nfollow has ended\n", "")
+
+
+LEADING = """
+kv, leads = connect(), threading.Event()
+def lead():
+    sync.Election(kv, "name").lead(leads.set, lambda: (say("stopped"), stopped.set()))
+stopped = threading.Event()
+start(lead)
+leads.wait()
+from paxoskv.client import host
+host.after_exit_handlers(lambda: stopped.wait(60))
+"""
+
+
+def test_the_exit_ends_the_term_of_a_leader_in_a_daemon_thread(node):
+    assert run(node, LEADING) == (0, "stopped\n", "")
