@@ -67,6 +67,8 @@ class LeasedKey:
         """The reason for messages, once the key is lost."""
         if self.lease._entered().stage is Stage.LOST_KEY:
             return "its key was deleted, or its lease was revoked, or its user lost access"
+        if self.lease._was_lost_by_closing():
+            return "its client was closed"
         return f"its {self._ttl_s:g} s lease expired or was revoked"
 
     async def put(self, key_of: Callable[[int], bytes], value: bytes, line: bytes = b"") -> list[bytes] | None:
@@ -165,7 +167,8 @@ class LeasedKey:
         if not self.lease.is_entered:
             return True
         was_lost = self.lease.is_lost
-        if await self.lease.end(0 if timeout_s and access.is_down(self._kv) else timeout_s):
+        is_hopeless = timeout_s and (access.why_closed(self._kv) or access.is_down(self._kv))
+        if await self.lease.end(0 if is_hopeless else timeout_s):
             return True
         if self.lease._entered().stage is Stage.LOST_KEY and not self._kv._state.keeper.is_closed:
             # A put may have detached the key, which would then never expire. After an error, the loss is reported.

@@ -17,10 +17,12 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
+from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
+from paxoskv.client.threads import RealLock
 from paxoskv.errors import PaxoskvError
 from paxoskv.sync.thread import Acquisition, Link, LoopThread, left
 
@@ -32,6 +34,9 @@ FacadeT = TypeVar("FacadeT", bound="Facade[Any]")
 
 _END: Any = object()
 _INERT = (str, bytes, list, tuple, dict, int, type(None), bytearray, memoryview)
+
+_LEAVING = RealLock()
+"""Takes the place of an ended loop: threads that share a recipe change its state one at a time."""
 
 
 class Facade(Generic[A_co]):
@@ -97,6 +102,37 @@ class Bound(Part[A_co]):
                 f"this {type(self).__name__} belongs to the process that forked this one: create a new one here"
             )
         self._whole._refuse_fork()
+
+    def _leave(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        """Leave the block. It may outlast its client, as after `kv.close(); sys.exit(0)` in a signal handler."""
+        thread, block = self._running(), cast("AbstractAsyncContextManager[Any]", self._aio)
+        has_begun = False
+
+        async def leave() -> None:
+            nonlocal has_begun
+            has_begun = True
+            await block.__aexit__(kind, error, traceback)
+
+        try:
+            return thread.call(leave())
+        except RuntimeError:
+            if has_begun or not thread.has_ended():
+                raise
+        return self._leave_closed(error)
+
+    def _leave_closed(self, error: BaseException | None) -> None:
+        """Leave the block after the loop has ended. Closing the client has already ended all watches and leases.
+
+        A subclass may raise only if `error` is None, to report that the block has not had what it was promised.
+        """
+
+    def _leave_here(self, error: BaseException | None) -> None:
+        """Run `__aexit__` on this thread, for an object that needs no loop for that once its client is closed."""
+        block = cast("AbstractAsyncContextManager[Any]", self._aio)
+        with _LEAVING:
+            _run_here(block.__aexit__(None if error is None else type(error), error, None))
 
 
 F = TypeVar("F")
@@ -185,6 +221,18 @@ def entering(method: Callable[[A], Awaitable[Any]]) -> Callable[[FacadeT], Facad
     return enter
 
 
+def leaving(
+    method: Callable[Concatenate[A, P], Awaitable[None]],
+) -> Callable[Concatenate[Bound[A], P], None]:
+    """Wrap `__aexit__` as `__exit__`, which also works after the client was closed."""
+
+    @_named_after(method)
+    def leave(self: Bound[A], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        self._leave(*args, **kwargs)  # type: ignore[arg-type]  # These are the arguments of `__aexit__`.
+
+    return leave
+
+
 def acquiring(
     method: Callable[Concatenate[A, P], Awaitable[T]], give_back: Callable[[A, T], Awaitable[None]]
 ) -> Callable[Concatenate[Facade[A], P], T]:
@@ -261,15 +309,19 @@ def here(method: Callable[Concatenate[A, P], Coroutine[Any, Any, T]]) -> Callabl
 
     @_named_after(method)
     def call(self: Local[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        steps = method(self._local, *args, **kwargs)
-        try:
-            while True:
-                awaited = steps.send(None)
-                assert awaited is None, "it awaits only a stand-in, or `asyncio.sleep(0)`"
-        except StopIteration as end:
-            return cast(T, end.value)
+        return _run_here(method(self._local, *args, **kwargs))
 
     return call
+
+
+def _run_here(steps: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine that needs no event loop."""
+    try:
+        while True:
+            awaited = steps.send(None)
+            assert awaited is None, "it awaits only a stand-in, or `asyncio.sleep(0)`"
+    except StopIteration as end:
+        return cast(T, end.value)
 
 
 def iterating(

@@ -12,7 +12,7 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.codecs import Codec
 from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
 from paxoskv.errors import PaxoskvError, Unavailable
-from paxoskv.sync.facade import Attribute, Bound, Part, blocking, entering, items_of
+from paxoskv.sync.facade import Attribute, Bound, Part, entering, items_of, leaving
 from paxoskv.sync.opening import OpensOnUse
 from paxoskv.sync.store import Store, TypedStore, asyncio_store
 from paxoskv.sync.thread import Acquisition, Link, left
@@ -43,7 +43,7 @@ class Cache(Bound[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entr
         super().__init__(aio.Cache(view, prefix, begin_empty=begin_empty), kv)
 
     __enter__ = entering(aio.Cache.__aenter__)
-    __exit__ = blocking(aio.Cache[Any, Any].__aexit__)
+    __exit__ = leaving(aio.Cache[Any, Any].__aexit__)
     revision = Attribute[int](aio.Cache.revision)
     """The revision that the cache shows."""
 

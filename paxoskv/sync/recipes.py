@@ -33,6 +33,7 @@ from paxoskv.sync.facade import (
     entering,
     gathering,
     iterating,
+    leaving,
     making,
 )
 from paxoskv.sync.jobs import KEPT, Kept, LentThread, stop_at_exit
@@ -56,7 +57,7 @@ class Holding(Bound[H_co], Generic[H_co]):
     """The base class of recipes that are acquired in order of arrival, and released."""
 
     __enter__ = entering(AioHolding.__aenter__)
-    __exit__ = blocking(AioHolding.__aexit__)
+    __exit__ = leaving(AioHolding.__aexit__)
     acquire = acquiring(AioHolding.acquire, _given_back)
     release = blocking(AioHolding.release)
     contenders = blocking(AioHolding.contenders)
@@ -91,6 +92,9 @@ class Holding(Bound[H_co], Generic[H_co]):
     def _refuse_fork(self) -> None:
         if self._aio._holders.places:
             super()._refuse_fork()
+
+    def _leave_closed(self, error: BaseException | None) -> None:
+        self._leave_here(error)
 
 
 class Lock(Holding[aio.Lock]):
@@ -241,7 +245,7 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._running().call(self._aio.__aexit__(kind, error, traceback))
+        self._leave(kind, error, traceback)
 
     def run(self, work: Work) -> bool:
         """Run `work` unless it has run in this period or is paused. Return whether this call ran it.
@@ -308,9 +312,15 @@ class Barrier(Bound[aio.Barrier]):
         super().__init__(aio.Barrier(asyncio_store(kv), name, parties, ttl_s=ttl_s, timeout_s=timeout_s), kv)
 
     __enter__ = entering(aio.Barrier.__aenter__)
-    __exit__ = blocking(aio.Barrier.__aexit__)
+    __exit__ = leaving(aio.Barrier.__aexit__)
     enter = acquiring(aio.Barrier.enter, left)
     leave = blocking(aio.Barrier.leave)
+
+    def _leave_closed(self, error: BaseException | None) -> None:
+        failure = RuntimeError(f"the client is closed, so {self._aio._what} cannot wait for the other parties to leave")
+        self._leave_here(failure if error is None else error)
+        if error is None:
+            raise failure
 
 
 class Partitioner(Bound[aio.Partitioner[NameT]], Generic[NameT]):
@@ -323,12 +333,15 @@ class Partitioner(Bound[aio.Partitioner[NameT]], Generic[NameT]):
         super().__init__(aio.Partitioner(asyncio_store(kv), name, parts, ttl_s=ttl_s), kv)
 
     __enter__ = entering(aio.Partitioner.__aenter__)
-    __exit__ = blocking(aio.Partitioner.__aexit__)
+    __exit__ = leaving(aio.Partitioner.__aexit__)
     share = blocking(aio.Partitioner[NameT].share)
     changed = blocking(aio.Partitioner[NameT].changed)
     guard = direct(aio.Partitioner[NameT].guard)
     is_lost = Attribute[bool](aio.Partitioner.is_lost, is_live=True)
     """Whether the share, or a part of it, may have been lost to other members. `share` then returns a new one."""
+
+    def _leave_closed(self, error: BaseException | None) -> None:
+        self._leave_here(error)
 
 
 class Queue(Part[aio.Queue]):
@@ -367,7 +380,7 @@ class Claim(Bound[aio.Claim]):
     """A claimed item. It is removed if the block succeeds, and otherwise returned to the queue."""
 
     __enter__ = acquiring(aio.Claim.__aenter__, left)
-    __exit__ = blocking(aio.Claim.__aexit__)
+    __exit__ = leaving(aio.Claim.__aexit__)
     finish = gathering(aio.Claim.finish)
     guard = Attribute[Compare](aio.Claim.guard, is_live=True)
     """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
@@ -378,6 +391,10 @@ class Claim(Bound[aio.Claim]):
     def lost(self) -> Lost:
         """Set once the claim is lost, or may be, and when its block ends. Another consumer may then have the item."""
         return Lost(self._aio.lost, self)
+
+    def _leave_closed(self, error: BaseException | None) -> None:
+        if error is None and not self._aio._is_finished:
+            raise RuntimeError(f"the client is closed, so the item was not removed from {self._aio._queue._what}")
 
 
 class Counter(Part[aio.Counter]):
@@ -398,7 +415,7 @@ class Registration(Bound[aio.Registration]):
         super().__init__(aio.Registration(asyncio_store(kv), name, value, ttl_s=ttl_s), kv)
 
     __enter__ = entering(aio.Registration.__aenter__)
-    __exit__ = blocking(aio.Registration.__aexit__)
+    __exit__ = leaving(aio.Registration.__aexit__)
     key = Attribute[bytes](aio.Registration.key)
     """The key under which it is listed."""
 

@@ -35,6 +35,7 @@ from paxoskv.sync.facade import (
     items_of,
     iterating,
     iterating_pages,
+    leaving,
     making,
 )
 
@@ -66,7 +67,7 @@ class Lease(Bound[aio.Lease]):
     """A lease that is alive while a block of code runs: `paxoskv.Lease`, for use in `with`."""
 
     __enter__ = entering(aio.Lease.__aenter__)
-    __exit__ = blocking(aio.Lease.__aexit__)
+    __exit__ = leaving(aio.Lease.__aexit__)
     end = blocking(aio.Lease.end)
     detach = blocking(aio.Lease.detach)
     check = direct(aio.Lease.check)
@@ -86,6 +87,9 @@ class Lease(Bound[aio.Lease]):
         """Set once the lease has ended, or may have."""
         return Lost(self._aio.lost, self)
 
+    def _leave_closed(self, error: BaseException | None) -> None:
+        self._leave_here(error)
+
 
 class Watch(Bound[aio.Watch]):
     """A stream of changes: the blocking `paxoskv.Watch`, for `for` and `with`.
@@ -94,7 +98,7 @@ class Watch(Bound[aio.Watch]):
     """
 
     __enter__ = entering(aio.Watch.__aenter__)
-    __exit__ = blocking(aio.Watch.__aexit__)
+    __exit__ = leaving(aio.Watch.__aexit__)
     _events = iterating(aio.Watch.__aiter__)
     _batches = iterating(aio.Watch.batches)
     next = blocking(aio.Watch.next)
@@ -113,14 +117,14 @@ class Watch(Bound[aio.Watch]):
 
     def close(self) -> None:
         """End the watch. It cannot be read any more, and waiting threads get a RuntimeError."""
-        self._running().call(_close(self._aio))
+        self._leave(None, None, None)
 
 
 class TypedWatch(Bound[aio.TypedWatch[T]], Generic[T]):
     """A watch whose values are decoded: `paxoskv.TypedWatch`, blocking."""
 
     __enter__ = entering(aio.TypedWatch.__aenter__)
-    __exit__ = blocking(aio.TypedWatch.__aexit__)
+    __exit__ = leaving(aio.TypedWatch.__aexit__)
 
     def __iter__(self) -> Self:
         return self
@@ -319,7 +323,3 @@ async def _begin(watch: aio.Watch) -> None:
     """Start a watch, unless it was closed. The events that it has already received can still be read."""
     if not watch._is_closed:
         await watch._begun()
-
-
-async def _close(watch: aio.Watch) -> None:
-    watch.close()

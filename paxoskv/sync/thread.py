@@ -100,6 +100,12 @@ class LoopThread:
         """Whether this process was forked from the one that has the thread."""
         return os.getpid() != self._pid
 
+    def has_ended(self) -> bool:
+        """Return whether the loop has ended. If it is being stopped, another thread waits for that first."""
+        if self._is_stopped and not self.is_inherited and threading.get_ident() != self._thread_id:
+            wait_for(self._ended, NOTICE_S)
+        return self._ended.done()
+
     def refuse_fork(self) -> None:
         """Raises: RuntimeError in a forked child."""
         if self.is_inherited:

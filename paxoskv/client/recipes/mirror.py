@@ -65,7 +65,8 @@ class Mirror:
 
     async def close(self) -> None:
         """Stop following."""
-        if self._task is not None:
+        # An ended task may belong to the loop that the client had before it was closed.
+        if self._task is not None and not self._task.done():
             await cancel_all(self._task)
 
     @property

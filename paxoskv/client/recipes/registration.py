@@ -7,6 +7,7 @@ import secrets
 from types import TracebackType
 from typing import Self
 
+from paxoskv.client import access
 from paxoskv.client.arguments import to_bytes, to_key
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.calls.base import Text
@@ -65,7 +66,8 @@ class Registration:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if self._task is not None:
-            await cancel_all(self._task)
+            if not self._task.done():  # An ended task may belong to the loop that the client had before it was closed.
+                await cancel_all(self._task)
             if error is None and not self._task.cancelled():
                 self._task.result()  # it died of a bug, and the service was no longer listed (P38)
 
@@ -78,7 +80,7 @@ class Registration:
 async def _stay_listed(
     kv: Store, key: bytes, value: bytes, ttl_s: float, listed: asyncio.Future[None], lease_owner: LeaseOwner
 ) -> None:
-    """Keep a service listed, under a new lease after each loss.
+    """Keep a service listed, under a new lease after each loss, until the client is closed.
 
     This has no reference to the registration, so that it can be garbage-collected.
     Raises: PaxoskvError from the first attempt.
@@ -97,3 +99,5 @@ async def _stay_listed(
         finally:
             await leased.abandon()
         await asyncio.sleep(RETRY_S)
+        if listed.done() and access.why_closed(kv):
+            return
