@@ -1,8 +1,14 @@
 """Identifies the caller of a client, which becomes the holder of what it acquires.
 
+Programs share one `Lock` object among tasks and threads, as they do with `threading.Lock`. Unlike that lock, ours can
+be lost while its holder is still working, and another caller can then acquire it through the same object. If the first
+holder were given the second one's guard, its stale writes would succeed. `lock.guard` and `lock.release()` take no
+argument that says who is asking, so this module finds that out.
+
 The holder is the acquiring task, or the acquiring thread with the blocking client. Subtasks and `asyncio.to_thread`
 calls inherit it through a context variable. Code that works for a holder therefore gets that holder's guard, even after
-the lock was lost and another caller acquired it through the same object.
+the lock was lost. A thread pool blurs this, because one thread serves many callers in turn, and one caller may acquire
+and release on different threads. No pool says which call it is running, so `_present_call` reads that from the stack.
 """
 
 from __future__ import annotations

@@ -1,10 +1,17 @@
 """The hooks, the signal handler and the event loop that clients add to the process of an application.
 
+A client lives in a process that it does not control. The application or its web server may fork, patch the threads with
+gevent, or exit at any time, and seldom closes the client first. Without help, a forked child would read its parent's
+answers and run its parent's jobs a second time. An exit would cut off running jobs, and leave locks held until their
+leases expire. Python's public hooks run too early or too late for some of this, and uWSGI and the forked children of
+`multiprocessing` skip some of them. That is why this module uses private names of Python, uWSGI and gevent.
+
 Importing a client and calling `connect` add nothing. Later calls add the following. Hooks stay until the process ends.
 
 - An open client has sockets, and a short-lived thread for each lookup of a host name.
 - All open blocking clients share one daemon thread, with an asyncio loop and its three file descriptors. An exit hook
-  closes them after the program's own exit handlers, and a fork hook gives a child its own loop.
+  closes them after the program's own exit handlers, and leaves the daemon threads that wait in their calls asleep. A
+  fork hook gives a child its own loop.
 - A blocking scheduler or `run_forever` has two exit hooks, which let running jobs end before Python closes its pools.
 - In uWSGI's master, a scheduler sets a fork hook, and a property `post_fork_hook` that keeps the program's own hook.
 - Under gevent, a fork hook suspends a scheduler's runs in a child. A `stop` or `close` in a signal handler returns at
