@@ -20,7 +20,7 @@ has a real thread, and a call blocks only its own greenlet.
 
 Where to start reading: `client` (connecting), `opening` (when that happens), `store`, `recipes` and `mirrors` (one line
 per call), `facade` (wraps coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with
-its own node), `scheduler` and `jobs` (threads for their work).
+its own node), `scheduler` and `jobs` (threads for their work), `parking` (daemon threads at the exit).
 """
 
 from __future__ import annotations
