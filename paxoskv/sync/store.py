@@ -73,14 +73,18 @@ class Lease(Bound[aio.Lease]):
     check = direct(aio.Lease.check)
     is_entered = Attribute[bool](aio.Lease.is_entered)
     """Whether it was granted."""
-    id = Attribute[int](aio.Lease.id, is_live=True)
-    """The number of the lease."""
     ttl_s = Attribute[float](aio.Lease.ttl_s, is_live=True)
     """How long it lives without a renewal."""
     is_lost = Attribute[bool](aio.Lease.is_lost, is_live=True)
     """Whether the lease has ended, or may have. This is accurate even right after a pause."""
     left_s = Attribute[float](aio.Lease.left_s, is_live=True)
     """Seconds for which the lease is guaranteed to live, even if all renewals fail. 0 once it is lost."""
+
+    @property
+    def id(self) -> int:
+        """The number of the lease."""
+        self._refuse_fork()  # This is no `Attribute`, because pyright would then reject the lease as a `LeaseLike`.
+        return self._aio.id
 
     @property
     def lost(self) -> Lost:

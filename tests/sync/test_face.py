@@ -102,6 +102,11 @@ def test_the_source_has_the_text_of_each_property_for_editors(name: str) -> None
                 assert f'"""{member.__doc__.splitlines()[0]}"""' in inspect.getsource(kind)
 
 
+def test_the_id_of_a_lease_is_a_plain_property() -> None:
+    """pyright matches no other descriptor with a protocol, and would reject `kv.put(key, value, lease=lease)`."""
+    assert type(vars(sync.Lease)["id"]) is property
+
+
 def test_the_module_offers_what_it_should() -> None:
     assert set(sync.__all__) == {*MODULE_NAMES, "EmbeddedClient", "serve", "Lost", "close_all"}
     assert inspect.signature(sync.serve) == inspect.signature(paxoskv.serve)
