@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import json
 import shutil
+import sqlite3
+import sys
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +16,7 @@ import pytest
 import paxoskv
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.state import checkpointer, schedule
+from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from tests.cluster.wire import plain_client
 from tests.lived_in.filling import trim_journal
 from tests.lived_in.seeing import LIMITS, REPLIES, go_on, see
@@ -24,6 +29,8 @@ HERE = Path(__file__).parent
 
 PLAIN = ["9b4d3c3", "d7ebf96", "d556886b", "95817bd3"]
 LIVED_IN = ["2d90bef5", "6f916c1b", "8d3ec490", "a68cde65"]
+
+_NEEDS_LINK = pytest.mark.skipif(sys.platform == "darwin", reason="Apple's SQLite may fail on a log with two links")
 
 
 @pytest.fixture(params=PLAIN + LIVED_IN)
@@ -69,6 +76,27 @@ async def test_the_work_of_a_released_program_goes_on(config: NodeConfig, releas
     async with running(config):
         assert await see(endpoint, replies) == seen
         await go_on(endpoint)
+
+
+@pytest.mark.parametrize("folder", ["a68cde65"], indirect=True)
+@pytest.mark.parametrize("since", ["untouched", "copied", pytest.param("queried", marks=_NEEDS_LINK)])
+async def test_the_directory_of_a_killed_node_opens_whole(
+    folder: Path, config: NodeConfig, tmp_path: Path, since: str
+) -> None:
+    """P66: a copy loses the link, and a query merges and removes the log."""
+    directory = shutil.copytree(folder / "killed", tmp_path / "killed")
+    directory.chmod(0o700)
+    if since == "copied":
+        shutil.copy(directory / WAL_NAME, directory / MARK_NAME)
+    else:
+        (directory / MARK_NAME).hardlink_to(directory / WAL_NAME)
+    if since == "queried":
+        with closing(sqlite3.connect(directory / JOURNAL_NAME)) as tool:
+            tool.execute("SELECT count(*) FROM votes").fetchall()
+        assert not (directory / WAL_NAME).exists()
+    async with running(replace(config, directory=directory)), paxoskv.connect(config.listen_client) as kv:
+        found = {entry.key.decode(): entry.value.decode() async for entry in kv.scan()}
+    assert found == json.loads((folder / "killed.json").read_text())
 
 
 @pytest.mark.parametrize("folder", PLAIN, indirect=True)
