@@ -50,6 +50,13 @@ def test_torn_files_have_the_names_of_one_moment_and_sectors_of_either(seed: int
         assert sector in [whole[at : at + len(sector)] for whole in padded]
 
 
+def test_two_names_of_one_file_are_torn_alike() -> None:
+    names = {"log": 1, "link": 1}
+    for seed in range(5):
+        files = CrashState(names, {1: NEW}, names, {1: OLD}).after(Loss.TORN, Random(seed))
+        assert files["log"] == files["link"]
+
+
 def test_tearing_takes_from_both() -> None:
     mixtures = [torn(OLD, NEW, Random(seed)) for seed in range(20)]
     assert any(b"o" in mixture and b"n" in mixture for mixture in mixtures)

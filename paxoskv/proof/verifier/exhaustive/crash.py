@@ -48,7 +48,9 @@ class CrashState:
         names = self.synced_names
         if loss is Loss.TORN and random.random() < 0.5:
             names = self.names
-        return {name: self._content(inode, loss, random) for name, inode in names.items()}
+        # Two names of one file, such as the write-ahead log and its marker, are torn in the same way.
+        contents = {inode: self._content(inode, loss, random) for inode in dict.fromkeys(names.values())}
+        return {name: contents[inode] for name, inode in names.items()}
 
     def _content(self, inode: int, loss: Loss, random: Random) -> bytes:
         synced = self.synced_contents.get(inode, b"")
