@@ -110,10 +110,15 @@ def replace_file(file: Path, content: bytes) -> None:
     """Write a small file durably. A crash leaves the old or the new content. Raises: DirectoryUnusable, DiskFull."""
     draft = file.with_name(f"{file.name}.new")
     with usable(file.parent):
-        with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, FILE_MODE), "wb") as stream:
-            stream.write(content)
-        sync(draft)
-        draft.rename(file)
+        try:
+            with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, FILE_MODE), "wb") as stream:
+                stream.write(content)
+            sync(draft)
+            draft.rename(file)
+        except OSError:
+            with suppress(OSError):
+                draft.unlink()  # otherwise a full disk stays full
+            raise
         sync(file.parent)
 
 

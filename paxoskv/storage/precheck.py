@@ -3,27 +3,26 @@
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import sqlite3
-import struct
 import sys
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
 
-from paxoskv.storage.directory import check_finished, check_quarantine, create_marker, drop_cache, flush, sync, usable
-from paxoskv.storage.errors import JournalCorrupt, JournalFailed, NotBootstrapped, SQLiteTooOld
+from paxoskv.storage.directory import (
+    check_finished,
+    check_quarantine,
+    create_marker,
+    drop_cache,
+    flush,
+    replace_file,
+    sync,
+    usable,
+)
+from paxoskv.storage.errors import JournalCorrupt, JournalFailed, NotBootstrapped, SQLiteTooOld, StorageError
 from paxoskv.storage.sectors import can_read, is_readable, read_or_zeros, replace_unreadable
-
-HEADER_BYTES = 32
-FRAME_HEADER_BYTES = 24
-
-_MAGICS = {0x377F0682: "<", 0x377F0683: ">"}
-"""Magic number -> byte order in which the checksums read their words."""
-_MASK = 0xFFFFFFFF
-_CYCLE = slice(12, 16)  # of a log's header: how often the log was reused from its beginning
-
-Sums = tuple[int, int]
+from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, REMEDY, Log, check_wal, is_first_cycle, read_log
 
 JOURNAL_NAME = "journal.db"
 WAL_NAME = "journal.db-wal"
@@ -38,6 +37,15 @@ SQLITE_VERSION_MIN = (3, 31, 0)
 _MAGIC = b"SQLite format 3\0"
 _WAL_VERSIONS = b"\2\2"
 _WAL_BYTES_MIN = HEADER_BYTES + FRAME_HEADER_BYTES + PAGE_BYTES
+
+_META_PAGE = 2  # the root of the table `meta`
+_SCHEMA_COOKIE = slice(40, 44)  # of the database's first page: every VACUUM raises it
+_FIRST_COOKIE = (3).to_bytes(4, "big")  # creating each of the three tables has raised it once
+
+_REFUSED = b"refused\n"
+"""What a refusal puts into the marker if nothing is left of the log. Every version reads it as having no commit."""
+
+logger = logging.getLogger(__name__)
 
 
 def check_sqlite() -> None:
@@ -94,68 +102,15 @@ def check_files(directory: Path) -> bool:
             # SQLite would fail on an unreadable sector anywhere in the file.
             replace_unreadable(wal, partial(_check_end, wal))
         _check_header(journal)
-        if has_lost_log(directory):
-            raise JournalCorrupt(
-                f"{wal} is missing or cut short although the journal was not closed, so the latest votes may be lost."
-                f" A likely cause is an SQLite tool that has opened {JOURNAL_NAME}. If the file was only moved, put it"
-                " back. Otherwise replace this node by a new one, which needs a running majority. Only if a majority"
-                " of the nodes has this error, stop all nodes and use `paxoskv recover`"
-            )
-        check_wal(wal, PAGE_BYTES)
+        try:
+            if has_lost_log(directory):
+                raise _lost_log(directory)
+            check_wal(wal, PAGE_BYTES)
+        except JournalCorrupt:
+            _keep_evidence(directory / MARK_NAME, wal)
+            raise
         unmark_open(directory)
     return is_whole
-
-
-def mark_open(directory: Path) -> None:
-    """Record durably that the write-ahead log must exist from now on. Raises: OSError.
-
-    The marker is a hard link to the log, so that its contents outlive an SQLite tool that merges and removes the log
-    (P66). A link under any other name would be unsafe: earlier versions would keep it, and it would vouch for their
-    later logs. On a file system without hard links, the marker is empty.
-    """
-    try:
-        os.link(directory / WAL_NAME, directory / MARK_NAME)
-    except OSError as error:
-        if error.errno == errno.EIO:  # file systems report the lack of links with many different codes
-            raise
-        create_marker(directory / MARK_NAME)
-    else:
-        sync(directory)
-
-
-def unmark_open(directory: Path) -> None:
-    """Record durably that the log may be removed, as SQLite does in a clean shutdown. Raises: OSError."""
-    mark = directory / MARK_NAME
-    if mark.exists():
-        mark.unlink()
-        sync(directory)
-
-
-def has_lost_log(directory: Path) -> bool:
-    """Whether the log of an unclosed journal is gone, and the database may lack its commits (P66). Raises: OSError."""
-    mark, wal = directory / MARK_NAME, directory / WAL_NAME
-    if not mark.exists() or (wal.exists() and wal.stat().st_size >= _WAL_BYTES_MIN):
-        return False
-    return not _is_merged(mark, directory / JOURNAL_NAME)
-
-
-def _is_merged(log: Path, journal: Path) -> bool:
-    """Whether a log is intact, holds a commit, and the database has the last committed version of each of its pages.
-
-    Only contents count, because the files of a copied directory are not linked. A log in its first cycle proves
-    nothing: a tool has begun it, perhaps over a log that was truncated with its votes. Raises: OSError.
-    """
-    with log.open("rb") as file, journal.open("rb") as database:
-        if not is_readable(file.fileno()) or not any(file.read(HEADER_BYTES)[_CYCLE]):
-            return False
-        try:
-            pages = _committed_pages(log)
-        except JournalCorrupt:
-            return False
-        return bool(pages) and all(
-            read_or_zeros(database.fileno(), PAGE_BYTES, (number - 1) * PAGE_BYTES) == content
-            for number, content in pages.items()
-        )
 
 
 def _flush_and_reread(path: Path) -> bool:
@@ -176,42 +131,13 @@ def _flush_and_reread(path: Path) -> bool:
 
 def _check_header(journal: Path) -> None:
     """Check the first bytes, which never change. If they are wrong, SQLite might ignore or remove the log."""
-    fd = os.open(journal, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        header = read_or_zeros(fd, PAGE_BYTES, 0)
-    finally:
-        os.close(fd)
+    header = _first_page(journal)
     page_bytes = int.from_bytes(header[16:18], "big")
     if header[:16] != _MAGIC or page_bytes != PAGE_BYTES or header[18:20] != _WAL_VERSIONS:
         raise JournalCorrupt(
             f"{journal} is not a paxoskv journal: empty, cut short or overwritten. Put the file back, or replace this"
             " node by a new one"
         )
-
-
-# Finding commits that SQLite would drop silently.
-#
-# SQLite ends its write-ahead log at the first frame that fails its checksum. That is correct for a write torn by a
-# crash, but after a flipped bit in the middle it silently loses every later commit (P5). The two cases can be
-# distinguished: with synchronous=FULL, a transaction is written only after the previous one is on disk. So a frame
-# whose checksum continues the end of a transaction proves that this transaction was durable.
-#
-# The format is SQLite's own (https://www.sqlite.org/fileformat2.html, section 4). Damage to the very last transaction
-# looks like a torn write here. Peers detect it by the sequence number (P4).
-
-
-class _Frame(NamedTuple):
-    """One version of a page.
-
-    page: its number, from 1. pages_after: the size of the database in the last frame of a transaction, otherwise 0.
-    salts: identify the log cycle that wrote it. summed: what the checksum covers. It ends with the page's contents.
-    """
-
-    page: int
-    pages_after: int
-    salts: bytes
-    sums: Sums
-    summed: bytes
 
 
 def _check_end(wal: Path, copy: Path) -> None:
@@ -224,85 +150,160 @@ def _check_end(wal: Path, copy: Path) -> None:
     except JournalCorrupt as error:
         raise JournalCorrupt(str(error).replace(str(copy), str(wal))) from error
     if not can_read(wal, FRAME_HEADER_BYTES + PAGE_BYTES, end):
-        raise JournalCorrupt(f"{wal}: the disk cannot read what may be its last commit. {_REMEDY}")
+        raise JournalCorrupt(f"{wal}: the disk cannot read what may be its last commit. {REMEDY}")
 
 
-def check_wal(path: Path, page_bytes: int) -> int:
-    """Refuse a log in which a durable transaction is damaged. Changes nothing, and accepts a missing log.
+# The marker `journal.open` says that a write-ahead log must exist, and what it held (P66). It is one of three things:
+#
+# - A hard link to the log. It outlives an SQLite tool that merges and removes the log, but it also receives whatever a
+#   tool writes. So it vouches only for a log that no tool has visibly begun or rewritten.
+# - A separate file, after a refusal or in a copied directory. No tool changes it, and the log has to agree with it.
+# - Empty, on macOS, without hard links, and up to version 0.6.0. Any log is accepted, and a missing one is refused.
 
-    Returns the offset at which the frames that SQLite accepts end. Raises: JournalCorrupt; OSError.
+
+def mark_open(directory: Path) -> None:
+    """Record durably that the write-ahead log must exist from now on. Raises: OSError.
+
+    A link under any other name would be unsafe: earlier versions would keep it, and it would vouch for their later
+    logs.
     """
-    if not path.exists():
-        return 0
-    with path.open("rb") as file:
-        header = file.read(HEADER_BYTES)
-        if len(header) < HEADER_BYTES:
-            return 0  # no frame was ever written
-        order, sums = _check_wal_header(header, path)
-        return _check_frames(file, path, page_bytes, header[16:24], order, sums)
+    if sys.platform != "darwin":  # Apple's SQLite is reported to fail once an open log gets a second link
+        try:
+            os.link(directory / WAL_NAME, directory / MARK_NAME)
+        except OSError as error:
+            if error.errno == errno.EIO:  # file systems report the lack of links with many different codes
+                raise
+        else:
+            sync(directory)
+            return
+    create_marker(directory / MARK_NAME)
 
 
-def _committed_pages(log: Path) -> dict[int, bytes]:
-    """Return what merging a log writes into the database, by page number. Raises: JournalCorrupt; OSError."""
-    end = check_wal(log, PAGE_BYTES)
-    committed: dict[int, bytes] = {}
-    pending: dict[int, bytes] = {}
-    last_page = 0
-    with log.open("rb") as file:
-        file.seek(HEADER_BYTES)
-        while file.tell() < end and (frame := _read_frame(file, PAGE_BYTES)):
-            pending[frame.page] = frame.summed[-PAGE_BYTES:]
-            if frame.pages_after:
-                committed |= pending
-                pending, last_page = {}, frame.pages_after
-    return {number: content for number, content in committed.items() if number <= last_page}  # VACUUM drops the others
+def unmark_open(directory: Path) -> None:
+    """Record durably that the log may be removed, as SQLite does in a clean shutdown. Raises: OSError."""
+    mark = directory / MARK_NAME
+    if mark.exists():
+        mark.unlink()
+        sync(directory)
 
 
-def _check_wal_header(header: bytes, path: Path) -> tuple[str, Sums]:
-    """Return the byte order of the checksums, and the one that the first frame continues."""
-    order = _MAGICS.get(int.from_bytes(header[:4], "big"))
-    stored: Sums = struct.unpack(">II", header[24:])
-    if order is None or _add(order, (0, 0), header[:24]) != stored:
-        raise JournalCorrupt(f"{path}: its header is damaged, and every commit in it unreadable. {_REMEDY}")
-    return order, stored
+def has_lost_log(directory: Path) -> bool:
+    """Whether the log of an unclosed journal is gone or exchanged, so that commits may be lost. Raises: OSError.
 
-
-def _check_frames(file: BinaryIO, path: Path, page_bytes: int, salts: bytes, order: str, sums: Sums) -> int:
-    """Check all frames. Frames from earlier cycles of the log have other salts and are ignored.
-
-    Returns the offset of the first frame that does not continue the previous one.
+    Damage inside the log is left to `check_wal`.
     """
-    broken, after_end, number, end = False, False, 0, HEADER_BYTES
-    while frame := _read_frame(file, page_bytes):
-        number += 1
-        follows = frame.salts == salts and _add(order, sums, frame.summed) == frame.sums
-        if broken and after_end and follows:
-            raise JournalCorrupt(
-                f"{path}: a durable commit before frame {number} is damaged, and SQLite would drop it and every "
-                f"later one. {_REMEDY}"
-            )
-        broken = broken or not follows
-        end += 0 if broken else FRAME_HEADER_BYTES + page_bytes
-        after_end, sums = frame.pages_after != 0, frame.sums
-    return end
+    mark, wal, journal = directory / MARK_NAME, directory / WAL_NAME, directory / JOURNAL_NAME
+    if not mark.exists():
+        return False
+    if _size(wal) < _WAL_BYTES_MIN:
+        own = _own_log(mark)
+        return own is None or not _is_merged(own, journal)
+    if mark.samefile(wal):
+        return is_first_cycle(wal)
+    return _size(mark) > 0 and _can_read_all(mark) and not _agrees_with_marker(wal, mark, journal)
 
 
-def _read_frame(file: BinaryIO, page_bytes: int) -> _Frame | None:
-    data = file.read(FRAME_HEADER_BYTES + page_bytes)
-    if len(data) < FRAME_HEADER_BYTES + page_bytes:
+def can_replace_log(directory: Path) -> bool:
+    """Whether the marker holds the node's own commits, and they still fit the database. Raises: OSError.
+
+    A VACUUM moves rows to other pages, so a log from before it does not fit. If the log lacks the first page, it does
+    not say how many of them came before it, and only a database that never had one is certain to fit.
+    """
+    own = _own_log(directory / MARK_NAME)
+    if own is None or own.pages.keys() == {1}:  # the first page alone holds no vote, and is what a PRAGMA writes
+        return False
+    cookie = own.pages[1][_SCHEMA_COOKIE] if 1 in own.pages else _FIRST_COOKIE
+    return _first_page(directory / JOURNAL_NAME)[_SCHEMA_COOKIE] == cookie
+
+
+def _lost_log(directory: Path) -> JournalCorrupt:
+    """Return the error for a lost log, with the remedy that applies. Raises: OSError."""
+    mark, wal = directory / MARK_NAME, directory / WAL_NAME
+    if _size(wal) < _WAL_BYTES_MIN:
+        problem = f"{wal} is missing or cut short although the journal was not closed"
+    else:
+        problem = f"{wal} or {JOURNAL_NAME} has changed since the node last ran"
+    if can_replace_log(directory):
+        return JournalCorrupt(
+            f"{problem}. Its commits are still in {MARK_NAME}. Close any SQLite tool that has {JOURNAL_NAME} open, copy"
+            f" {mark} to {wal} with the same owner, and start the node again"
+        )
+    return JournalCorrupt(
+        f"{problem}, so the latest votes may be lost. A likely cause is an SQLite tool that has opened {JOURNAL_NAME}."
+        " If the file was only moved, put it back. Otherwise replace this node by a new one, which needs a running"
+        " majority. Only if a majority of the nodes has this error, stop all nodes and use `paxoskv recover`"
+    )
+
+
+def _keep_evidence(mark: Path, wal: Path) -> None:
+    """Make the marker a separate file that is not empty, so that no SQLite tool can overwrite the reason of a refusal.
+
+    The marker keeps its contents. If it has none, it gets those of the log. A failure is only logged, because the
+    refusal itself is the more important error.
+    """
+    try:
+        source = next((path for path in (mark, wal) if _size(path)), None)
+        if source != mark or mark.stat().st_nlink > 1:
+            replace_file(mark, source.read_bytes() if source else _REFUSED)
+    except (OSError, StorageError) as error:
+        logger.error("could not record the refusal: open the journal with no SQLite tool", extra={"reason": str(error)})
+
+
+def _own_log(path: Path) -> Log | None:
+    """Return a log if it is intact, has a commit, and shows no sign of a tool. Raises: OSError."""
+    if not _can_read_all(path):
         return None
-    page, pages_after, salts, sum1, sum2 = struct.unpack_from(">II8sII", data)
-    return _Frame(page, pages_after, salts, (sum1, sum2), data[:8] + data[FRAME_HEADER_BYTES:])
+    log = read_log(path, PAGE_BYTES)
+    return None if log.is_damaged or not log.commits or _may_be_of_a_tool(path, log) else log
 
 
-def _add(order: str, sums: Sums, data: bytes) -> Sums:
-    """Continue a checksum over `data`, whose length is a multiple of 8."""
-    words = struct.unpack(f"{order}{len(data) // 4}I", data)
-    sum1, sum2 = sums
-    for first, second in zip(words[::2], words[1::2], strict=True):
-        sum1 = (sum1 + first + sum2) & _MASK
-        sum2 = (sum2 + second + sum1) & _MASK
-    return sum1, sum2
+def _may_be_of_a_tool(path: Path, log: Log) -> bool:
+    """Whether a tool may have written this log over the node's commits, which were truncated or damaged.
+
+    A node links its log only after the first cycle, and begins another cycle right after a VACUUM of its own.
+    """
+    return is_first_cycle(path) or log.has_vacuum
 
 
-_REMEDY = "Votes of this node are lost: it must not vote again under this identity. Replace it by a new node"
+def _agrees_with_marker(wal: Path, mark: Path, journal: Path) -> bool:
+    """Whether a log is the one that the node left, as far as a separate marker can tell. Raises: OSError."""
+    log = read_log(wal, PAGE_BYTES)
+    if log.is_damaged:
+        return True
+    if 1 in log.pages and _first_page(journal)[_SCHEMA_COOKIE] > log.pages[1][_SCHEMA_COOKIE]:
+        return False  # the database has had a VACUUM since
+    if mark.read_bytes() == wal.read_bytes():
+        # A tool merges its VACUUM when it ends. A node that was killed during its own has hardly ever done so.
+        return not is_first_cycle(wal) and not (log.has_vacuum and _is_merged(log, journal))
+    marked = read_log(mark, PAGE_BYTES)
+    if marked.last_durable is not None and not _may_be_of_a_tool(mark, marked):
+        return any(commit.sums == marked.last_durable for commit in log.commits)
+    # The marker knows no commit of the node, so the log is judged alone. It must hold a vote or a peer record, because
+    # a PRAGMA or a REINDEX writes no more than a node's start does.
+    if log.has_vacuum or max(log.pages, default=0) <= _META_PAGE:
+        return False
+    # Up to version 0.6.0, a node's log could be in its first cycle. It then began with a write to `meta` alone.
+    return not (is_first_cycle(wal) and 1 in log.commits[0].pages)
+
+
+def _is_merged(log: Log, journal: Path) -> bool:
+    """Whether the database has the last committed version of each page of a log. Raises: OSError."""
+    with journal.open("rb") as database:
+        return all(
+            read_or_zeros(database.fileno(), PAGE_BYTES, (number - 1) * PAGE_BYTES) == content
+            for number, content in log.pages.items()
+        )
+
+
+def _first_page(journal: Path) -> bytes:
+    with journal.open("rb") as database:
+        return read_or_zeros(database.fileno(), PAGE_BYTES, 0)
+
+
+def _size(path: Path) -> int:
+    return path.stat().st_size if path.exists() else 0
+
+
+def _can_read_all(path: Path) -> bool:
+    with path.open("rb") as file:
+        return is_readable(file.fileno())

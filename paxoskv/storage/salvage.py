@@ -18,16 +18,9 @@ from typing import Self, TypeVar
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot
 from paxoskv.storage.connection import existing_uri
 from paxoskv.storage.errors import JournalCorrupt
-from paxoskv.storage.precheck import (
-    FRAME_HEADER_BYTES,
-    HEADER_BYTES,
-    JOURNAL_NAME,
-    PAGE_BYTES,
-    WAL_NAME,
-    check_wal,
-    has_lost_log,
-)
+from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, can_replace_log, has_lost_log
 from paxoskv.storage.records import VOTE_COLUMNS, Row, Seal, VoteRecord, decode_compaction, decode_promise, decode_vote
+from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 
 BLANK_MAX = 4096
 """Reading stops after this many consecutive unreadable slots, because SQLite cannot determine the last slot."""
@@ -77,7 +70,10 @@ class SalvagedJournal:
         self.lacks_latest = ""
         journal, wal = directory / JOURNAL_NAME, directory / WAL_NAME
         if has_lost_log(directory):
-            self.lacks_latest = f"{WAL_NAME} is {'cut short' if wal.exists() else 'missing'}"
+            self.lacks_latest = f"{WAL_NAME} is {'cut short or overwritten' if wal.exists() else 'missing'}"
+            if can_replace_log(directory):
+                (directory / MARK_NAME).replace(wal)
+                self.lacks_latest += f" (the votes in {MARK_NAME} were saved in its place)"
         try:
             check_wal(wal, PAGE_BYTES)
         except JournalCorrupt:

@@ -8,7 +8,9 @@ from contextlib import closing
 from pathlib import Path
 from random import Random
 
+from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, has_lost_log
+from paxoskv.storage.wal import check_wal, read_log
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.target import REFUSED, TAKEN, Tally, demand
 
@@ -28,6 +30,7 @@ def merged_logs(noise: Noise, inputs: int, tally: Tally) -> None:
             database = _with_flip(version, rng) if rng.random() < 0.2 else version
             (directory / MARK_NAME).write_bytes(marker)
             (directory / JOURNAL_NAME).write_bytes(database)
+            demand(_is_read_alike(directory / MARK_NAME), "the two readers of a log disagree about damage", number)
             if has_lost_log(directory):
                 demand((marker, database) != (log, versions[-1]), "a log that was merged counts as lost", number)
                 tally.count(REFUSED)
@@ -36,16 +39,28 @@ def merged_logs(noise: Noise, inputs: int, tally: Tally) -> None:
                 tally.count(TAKEN)
 
 
+def _is_read_alike(log: Path) -> bool:
+    """Whether `read_log` finds damage exactly if `check_wal` does."""
+    is_damaged = read_log(log, PAGE_BYTES).is_damaged
+    try:
+        check_wal(log, PAGE_BYTES)
+    except JournalCorrupt:
+        return is_damaged
+    return not is_damaged
+
+
 def _history(directory: Path, rng: Random) -> tuple[bytes, list[bytes]]:
     """Make random commits. Return the log, which may begin again between them, and the database after each one."""
     versions = []
     with closing(_connect(directory)) as connection:
         connection.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         connection.execute("PRAGMA journal_mode = WAL")
-        connection.execute("CREATE TABLE votes(slot INTEGER PRIMARY KEY, value BLOB)")
+        for table in ("meta", "peers", "votes"):
+            connection.execute(f"CREATE TABLE {table}(slot INTEGER PRIMARY KEY, value BLOB)")
         connection.execute("PRAGMA wal_checkpoint").fetchall()  # a node marks its log only in a later cycle
         for _ in range(rng.randrange(1, 12)):
-            connection.execute(rng.choice(("PRAGMA wal_checkpoint", "VACUUM", *["SELECT 1"] * 6))).fetchall()
+            checkpoint = "PRAGMA wal_checkpoint"  # a node follows its VACUUM with one
+            connection.executescript(rng.choice((checkpoint, f"VACUUM; {checkpoint}", *["SELECT 1"] * 6)))
             value = rng.randbytes(rng.choice((10, 1000, 2 * PAGE_BYTES)))
             connection.execute("INSERT OR REPLACE INTO votes VALUES (?, ?)", (rng.randrange(4), value))
             versions.append(connection.serialize())

@@ -13,7 +13,7 @@ import pytest
 from paxoskv.storage import sectors
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.precheck import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
+from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 from tests.storage.journals import CLUSTER, NODE, opened, vote
 
 FRAME_BYTES = FRAME_HEADER_BYTES + 4096
@@ -89,7 +89,8 @@ async def test_a_damaged_header_is_refused(crashed: Path, offset: int) -> None:
 async def test_a_half_written_last_transaction_is_dropped(crashed: Path) -> None:
     """Power was lost in the middle of it, so it was never acknowledged."""
     frames = _frames(crashed)
-    os.truncate(crashed / "journal.db-wal", HEADER_BYTES + frames * FRAME_BYTES - 100)
+    for name in ("journal.db-wal", "journal.open"):  # outside a copy, they are one file
+        os.truncate(crashed / name, min(HEADER_BYTES + frames * FRAME_BYTES - 100, (crashed / name).stat().st_size))
     async with opened(crashed) as journal:
         assert journal.recovered.highest_slot == 7
 

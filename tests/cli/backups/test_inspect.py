@@ -6,6 +6,7 @@ import errno
 import os
 import shutil
 import sqlite3
+import sys
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -201,6 +202,20 @@ def test_recover_saves_the_readable_data_and_reports_the_missing_part(
     assert path.exists() is (keys is not None)
     if keys is not None:
         assert (open_backup(path).facts.keys, found.document["missing"] is None) == (keys, not told)
+
+
+@pytest.mark.skipif(sys.platform == "darwin", reason="on macOS the marker is empty")
+def test_the_votes_of_a_removed_log_are_found_in_the_marker(call: Call, crashed: Path, tmp_path: Path) -> None:
+    directory = shutil.copytree(crashed, tmp_path / "node1")
+    (directory / WAL_NAME).unlink()
+    before = picture(directory)
+    found = call("inspect", str(directory))
+    assert found.code == 5, found
+    assert f"copy {directory / MARK_NAME} to {directory / WAL_NAME}" in found.out.decode()
+    found = call("recover", str(directory), str(tmp_path / "backup"), "-o", "json")
+    assert (found.code, found.document["keys"]) == (5, 20), found
+    assert "the votes in journal.open were saved" in found.document["missing"]
+    assert picture(directory) == before
 
 
 async def test_recover_warns_of_missing_slots_if_the_end_of_the_log_is_unreadable(

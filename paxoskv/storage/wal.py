@@ -1,0 +1,170 @@
+"""Reads SQLite's write-ahead log, to find commits that SQLite would drop silently.
+
+SQLite ends its write-ahead log at the first frame that fails its checksum. That is correct for a write torn by a
+crash, but after a flipped bit in the middle it silently loses every later commit (P5). The two cases can be
+distinguished: with synchronous=FULL, a transaction is written only after the previous one is on disk. So a frame
+whose checksum continues the end of a transaction proves that this transaction was durable.
+
+The format is SQLite's own (https://www.sqlite.org/fileformat2.html, section 4). Damage to the very last transaction
+looks like a torn write here. Peers detect it by the sequence number (P4).
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+from paxoskv.storage.errors import JournalCorrupt
+
+HEADER_BYTES = 32
+FRAME_HEADER_BYTES = 24
+
+_MAGICS = {0x377F0682: "<", 0x377F0683: ">"}
+"""Magic number -> byte order in which the checksums read their words."""
+_MASK = 0xFFFFFFFF
+_CYCLE = slice(12, 16)  # of a log's header: how often the log was reused from its beginning
+
+Sums = tuple[int, int]
+
+REMEDY = "Votes of this node are lost: it must not vote again under this identity. Replace it by a new node"
+
+
+class Commit(NamedTuple):
+    """A transaction.
+
+    pages: what it writes, by page number. pages_after: the size of the database after it.
+    sums: its checksum, which covers the log's header and every earlier commit too.
+    """
+
+    pages: dict[int, bytes]
+    pages_after: int
+    sums: Sums
+
+
+@dataclass(frozen=True, slots=True)
+class Log:
+    """The contents of a log that may be damaged.
+
+    commits: those that SQLite accepts. is_damaged: SQLite would drop a durable commit.
+    last_durable: the checksum of the last commit that is known to have been durable, even behind damage.
+    """
+
+    commits: list[Commit]
+    is_damaged: bool
+    last_durable: Sums | None
+
+    @property
+    def pages(self) -> dict[int, bytes]:
+        """What merging the log writes into the database, by page number. A VACUUM drops the pages behind the end."""
+        written = {number: content for commit in self.commits for number, content in commit.pages.items()}
+        return {number: content for number, content in written.items() if number <= self.commits[-1].pages_after}
+
+    @property
+    def has_vacuum(self) -> bool:
+        """Whether a commit has rewritten every page. No statement that changes only one table does that."""
+        return any(len(commit.pages) >= commit.pages_after for commit in self.commits)
+
+
+class _Frame(NamedTuple):
+    """One version of a page.
+
+    page: its number, from 1. pages_after: the size of the database in the last frame of a transaction, otherwise 0.
+    salts: identify the log cycle that wrote it. summed: what the checksum covers. It ends with the page's contents.
+    """
+
+    page: int
+    pages_after: int
+    salts: bytes
+    sums: Sums
+    summed: bytes
+
+
+def check_wal(path: Path, page_bytes: int) -> int:
+    """Refuse a log in which a durable transaction is damaged. Changes nothing, and accepts a missing log.
+
+    Returns the offset at which the frames that SQLite accepts end. Raises: JournalCorrupt; OSError.
+    """
+    if not path.exists():
+        return 0
+    with path.open("rb") as file:
+        header = file.read(HEADER_BYTES)
+        if len(header) < HEADER_BYTES:
+            return 0  # no frame was ever written
+        if not _is_intact(header):
+            raise JournalCorrupt(f"{path}: its header is damaged, and every commit in it unreadable. {REMEDY}")
+        broken, after_end, end = False, False, HEADER_BYTES
+        for number, (frame, follows) in enumerate(_frames(file, header, page_bytes), 1):
+            if broken and after_end and follows:
+                raise JournalCorrupt(
+                    f"{path}: a durable commit before frame {number} is damaged, and SQLite would drop it and every "
+                    f"later one. {REMEDY}"
+                )
+            broken = broken or not follows
+            end += 0 if broken else FRAME_HEADER_BYTES + page_bytes
+            after_end = frame.pages_after != 0
+        return end
+
+
+def read_log(path: Path, page_bytes: int) -> Log:
+    """Read a log into memory. Raises: OSError."""
+    commits: list[Commit] = []
+    pending: dict[int, bytes] = {}
+    ended = last_durable = None
+    with path.open("rb") as file:
+        header = file.read(HEADER_BYTES)
+        if len(header) < HEADER_BYTES:
+            return Log([], False, None)
+        broken = is_damaged = not _is_intact(header)
+        for frame, follows in _frames(file, header, page_bytes):
+            if broken and ended and follows:
+                is_damaged, last_durable = True, ended
+            broken = broken or not follows
+            ended = frame.sums if frame.pages_after else None
+            if not broken:
+                pending[frame.page] = frame.summed[-page_bytes:]
+                if ended:
+                    commits.append(Commit(pending, frame.pages_after, ended))
+                    pending, last_durable = {}, ended
+    return Log(commits, is_damaged, last_durable)
+
+
+def is_first_cycle(path: Path) -> bool:
+    """Whether a log has an intact header, and was never reused from its beginning. Raises: OSError."""
+    with path.open("rb") as file:
+        header = file.read(HEADER_BYTES)
+    return len(header) == HEADER_BYTES and _is_intact(header) and not any(header[_CYCLE])
+
+
+def _is_intact(header: bytes) -> bool:
+    order = _MAGICS.get(int.from_bytes(header[:4], "big"))
+    return order is not None and _add(order, (0, 0), header[:24]) == struct.unpack(">II", header[24:])
+
+
+def _frames(file: BinaryIO, header: bytes, page_bytes: int) -> Iterator[tuple[_Frame, bool]]:
+    """Yield each frame, and whether it continues the previous one. Frames of earlier cycles have other salts."""
+    order = _MAGICS.get(int.from_bytes(header[:4], "big"), "=")
+    sums: Sums = struct.unpack(">II", header[24:])
+    while frame := _read_frame(file, page_bytes):
+        yield frame, frame.salts == header[16:24] and _add(order, sums, frame.summed) == frame.sums
+        sums = frame.sums
+
+
+def _read_frame(file: BinaryIO, page_bytes: int) -> _Frame | None:
+    data = file.read(FRAME_HEADER_BYTES + page_bytes)
+    if len(data) < FRAME_HEADER_BYTES + page_bytes:
+        return None
+    page, pages_after, salts, sum1, sum2 = struct.unpack_from(">II8sII", data)
+    return _Frame(page, pages_after, salts, (sum1, sum2), data[:8] + data[FRAME_HEADER_BYTES:])
+
+
+def _add(order: str, sums: Sums, data: bytes) -> Sums:
+    """Continue a checksum over `data`, whose length is a multiple of 8."""
+    words = struct.unpack(f"{order}{len(data) // 4}I", data)
+    sum1, sum2 = sums
+    for first, second in zip(words[::2], words[1::2], strict=True):
+        sum1 = (sum1 + first + sum2) & _MASK
+        sum2 = (sum2 + second + sum1) & _MASK
+    return sum1, sum2
