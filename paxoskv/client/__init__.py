@@ -12,8 +12,8 @@ Each write has a session and a sequence number, which stay the same on every ret
 once (P25), even if it is cancelled. Reads are simply repeated.
 
 The client never renumbers a write that may have been applied, and never reports such a write as Unavailable. It never
-resends a write after the caller was cancelled or got an outcome. It has no global state and keeps nothing after it
-closes. An idle client has one idle connection and no running timer.
+resends a write after the caller was cancelled or got an outcome. It has no global state. After it closes, it keeps only
+what it needs to settle its writes in doubt. An idle client has one idle connection and no running timer.
 
 Watches resume on any node, and deliver each change once and in order (P29). Leases are renewed in the background. If
 renewal fails, the client's own clock decides when a lease counts as lost (P24).

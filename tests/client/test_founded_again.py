@@ -10,22 +10,9 @@ import paxoskv
 from paxoskv import client, testing
 from paxoskv.net import protocol
 from tests.client import serving
-from tests.client.fake import FakeNode, FakeStore, refuse
+from tests.client.fake import FakeNode, refuse
+from tests.client.mishaps import PATIENCE_S, found_again, put_and_see
 from tests.support import eventually
-
-PATIENCE_S = 60.0
-
-
-def found_again(node: FakeNode) -> None:
-    node.cut()
-    node.store = FakeStore()
-    node.store.on_applied.append(node.feed)
-
-
-async def put_and_see(kv: client.Client, watch: client.Watch, count: int) -> None:
-    for _ in range(count):
-        written = await kv.put("k", "v")
-        assert (await watch.next(PATIENCE_S)).revision == written.revision
 
 
 @pytest.mark.parametrize("refused_reads", [0, 100])

@@ -3,7 +3,7 @@
 import pytest
 
 import paxoskv
-from tests.client.test_founded_again import PATIENCE_S, found_again, put_and_see
+from tests.client.mishaps import PATIENCE_S, found_again, put_and_see
 
 
 async def test_a_lease_is_lost_as_soon_as_the_client_knows_that_the_cluster_was_founded_again(node, kv):

@@ -13,9 +13,8 @@ from paxoskv.client.calls.base import Consistency, Text
 from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.events import Event
-from paxoskv.client.iterators import LastingRead, Resumable
 from paxoskv.client.results import Continuation, Entries, Entry, GetResult
-from paxoskv.client.watch import Watch, next_batch
+from paxoskv.client.watch import LastingRead, Resumable, Watch, next_batch
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
 from paxoskv.internal.untrusted import shown
 from paxoskv.net import protocol

@@ -5,19 +5,10 @@ import asyncio
 import pytest
 
 from paxoskv import client
-from paxoskv.errors import OutcomeUnknown, SessionExpired, Unavailable
+from paxoskv.errors import SessionExpired, Unavailable
 from tests.client.fake import hold
+from tests.client.mishaps import left_open
 from tests.support import eventually
-
-
-async def left_open(node, write):
-    """Let a write end with an unknown outcome. Return a function that applies it, as a later failover would."""
-    node.always["put"] = node.always["cas"] = node.always["incr"] = hold
-    with pytest.raises(OutcomeUnknown, match=r"or may still be .* `settle\(\)` on this client until that succeeds"):
-        await write
-    del node.always["put"], node.always["cas"], node.always["incr"]
-    *_, request = (request for _, request in node.held if b"\x01k" in request[2])
-    return lambda: node.store.apply(request[2])
 
 
 async def test_a_read_does_not_settle_a_write(node, kv):

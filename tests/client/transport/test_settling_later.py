@@ -11,8 +11,7 @@ from paxoskv.client.transport import answers
 from paxoskv.errors import AnotherCluster, OutcomeUnknown, SessionExpired, Unavailable
 from paxoskv.kv import commands, replies
 from tests.client.fake import FakeStore, apply_and_drop, hold, reply
-from tests.client.test_founded_again import found_again, put_and_see
-from tests.client.transport.test_settling import left_open
+from tests.client.mishaps import found_again, left_open, put_and_see
 from tests.support import eventually
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from paxoskv.errors import Unavailable
 from tests.client.fake import hold
-from tests.client.transport.test_settling import left_open
+from tests.client.mishaps import left_open
 from tests.support import eventually
 
 
