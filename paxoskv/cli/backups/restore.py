@@ -18,7 +18,7 @@ from paxoskv.cli.backups.failures import explained
 from paxoskv.cli.common.atomic_files import FileName, read_from
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import count_text, print_document
+from paxoskv.cli.common.output import count_text, print_document, print_message
 from paxoskv.cli.common.signals import interruptible
 from paxoskv.cli.local import layout as files, startup
 from paxoskv.environment.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
@@ -31,6 +31,9 @@ DEFAULT_TOKEN = NodeConfig.__dataclass_fields__["cluster_token"].default
 
 REVISION_MAX = 1 << 60
 """Lease numbers start at the revision too, and those from 2**62 on mean a key's own TTL."""
+
+SAFE_REVISION = "--revision $(date +%s)000000"
+"""The time in microseconds. No cluster writes a million times a second, so no earlier one has come that far."""
 
 
 @click.command("restore")
@@ -53,7 +56,7 @@ REVISION_MAX = 1 << 60
     "--revision",
     type=click.IntRange(1, REVISION_MAX),
     metavar="N",
-    help="Start at this revision, the same for all members (default: the backup's plus one billion).",
+    help="The new cluster's first revision, the same for all members (default: the backup's plus one billion).",
 )
 @click.option("--without-users", is_flag=True, help="Omit users and roles, so that all clients have full access.")
 @output_option
@@ -76,9 +79,14 @@ def restore_command(
       paxoskv restore FILE --dir D                     3 nodes on this machine: then `paxoskv cluster up --dir D`
       paxoskv restore FILE --config node1.toml         a single node: then `paxoskv node --config node1.toml`
 
-    Client sessions are not restored. Leases keep their remaining time. Revisions continue far above any that the old
-    cluster can have issued. To continue above those of an earlier restore too, give the time in microseconds as
-    --revision. See `paxoskv docs backup`.
+    Client sessions are not restored. Leases keep their remaining time. The new cluster must start above every revision
+    that was ever issued, or it issues old fencing tokens again. The default is enough only for a first restore. The
+    time in microseconds is always enough. Compute it once, and give the same number to every node:
+
+    \b
+      --revision $(date +%s)000000
+
+    See `paxoskv docs backup`.
     """
     is_founder = file is not None or any(founder.values())
     if is_founder and (nodes or base_port):
@@ -87,8 +95,7 @@ def restore_command(
         )
     with interruptible(), explained(path), read_from(path) as backup_file:
         backup = open_backup(backup_file)
-        if revision is not None and revision <= backup.facts.revision:
-            raise UsageFailure(f"--revision must be above the revision of the backup, {backup.facts.revision}")
+        _refuse_if_backward(revision, backup.facts.revision)
         found = partial(_found, backup, without_users, revision)
         if is_founder:
             config = _founder(backup, {"dir": None if directory is None else str(directory), **founder}, file)
@@ -104,6 +111,7 @@ def restore_command(
             made, what = {"directory": str(layout.directory), "nodes": count}, count_text(count, "node")
             following = f"start {'it' if count == 1 else 'them'} with: paxoskv cluster up --dir {layout.directory}"
     facts = backup.facts
+    _warn_if_low(revision, default=first_revision(facts, None))
     if as_json:
         counted = {"revision": first_revision(facts, revision), "keys": facts.keys, "leases": facts.leases}
         counted["users"] = 0 if without_users else facts.users
@@ -112,6 +120,24 @@ def restore_command(
         keys = count_text(facts.keys, "key")
         click.echo(f"{what} in {made['directory']} with {keys} of revision {facts.revision}; {following}")
     return DONE
+
+
+def _refuse_if_backward(revision: int | None, saved: int) -> None:
+    if revision is not None and revision <= saved:
+        raise UsageFailure(
+            f"--revision must be above the revision of the backup, {saved}, and above all that the old cluster has"
+            f" issued since. Use {SAFE_REVISION}, with the same number for every node"
+        )
+
+
+def _warn_if_low(revision: int | None, default: int) -> None:
+    if revision is not None and revision < default:
+        print_message(
+            f"warning: --revision {revision} is below the default, {default}. If the old cluster has reached that"
+            " revision, the new one issues its fencing tokens again, and a former holder of a lock can overwrite the"
+            f" work of a new one. To be safe, remove the new directory and restore again with {SAFE_REVISION}, using"
+            " the same number for every node"
+        )
 
 
 def _local(
