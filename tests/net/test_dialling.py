@@ -95,7 +95,7 @@ async def test_an_answer_that_comes_late_is_used(names: NameServer, port: int) -
     names.addresses["n1.test"], names.is_slow = [LOOPBACK], True
     dialler = Dialler("n1.test", port)
     for _ in range(3):
-        with pytest.raises(TimeoutError, match="still being looked up"):
+        with pytest.raises(OSError, match="the name server is slow"):
             await reach(dialler, 0.01)
     names.is_slow = False
     assert await reach(dialler) == LOOPBACK
@@ -106,7 +106,7 @@ async def test_a_dead_name_holds_up_no_other_one(names: NameServer, port: int) -
     """An event loop does four lookups at a time, and all others wait for them."""
     names.addresses["n1.test"], names.dead = [LOOPBACK], "dead.test"
     for _ in range(8):
-        with pytest.raises(TimeoutError):
+        with pytest.raises(OSError, match="the name server is slow"):
             await reach(Dialler("dead.test", port), 0.01)
     assert await reach(Dialler("n1.test", port)) == LOOPBACK
 
@@ -155,10 +155,10 @@ async def test_an_address_that_takes_connections_and_says_nothing_comes_last_the
     names: NameServer, port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dialling, "NEXT_ADDRESS_S", PATIENCE_S)
-    names.addresses["n1.test"] = [DEAF, LOOPBACK]
-    with socket.create_server((DEAF, port)):
+    names.addresses["n1.test"] = [DEAF, "127.0.0.3", LOOPBACK]
+    with socket.create_server((DEAF, port)), socket.create_server(("127.0.0.3", port)):
         dialler = Dialler("n1.test", port)
-        assert [await reach(dialler) for _ in range(3)] == [DEAF, LOOPBACK, DEAF]
+        assert [await reach(dialler) for _ in range(4)] == [DEAF, "127.0.0.3", LOOPBACK, DEAF]
         dialler.on_answer()
         assert await reach(dialler) == DEAF
 

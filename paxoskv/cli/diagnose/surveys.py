@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -38,9 +39,9 @@ class Target(NamedTuple):
     access: Access
     layout: Layout | None = None
 
-    def survey(self, timeout_s: float) -> Survey:
-        """Query the nodes at the endpoints, and the members that are not among them."""
-        found = asyncio.run(ask_all(self.endpoints, timeout_s, **self.access.tls()))
+    def survey(self, timeout_s: float, patience_s: float = math.inf) -> Survey:
+        """Query the nodes at the endpoints, and the members that are not among them. See `ask` for the limits."""
+        found = asyncio.run(ask_all(self.endpoints, timeout_s, patience_s=patience_s, **self.access.tls()))
         return found if self.layout is None else with_processes(self.layout, found)
 
 

@@ -17,9 +17,9 @@ from paxoskv.client.arguments import Endpoint
 from paxoskv.client.results import BackupResult
 from paxoskv.client.threads import Outcome, start_real_thread, user_code
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.connection import Connection, LoginDoubted, check_cluster
+from paxoskv.client.transport.connection import Connection, LoginDoubted
 from paxoskv.client.transport.login import Security
-from paxoskv.client.transport.probe import Probe, probing
+from paxoskv.client.transport.probe import Destination, Probe
 from paxoskv.errors import BadRequest, DiskFull, LoginFailed, Overloaded, PaxoskvError, PermissionDenied, Unavailable
 from paxoskv.net import protocol
 
@@ -30,6 +30,8 @@ Progress = Callable[[int, int], object]
 
 BYTES_PER_S_MAX = 64 << 20
 RETRY_S = 0.2
+LOOKUP_S = 1.0
+"""How long the lookup of one node's name delays the next node. It goes on meanwhile, for the next attempt."""
 
 PART_BYTES = 256 << 10
 WINDOW_MAX = 64
@@ -124,10 +126,11 @@ async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress
     problems: dict[Endpoint, PaxoskvError] = {}
     waiting = deque(source.endpoints)
     again: list[Endpoint] = []
+    nodes = {endpoint: Destination(endpoint, source.security) for endpoint in (*source.endpoints, *source.spares)}
     while waiting:
         endpoint = waiting.popleft()
         try:
-            return await _fetch_from(endpoint, source, mode, _Drafting(path, overwrite), on_progress)
+            return await _fetch_from(nodes[endpoint], source, mode, _Drafting(path, overwrite), on_progress)
         except StateTooNew as problem:
             text = f"{endpoint} has a state of a newer version ({problem}): upgrade this client"
             problems[endpoint] = BadRequest(text)
@@ -156,10 +159,12 @@ def _most_telling(problems: list[PaxoskvError]) -> PaxoskvError:
     return denied[0] if denied else Unavailable("; ".join(map(str, problems)))
 
 
-async def _fetch_from(node: Endpoint, source: Source, mode: int, draft: _Drafting, progress: Progress) -> BackupResult:
+async def _fetch_from(
+    node: Destination, source: Source, mode: int, draft: _Drafting, progress: Progress
+) -> BackupResult:
     async with draft:
-        async with probing(node, source.silence_s, source.security) as probe:
-            check_cluster(probe.connection, source.cluster)
+        await node.look_up(min(LOOKUP_S, source.silence_s))
+        async with node.probing(source.silence_s, source.cluster) as probe:
             await _copy(probe, source, mode, draft, progress)
         backup = await draft.finish(probe.connection)
     facts = backup.facts

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -13,9 +14,13 @@ from typing import Any
 
 from paxoskv.client.admin.members import Member
 from paxoskv.client.admin.upgrade import lacks
+from paxoskv.client.arguments import parse_endpoint
+from paxoskv.client.tls import to_context
 from paxoskv.client.transport.connection import NOTHING_LISTENS
-from paxoskv.client.transport.probe import node_status
+from paxoskv.client.transport.login import Security
+from paxoskv.client.transport.probe import Destination
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
+from paxoskv.net.dialling import SLOW_LOOKUP
 from paxoskv.version import major_and_minor
 
 ASK_TIMEOUT_S_MAX = 1.0
@@ -188,15 +193,17 @@ def _number(row: Mapping[str, Any], name: str) -> int | None:
     return row[name] if type(row.get(name)) is int else None
 
 
-async def ask_all(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
+async def ask_all(
+    endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None, patience_s: float = math.inf
+) -> Survey:
     """Query the nodes at `endpoints`, and then all members that are not among them. The arguments are those of `ask`.
 
     A silent node gets its number if the members know its endpoint, or if only one member is unaccounted for.
     """
     clock = asyncio.get_running_loop().time
     began_s = clock()
-    asked = await ask(endpoints, timeout_s, ssl=ssl)
-    patience_s = min(timeout_s, round(clock() - began_s + ASK_TIMEOUT_S_MAX, 1))  # messages quote it
+    asked = await ask(endpoints, timeout_s, ssl=ssl, patience_s=patience_s)
+    patience_s = min(timeout_s, patience_s, round(clock() - began_s + ASK_TIMEOUT_S_MAX, 1))  # messages quote it
     at = {member.endpoint: member.node for member in asked.members if member.endpoint}
     rows = [{**row, "node": row["node"] or at.get(row["endpoint"])} for row in asked.rows]
     nameless = [row for row in rows if row["node"] is None]
@@ -205,46 +212,92 @@ async def ask_all(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext
         nameless[0]["node"] = homeless[0]
     seen = {row["node"] for row in rows}
     left_out = [member for member in asked.members if member.node not in seen]
-    reported = await asyncio.gather(*(_ask_member(member, patience_s, ssl) for member in left_out))
+    reported = await asyncio.gather(*(_ask_member(member, timeout_s, patience_s, ssl) for member in left_out))
     parts = {member.node: member.part for member in asked.members}
     rows += [{**row, "node": member.node} for member, row in zip(left_out, reported, strict=True)]
     return Survey(tuple({**row, "part": parts.get(row["node"])} for row in rows))
 
 
-async def _ask_member(member: Member, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
+async def _ask_member(member: Member, timeout_s: float, patience_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
+    """Query a member. Its lookup may take all of `timeout_s` only if the other members are in touch with it."""
     if not member.endpoint:
         return silent(None, "no contact yet, so its client address is unknown")
-    return await ask_one(member.endpoint, timeout_s, ssl)
+    return await ask_one(member.endpoint, patience_s if member.behind is None else timeout_s, ssl, patience_s)
 
 
-async def ask(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
+async def ask(
+    endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None, patience_s: float = math.inf
+) -> Survey:
     """Query the nodes at `endpoints` within `timeout_s`. No failure of a node raises an error.
 
-    The first answer may take all of that time, because a busy machine slows every node. ssl: as for `connect`.
+    The first answer may take all of that time, because a busy machine slows every node.
+    ssl: as for `connect`. patience_s: a shorter limit for each node, which begins when its name has been looked up.
     """
-    asking = [asyncio.create_task(ask_one(endpoint, timeout_s, ssl)) for endpoint in endpoints]
+    queries = [_Query(endpoint, timeout_s, ssl, patience_s) for endpoint in endpoints]
+    asking = [query.task for query in queries]
     try:
         for row in asyncio.as_completed(asking):
             if "unreachable" not in await row:
+                await _await_lookups(queries)
                 await asyncio.wait(asking, timeout=ASK_TIMEOUT_S_MAX)
                 break
-        rows = (
-            task.result() if task.done() else silent(endpoint, f"{endpoint}: no answer within {ASK_TIMEOUT_S_MAX:g} s")
-            for endpoint, task in zip(endpoints, asking, strict=True)
-        )
-        return Survey(tuple(rows))
+        return Survey(tuple(query.row() for query in queries))
     finally:
         for task in asking:
             task.cancel()
         await asyncio.gather(*asking, return_exceptions=True)
 
 
-async def ask_one(endpoint: str, timeout_s: float, ssl: SSLContext | None) -> dict[str, Any]:
-    """Return the row of one node."""
+class _Query:
+    """Runs `ask_one` as a task. found: done once the host's name has been looked up."""
+
+    def __init__(self, endpoint: str, timeout_s: float, ssl: SSLContext | None, patience_s: float) -> None:
+        self.endpoint = endpoint
+        self.found: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.task = asyncio.create_task(ask_one(endpoint, timeout_s, ssl, patience_s, self.found))
+
+    def row(self) -> dict[str, Any]:
+        """Return the node's row, or the reason why there is none yet."""
+        if self.task.done():
+            return self.task.result()
+        reason = f"no answer within {ASK_TIMEOUT_S_MAX:g} s" if self.found.done() else SLOW_LOOKUP
+        return silent(self.endpoint, f"{self.endpoint}: {reason}")
+
+
+async def _await_lookups(queries: list[_Query]) -> None:
+    """Wait for the lookups that may lead to a live member which has not answered yet.
+
+    A slow lookup says nothing about the node. But the lookup of a dead node's name often hangs, as with containers,
+    and must not delay the survey. The nodes that have answered tell the two apart.
+    """
+    while True:
+        known = Survey(tuple(query.task.result() for query in queries if query.task.done()))
+        missing = {one.node for one in known.members if known.reaches(one)} - {row["node"] for row in known.rows}
+        dead = {one.endpoint for one in known.members if not known.reaches(one)}
+        running = [query for query in queries if not query.task.done() and query.endpoint not in dead]
+        lookups = [query.found for query in running if not query.found.done()]
+        if not missing or not lookups:
+            return
+        changes: list[asyncio.Future[Any]] = [*lookups, *(query.task for query in running)]
+        await asyncio.wait(changes, return_when=asyncio.FIRST_COMPLETED)
+
+
+async def ask_one(
+    endpoint: str,
+    timeout_s: float,
+    ssl: SSLContext | None,
+    patience_s: float = math.inf,
+    found: asyncio.Future[None] | None = None,
+) -> dict[str, Any]:
+    """Return the row of one node. patience_s: as for `ask`. found: is set when the name has been looked up."""
     clock = asyncio.get_running_loop().time
-    began_s = clock()
     try:
-        reported = await node_status(endpoint, timeout_s=timeout_s, ssl=ssl)
+        node = Destination(parse_endpoint(endpoint), Security(to_context(ssl)))
+        await node.look_up(timeout_s)
+        if found is not None:
+            found.set_result(None)
+        began_s = clock()  # the time of the lookup would look like an error of the node's clock
+        reported = await node.status(min(timeout_s, node.lookup_s + patience_s))
     except PaxoskvError as error:
         return silent(endpoint, str(error), _how(error))
     return answered(endpoint, reported, clock() - began_s)

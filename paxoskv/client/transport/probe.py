@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from ssl import SSLContext
@@ -11,12 +12,13 @@ from typing import Any
 from paxoskv.client.arguments import Endpoint, parse_endpoint, to_timeout_s
 from paxoskv.client.tls import to_context
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.connection import Connection, Listener, dial
-from paxoskv.client.transport.login import Security
+from paxoskv.client.transport.connection import NOTHING_LISTENS, Connection, Listener, dial
+from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, DiskFull, Overloaded, PaxoskvError, PermissionDenied, Unavailable
 from paxoskv.internal.untrusted import Fields
 from paxoskv.net import protocol
+from paxoskv.net.dialling import Dialler, first_of
 from paxoskv.net.frames import frame
 
 _ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
@@ -27,7 +29,7 @@ _ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
 
 
 class Probe(Listener):
-    """Sends requests without retries. `probing` creates it and connects it to a node."""
+    """Sends requests without retries. `Destination` creates it and connects it to a node."""
 
     connection: Connection
 
@@ -91,16 +93,65 @@ def _error(connection: Connection, answer: Fields) -> PaxoskvError:
     return _ERRORS.get(refusal.status, Unavailable)(message)
 
 
-@asynccontextmanager
-async def probing(where: Endpoint, timeout_s: float, security: Security) -> AsyncIterator[Probe]:
-    """Connect to a node for a block of code. Raises: Unavailable, ProtocolMismatch, LoginFailed."""
-    probe = Probe()
-    probe.connection = await dial(where, probe, timeout_s, security)
-    try:
-        yield probe
-    finally:
-        probe.connection.abort("all was said")
-        await probe.connection.wait_gone()
+class Destination:
+    """A node to probe. Call `look_up` before each `probing` or `status`.
+
+    lookup_s: how long the last lookup took, in tenths of a second because messages quote it.
+    """
+
+    def __init__(self, endpoint: Endpoint, security: Security) -> None:
+        self.endpoint = endpoint
+        self.lookup_s = 0.0
+        self._security = security
+        self._dialler = Dialler(*security.routes.dialled(endpoint), security.context, endpoint.host)
+        self._addresses: list[Dialler] = []
+
+    async def look_up(self, timeout_s: float) -> None:
+        """Find the node's addresses. Raises: Unavailable. A slow lookup goes on, and the next call uses its answer."""
+        clock = asyncio.get_running_loop().time
+        began_s = clock()
+        try:
+            self._addresses = await self._dialler.split(timeout_s)
+        except OSError as error:
+            raise Unavailable(f"{self.endpoint}: {error}") from None
+        self.lookup_s = math.floor(10 * (clock() - began_s)) / 10
+
+    @asynccontextmanager
+    async def probing(self, timeout_s: float, cluster: str | None = None) -> AsyncIterator[Probe]:
+        """Connect for a block of code, to the first of the addresses at which a node sends its welcome.
+
+        cluster: the one that the node must belong to. Raises: Unavailable, ProtocolMismatch, LoginFailed.
+        """
+
+        async def greet(address: Dialler) -> Probe:
+            probe = Probe()
+            probe.connection = await dial(self.endpoint, probe, timeout_s, PLAIN, address, cluster)
+            return probe
+
+        probe, _ = await first_of(
+            self._addresses,
+            greet,
+            lambda late: late.connection.abort("another address answered first"),
+            lambda error: NOTHING_LISTENS in str(error),
+            PaxoskvError,
+        )
+        try:
+            if self._security.login is not None:  # only now, because checking a password is slow
+                await probe.connection.log_in(self._security.login)
+            yield probe
+        finally:
+            probe.connection.abort("all was said")
+            await probe.connection.wait_gone()
+
+    async def status(self, timeout_s: float) -> dict[str, Any]:
+        """Return the node's status. `timeout_s` includes the time of the lookup. Raises: as `node_status`."""
+        try:
+            async with asyncio.timeout(timeout_s - self.lookup_s), self.probing(timeout_s) as probe:
+                status: dict[str, Any] = await probe.ask(timeout_s, answers.status_answer, protocol.STATUS)
+                return status
+        except TimeoutError:
+            cause = f", of which {self.lookup_s:g} s were spent on the name server" if self.lookup_s else ""
+            raise Unavailable(f"{self.endpoint}: no answer within {timeout_s:g} s{cause}") from None
 
 
 async def node_status(endpoint: str, *, timeout_s: float = 1.0, ssl: SSLContext | None = None) -> dict[str, Any]:
@@ -115,9 +166,6 @@ async def node_status(endpoint: str, *, timeout_s: float = 1.0, ssl: SSLContext 
 
 async def status_at(where: Endpoint, timeout_s: float, security: Security) -> dict[str, Any]:
     """Return the status of a node, like `node_status`. It needs no login, so none is sent."""
-    try:
-        async with asyncio.timeout(timeout_s), probing(where, timeout_s, security._replace(login=None)) as probe:
-            status: dict[str, Any] = await probe.ask(timeout_s, answers.status_answer, protocol.STATUS)
-            return status
-    except TimeoutError:
-        raise Unavailable(f"{where}: no answer within {timeout_s:g} s") from None
+    destination = Destination(where, security._replace(login=None))
+    await destination.look_up(timeout_s)
+    return await destination.status(timeout_s)

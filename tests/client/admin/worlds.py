@@ -108,7 +108,7 @@ class World:
 def ask(world: World, endpoints: Iterable[str], monkeypatch: pytest.MonkeyPatch) -> tuple[Survey, list[Problem]]:
     """Look at a world as `doctor` does."""
 
-    async def ask_one(where: str, timeout_s: float, ssl: object) -> dict[str, Any]:
+    async def ask_one(where: str, *_: object) -> dict[str, Any]:
         return world.answer(where)
 
     monkeypatch.setattr(survey, "ask_one", ask_one)

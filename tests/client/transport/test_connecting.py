@@ -11,7 +11,7 @@ import pytest
 import paxoskv.client as client
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.transport.login import PLAIN
-from paxoskv.client.transport.probe import probing
+from paxoskv.client.transport.probe import Destination
 from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Patience, Target
@@ -203,7 +203,9 @@ async def test_a_malformed_status_raises_unavailable(node: FakeNode, fields: obj
 
 
 async def test_a_cancelled_wait_does_not_disturb_the_closing_of_a_connection(node: FakeNode) -> None:
-    async with probing(parse_endpoints(node.endpoint)[0], 5.0, PLAIN) as probe:
+    destination = Destination(parse_endpoints(node.endpoint)[0], PLAIN)
+    await destination.look_up(5.0)
+    async with destination.probing(5.0) as probe:
         probe.connection.abort("all was said")
         waiting = asyncio.create_task(probe.connection.wait_gone())
         await asyncio.sleep(0)
