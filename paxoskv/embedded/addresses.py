@@ -6,6 +6,7 @@ host get different ports. A port that is taken is replaced by a free one, becaus
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import logging
 import random
@@ -16,8 +17,9 @@ from contextlib import suppress
 
 from paxoskv.embedded.control import DEFAULT_ADDRESS, Options
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, LOOPBACK, PEER_PORT_OFFSET
-from paxoskv.net.addresses import is_wildcard
+from paxoskv.net.addresses import is_name, is_wildcard
 from paxoskv.node.config import is_loopback
+from paxoskv.node.peers import loopback
 from paxoskv.node.runtime.exits import NOT_YET, NodeFailure
 from paxoskv.node.settings import parse_address
 
@@ -107,16 +109,17 @@ def _why_not_local(host: str) -> str | None:
 
 
 def _check_reachable(listen_peer: str, options: Options) -> None:
-    """Warn if this machine takes its own name for a loopback address, as Debian's /etc/hosts does."""
-    host, port = parse_address(listen_peer)
-    if "listen_peer" in options.given or is_loopback(host) or not options.others:
+    """Warn if this machine's own name is a loopback address.
+
+    A running node checks that too, but replicas that cannot reach each other never found a cluster and start one.
+    """
+    host = parse_address(listen_peer).host
+    if not is_name(host) or not options.others:
         return
     with suppress(OSError):
-        if is_loopback(found := str(socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0][4][0])):
-            log.warning(
-                f"{host} is {found} on this machine, so replicas on other machines cannot reach this node. Correct"
-                f' /etc/hosts, or set listen_peer="0.0.0.0:{port}"'
-            )
+        found = str(socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0][4][0])
+        if is_loopback(found) and any(asyncio.run(loopback.is_elsewhere(other)) for other in options.others):
+            loopback.warn("listen_peer", listen_peer, found)
 
 
 def _split(address: str) -> tuple[str, int]:

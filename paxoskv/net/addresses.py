@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from ipaddress import ip_address
+
 from paxoskv.internal.untrusted import shown
 
 _PORT_MAX = 65_535
@@ -25,6 +27,15 @@ def is_wildcard(address: str) -> bool:
     """Return whether an address means every interface of a machine. A node can listen there, but not be dialled."""
     found = split_address(address)
     return found is not None and found[0] in ("0.0.0.0", "::")
+
+
+def is_name(host: str) -> bool:
+    """Return whether a host is a name that each machine may resolve differently. `localhost` is not."""
+    try:
+        ip_address(host)
+    except ValueError:
+        return host not in ("", "localhost")
+    return False
 
 
 def why_no_address(text: str) -> str | None:

@@ -201,7 +201,7 @@ def test_the_socket_can_be_bound_if_the_folder_for_temporary_files_has_a_long_pa
 
 @pytest.fixture
 def machine(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    """A machine whose clock only a sleep advances. Every name is a loopback address, unless it is `foreign`."""
+    """A machine whose clock only a sleep advances. Every name is a loopback address, except `foreign` and `far`."""
 
     def sleep(seconds: float) -> None:
         machine.now_s += seconds
@@ -210,7 +210,10 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     monkeypatch.setattr(addresses, "time", SimpleNamespace(monotonic=lambda: machine.now_s, sleep=sleep))
     monkeypatch.setattr(addresses, "_is_taken", lambda host, port, kind: port in machine.taken)
     monkeypatch.setattr(addresses, "_why_not_local", {"foreign": "it is elsewhere"}.get)
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: [(0, 0, 0, "", ("127.0.1.1", 0))])
+    found = {"far": "192.0.2.2"}
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda host, *_, **__: [(0, 0, 0, "", (found.get(host, "127.0.1.1"), 0))]
+    )
     return machine
 
 
@@ -231,11 +234,18 @@ def test_the_wait_for_a_predecessor_is_bounded_and_a_replaced_port_is_logged(mac
 
 @pytest.mark.parametrize(
     ("members", "given", "warnings"),
-    [(["a:7401", "b:7401"], {}, 1), (["a:7401"], {}, 0), ([A, B], {}, 0), (["a:1", "b:1"], {"listen_peer": "a:1"}, 0)],
+    [
+        (["a:7401", "far:7401"], {}, 1),
+        (["a:7401", "a:7402", "b:7403"], {}, 0),
+        (["a:7401"], {}, 0),
+        ([A, B], {}, 0),
+        (["a:1", "far:1"], {"listen_peer": "a:1"}, 1),
+        (["a:1", "far:1"], {"listen_peer": "0.0.0.0:1"}, 0),
+    ],
 )
 def test_a_name_of_loopback_gets_a_warning_only_if_others_need_it(machine, caplog, members, given, warnings) -> None:
     addresses.choose(to_options("d", members[0], members, {"insecure": True, **given}), former="")
-    assert caplog.text.count("cannot reach this node") == warnings
+    assert caplog.text.count("Correct /etc/hosts") == warnings
 
 
 def test_a_node_at_a_wildcard_without_a_name_is_a_member_at_loopback(machine) -> None:

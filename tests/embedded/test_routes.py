@@ -39,6 +39,7 @@ def name_server(monkeypatch: pytest.MonkeyPatch):
     answers, real = [], socket.getaddrinfo
 
     def getaddrinfo(host, *arguments, **named):
+        host = {"app-2": UNASSIGNED}.get(host, host)
         if host == "app-1" and (host := answers.pop(0) if len(answers) > 1 else answers[0]) is None:
             raise socket.gaierror(socket.EAI_NONAME, "unknown name")
         return real(host, *arguments, **named)
@@ -59,7 +60,7 @@ def test_a_name_that_is_late_or_still_has_its_former_address_is_waited_for(name_
     late, former, loopback = caplog.messages
     assert "the name cannot be looked up (unknown name)" in late
     assert f"no interface of this machine has the address {UNASSIGNED}" in former
-    assert loopback.startswith("app-1 is 127.0.0.1 on this machine, so replicas on other machines cannot reach")
+    assert loopback.startswith("app-1 is the loopback address 127.0.0.1 on this machine, so other machines cannot")
 
 
 @pytest.mark.parametrize("answer", [None, UNASSIGNED])

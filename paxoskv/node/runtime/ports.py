@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import errno
+import logging
 import socket
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
+from paxoskv.net.addresses import is_name
 from paxoskv.net.dialling import look_up
 from paxoskv.node.runtime.exits import NOT_YET, USAGE, NodeFailure
 from paxoskv.node.settings import ConfigError, parse_address
+
+log = logging.getLogger(__name__)
 
 OUTGOING = Path("/proc/sys/net/ipv4/ip_local_port_range")
 RESERVED = Path("/proc/sys/net/ipv4/ip_local_reserved_ports")
@@ -40,6 +44,8 @@ async def bind(address: str, whom: str) -> socket.socket:
             raise
     except OSError as error:
         raise cannot_listen(address, whom, error) from error
+    if is_name(host):
+        log.info("bound", extra={"for": whom, "address": address, "resolved": target.address[0]})
     return sock
 
 
@@ -55,12 +61,12 @@ async def is_local(address: str) -> bool:
 
 def cannot_listen(address: str, whom: str, error: OSError) -> NodeFailure:
     """Return the failure for a bind error. Some are temporary: names and addresses appear late when a machine boots."""
-    is_name = isinstance(error, socket.gaierror)
-    may_pass = is_name or error.errno in _PASSING
+    is_lookup = isinstance(error, socket.gaierror)
+    may_pass = is_lookup or error.errno in _PASSING
     match error.errno:
-        case errno.EADDRNOTAVAIL if not is_name:
+        case errno.EADDRNOTAVAIL if not is_lookup:
             remedy = "No interface of this machine has that address, or none has it yet"
-        case _ if is_name:
+        case _ if is_lookup:
             remedy = "Name an address of this machine"
         case _:
             remedy = "Choose another port"
