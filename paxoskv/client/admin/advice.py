@@ -18,6 +18,7 @@ from paxoskv.client.admin.availability import (
     Problem,
     absences,
     answers,
+    bad_starts,
     build_of,
     headcount,
     is_counted,
@@ -77,6 +78,7 @@ class Limit(Struct, frozen=True):
 def problems(survey: Survey) -> list[Problem]:
     """Return the cluster's problems, the worst first."""
     found = [
+        *bad_starts(survey),
         *_different_lists(survey),
         *no_service(survey),
         *absences(survey),

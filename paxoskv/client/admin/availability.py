@@ -5,12 +5,16 @@ The list of endpoints may be outdated, incomplete or mistyped. It only determine
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from paxoskv.client.admin.members import Member
 from paxoskv.client.admin.remedies import Row, how_to, local, probe
 from paxoskv.client.admin.survey import MISMATCH, REFUSED, VOTER, Survey
+from paxoskv.internal.untrusted import prose
+from paxoskv.net.addresses import is_name, split_address
+from paxoskv.net.dialling import NO_LOOKUP
 
 ERROR, WARNING = "error", "warning"
 
@@ -24,6 +28,10 @@ _BAD_LINK = (
     "The peer ports are open, so look for a link that is slow, overloaded or loses packets. If only large packets are"
     " lost, the MTU is too high for the path: `ping -M do -s 1472 HOST` must get through an MTU of 1500."
 )
+_REPAIR_NAMED = "Repair the nodes that are named in the other problems."
+
+_FULL_DISK = re.compile("disk full|disk quota")
+"""A status has no field for a full disk, but each such error contains one of these phrases."""
 
 
 class Problem(NamedTuple):
@@ -94,30 +102,88 @@ def no_service(survey: Survey) -> Iterator[Problem]:
         )
     elif is_unknown(survey):
         what = "No node answers, so the members and their health are unknown"
-        yield Problem(ERROR, what, "Start the nodes, or name the right ones: `paxoskv doctor --endpoints HOST:PORT`.")
+        remedy = "Start the nodes, or name the right ones: `paxoskv doctor --endpoints HOST:PORT`."
+        if any(map(_has_no_address, survey.rows)):
+            remedy = "The cluster may be healthy. Check the host names and the name server, as described below."
+        yield Problem(ERROR, what, remedy)
     elif there < survey.needed:
         what = f"Only {there} of {members} members answer, but a quorum needs {survey.needed}"
         remedy = "Start the other nodes. No acknowledged write is lost in the meantime."
         yield Problem(ERROR, what, f"{remedy} If they are gone for good, see `paxoskv recover --help`.")
     elif survey.stuck_leader is not None:
         remedy = "Repair the nodes that are named below."
-        if survey.disabled == {survey.stuck_leader}:
+        if survey.disabled == {survey.stuck_leader} and survey.stuck_leader not in _hindered(survey):
             remedy = f"Its problem is named below. If it waits for votes, check the other nodes' disks. {_BAD_LINK}"
         yield Problem(ERROR, leadership(survey).capitalize(), remedy)
     elif survey.leader is None:
-        what = "Enough members are running, but there is no leader"
-        remedy = (
-            "An election takes less than a second. If this persists, check that they can reach each other's peer"
-            f" ports: `{probe(survey.voters[0].address if survey.voters else None)}`."
-        )
-        if sum(_is_port_open(survey, member.node) for member in survey.voters) >= survey.needed:
-            remedy = f"An election takes less than a second. {_BAD_LINK}"
-        if any(row.get("slow_sync_ms") for row in survey.rows):
-            remedy = "The election waits for the slow disks that are named below. It needs about three syncs."
-        yield Problem(ERROR, what, remedy)
+        yield Problem(ERROR, "Enough members are running, but there is no leader", _election(survey, there, members))
     else:
         what = f"Node {survey.leader} leads, but too few members are healthy: a quorum needs {survey.needed}"
         yield Problem(ERROR, what, "Repair the unhealthy nodes. `paxoskv status --wide` shows their states.")
+
+
+def _election(survey: Survey, running: int, voters: int) -> str:
+    """Return the remedy for a cluster in which enough voters run, and none leads."""
+    hindered = _hindered(survey) - {member.node for member in survey.members if member.part != VOTER}
+    if hindered and running - len(hindered) < max(survey.needed, voters + 1 - survey.needed):
+        return _REPAIR_NAMED
+    if any(row.get("slow_sync_ms") for row in survey.rows):
+        return "The election waits for the slow disks that are named below. It needs about three syncs."
+    if sum(_is_port_open(survey, member.node) for member in survey.voters) >= survey.needed:
+        return f"An election takes less than a second. {_BAD_LINK}"
+    return (
+        "An election takes less than a second. If this persists, check that they can reach each other's peer"
+        f" ports: `{probe(survey.voters[0].address if survey.voters else None)}`."
+    )
+
+
+def _hindered(survey: Survey) -> set[int]:
+    """Return the nodes whose own status explains why they take no part. The network is not to blame for them.
+
+    A node with a full disk does not vote, and refuses a peer that it meets for the first time.
+    """
+    return {
+        row["node"]
+        for row in filter(answers, survey.rows)
+        if _began_otherwise(row) or _is_on_loopback(survey, row) or _FULL_DISK.search(str(row["error"]))
+    }
+
+
+def _began_otherwise(row: Row) -> bool:
+    """Whether a node is unhealthy for its initial state. Nodes of a matching majority have `founded_otherwise` too."""
+    return bool(row.get("founded_otherwise")) and "began with" in str(row["error"])
+
+
+def _is_on_loopback(survey: Survey, row: Row) -> bool:
+    """Whether a node's name is a loopback address on its machine, unless the others reach it all the same."""
+    if not row.get("loopback_peer"):
+        return False
+    others = [other["node"] for other in survey.rows if answers(other) and other["node"] != row["node"]]
+    return not others or not all(_is_port_open(survey, row["node"], seen_by=other) for other in others)
+
+
+def _has_no_address(row: Row) -> bool:
+    """Whether a node could not be asked, because the lookup of its name failed or was too slow."""
+    return not answers(row) and NO_LOOKUP in str(row["error"])
+
+
+def bad_starts(survey: Survey) -> Iterator[Problem]:
+    """Yield the nodes that were set up so that they cannot take part. Most other problems follow from these."""
+    members = {member.node: member for member in survey.members}
+    severity = WARNING if survey.serves else ERROR
+    for row in filter(_began_otherwise, survey.rows):
+        remedy = "See “Mismatched initial states” in `paxoskv docs repairs`."
+        if survey.serves:
+            remedy = f"The matching members continue without it. {remedy}{_rest(survey, members.get(row['node']))}"
+        yield Problem(severity, f"{name_of(row)}: {row['error']}", remedy, numbers(row))
+    for row in survey.rows:
+        if _is_on_loopback(survey, row):
+            what = f"{name_of(row)} listens for peers only on {prose(str(row['loopback_peer']))}, a loopback address"
+            remedy = (
+                "Its machine resolves its own name to that address, so other machines cannot reach it. Correct"
+                " /etc/hosts there, or set listen_peer to the machine's real address. Then restart the node."
+            )
+            yield Problem(severity, what, remedy + _rest(survey, members.get(row["node"])), numbers(row))
 
 
 def _is_port_open(survey: Survey, node: int, seen_by: int | None = None) -> bool:
@@ -167,10 +233,13 @@ def _about(survey: Survey, member: Member, row: Row | None) -> Problem | None:
         what = f"Node {member.node} is working, but does not answer us"
         remedy = (
             "The other members can reach it. Check the address that it advertises, and the network from here:"
-            f" `{probe(member.endpoint)}`."
+            f" `{probe(member.endpoint)}`.{_if_on_loopback(row)}"
         )
+        if _has_no_address(row):
+            remedy = f"The other members can reach it. {_lookup(row)}"
         return Problem(WARNING, what, f"{remedy} ({row['error']})", (member.node,))
-    if not survey.reaches(member):
+    assert survey.witness is not None, "somebody tells who the members are"
+    if not survey.reaches(member) and _hindered(survey).isdisjoint((member.node, survey.witness["node"])):
         what = f"Node {member.node} is running, but the other members cannot reach it"
         remedy = (
             f"They connect to {member.address}. Check that node {member.node} listens for peers there, and that no"
@@ -214,25 +283,46 @@ def _revival(survey: Survey, row: Row) -> str:
         return f"Its process has exited: `{local(survey, 'start', row)}`. See {row['log']} for the cause."
     if row.get("unreachable") == MISMATCH:
         return "It is running, but its certificates or version do not match ours: see `paxoskv docs security`."
+    if _has_no_address(row):
+        return _lookup(row)
     if row.get("unreachable") == REFUSED:
         start = f"Its process is not running. Start it, and check the end of its log: {how_to(survey, 'start', row)}."
+        start += _if_on_loopback(row)
         return start if row["node"] else f"{start} If it was replaced or removed, remove its endpoint from the list."
     return f"Check its machine, its process, its log, and the network from here: `{probe(row['endpoint'])}`."
+
+
+def _lookup(row: Row) -> str:
+    """Return the remedy for a node whose name could not be looked up."""
+    return (
+        f"Check the name {_host(row)}, and the name servers in /etc/resolv.conf on this machine. If they are only"
+        " slow, raise --timeout. The name of a container may be unknown while it is stopped."
+    )
+
+
+def _if_on_loopback(row: Row) -> str:
+    """Return a sentence for a refused connection to a name. A node that listens on loopback cannot tell us so."""
+    if row.get("unreachable") != REFUSED or not is_name(host := _host(row)):
+        return ""
+    return (
+        f" If it is running, /etc/hosts on its machine may give {host} a loopback address: correct that, or set"
+        " listen_client to the machine's real address."
+    )
+
+
+def _host(row: Row) -> str:
+    host, _ = split_address(row["endpoint"] or "") or ("", 0)
+    return prose(host)
 
 
 def _unwell(survey: Survey) -> Iterator[Problem]:
     members = {member.node: member for member in survey.members}
     for row in survey.rows:
-        if answers(row) and not row["healthy"]:
+        if answers(row) and not row["healthy"] and not _began_otherwise(row):
             remedy = (
                 "It recovers once the cause is fixed. If `df -h` on its machine shows a full disk, free some space."
                 " If a disk hangs, see `dmesg` there. For other causes, see `paxoskv docs repairs`."
             )
-            if row.get("founded_otherwise"):
-                remedy = (
-                    "The matching members continue without it. See “Mismatched initial states” in `paxoskv docs"
-                    " repairs`."
-                )
             remedy += _rest(survey, members.get(row["node"]))
             yield Problem(WARNING, f"{name_of(row)}: {row['error']}", remedy, numbers(row))
 
@@ -281,18 +371,22 @@ def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
         what = f"No member serves clients at {row['endpoint']}"
         if row.get("unreachable") == MISMATCH:
             what = f"The handshake with the server at {row['endpoint']} fails"
+        elif _has_no_address(row):
+            what = f"The address of {row['endpoint']} is unknown"
         other = f" It may be an alias for the endpoint of node {away[0].node}." if away else ""
         remedy = (
             "Correct the list of endpoints: this one is mistyped, or its node has moved or was removed."
             f" `paxoskv member list` shows the right ones.{other}"
         )
+        if _has_no_address(row):
+            remedy = f"{_lookup(row)} `paxoskv member list` shows the endpoints of the members."
         yield Problem(WARNING, what, f"{remedy} ({row['error']})")
 
 
 def _gaps(survey: Survey, reported: set[int]) -> Iterator[Problem]:
     """Yield the pairs of otherwise healthy members that cannot reach each other."""
     assert survey.witness is not None, "somebody tells who the members are"
-    unwell = reported | {row["node"] for row in survey.rows if answers(row) and not row["healthy"]}
+    unwell = reported | _hindered(survey) | {row["node"] for row in survey.rows if answers(row) and not row["healthy"]}
     unwell |= {member.node for member in survey.members if (member.behind or 0) > SYNCED_SLOTS}
     pairs = survey.witness.get("gaps")
     apart = [pair for pair in pairs if unwell.isdisjoint(pair)] if isinstance(pairs, (tuple, list)) else []

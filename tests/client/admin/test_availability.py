@@ -159,3 +159,52 @@ def test_the_remedy_is_about_the_link_if_the_peer_ports_are_open(voters, apart, 
     connected = {node: {"peers": sorted({*THREE} - {node}) if are_ports_open else []} for node in THREE}
     _, found = ask(World(voters, apart=apart, changed=connected), ALL, monkeypatch)
     assert {("MTU" in one.remedy, "nc -vz" in one.remedy) for one in found} == {(are_ports_open, not are_ports_open)}
+
+
+APART = {"healthy": False, "can_write": False, "error": "node 3 began with other data", "founded_otherwise": (1, 2)}
+NO_ROOM = {"healthy": False, "can_write": False, "error": "journal.db cannot grow: disk full, free space in /data"}
+NO_ROOM_FOR_STATE = NO_ROOM | {"error": "the disk of /data has 1.0 MB free: free space there or raise its disk quota"}
+HIDDEN = {"loopback_peer": "127.0.1.1"}
+
+
+def blames_the_network(found) -> bool:
+    return any(word in one.remedy for one in found for word in ("nc -vz", "MTU", "firewall", "member move"))
+
+
+@pytest.mark.parametrize("concerned", [(3,), (2, 3), (1, 2, 3)])
+@pytest.mark.parametrize(
+    ("fields", "says"), [(APART, "Mismatched initial states"), (HIDDEN, "/etc/hosts"), (NO_ROOM, "free some space")]
+)
+def test_the_network_is_not_blamed_for_a_cause_that_a_node_reports(fields, says, concerned, monkeypatch):
+    world = World(THREE | dict.fromkeys(concerned, CUT_OFF), changed=dict.fromkeys(concerned, fields))
+    picture, found = ask(world, ALL, monkeypatch)
+    assert not blames_the_network(found), found
+    assert [one.nodes for one in found if says in one.remedy] == [(node,) for node in concerned]
+    if fields is not NO_ROOM:
+        assert says in found[0].remedy
+        assert (found[0].severity == ERROR) == (not picture.serves) == (len(concerned) > 1)
+        assert picture.serves or "continue without it" not in found[0].remedy
+
+
+@pytest.mark.parametrize("fields", [APART, HIDDEN, NO_ROOM, NO_ROOM_FOR_STATE])
+def test_the_network_is_still_blamed_for_the_other_nodes(fields, monkeypatch):
+    _, found = ask(World(dict.fromkeys(THREE, CUT_OFF), changed={3: fields}), ALL, monkeypatch)
+    assert [one.nodes for one in found if blames_the_network([one])] == [(), (2,)]
+
+
+def test_a_full_leader_gets_no_advice_about_links(monkeypatch):
+    """It belongs to the matching majority, so its disk is its only problem."""
+    _, found = ask(World(THREE, changed={1: NO_ROOM | {"founded_otherwise": (3,)}}), ALL, monkeypatch)
+    assert not blames_the_network(found), found
+    assert "free some space" in found[-1].remedy
+
+
+def test_a_loopback_address_that_the_others_reach_is_no_problem(monkeypatch):
+    changed = {node: {"peers": sorted({*THREE} - {node}), **HIDDEN} for node in THREE}
+    assert ask(World(THREE, changed=changed), ALL, monkeypatch)[1] == []
+
+
+@pytest.mark.parametrize(("host", "is_suspect"), [("kv1", True), ("localhost", False), ("10.0.0.1", False)])
+def test_a_refusal_at_a_name_may_come_from_its_loopback_address(host, is_suspect, monkeypatch):
+    _, found = ask(World(THREE), [f"{host}:1"], monkeypatch)
+    assert ("/etc/hosts" in found[-1].remedy) == is_suspect
