@@ -13,7 +13,7 @@ from paxoskv.client.transport.connection import Connection, LoginDoubted, Silenc
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import AnotherCluster, LoginFailed, PaxoskvError, ProtocolMismatch, Unavailable
-from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Dialler, Patience
+from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, SLOW_LOOKUP, Dialler, Patience
 
 log = Log(__name__)
 
@@ -184,12 +184,18 @@ class Navigator:
             await self._give_up()
             raise
         for endpoint in self._trying.values():
-            if endpoint not in self._problems:
-                self._note(endpoint, Silence(f"{endpoint}: no welcome within {self._dial_timeout_s:.2g} s"))
+            self._note_unfinished(endpoint)
         self._channel.trouble = "; ".join(map(str, self._problems.values()))
         if self._trying or any(isinstance(problem, Silence) for problem in self._problems.values()):
             self._allow_s(_MORE_PATIENCE * self._dial_timeout_s)
         return False
+
+    def _note_unfinished(self, endpoint: Endpoint) -> None:
+        """Note what an open attempt waits for. The name server is blamed only until it has answered."""
+        if endpoint in self._diallers and self._diallers[endpoint].is_looking_up:
+            self._note(endpoint, Unavailable(f"{endpoint}: {SLOW_LOOKUP}"))
+        elif endpoint not in self._problems or SLOW_LOOKUP in str(self._problems[endpoint]):
+            self._note(endpoint, Silence(f"{endpoint}: no welcome within {self._dial_timeout_s:.2g} s"))
 
     async def _give_up(self) -> None:
         """Cancel all open attempts and wait for them, so that a closed client leaves no task behind."""

@@ -111,12 +111,20 @@ async def test_errors_name_the_lookup(names, node):
     endpoint = names.endpoint(node, NEVER_S)
     with pytest.raises(Unavailable, match="the name server is slow"):
         await client.node_status(endpoint, timeout_s=3)
-    with pytest.raises(Unavailable, match="the name server is slow"):
-        async with client.connect(endpoint, timeout_s=3):
-            pytest.fail("the name is never found")
     node.always["status"] = hold
     with pytest.raises(Unavailable, match=r"within 3 s, of which 2\.5 s were spent on the name server"):
         await client.node_status(names.endpoint(node, 2.55), timeout_s=3)
+
+
+@pytest.mark.parametrize(
+    ("lookup_s", "timeout_s", "cause"),
+    [(NEVER_S, 0.9, "name server is slow"), (NEVER_S, 3, "name server is slow"), (1.5, 10, "no welcome")],
+)
+async def test_a_client_blames_the_name_server_until_it_has_answered(names, node, lookup_s, timeout_s, cause):
+    node.greeting = b""
+    with pytest.raises(Unavailable, match=cause):
+        async with client.connect(names.endpoint(node, lookup_s), timeout_s=timeout_s):
+            pytest.fail("no node sends a welcome")
 
 
 async def test_doctor_blames_the_name_server_and_not_the_nodes(names, node):
