@@ -181,3 +181,7 @@ class Election:
         scale_s = self._timing.heartbeat_s * (1 << min(self._losses, _BACKOFF_DOUBLINGS_MAX))
         self._losses += 1
         self._not_before_s = now + self._rng.uniform(0, 1) * scale_s
+
+    def stand_back(self, now: float) -> None:
+        """Let the others campaign first. Those that have promised our ballot still wait for their own patience."""
+        self._not_before_s = now + self._timing.patience_s_max + self.patience_s

@@ -133,8 +133,8 @@ class Replica(Roles):
         self.log.on_disk(is_full)
         if self._disk.on_full(is_full, now) and is_full:
             self._connectivity.hurry()
-        if is_full and self.role is Role.CANDIDATE:
-            self._become_follower(now, out)
+            if self.role is Role.CANDIDATE:
+                self._become_follower(now, out)
         return self._finish(now, out)
 
     def bar(self, is_barred: bool, now: float) -> Effects:

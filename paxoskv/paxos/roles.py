@@ -261,6 +261,8 @@ class Roles(State):
             self._election.disk_patience_s *= 2
         out.note("candidate gave up", f"promises came from nodes {candidate.promised_by()} alone")
         self._become_follower(now, out)
+        if self._disk.is_full and candidate.has_quorum():  # It is behind, and has no room to learn.
+            self._election.stand_back(now)
 
     def _leads_us(self, ballot: Ballot, commit_slot: Slot) -> bool:
         """Whether the leader of `ballot`, which has this commit slot, is the one to follow (P17).

@@ -321,6 +321,10 @@ class Cluster:
 
     # Disks and processes
 
+    def fill_disk(self, node: NodeId, is_full: bool = True) -> None:
+        """From now on the disk of this node takes no votes, or takes them again."""
+        self.carry_out(self.nodes[node], self.replica(node).on_disk_full(is_full, self.local_s(node)))
+
     def hold_disk(self, node: NodeId) -> None:
         """From now on nothing of this node becomes durable, until `release_disk` or `sync`."""
         self.nodes[node].disk_held = True

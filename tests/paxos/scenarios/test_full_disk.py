@@ -9,13 +9,14 @@ from paxoskv.paxos.connectivity import Connectivity
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.paxos.messages import Accept, AcceptAgain, Ask, CatchUp, Full, Lacks, Prepare, Promise
 from paxoskv.paxos.replica import Role
-from tests.paxos.world import Cluster, Packet
+from tests.paxos.slow_links import SlowCluster
+from tests.paxos.world import TICK_S, Cluster, Packet
 
 
 def fill(c: Cluster, *nodes: int, full: bool = True) -> None:
     """The disks of `nodes` are full, or have space again."""
     for node in nodes:
-        c.carry_out(c.nodes[node], c.replica(node).on_disk_full(full, c.now))
+        c.fill_disk(node, full)
 
 
 def test_a_leader_whose_disk_is_full_makes_way_soon_and_does_not_come_back() -> None:
@@ -276,3 +277,39 @@ def test_a_full_follower_asks_for_no_value_that_it_could_not_keep() -> None:
     fill(c, 3, full=False)
     c.tick(0.5)
     assert slot in c.chosen
+
+
+def behind_and_first_to_campaign(trip_s):
+    """Node 3 is behind because its disk is full. It loses the leader first, and already asks when node 2 loses it."""
+    c = SlowCluster()
+    c.fill_disk(3)
+    c.write(1, b"a", b"b")
+    c.slow_down(trip_s)
+    c.cut(1, 3)
+    c.tick(3)
+    c.cut(1, 2)
+    while c.replica(3).role is not Role.CANDIDATE:
+        c.now += TICK_S
+        c.run_timers()
+        c.wire = [packet for packet in c.wire if packet.frm == 3 or not isinstance(packet.message, Ask)]
+        c.settle()
+    return c
+
+
+@pytest.mark.parametrize("trip_s", [0.3, 0.5])
+def test_a_candidate_that_is_behind_and_has_no_room_to_learn_lets_the_others_campaign(trip_s):
+    """They wait for five round trips after each of its campaigns, so it could always come first."""
+    c = behind_and_first_to_campaign(trip_s)
+    c.tick(15)
+    token = c.read(2)
+    c.tick(2 * trip_s)
+    assert (c.leaders(), c.reads_done[token]) == ([2], "ready")
+
+
+def test_a_candidate_goes_on_if_its_full_disk_is_reported_again():
+    c = Cluster()
+    fill(c, 1, 2, 3)
+    c.campaign(2)
+    fill(c, 2)
+    c.settle()
+    assert c.leaders() == [2]
