@@ -44,7 +44,7 @@ def progress(transport: Transport) -> Progress | None:
     return None
 
 
-def set_option(transport: BaseTransport, level: int, option: int, value: int) -> None:
+def set_option(transport: BaseTransport, level: int, option: int, value: int | bytes) -> None:
     """Set a socket option of a connection, if the system allows it. All options of connections are set through this.
 
     The other side can reset a connection at any time, even before it is accepted, and macOS then refuses every option

@@ -12,6 +12,7 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import Any, NamedTuple, cast
 
+from paxoskv.internal.sockets import set_option
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.net.dialling import hand_over
 from paxoskv.net.frames import HEADER, HEADER_BYTES
@@ -169,7 +170,7 @@ class _End(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
-        transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        set_option(transport, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._connection.on_made(self)
 
     def data_received(self, data: bytes) -> None:
@@ -187,8 +188,8 @@ class _End(asyncio.Protocol):
 
     def reset(self) -> None:
         """Close the connection with a TCP reset."""
-        if self.transport is not None and (sock := self.transport.get_extra_info("socket")) is not None:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+        if self.transport is not None:
+            set_option(self.transport, socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             self.transport.abort()
 
     # What a wire calls. The end may be gone
