@@ -20,11 +20,13 @@ from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.paxos import ballot
 from paxoskv.paxos.messages import (
+    Ability,
     Accept,
     AcceptAgain,
     Accepted,
     Ask,
     CatchUp,
+    DiskState,
     Full,
     Grant,
     Heartbeat,
@@ -87,6 +89,7 @@ _FORMS: dict[type[Message], tuple[int, tuple[object, ...]]] = {
     Recalled: (18, (Slot, Votes)),
     TakeOver: (19, (Ballot, Number, Number, Number)),
     Full: (40, (Ballot,)),
+    Ability: (41, (DiskState, tuple[Number, ...])),
 }
 """Class -> its tag and the types of its fields. The tags from 20 to 39 and from 50 on belong to the node."""
 

@@ -37,11 +37,14 @@ MEMORY_REPORTS: Final = "memory reports"
 """The node can be told that a member is short of memory, and the quota of a node that waits to join."""
 QUICK_LINKS: Final = "quick links"
 """The node, as a follower, calls itself connected only if its links are quick. A leader may then make way for it."""
+ABILITY: Final = "ability"
+"""The node reports which nodes are able to lead, and reads such reports."""
 RELEASE: Final = "release 0.8"
 """Nothing waits for this. Nodes notice an upgrade by a change of features, and a release may add no other."""
 
 FEATURES = gate.FEATURES | {
     RELEASE,
+    ABILITY,
     QUICK_LINKS,
     MEMORY_REPORTS,
     CLAIMS,

@@ -8,7 +8,7 @@ Where to start reading: `messages`, `replica` (handles each message), `roles` (s
 leader), `state` (the parts of a replica), `effects`.
 
 - Paxos: `acceptor` (promises and votes), `candidate` (phase 1), `leader` (phase 2), `learner` (chosen values).
-- Leadership: `election`, `connectivity`, `transfer`.
+- Leadership: `election`, `connectivity`, `ability` (who should lead beside bad disks), `older_peers`, `transfer`.
 - Reads: `reads` (confirmed by a quorum), `lease` (answered locally).
 - Faults: `mender` (repairs damaged records), `disk` (detects a stalled disk), `stalls` (pauses of this node),
   `plausibility` (rejects impossible messages).

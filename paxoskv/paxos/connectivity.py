@@ -130,9 +130,16 @@ class Connectivity:
         """Whether the links to the nearest quorum have needed no extra patience lately."""
         return self.patience_s <= self._timing.election_timeout_s
 
-    def on_heartbeat(self, sender: NodeId, msg: Heartbeat, now: float) -> None:
-        """Note whether the sender is a follower with quick links to a quorum."""
-        self._rivals_s[sender] = now if msg.connected and msg.ballot == NO_BALLOT else _NEVER_S
+    def on_heartbeat(self, sender: NodeId, msg: Heartbeat, now: float, *, has_declined: bool = False) -> None:
+        """Note whether the sender is a follower with quick links to a quorum.
+
+        has_declined: it has said that it is not able to lead (P68). Its links are then no reason to make way for it.
+        """
+        self._rivals_s[sender] = now if msg.connected and msg.ballot == NO_BALLOT and not has_declined else _NEVER_S
+
+    def patience_with(self, peer: NodeId) -> float:
+        """Return how long `peer` may be silent."""
+        return self._patience_s.get(peer, self._timing.election_timeout_s)
 
     def began_s(self, number: int) -> float | None:
         """When a round began, None if that was longer ago than the longest patience."""

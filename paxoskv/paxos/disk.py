@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from paxoskv.paxos.ballot import Slot
 from paxoskv.paxos.effects import SaveVote, Write
+from paxoskv.paxos.messages import DiskState
 
 SYNCS_MAX = 8
 """Equal disks may differ by this factor for a moment, because SQLite needs several syncs to empty its log."""
@@ -18,7 +19,7 @@ RECENT_S = 60.0
 class DiskProgress:
     """Tracks the tickets given to the journal. A node whose oldest ticket does not return makes way (P18).
 
-    is_full: the disk takes promises, but no more votes (P9). turned_s: when `is_full` last changed.
+    is_full: the disk takes promises, but no more votes (P9).
     """
 
     def __init__(self, timeout_s: float) -> None:
@@ -28,19 +29,11 @@ class DiskProgress:
         self._progress_s = 0.0
         self._took_s = self._took_before_s = 0.0
         self.is_full = False
-        self.turned_s = 0.0
 
     @property
     def is_idle(self) -> bool:
         """Whether the disk has room, and no record waits for it."""
         return not self.is_full and not self._pending
-
-    def on_full(self, is_full: bool, now: float) -> bool:
-        """Record that the disk is full, or has room again; return whether that is a change."""
-        if is_full == self.is_full:
-            return False
-        self.is_full, self.turned_s = is_full, now
-        return True
 
     def issue(self, now: float, writes: Iterable[Write] = ()) -> int:
         """Return a new ticket for records handed to the journal now."""
@@ -64,6 +57,11 @@ class DiskProgress:
     def is_stalled(self, now: float, allowance_s: float = 0.0) -> bool:
         """Whether the disk is full, or records wait and nothing has become durable for the timeout and allowance."""
         return self.is_full or self.waited_s(now) > self._timeout_s + allowance_s
+
+    def state(self, hung_s: float, now: float) -> DiskState:
+        """Return what is wrong with the disk. hung_s: how long it has to be slow to count as hung."""
+        overdue_s = self.waited_s(now) - self._timeout_s
+        return DiskState(self.is_full, overdue_s > 0, overdue_s > hung_s)
 
     def waited_s(self, now: float) -> float:
         """Return how long records have waited without any becoming durable."""

@@ -40,7 +40,8 @@ class Leader:
     next_slot:    the slot of the next proposal; commit_slot < next_slot always.
     barrier_slot: highest slot that phase 1 recovered, plus the no-op that opens this leadership: no read is
                   answered before it is chosen (P23).
-    starved_by:   the members with full disks, if too few others are reachable to choose a value (P9). Else empty.
+    starved_by:   the members with full disks, if those keep this leader from choosing values (P9). Else empty.
+    unable_s:     since when bad disks do so, or None (P68).
     recovered:    votes with the values of the open slots from commit_slot + 1 on, by P2c; afterwards those, and the
                   no-op, that are not proposed yet.
     """
@@ -62,7 +63,7 @@ class Leader:
         self.recovered = deque([*recovered, Vote(NO_BALLOT, NOOP)])
         self._in_flight: dict[Slot, InFlight] = {}
         self._slot_s = 0.0
-        self._full_s: dict[NodeId, float] = {}
+        self.unable_s: float | None = None
         self.starved_by: tuple[NodeId, ...] = ()
         self.next_slot = log.commit_slot + 1
         self.barrier_slot = log.commit_slot + len(self.recovered)
@@ -74,17 +75,6 @@ class Leader:
     def has_room(self) -> bool:
         """Whether a new value may be proposed: all recovered ones are sent, and disks and the window have room."""
         return not (self.recovered or self.starved_by or self._log.is_full) and self._window_is_open()
-
-    def on_full(self, sender: NodeId, now: float) -> None:
-        """The disk of `sender` takes no votes."""
-        self._full_s[sender] = now
-
-    def look_at_disks(self, heard: Iterable[NodeId], since_s: float) -> None:
-        """Check whether a quorum of the nodes in `heard` has room for votes. Reports before `since_s` expire."""
-        if self._full_s:
-            self._full_s = {node: said_s for node, said_s in self._full_s.items() if said_s >= since_s}
-            able = [node for node in heard if node in self._quorums.members and node not in self._full_s]
-            self.starved_by = () if self._quorums.is_phase2(able) else tuple(sorted(self._full_s))
 
     def is_idle(self) -> bool:
         """Whether all recovered and proposed values are chosen."""

@@ -6,6 +6,8 @@ append-only, because they are encoded in this order (`paxoskv.net.codec`).
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from msgspec import Struct
 
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot, Value, Vote
@@ -195,11 +197,34 @@ class TakeOver(Struct, frozen=True):
     successor: NodeId
 
 
-class Full(Struct, frozen=True):
-    """The sender's disk is full, so it does not vote for `ballot` (P9). Repeated with every heartbeat while that lasts.
+class DiskState(NamedTuple):
+    """What is wrong with a disk.
 
-    A node that does not send it is assumed to have room. A leader sends it to its followers if it stays because
-    some member does not answer.
+    is_full: it takes no votes. Promises have a reserve (P9).
+    is_slow: it has finished no write for an election timeout. is_hung: that has gone on for `Timing.hung_s`.
+    """
+
+    is_full: bool = False
+    is_slow: bool = False
+    is_hung: bool = False
+
+    @property
+    def is_bad(self) -> bool:
+        """Whether the disk takes no votes. One that is only slow does."""
+        return self.is_full or self.is_hung
+
+
+class Ability(Struct, frozen=True):
+    """The sender's disk, and the nodes that are able to lead: itself, and those that have told it so (P68)."""
+
+    disk: DiskState
+    able: tuple[NodeId, ...]
+
+
+class Full(Struct, frozen=True):
+    """The sender's disk is full, so it does not vote for `ballot` (P9). Repeated for as long as that lasts.
+
+    It is exchanged only with nodes that do not know `Ability`; see `paxoskv.paxos.older_peers`.
     """
 
     ballot: Ballot
@@ -225,6 +250,7 @@ Message = (
     | ReadAsk
     | ReadAnswer
     | TakeOver
+    | Ability
     | Full
 )
 

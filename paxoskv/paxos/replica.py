@@ -10,6 +10,7 @@ from paxoskv.paxos.configurations import Configurations
 from paxoskv.paxos.effects import Effects, SaveCompaction
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import (
+    Ability,
     Accept,
     AcceptAgain,
     Accepted,
@@ -33,13 +34,14 @@ from paxoskv.paxos.messages import (
     Standing,
     TakeOver,
 )
+from paxoskv.paxos.older_peers import FULL_REPORT
 from paxoskv.paxos.roles import Roles
 from paxoskv.paxos.settings import Role, Settings
 from paxoskv.paxos.transfer import Transfer
 
 __all__ = ["Replica", "Role", "Settings"]
 
-_COUNTED = frozenset({Accepted, Full, Grant, Recalled})
+_COUNTED = frozenset({Ability, Accepted, Full, Grant, Recalled})
 """Messages that count towards a quorum. They are ignored if they come from a learner or a former member (P17).
 
 Promises count too, but may come from the next members. A `Candidate` filters them itself.
@@ -76,6 +78,7 @@ class Replica(Roles):
             ReadAsk: self._on_read_ask,
             ReadAnswer: self._on_read_answer,
             TakeOver: self._on_take_over,
+            Ability: self._on_ability,
             Full: self._on_full,
         }
 
@@ -100,10 +103,12 @@ class Replica(Roles):
             return out
         self._stalls.expire(now)
         self._election.patience_s = self._connectivity.patience_s
+        self._assess_disks(now)
         if self._leader:
             self._lead(self._leader, now, out)
         else:
             self._follow(now, out)
+        self._report_ability(now, out)
         if self._leader_reads and not self._leader_reads.is_idle:
             self._serve_reads(now, out)
         self._mender.on_timer(now, out)
@@ -127,14 +132,13 @@ class Replica(Roles):
     def on_disk_full(self, is_full: bool, now: float) -> Effects:
         """The disk takes no more votes, or takes them again (P9). Promises always have room.
 
-        A candidate gives up. A follower reports a full disk at once, because the leader checks which nodes have room.
+        A candidate whose disk has just filled up gives up.
         """
         out = Effects()
+        if is_full and not self._disk.is_full and self.role is Role.CANDIDATE:
+            self._become_follower(now, out)
+        self._disk.is_full = is_full
         self.log.on_disk(is_full)
-        if self._disk.on_full(is_full, now) and is_full:
-            self._connectivity.hurry()
-            if self.role is Role.CANDIDATE:
-                self._become_follower(now, out)
         return self._finish(now, out)
 
     def bar(self, is_barred: bool, now: float) -> Effects:
@@ -204,6 +208,7 @@ class Replica(Roles):
         out = Effects()
         self._connectivity.on_down(peer)
         self._election.on_down(peer)
+        self._abilities.forget(peer)
         self._learner.on_down(peer)
         if self._leader is None and self._election.on_gone(peer, now):
             self._forget_leader(out)
@@ -284,12 +289,13 @@ class Replica(Roles):
         """Acknowledge, follow the sender if it is our leader, and learn from any sender that is ahead of us."""
         self._plausibility.check_round(msg.ballot)
         out.send_now.append(Envelope(sender, HeartbeatAck(msg.ballot, msg.round, self.promised)))
-        self._connectivity.on_heartbeat(sender, msg, now)
+        self._connectivity.on_heartbeat(sender, msg, now, has_declined=self._abilities.has_declined(sender))
         is_leader = msg.ballot.node == sender
         if is_leader and msg.ballot >= self.promised:
             self._hold.on_acknowledged(msg.ballot, msg.round, now)
         if is_leader and self._leads_us(msg.ballot, msg.commit_slot):
-            if msg.connected or not self._connectivity.has_quick_links:  # with slow links, we would do no better
+            # A leader that is out of touch is still followed by a node that would do no better.
+            if msg.connected or not self._connectivity.has_quick_links or self._abilities.is_unable(now):
                 self._hear_leader(sender, msg.ballot, now, out)
             self._on_commit(sender, msg, now, out)
             return
@@ -322,12 +328,9 @@ class Replica(Roles):
 
         Also refuse while another candidate that has our promise makes progress. A candidate that outbids it would have
         to fetch the same votes again (P46).
-
-        A leader with a full disk makes way for a follower that asks (P9). One with room stays, because its successors
-        could do the same for ever: a member of 0.6.0 seems able even while its disk is full.
         """
-        if self._leader and self._disk.is_full and sender in self._able_followers(now):
-            self._resign(f"this node's disk is full, and node {sender} reaches a quorum that has room", now, out)
+        if self._leader and self._disk.is_full and self.older_peers.is_offer(sender, now):
+            self._resign(f"this node's disk is full, and node {sender} can lead", now, out)
         elif self._leader or self._election.hears_leader(now):
             out.note("consent refused: a leader is heard", f"node {sender} asks, and node {self.leader} leads")
         elif self._hold.is_on(now):
@@ -340,8 +343,22 @@ class Replica(Roles):
     def _on_grant(self, sender: NodeId, msg: Grant, now: float, out: Effects) -> None:
         if not self._election.on_grant(sender, msg.attempt):
             out.note("late consent", f"of node {sender}")
-        if self.role is Role.FOLLOWER and self._election.is_granted() and not self._hold.is_on(now):
+        if self.role is not Role.FOLLOWER or not self._election.is_granted() or self._hold.is_on(now):
+            return
+        if not self._leaves_it_to_another(now):  # Reports may have arrived since we asked.
             self._become_candidate(now, out)
+
+    def _on_ability(self, sender: NodeId, msg: Ability, now: float, out: Effects) -> None:
+        self._abilities.on_report(sender, msg, now)
+
+    def _on_full(self, sender: NodeId, msg: Full, now: float, out: Effects) -> None:
+        """An older peer has a full disk. If that is our leader, it makes way only for a follower that asks (P9)."""
+        if msg.ballot != self.ballot or not (self._leader or sender == self.leader):
+            return
+        self._abilities.on_report(sender, FULL_REPORT, now)
+        if not self._leader and self._is_able(now):
+            attempt = self._connectivity.round  # It is not the election's, so a Grant is ignored.
+            out.send_now.append(Envelope(sender, Ask(attempt)))
 
     def _on_take_over(self, sender: NodeId, msg: TakeOver, now: float, out: Effects) -> None:
         """End the leader's hold, and campaign if we are the successor. If we cannot yet, the leader repeats this."""
@@ -442,20 +459,6 @@ class Replica(Roles):
     def _on_lacks(self, sender: NodeId, msg: Lacks, now: float, out: Effects) -> None:
         if self._leader:
             self._leader.on_lacks(sender, msg, out)
-
-    def _on_full(self, sender: NodeId, msg: Full, now: float, out: Effects) -> None:
-        """A leader notes a full disk. A follower offers to take over if it reaches a quorum that has room (P9)."""
-        if self._leader and msg.ballot == self._leader.ballot:
-            self._leader.on_full(sender, now)
-        elif sender == self._election.leader and self._connectivity.may_lead:
-            able = len(self._able_followers(now)) + 1
-            if self.node in self._quorums.members and able >= self._quorums.larger:
-                attempt = self._connectivity.round  # It is not the election's, so a Grant is ignored.
-                out.send_now.append(Envelope(sender, Ask(attempt)))
-
-    def _able_followers(self, now: float) -> list[NodeId]:
-        """Return the followers that we hear, and whose disks and links would let them lead."""
-        return [peer for peer in self._connectivity.rivals(now) if self.hears(peer, now)]
 
     def _on_accepted(self, sender: NodeId, msg: Accepted, now: float, out: Effects) -> None:
         leader = self._leader

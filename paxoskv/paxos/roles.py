@@ -11,7 +11,7 @@ from paxoskv.paxos.disk import SYNCS_MAX
 from paxoskv.paxos.effects import RESIGNED, Effects
 from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.lease import LeaderLease
-from paxoskv.paxos.messages import Accept, Ask, Envelope, Full, Heartbeat, Prepare, Standing, TakeOver
+from paxoskv.paxos.messages import Ability, Accept, Ask, Envelope, Heartbeat, Prepare, Standing, TakeOver
 from paxoskv.paxos.reads import Group, LeaderReads
 from paxoskv.paxos.settings import Role
 from paxoskv.paxos.state import State
@@ -72,7 +72,6 @@ class Roles(State):
         self._follower_reads.fail(out)
         self._leader = Leader(ballot, self._peers, self._quorums, self._settings.window, self.log, recovered)
         barrier_slot = self._leader.barrier_slot
-        self._disk.turned_s = now  # if it is full, the others get a moment to report that theirs are full too
         self._leader_reads = LeaderReads(self.node, ballot, self._quorums, barrier_slot)
         self._leader_reads.add_all(self._held_reads)
         self._held_reads = Group()
@@ -95,6 +94,7 @@ class Roles(State):
         self._quorums, self._peers = ruling.quorums, ruling.peers_of(self.node)
         self._connectivity.on_members(self._peers, ruling.quorums.members)
         self._election.on_members(ruling.quorums)
+        self._abilities.on_members(ruling.quorums)
         self._mender.on_members(ruling.first_slot, ruling.quorums)
         if has_led and self.node in ruling.quorums.members:
             self._renewed, self._held_reads = self.promised, reads
@@ -125,47 +125,73 @@ class Roles(State):
         return [Envelope(peer, beat) for peer in self._peers]
 
     def _lead(self, leader: Leader, now: float, out: Effects) -> None:
-        """Resign if another node would do better (P18, P67). Otherwise repeat the proposals that may be lost."""
-        reachable = [peer for peer in self._peers if self._connectivity.hears(peer, now)]
-        if self._disk.is_full:
-            leader.on_full(self.node, now)
-        leader.look_at_disks((self.node, *reachable), now - self._connectivity.patience_s)
+        """Resign if another node would do better (P67, P68). Otherwise repeat the proposals that may be lost."""
+        self._look_at_disks(leader, now)
         if why := self._connectivity.why_unfit(self._quorums.phase2 - 1, now - self._stalls.allowance_s):
             out.note("leader without a quorum steps down")
             self._resign(why, now, out)
             if rival := self._connectivity.rival(now):  # or we might win again, because we know first
                 self._election.yield_to(rival, now)
-        elif why := self._why_held_up(leader, now):
-            out.note("leader stepped down for its disk")
-            self._resign(why, now, out)
+        elif (why := self._why_unable(leader, now)) and (successor := self._name_successor(leader, now)):
+            out.note("leader makes way for an able node")
+            self._resign(f"{why}, and {successor} can lead", now, out)
         else:
+            reachable = [peer for peer in self._peers if self._connectivity.hears(peer, now)]
             leader.repeat(reachable, now - self._timing.repeat_s, now, out)
             self._go_on(leader, now, out)
 
-    def _why_held_up(self, leader: Leader, now: float) -> str | None:
-        """Return why our disk should end our leadership, or None (P9, P18).
+    def _look_at_disks(self, leader: Leader, now: float) -> None:
+        """Note since when bad disks stop this leader, and whether its writes have to be refused (P9).
 
-        If too many disks are full, no leader could have even the no-op chosen that reads wait for. This node then keeps
-        leading and serves reads. Disks often fill up together, so the others get a moment to report theirs.
+        A leader whose own disk alone is full lets them wait at first, because a successor usually takes them over.
+        """
+        abilities = self._abilities
+        if not abilities.is_unable(now, is_leading=True):
+            leader.unable_s, leader.starved_by = None, ()
+            return
+        if leader.unable_s is None:
+            leader.unable_s = now
+        is_stuck = self._disk.is_full and now - leader.unable_s > self._reporting_s + self._connectivity.patience_s
+        leader.starved_by = abilities.full() if is_stuck or abilities.lacks_room(now) else ()
+
+    @property
+    def _reporting_s(self) -> float:
+        """The time in which news of a disk reaches a node that is two links away, and its report comes back."""
+        return self._timing.repeat_s + 2 * self.round_trip_s
+
+    def _why_unable(self, leader: Leader, now: float) -> str | None:
+        """Return why this leader is not able, or None (P18, P68).
 
         A slow disk is no reason, because the peers choose values without our vote. It has to hang, or to hold up writes
-        by its backlog. Disks also hang together, and reads would then stop for nothing. So the members that are not
-        known to be late themselves must be enough for a successor. Those that we cannot hear may be dead, so they count
-        only once our disk hangs.
+        by its backlog. Disks often fill up together, so the others get a moment to report theirs. Otherwise we would
+        make way for a node that is about to be no better.
         """
-        disk, quorums = self._disk, self._quorums
-        if disk.is_full:
-            has_waited = now - disk.turned_s > self._timing.repeat_s
-            return "this node's disk is full" if has_waited and not leader.starved_by else None
-        is_hung = disk.is_stalled(now, self._stalls.allowance_s + self._timing.hung_s)
-        if not is_hung and not (self.is_backlogged and disk.is_stalled(now, self._stalls.allowance_s)):
+        disk = self._abilities.disks[self.node]
+        if disk.is_hung or (disk.is_slow and self.is_backlogged and self._others_vote_in_time(leader, now)):
+            return f"this node's disk has finished no write for {self._disk.waited_s(now):.1f} s"
+        if leader.unable_s is None or now - leader.unable_s <= self._reporting_s:
             return None
+        return "this node's disk is full" if disk.is_full else "too few nodes within reach have a disk that takes votes"
+
+    def _others_vote_in_time(self, leader: Leader, now: float, *, counts_unheard: bool = False) -> bool:
+        """Whether the members that are not late with their votes would be enough for a successor."""
         heard = self._connectivity.heard_members(now)
         late = leader.late_voters(heard, now - self._timing.repeat_s)
-        others = len(quorums.members) - 1 if is_hung else len(heard)
-        if late == heard or others - len(late) < quorums.larger:
+        others = len(self._quorums.members) - 1 if counts_unheard else len(heard)
+        return late != heard and others - len(late) >= self._quorums.larger
+
+    def _name_successor(self, leader: Leader, now: float) -> str | None:
+        """Return who can lead instead of this leader, which is not able. If nobody can, it stays and serves reads."""
+        if successor := self._abilities.successor():
+            return f"node {successor}"
+        if not self.older_peers.are_among(self._quorums.members):
             return None
-        return f"this node's disk has finished no write for {disk.waited_s(now):.1f} s, while others vote in time"
+        disk = self._abilities.disks[self.node]
+        if disk.is_full:
+            is_likely = not self._abilities.lacks_room(now)
+        else:
+            is_likely = disk.is_slow and self._others_vote_in_time(leader, now, counts_unheard=disk.is_hung)
+        return "a node of an earlier release probably" if is_likely else None
 
     def _vote_for_own(self, accept: Accept, now: float, out: Effects) -> None:
         """Our own acceptor votes like any other; its Accepted comes back once the vote is durable (P64)."""
@@ -233,11 +259,17 @@ class Roles(State):
             return
         if not self._reaches_quorums(now):
             out.note("no attempt to lead: no quorum is in touch")
+        elif self._leaves_it_to_another(now):
+            out.note("no attempt to lead: another node is able")
         # With a full disk, let nodes that may have room campaign first. If none does, we at least serve reads (P9).
         elif self._disk.is_stalled(now) and (not self._disk.is_full or self._election.defer(now)):
             out.note("no attempt to lead: the disk takes no votes")
         elif not self._election.awaits_rival(SYNCS_MAX * self._disk.sync_s(now), now):
             self._stand(now, out)
+
+    def _leaves_it_to_another(self, now: float) -> bool:
+        """Whether this node must not campaign, because it is not able and another node is (P68)."""
+        return self._abilities.is_unable(now) and self._abilities.successor() is not None
 
     def _ask_for_reads(self, now: float, out: Effects) -> None:
         """Ask the leader for a read slot. The answer takes our round trip to it, and its own to a quorum."""
@@ -340,9 +372,36 @@ class Roles(State):
             self._leader_reads.on_round(number, self.log.commit_slot, now)
         if self._candidate:
             out.send_now += [Envelope(peer, Standing(self._candidate.ballot)) for peer in self._peers]
-        if self._disk.is_full and self._election.leader and not for_reads:
-            out.send_now.append(Envelope(self._election.leader, Full(self._election.leader_ballot)))
-        if self._disk.is_full and self._leader and self._leader.starved_by and not for_reads:
-            heard = self._connectivity.heard_members(now)
-            if len(heard) + 1 < len(self._quorums.members):  # A follower may reach the others, who may have room.
-                out.send_now += [Envelope(peer, Full(ballot)) for peer in heard]
+
+    def _assess_disks(self, now: float) -> None:
+        """Bring the view of all disks up to date. Our own is not blamed for the time in which this node stood still."""
+        self._abilities.update(self._disk.state(self._timing.hung_s, now - self._stalls.allowance_s), now)
+
+    def _report_ability(self, now: float, out: Effects) -> None:
+        """Tell the other voters who is able: at once if that has changed, and otherwise with every other heartbeat.
+
+        Reports are needed while there is no leader, or a disk is bad. A leader also begins them when its own disk is
+        slow, and its followers join in. They all end with their cause, because a good report makes nobody else report.
+        """
+        abilities, leader, members = self._abilities, self.leader, self._quorums.members
+        disk = abilities.disks[self.node]
+        is_leader_in_doubt = leader is None or (disk.is_slow if self._leader else abilities.has_reported(leader))
+        if not (is_leader_in_doubt or abilities.knows_bad_disk()) or self.node not in members:
+            return
+        own = [self.node] if self._is_able(now) else []
+        report = Ability(disk, tuple(sorted(own + abilities.able_peers())))
+        last, last_s = self._reported
+        if report == last and now - last_s < self._timing.idle_leader_s:
+            return
+        self._reported = report, now
+        out.send_now += [Envelope(peer, report) for peer in members if peer != self.node]
+        if disk.is_full and self._leader:
+            out.send_now += self.older_peers.tell_followers(self._leader.ballot, members, now)
+        elif disk.is_full and leader is not None:
+            out.send_now += self.older_peers.tell_leader(self._election.leader_ballot)
+
+    def _is_able(self, now: float) -> bool:
+        """Whether others may make way for this node: its state lets it lead (P49), and it is proven to be able."""
+        if self._election.is_barred or self.log.is_repairing or self.node not in self._quorums.members:
+            return False
+        return self._abilities.is_able(now, is_campaigning=self.role is Role.CANDIDATE)

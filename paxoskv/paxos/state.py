@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+from paxoskv.paxos.ability import Abilities
 from paxoskv.paxos.acceptor import Acceptor
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot
 from paxoskv.paxos.candidate import Candidate
@@ -16,6 +17,8 @@ from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.lease import Hold, LeaderLease
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.mender import Mender
+from paxoskv.paxos.messages import Ability
+from paxoskv.paxos.older_peers import OlderPeers
 from paxoskv.paxos.plausibility import Plausibility
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, Group, LeaderReads
@@ -34,6 +37,7 @@ class State:
     founding:      the configuration of slot 1. `_configurations` holds it and the later ones.
     _ruling:       the configuration that decides the next slot to be applied. `_quorums` and `_peers` are its.
     _campaign_s:   when this campaign began. _candidate_s: when it last made progress, or asked again.
+    _reported:     the last report of this node's ability, and when it was sent.
     _next_term:    a leader's phase 1 with the next members, which runs while the present ones still decide (P17).
     _renewed:      the ballot that this node has carried over to new members. See `is_renewing`.
     _held_reads:   the reads that wait meanwhile.
@@ -58,6 +62,9 @@ class State:
         self._connectivity = Connectivity(self._peers, settings.timing, rng.getrandbits(62))
         self._election = Election(settings.node, settings.quorums, settings.timing, rng, now)
         self._disk = DiskProgress(settings.timing.election_timeout_s)
+        self._abilities = Abilities(settings.node, settings.quorums, self._connectivity)
+        self._reported: tuple[Ability | None, float] = None, now
+        self.older_peers = OlderPeers(self._connectivity, self._abilities)
         self._stalls = Stalls(settings.timing.election_timeout_s)
         self._hold = Hold(settings.lease, now)
         self._candidate: Candidate | None = None

@@ -26,11 +26,13 @@ AS_ROOT = "{ test $(id -u) = 0 || ! echo 'This step needs root.'; } && PAXOSKV_L
 FIRST_SEED = random.randrange(10**7, 10**9)
 SLOW_SYNCS = "paxoskv verify --seconds 30 --faults slow-fsync-kill"
 HUNG_DISKS = "paxoskv verify --seconds 60 --faults hung-disks"
+PROGRESS = "nice -n 19 python -m tests.paxos.progress"
 MEMORY = "paxoskv verify --seconds 10 --faults memory"
 
 SIMULATED = {
     "deploys": "nice -n 19 python -m scripts.deploy.seeds 100",
     "slowness": f"nice -n 19 paxoskv simulate --seeds 60 --faults slowness --first-seed {FIRST_SEED}",
+    "progress": f"{PROGRESS} 3 && {PROGRESS} 5 --sample 2000",
     "seeds": f"nice -n 19 paxoskv simulate --seeds 1000 --first-seed {FIRST_SEED}",
 }
 """These run on virtual time, so they can use the processor time that the waiting steps leave. They begin first, because

@@ -13,10 +13,12 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.peers.messages import FORWARDED, PeerMessage
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.messages import (
+    Ability,
     Accept,
     Accepted,
     Ask,
     CatchUp,
+    DiskState,
     Full,
     Grant,
     Heartbeat,
@@ -62,6 +64,7 @@ messages = st.one_of(
     st.builds(ReadAnswer, numbers, ballots, numbers, numbers),
     st.builds(TakeOver, ballots, numbers, numbers, numbers),
     st.builds(Full, ballots),
+    st.builds(Ability, st.builds(DiskState, *[st.booleans()] * 3), st.lists(numbers, max_size=5).map(tuple)),
 )
 trees = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats() | st.binary() | st.text(),

@@ -11,11 +11,13 @@ from paxoskv.paxos.effects import Effects, Note, SavePromise, SaveVote
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.log import SLOT_AHEAD_MAX, Log
 from paxoskv.paxos.messages import (
+    Ability,
     Accept,
     AcceptAgain,
     Accepted,
     Ask,
     CatchUp,
+    DiskState,
     Envelope,
     Grant,
     Heartbeat,
@@ -392,6 +394,7 @@ def test_a_leader_whose_disk_stands_still_steps_down() -> None:
         one.on_message(peer, Accepted(ballot, 1), NOW + 0.2)
     for ms in range(200, 8_800, 10):
         reach(one, NOW + ms / 1000, 2, 3)
+        one.on_message(2, Ability(DiskState(), able=(2,)), NOW + ms / 1000)
     assert role_of(one) is Role.FOLLOWER
 
 

@@ -69,6 +69,7 @@ SAMPLES = (
     messages.ReadAnswer(5, HIGH, 900, 899),
     messages.TakeOver(HIGH, 12, 900, 2),
     messages.Full(HIGH),
+    messages.Ability(messages.DiskState(is_full=True), (1, 3)),
 )
 """One of each message of the core."""
 

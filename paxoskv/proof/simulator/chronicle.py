@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Value
 from paxoskv.paxos.effects import Effects
-from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
+from paxoskv.paxos.messages import Ability, Heartbeat, HeartbeatAck, Message
 from paxoskv.paxos.replica import Replica
 from paxoskv.paxos.settings import Role
 
@@ -133,7 +133,7 @@ class Chronicle:
         self._roles[replica.node] = replica.role
         for envelope in (*out.send_now, *out.send_synced):
             if envelope.to != replica.node:
-                is_told = not isinstance(envelope.message, Heartbeat | HeartbeatAck)
+                is_told = not _is_routine(envelope.message)
                 passage = Passage(replica.node, envelope.to, envelope.message, moment, is_told)
                 self.passages.append(passage)
                 self._under_way.setdefault((replica.node, envelope.to, envelope.message), []).append(passage)
@@ -160,3 +160,8 @@ class Chronicle:
     def _next(self) -> Moment:
         self._moment = Moment(self._moment.number + 1, self._clock())
         return self._moment
+
+
+def _is_routine(message: Message) -> bool:
+    """Whether a message is repeated all the time, and would only crowd the picture."""
+    return isinstance(message, Heartbeat | HeartbeatAck) or (isinstance(message, Ability) and not message.disk.is_full)

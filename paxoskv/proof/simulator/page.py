@@ -10,11 +10,13 @@ from typing import NamedTuple
 
 from paxoskv.paxos.ballot import Value
 from paxoskv.paxos.messages import (
+    Ability,
     Accept,
     AcceptAgain,
     Accepted,
     Ask,
     CatchUp,
+    DiskState,
     Full,
     Grant,
     Heartbeat,
@@ -261,7 +263,7 @@ def explain(message: Message) -> Lesson:
             return Lesson(
                 "take over", OTHER, f"The leader wants node {successor} to lead, and asks it to start an election."
             )
-        case Full():
+        case Full() | Ability(disk=DiskState(is_full=True)):
             text = "My disk is full: I keep my promises, and vote for nothing new."
             return Lesson("disk full", TROUBLE, text, ("P9",))
     return Lesson(type(message).__name__.lower(), OTHER, in_words(message))

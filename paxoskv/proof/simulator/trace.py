@@ -79,6 +79,9 @@ def in_words(message: m.Message) -> str:
             return f"Learn {_votes(votes)}, commit {commit_slot}"
         case m.TakeOver(ballot, _, commit_slot, successor):
             return f"TakeOver: {ballot} hands over to node {successor}, commit {commit_slot}"
+        case m.Ability(disk, able):
+            faults = [name for name, is_so in zip(("full", "slow", "hung"), disk, strict=True) if is_so]
+            return f"Ability: the disk is {' and '.join(faults) or 'good'}, and nodes {list(able)} are able to lead"
         case m.Full(ballot):
             return f"Full: no votes for {ballot}, because the disk is full"
         case m.ReadAnswer(_, ballot, read_slot, commit_slot):

@@ -5,12 +5,11 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
-from paxoskv.paxos.connectivity import Connectivity
 from paxoskv.paxos.effects import SaveVote
-from paxoskv.paxos.messages import Accept, AcceptAgain, Ask, CatchUp, Full, Lacks, Prepare, Promise
+from paxoskv.paxos.messages import Accept, AcceptAgain, Ask, CatchUp, Lacks, Prepare, Promise
 from paxoskv.paxos.replica import Role
 from tests.paxos.slow_links import SlowCluster
-from tests.paxos.world import TICK_S, Cluster, Packet
+from tests.paxos.world import TICK_S, Cluster
 
 
 def fill(c: Cluster, *nodes: int, full: bool = True) -> None:
@@ -171,29 +170,6 @@ def test_a_leader_with_a_full_disk_makes_way_for_a_quorum_that_it_cannot_hear(li
     c.write(c.leaders()[0], b"a")
 
 
-@pytest.mark.parametrize(("full", "leaders"), [((), [1]), ((1, 2), [1]), ((1,), [])])
-def test_only_a_leader_with_a_full_disk_resigns_on_a_late_ask_of_a_follower_with_room(full, leaders) -> None:
-    c = Cluster()
-    c.elect(1)
-    c.crash(3)
-    c.tick(1.0)
-    fill(c, *full)
-    c.tick(1.0)
-    c.hand(Packet(2, 1, Ask(7)))
-    assert c.leaders() == leaders
-
-
-def test_a_follower_with_a_full_disk_does_not_offer_to_take_over() -> None:
-    c = Cluster()
-    c.elect(1)
-    c.cut(1, 3)
-    c.tick(1.0)
-    fill(c, 2)
-    c.tick(1.0)
-    c.hand(Packet(1, 2, Full(c.replica(1).ballot)))
-    assert not c.on_wire(Ask, frm=2)
-
-
 def test_a_leader_stays_if_a_follower_reaches_a_quorum_only_with_full_disks() -> None:
     """Each election would use up some of the reserve that reads depend on."""
     c = Cluster(5)
@@ -204,39 +180,6 @@ def test_a_leader_stays_if_a_follower_reaches_a_quorum_only_with_full_disks() ->
     fill(c, 1, 4)
     c.tick(10.0)
     assert (c.leaders(), c.replica(1).ballot, c.replica(1).starved_by) == ([1], ballot, (1, 4))
-
-
-def test_a_leader_with_room_stays_beside_older_members_that_do_not_tell_followers_of_their_full_disks(monkeypatch):
-    c = Cluster(5)
-    c.elect(1)
-    ballot = c.replica(1).ballot
-    c.crash(5)
-    fill(c, 3, 4)
-    monkeypatch.setattr(Connectivity, "may_lead", property(lambda _: True, lambda *_: None), raising=False)
-    c.tick(10.0)
-    assert (c.leaders(), c.replica(1).ballot, c.replica(1).starved_by) == ([1], ballot, (3, 4))
-
-
-def test_only_full_disk_reports_of_members_for_the_current_ballot_count() -> None:
-    """P31: what was said to another leadership, or long ago, or by somebody without a vote, starves nobody."""
-    c = Cluster(4, members=(1, 2, 3))
-    c.elect(1)
-    former = c.replica(1).ballot
-    fill(c, 2, 3, 4)
-    c.run_timers()
-    late = c.take(Full)
-    assert {packet.frm for packet in late} == {2, 3, 4}
-    assert {packet.to for packet in late} == {1}
-    fill(c, 2, 3, 4, full=False)
-    c.elect(2)
-    c.elect(1)
-    assert c.replica(1).ballot > former
-    c.put([*late, Packet(4, 1, Full(c.replica(1).ballot))])
-    c.tick(0.1)
-    assert c.replica(1).can_propose()
-    fill(c, 2, 3, 4)
-    c.tick(0.1)
-    assert c.replica(1).starved_by == (2, 3)
 
 
 @pytest.mark.parametrize("space", [1, 2, 3])

@@ -1,0 +1,107 @@
+"""Beside members of 0.7.0, which send no `Ability`, a leader with a bad disk makes way as it did in that release."""
+
+import pytest
+
+from paxoskv.paxos.messages import Ability, Ask, Full
+from paxoskv.paxos.timing import Timing
+from tests.paxos.slow_links import SlowCluster
+from tests.paxos.world import Packet
+
+
+class MixedCluster(SlowCluster):
+    """No report gets through, and each node takes all others for older ones."""
+
+    def __init__(self, nodes=3, **options):
+        super().__init__(nodes, **options)
+        for node in self.nodes:
+            self.replica(node).older_peers.nodes = self.nodes.keys() - {node}
+
+    def hand(self, packet):
+        if not isinstance(packet.message, Ability):
+            super().hand(packet)
+
+    def fill(self, *nodes, is_full=True):
+        for node in nodes:
+            self.fill_disk(node, is_full)
+
+
+@pytest.mark.parametrize("trip_s", [0.0, 0.3])
+def test_a_leader_with_a_full_disk_makes_way_for_followers_that_have_not_reported_one(trip_s):
+    c = MixedCluster()
+    c.slow_down(trip_s)
+    c.fill(1)
+    c.tick_until("a successor", within_s=10, leader_in=[2, 3])
+
+
+@pytest.mark.parametrize("disk", ["full", "hung"])
+def test_a_leader_with_a_bad_disk_makes_way_for_a_quorum_that_it_cannot_hear(disk):
+    c = MixedCluster()
+    c.cut(1, 3)
+    c.tick(1)
+    if disk == "full":
+        c.fill(1)
+    else:
+        c.hold_disk(1)
+        c.propose(1, b"a")
+    c.tick_until("a successor", within_s=Timing().hung_s + 2, leader_in=[2, 3])
+
+
+def test_a_leader_stays_if_its_disk_hangs_together_with_another():
+    c = MixedCluster()
+    c.hold_disk(1)
+    c.hold_disk(2)
+    c.propose(1, b"a")
+    c.tick(Timing().hung_s + 2)
+    assert c.resignations == []
+
+
+@pytest.mark.parametrize(("dead", "full"), [((), (1, 2, 3)), ((5,), (1, 4)), ((5,), (3, 4))])
+def test_a_leader_stays_if_full_disks_leave_no_quorum(dead, full):
+    c = MixedCluster(5)
+    for node in dead:
+        c.crash(node)
+    c.tick(1)
+    c.fill(*full)
+    c.tick(3)
+    assert (c.resignations, c.replica(1).starved_by) == ([], full)
+
+
+@pytest.mark.parametrize(("full", "leaders"), [((), [1]), ((1, 2), [1]), ((1,), [])])
+def test_only_a_leader_with_a_full_disk_resigns_on_a_late_ask_of_a_follower_with_room(full, leaders):
+    c = MixedCluster()
+    c.crash(3)
+    c.tick(1.0)
+    c.fill(*full)
+    c.tick(1.0)
+    c.hand(Packet(2, 1, Ask(7)))
+    assert c.leaders() == leaders
+
+
+def test_a_follower_with_a_full_disk_does_not_offer_to_take_over():
+    c = MixedCluster()
+    c.cut(1, 3)
+    c.tick(1.0)
+    c.fill(2)
+    c.tick(1.0)
+    c.hand(Packet(1, 2, Full(c.replica(1).ballot)))
+    assert not c.on_wire(Ask, frm=2)
+
+
+def test_only_full_disk_reports_of_members_for_the_current_ballot_count():
+    """P31: what was said to another leadership, or by somebody without a vote, starves nobody."""
+    c = MixedCluster(4, members=(1, 2, 3))
+    former = c.replica(1).ballot
+    c.fill(2, 3)
+    c.run_timers()
+    late = c.take(Full)
+    assert {(packet.frm, packet.to) for packet in late} == {(2, 1), (3, 1)}
+    c.fill(2, 3, is_full=False)
+    c.elect(2)
+    c.elect(1)
+    assert c.replica(1).ballot > former
+    c.put([*late, Packet(4, 1, Full(c.replica(1).ballot))])
+    c.tick(0.1)
+    assert c.replica(1).can_propose()
+    c.fill(2, 3, 4)
+    c.tick(0.1)
+    assert c.replica(1).starved_by == (2, 3)

@@ -1,0 +1,212 @@
+"""A node that is not able neither leads nor campaigns while another node is able (P68)."""
+
+import itertools
+import random
+
+import pytest
+
+from paxoskv.paxos.messages import Ability, Ask, DiskState, Full, Grant
+from paxoskv.paxos.replica import Role
+from paxoskv.paxos.timing import Timing
+from tests.paxos.progress import DEAD, FULL, GOOD, HUNG, Case, Run, problem, random_cases
+from tests.paxos.slow_links import SlowCluster
+from tests.paxos.world import TICK_S, TIMEOUT_S, Packet
+
+
+def both_ways(*links):
+    return tuple(direction for link in links for direction in (link, link[::-1]))
+
+
+def only(*links):
+    """Return the cuts that leave five nodes with these links."""
+    return both_ways(*set(itertools.combinations(range(1, 6), 2)) - set(links))
+
+
+def count_sent(c, kind, seconds, frm=None):
+    count = 0
+    for _ in range(round(seconds / TICK_S)):
+        c.now += TICK_S
+        c.run_timers()
+        count += len(c.on_wire(kind, frm=frm))
+        c.settle()
+    return count
+
+
+CHAIN_DISKS, CHAIN = (FULL, GOOD, GOOD, GOOD, GOOD), only((1, 2), (1, 3), (3, 4), (4, 5))
+"""Only node 4 is able. Node 3 links it to the leader, and refuses its consent for as long as it hears that leader."""
+HARD = {
+    "a hung leader reaches one follower": Case((HUNG, GOOD, GOOD), both_ways((1, 3))),
+    "the leader needs a full follower": Case((GOOD, FULL, GOOD, GOOD, GOOD), both_ways((1, 4), (1, 5))),
+    "the leader needs a hung follower": Case((GOOD, HUNG, GOOD, GOOD, GOOD), both_ways((1, 4), (1, 5))),
+    "a full leader far from the others": Case((FULL, GOOD, GOOD), ((3, 1),), trip_s=0.3),
+    "the able node is two links away": Case(CHAIN_DISKS, CHAIN, has_leases=True),
+    "the able node is two long links away": Case(CHAIN_DISKS, CHAIN, trip_s=0.3),
+    "full disks elect the only pair with room": Case((FULL, FULL, GOOD, GOOD, DEAD), phase2=2),
+}
+
+
+@pytest.mark.parametrize("name", HARD)
+def test_writes_go_on_after_one_election(name):
+    assert HARD[name].is_solvable
+    run = Run(HARD[name])
+    assert run.problem() is None
+    assert len(run.cluster.resignations) == 1
+
+
+def test_writes_go_on_in_some_other_cases():
+    """The release tries all cases of three nodes, and thousands of five."""
+    cases = itertools.islice(random_cases(3, random.Random(1)), 4)
+    assert {case: wrong for case in cases if (wrong := problem(case))} == {}
+
+
+def assert_stays_and_serves_reads(c):
+    token = c.read(1)
+    c.tick(1)
+    assert (c.resignations, c.reads_done[token]) == ([], "ready")
+
+
+def test_a_full_leader_stays_and_refuses_writes_if_its_followers_do_not_reach_each_other():
+    c = SlowCluster()
+    c.cut(2, 3)
+    c.tick(1)
+    c.fill_disk(1)
+    c.tick(TIMEOUT_S)
+    assert c.replica(1).starved_by == (), "writes wait for a successor at first"
+    assert_stays_and_serves_reads(c)
+    assert c.replica(1).starved_by == (1,)
+
+
+def test_a_hung_leader_goes_on_writing_if_its_followers_do_not_reach_each_other():
+    run = Run(Case((HUNG, GOOD, GOOD), both_ways((2, 3))))
+    assert (run.problem(), run.cluster.resignations) == (None, [])
+
+
+def test_a_leader_stays_if_the_nodes_with_room_could_not_be_elected():
+    c = SlowCluster(5, phase2=2)
+    c.crash(5)
+    c.hold_disk(2)
+    c.write(1, b"a")
+    c.tick(1)
+    c.fill_disk(1)
+    assert_stays_and_serves_reads(c)
+
+
+def test_a_leader_that_can_choose_values_stays_although_it_could_not_be_elected_again():
+    run = Run(Case((GOOD, GOOD, FULL, GOOD, GOOD), both_ways((1, 4), (1, 5)), phase2=2))
+    assert (run.problem(), run.cluster.resignations) == (None, [])
+
+
+def test_a_leader_stays_if_the_only_able_node_must_not_lead():
+    c = SlowCluster()
+    c.cut(1, 3)
+    c.carry_out(c.nodes[2], c.replica(2).bar(True, c.now))
+    c.carry_out(c.nodes[3], c.replica(3).bar(True, c.now))
+    c.tick(1)
+    c.fill_disk(1)
+    assert_stays_and_serves_reads(c)
+
+
+@pytest.mark.parametrize("trip_s", [0.0, 0.3])
+def test_a_leader_stays_if_a_second_disk_fills_up_a_moment_after_its_own(trip_s):
+    c = SlowCluster()
+    c.slow_down(trip_s)
+    c.tick(2)
+    c.fill_disk(1)
+    c.tick(0.15)
+    c.fill_disk(2)
+    c.tick(2)
+    assert_stays_and_serves_reads(c)
+
+
+def test_a_leader_stays_if_a_second_disk_has_begun_to_hang_after_its_own():
+    c = SlowCluster()
+    c.hold_disk(1)
+    c.write(1, b"a")
+    c.tick(Timing().hung_s / 2)
+    c.hold_disk(2)
+    c.write(1, b"b")
+    c.tick(Timing().hung_s / 2)
+    assert_stays_and_serves_reads(c)
+
+
+def test_a_leader_stays_while_the_follower_that_it_needs_is_only_slow():
+    c = SlowCluster()
+    c.cut(1, 3)
+    c.hold_disk(2)
+    c.write(1, b"a")
+    c.tick(Timing().hung_s - 2)
+    assert_stays_and_serves_reads(c)
+
+
+def test_a_leader_with_slow_links_makes_no_way_for_a_node_whose_quick_links_lead_to_full_disks():
+    c = SlowCluster(5)
+    c.keep_links((1, 2), (1, 4), (3, 4), (4, 5))
+    c.fill_disk(3)
+    c.fill_disk(5)
+    c.slow_down(1.5 * TIMEOUT_S, only=1)
+    c.tick(3)
+    assert (c.resignations, c.replica(4).leader) == ([], 1)
+
+
+def without_leader_beside_a_full_disk():
+    """Nodes 2 and 3 are able, but do not campaign, and node 1 has resigned for its full disk."""
+    c = SlowCluster()
+    for node in (2, 3):
+        c.replica(node)._election.may_ask = lambda now: False
+    c.fill_disk(1)
+    c.tick(1)
+    assert c.leaders() == []
+    return c
+
+
+def test_a_node_that_is_not_able_does_not_ask_for_consent_while_another_is_able():
+    assert count_sent(without_leader_beside_a_full_disk(), Ask, 3) == 0
+
+
+def test_a_node_that_is_not_able_leads_again_once_no_other_is_able():
+    c = without_leader_beside_a_full_disk()
+    c.crash(3)
+    c.tick(2)
+    assert c.leaders() == [1]
+
+
+def test_consent_is_not_used_if_an_able_node_has_become_known_since_the_request():
+    c = SlowCluster()
+    c.crash(1)
+    c.fill_disk(2)
+    c.replica(3)._election.may_ask = lambda now: False
+    while not c.on_wire(Ask, frm=2):
+        c.settle()
+        c.now += TICK_S
+        c.run_timers()
+    c.deliver(Ask, to=3)
+    c.hand(Packet(3, 2, Ability(DiskState(), able=(3,))))
+    c.deliver(Grant)
+    assert c.replica(2).role is Role.FOLLOWER
+
+
+def test_a_candidate_stays_able_while_its_campaign_keeps_a_slow_disk_busy():
+    c = SlowCluster()
+    c.fill_disk(1)
+    c.hold_disk(2)
+    c.hold_disk(3)
+    c.tick(1)
+    assert count_sent(c, Ask, 3, frm=1) == 0
+
+
+def test_a_healthy_cluster_sends_no_reports_also_after_a_disk_was_full():
+    c = SlowCluster()
+    c.fill_disk(3)
+    assert count_sent(c, Full, 0.5) == 0
+    assert count_sent(c, Ability, 0.5) > 0
+    c.fill_disk(3, False)
+    c.tick(3 * TIMEOUT_S)
+    assert count_sent(c, Ability, 1) == 0
+
+
+def test_the_disk_of_a_node_without_a_vote_does_not_matter():
+    c = SlowCluster(4, members=(1, 2, 3))
+    c.fill_disk(4)
+    c.tick(3 * TIMEOUT_S)
+    c.hand(Packet(4, 1, Ability(DiskState(is_full=True), able=(4,))))
+    assert count_sent(c, Ability, 0.5) == 0
