@@ -8,7 +8,8 @@ from paxoskv.proof.simulator.plan import Plan
 from paxoskv.proof.simulator.run import run_plan
 
 
-def run(monkeypatch, round_trip_s, sync_s, weather="lost packets", weather_s=0, seed=1):
+def run(monkeypatch, round_trip_s, sync_s, weather="lost packets", weather_s=0, seed=1, outage_trip_s=None):
+    monkeypatch.setattr(slowness, "OUTAGE_TRIPS_S", (outage_trip_s,))
     monkeypatch.setattr(slowness, "WEATHERS", (weather,))
     monkeypatch.setattr(slowness, "WEATHER_S", weather_s)
     monkeypatch.setattr(slowness, "CALM_S", slowness.CALM_S if weather_s else 0)
@@ -55,6 +56,15 @@ def test_an_impatient_leader_is_noticed(monkeypatch, constant, weather):
     result = run(monkeypatch, 0.15, 0.0, weather, 10)
     assert result.rule == "I14"
     assert weather in result.violation
+
+
+@pytest.mark.parametrize("makes_way", [True, False])
+def test_a_full_node_that_campaigns_for_ever_is_noticed(monkeypatch, makes_way):
+    if not makes_way:
+        monkeypatch.setattr("paxoskv.paxos.roles.Roles._leaves_it_to_another", lambda *_: False)
+        monkeypatch.setattr("paxoskv.paxos.election.Election.stand_back", lambda *_: None)
+    result = run(monkeypatch, 0.0, 0.0, outage_trip_s=0.3)
+    assert result.violation == "" if makes_way else "an outage beside a full disk" in result.violation
 
 
 def test_an_early_renewal_that_is_not_repeated_is_noticed(monkeypatch):

@@ -11,6 +11,7 @@ from statistics import median
 from paxoskv.client.client import Client
 from paxoskv.errors import PaxoskvError
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
+from paxoskv.proof.simulator.disk import ROOM_BYTES
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.plan import FaultEvent, Plan
 from paxoskv.proof.simulator.process import Process
@@ -22,6 +23,9 @@ ROUND_TRIPS_S = (0.0, 0.002, 0.03, 0.15)
 SYNCS_S = (0.0, 0.0, 0.25, 0.5, 1.0, 2.0)
 WEATHERS = ("lost packets", "full queues", "uneven syncs")
 WEATHER_S, CALM_S = 15, 12.0
+OUTAGE_TRIPS_S = (None, 0.15, 0.3, 0.5)
+"""The round trips during an outage beside a full disk. None stands for a run without one."""
+OUTAGE_STEP_S, RECOVERY_S = 3.0, 20.0
 CALLS = 12
 SLACK_S = 0.015
 DEFAULT_TIMEOUT_S = 5.0
@@ -41,7 +45,7 @@ def slow_plan(usual: Plan) -> Plan:
 
 @fault(SLOWNESS, "S3 S18 I14", "links are long, disks are slow, and progress is demanded; only if named alone")
 def slowness(scene: Scene, rng: Random) -> None:
-    """Nothing may fail or be elected, and the leader is killed at the end."""
+    """Nothing may fail or be elected. Then one leader is killed, and the next one may be cut off beside a full disk."""
     process = Process(scene.world, scene.network, HOST, "impatient client")
 
     def on_exit(error: BaseException | None) -> None:
@@ -71,6 +75,8 @@ class _Demands:
                 await self._serve_in(self._rng.choice(WEATHERS), client)
                 await self._serve_slowly(client)
                 await self._fail_over(client)
+                if trip_s := self._rng.choice(OUTAGE_TRIPS_S):
+                    await self._outlast_outage(trip_s, client)
         except PaxoskvError as error:
             self._demand(False, f"a call failed: {error!r}")
         for disk in scene.cluster.disks.values():
@@ -140,6 +146,43 @@ class _Demands:
         await self._put(client)
         took_s = world.now - began_s
         self._demand(took_s <= 1.0 + 10 * (self._trip_s + self._sync_s), f"a failover took {took_s:.1f} s")
+
+    async def _outlast_outage(self, trip_s: float, client: Client) -> None:
+        """Cut the leader off for a while, beside a follower that is behind because its disk is full (P68).
+
+        That follower loses the leader first, so it is already asking for consent when the others can give it.
+        """
+        scene, network = self._scene, self._scene.network
+        for node in scene.cluster.nodes.values():
+            node.disk.throttle_s = 0.0
+            scene.cluster.start_again(node)
+        for tenth in range(1, 11):
+            for link in network.links(scene.ids):
+                link.mood = replace(link.mood, base_s=max(link.mood.base_s, trip_s / 2 * tenth / 10))
+            await asyncio.sleep(OUTAGE_STEP_S / 10)
+        await self._put(client)
+        leader = scene.leader()
+        assert leader is not None, "a call has just succeeded"
+        followers = [node for node in scene.cluster.nodes.values() if node is not leader]
+        if len(followers) < 2:  # A quorum would need the full disk.
+            return
+        full = self._rng.choice(followers)
+        full.disk.room = 0
+        await asyncio.sleep(OUTAGE_STEP_S)
+        await self._put(client)
+        for nodes in [full], followers:
+            scene.cut([link for node in nodes for link in network.links([leader.node, node.node])], "drop")
+            await asyncio.sleep(OUTAGE_STEP_S)
+        await self._recover(client.get("~key"), f"no read during an outage beside a full disk, {trip_s} s apart")
+        scene.restore(network.links(scene.ids))
+        await self._recover(self._put(client), f"no write after an outage beside a full disk, {trip_s} s apart")
+        full.disk.room = ROOM_BYTES
+
+    async def _recover(self, call: Awaitable[object], otherwise: str) -> None:
+        try:
+            await asyncio.wait_for(call, RECOVERY_S)
+        except TimeoutError:
+            self._demand(False, otherwise)
 
     async def _put(self, client: Client) -> None:
         await client.put("~key", f"~{self._rng.getrandbits(64)}")  # the model knows a write by its value
