@@ -39,6 +39,22 @@ async def test_the_watch_ends_and_other_calls_go_on_in_a_new_session(node: FakeN
             await put_and_see(old, again, 2)
 
 
+async def test_a_lease_is_lost_as_soon_as_the_client_knows_that_the_cluster_was_founded_again(
+    node: FakeNode, kv: client.Client
+) -> None:
+    """A renewal would not show it: the new cluster may have given the number to another client."""
+    async with kv.watch("k") as watch:
+        lease = await kv.lease(3600).__aenter__()
+        await put_and_see(kv, watch, 30)
+        assert not lease.lost.is_set()
+        found_again(node)
+        with pytest.raises(paxoskv.AnotherCluster):
+            await watch.next(PATIENCE_S)
+        assert lease.lost.is_set()
+        with pytest.raises(paxoskv.LeaseLost):
+            await lease.__aexit__(None, None, None)
+
+
 async def test_a_busy_new_cluster_is_noticed_before_it_has_caught_up(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as old, old.watch("k") as watch:
         await put_and_see(old, watch, 30)
