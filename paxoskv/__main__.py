@@ -12,6 +12,8 @@ from paxoskv.internal.garbage import collect_seldom
 def main() -> None:
     """Run the command line of this process, and exit with its code."""
     _open_missing_streams()
+    # A parent may leave SIGCHLD ignored. The system would then discard the exit codes of this process's children.
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     if os.getpid() == 1:
         # The first process of a container ignores signals that have no handler. Commands that need to clean up
         # replace this handler.

@@ -60,8 +60,12 @@ def main(channel: int, place: str, command: list[str], passed: Sequence[int] = (
     wakes, wake = os.pipe()
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
-    for number in (signal.SIGCHLD, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
-        signal.signal(number, lambda *_: None)  # they are for the command, which does not inherit this
+    # These signals are for the command. It does not inherit a handler, but it would inherit an ignored or blocked
+    # signal, and might then miss the SIGTERM that says that the lock is lost.
+    ignored = [number for number in signal.valid_signals() if signal.getsignal(number) == signal.SIG_IGN]
+    for number in (signal.SIGCHLD, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, *ignored):
+        signal.signal(number, lambda *_: None)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
     orders = _read_orders(channel)
     try:
         process = _start(command, passed, place == "session", orders[-1][1]) if orders else None

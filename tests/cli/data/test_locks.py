@@ -145,6 +145,21 @@ def test_under_nohup_a_closed_terminal_ends_nothing() -> None:
         signal.signal(signal.SIGHUP, before)
 
 
+async def test_ignored_and_blocked_signals_of_the_caller_do_not_reach_the_command(shell: Shell) -> None:
+    """Daemons ignore SIGCHLD to avoid zombies, and programs with a thread for signals block SIGTERM."""
+    caller = """
+import os, signal, sys
+for number in (signal.SIGCHLD, signal.SIGUSR1):
+    signal.signal(number, signal.SIG_IGN)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+os.execv(sys.executable, [sys.executable, "-m", "paxoskv", *sys.argv[1:]])
+"""
+    report = "from signal import *; print(getsignal(SIGUSR1).name, pthread_sigmask(SIG_BLOCK, [])); exit(7)"
+    command = [*python(caller), "--endpoints", shell.endpoints, "--timeout", "60", "lock", "jobs", *python(report)]
+    done = await asyncio.to_thread(subprocess.run, command, capture_output=True, timeout=PATIENCE_S)
+    assert (done.returncode, done.stdout, done.stderr) == (7, b"SIG_DFL set()\n", b"")
+
+
 async def test_a_command_ends_when_the_lock_process_is_paused_past_its_lease(spawn: Spawn) -> None:
     """The lease runs out, and the keeper cannot even notice."""
     locked, pids = await holding_briefly(spawn, "lock", "--ttl", "1.5", "jobs", *IN_THE_BACKGROUND)
