@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import subprocess
 import sys
 from collections.abc import AsyncIterator
 
@@ -103,6 +104,28 @@ async def test_guarded_processes_die_with_the_owner(network: Network) -> None:
     await network.close()
     async with asyncio.timeout(10):
         assert await orphan.wait() == -signal.SIGKILL
+
+
+def test_the_proxies_print_their_errors_and_leave_a_non_blocking_stderr_as_it_is() -> None:
+    program = """
+import os, uvloop
+from paxoskv.launcher.ports import Ports
+from paxoskv.proof.testbed.links.network import Network
+
+async def main():
+    network = await Network.open({}, Ports(), seed=1)
+    try:
+        await network._order({"links": [[]]})
+    except RuntimeError:
+        await network.close()
+
+os.set_blocking(2, False)
+uvloop.run(main())
+print(os.get_blocking(2))
+"""
+    pytest.importorskip("uvloop")
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
+    assert (done.stdout, "Traceback" in done.stderr) == ("False\n", True), done.stderr
 
 
 async def test_held_ports_are_nobody_elses_and_come_back() -> None:

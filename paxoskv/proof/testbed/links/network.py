@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -38,6 +39,7 @@ class Network:
         self._ports = ports
         self._chosen: dict[Direction, int] = {}
         self._turn = asyncio.Lock()
+        self._relaying = asyncio.create_task(self._relay_errors())
 
     @classmethod
     async def open(
@@ -48,6 +50,7 @@ class Network:
             *module_command("paxoskv.proof.testbed.links.process"),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,  # uvloop would clear O_NONBLOCK on ours, which other programs share
             limit=LINE_BYTES_MAX,
             start_new_session=True,  # a signal to our group must not kill the process that cleans up
         )
@@ -106,6 +109,13 @@ class Network:
         except TimeoutError:
             self._process.kill()
             await self._process.wait()
+        await asyncio.wait([self._relaying])
+
+    async def _relay_errors(self) -> None:
+        """Copy the standard error of the proxy process to ours, until that process ends."""
+        assert self._process.stderr is not None, "the proxies are started with a pipe"
+        async for line in self._process.stderr:
+            sys.stderr.write(line.decode(errors="replace"))
 
     def _plan(self, nodes: Mapping[int, Addresses], new: Collection[int]) -> list[list[object]]:
         """Return the links that begin or end at one of `new`, in the format of the proxy process."""
