@@ -303,7 +303,7 @@ class KeyCalls(Calls):
         Raises: Unavailable, Overloaded or OutcomeUnknown while the cluster cannot take a write. Call it again then.
         """
         deadline_s = self._deadline_s()
-        await self._state.writer.settle(deadline_s)
+        await self._state.writer.settle_all(deadline_s)
 
     async def _number(self, operation: ops.Operation[int]) -> tuple[int, int, int, Ballot]:
         """Run an operation whose result is a number. Return the number, revision, slot and ballot."""

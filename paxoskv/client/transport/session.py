@@ -38,12 +38,14 @@ class Leftover(NamedTuple):
     """A session whose writes may still be applied, although its client was closed or belongs to a parent process.
 
     slot: one that its cluster had applied. command: makes the outcome of those writes final, and is safe to repeat.
+    disturbs_parent: the command closes a session that the parent may still use, so only `Writer.settle_all` sends it.
     """
 
     cluster: str
     id: int
     slot: int
     command: bytes
+    disturbs_parent: bool = False
 
     def precedes(self, session: Session) -> bool:
         """Whether a session that was opened later is one of the same cluster, as far as a client can tell.
@@ -104,12 +106,12 @@ class Session:
         """Return what a forked child must do about the writes in doubt, while its parent goes on using the session.
 
         An empty write takes the number of the last of them, and acknowledges the others. That is not possible while an
-        older write is unfinished. The child then closes the session, which the parent handles like an expiry.
+        older write is unfinished. The child then has to close the session, which the parent handles like an expiry.
         """
         if not self.in_doubt:
             return []
         if self.acked < self.in_doubt:
-            return self.left_closed()
+            return [one._replace(disturbs_parent=True) for one in self.left_closed()]
         command = commands.write(self.id, self.in_doubt, self.in_doubt - 1, _NOTHING)
         return [Leftover(self.cluster, self.id, self.slot, command)]
 
@@ -158,7 +160,8 @@ class Writer:
 
     Opening a session is safe to retry, because an unused session expires.
     clock: monotonic seconds, including suspended time.
-    leftovers: of the client's previous writer. They are ended before the first write, which therefore settles them too.
+    leftovers: of the client's previous writer. They are ended before the first write, which therefore settles them too,
+    unless that would disturb a parent process.
     first_opened_s: when the first session was opened, by that clock. `write` has sent nothing before.
     """
 
@@ -258,6 +261,12 @@ class Writer:
             await asyncio.sleep(FIRST_S)
         await self.write(deadline_s, answers.write_answer, commands.write, (_NOTHING,))
 
+    async def settle_all(self, deadline_s: float) -> None:
+        """Like `settle`, but also end the leftovers that other writes leave alone. Raises: PaxoskvError."""
+        await self.settle(deadline_s)
+        while self._leftovers:
+            await self._end(self._leftovers[0], deadline_s)
+
     def leftovers(self) -> list[Leftover]:
         """Return what the client's next writer must end. This one is closed, or else belongs to a parent process."""
         if self._session is None:
@@ -314,8 +323,8 @@ class Writer:
             while self._session is None:
                 if self._unused is None:
                     await self._open(deadline_s)
-                elif self._leftovers:
-                    await self._end(self._leftovers[0], deadline_s)
+                elif due := [one for one in self._leftovers if not one.disturbs_parent]:
+                    await self._end(due[0], deadline_s)
                 else:
                     self._session, self._unused = self._unused, None
                     self.first_opened_s = self.first_opened_s or self._clock()

@@ -8,6 +8,7 @@ import pytest
 
 from paxoskv import client, sync
 from paxoskv.client.transport import answers
+from paxoskv.client.transport.session import CONFIRM_S, LARGE_REPLY_BYTES
 from paxoskv.errors import AnotherCluster, OutcomeUnknown, SessionExpired, Unavailable
 from paxoskv.kv import commands, replies
 from tests.client.fake import FakeStore, apply_and_drop, hold, reply
@@ -182,6 +183,27 @@ async def test_a_forked_child_settles_a_write_behind_one_that_its_parent_still_w
     node.cut()
     with pytest.raises(SessionExpired):
         await older
+    await parent.close()
+
+
+async def test_only_settling_lets_a_forked_child_close_the_session_of_its_parent(node, kv, monkeypatch):
+    """Any other write need not settle one that ended while an older one was open."""
+    node.always["delete"] = hold
+    older = asyncio.create_task(kv.with_timeout(600).delete("older"))
+    await eventually(lambda: node.held)
+    apply_late = await left_open(node, kv.put("k", "late"))
+    parent = await as_in_a_child(kv, monkeypatch)
+    await kv.put("large", "v" * LARGE_REPLY_BYTES)
+    await kv.put("large", "v", previous=True)
+    await asyncio.sleep(2 * CONFIRM_S)
+    del node.always["delete"]
+    node.cut()
+    await older
+    await kv.close()
+    async with kv:
+        await kv.settle()
+        apply_late()
+        assert not await kv.get("k")
     await parent.close()
 
 
