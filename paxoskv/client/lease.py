@@ -10,7 +10,7 @@ from typing import Self
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.results import LeaseNumber
-from paxoskv.client.transport.keeper import KeptLease, LeaseKeeper, LeaseOwner, Stage
+from paxoskv.client.transport.keeper import KeptLease, LeaseOwner, Stage
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import LeaseLost, LeaseNotFound
 
@@ -41,7 +41,6 @@ class Lease:
         self._timeout_s = timeout_s
         self._owner: LeaseOwner | None = None  # by default this object; a recipe may set another
         self._kept: KeptLease | None = None
-        self._keeper: LeaseKeeper | None = None  # A client that is opened again has a new one.
         self._was_given_up = False
 
     def __repr__(self) -> str:
@@ -148,8 +147,7 @@ class Lease:
 
     def _keep(self, id: int, ttl_s: float, sent_s: float) -> KeptLease:
         lease_owner = self._owner or LeaseOwner(self, f"lease {id}", BLOCKED.get())
-        self._keeper = self._state.keeper
-        self._kept = self._keeper.keep(id, ttl_s, sent_s, lease_owner)
+        self._kept = self._state.keeper.keep(id, ttl_s, sent_s, lease_owner)
         return self._kept
 
     def _let_go(self, kept: KeptLease) -> None:
@@ -161,14 +159,10 @@ class Lease:
         limit_s = GIVE_UP_S if was_lost else self._timeout_s
         return limit_s if patience_s is None else min(patience_s, limit_s)
 
-    def _was_lost_by_closing(self) -> bool:
-        """Whether the client was closed while the renewals were still succeeding."""
-        return self._keeper is not None and self._keeper.is_closed and not self._entered().problem
-
     def _why_lost(self) -> str:
         if self._entered().stage is Stage.LOST_KEY:
             return f"lease {self.id} was lost: its key was deleted, or it was revoked"
-        if self._was_lost_by_closing():
+        if self._entered().was_lost_by_closing:
             return f"lease {self.id} was lost: its client was closed"
         lost = f"lease {self.id} was lost: its {self.ttl_s:g} s ran out without a renewal"
         problem = self._entered().problem

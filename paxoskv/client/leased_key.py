@@ -67,7 +67,7 @@ class LeasedKey:
         """The reason for messages, once the key is lost."""
         if self.lease._entered().stage is Stage.LOST_KEY:
             return "its key was deleted, or its lease was revoked, or its user lost access"
-        if self.lease._was_lost_by_closing():
+        if self.lease._entered().was_lost_by_closing:
             return "its client was closed"
         return f"its {self._ttl_s:g} s lease expired or was revoked"
 

@@ -81,6 +81,16 @@ def test_a_block_reports_that_closing_has_ended_its_lease(client, create):
         client.close()
 
 
+def test_a_lease_that_was_lost_before_the_closing_names_its_own_cause(client):
+    def outlive() -> None:
+        with client.lease(600) as lease:
+            lease._aio._entered().expires_s = 0.0
+            client.close()
+
+    with pytest.raises(LeaseLost, match="ran out without a renewal"):
+        outlive()
+
+
 @pytest.mark.parametrize("create", UNFINISHED.values(), ids=UNFINISHED)
 def test_a_block_reports_what_it_could_not_finish(kv, create):
     with pytest.raises(RuntimeError, match=r"the client is closed, so .* 'name'"), create(kv):

@@ -106,6 +106,7 @@ class KeptLease:
         self.lost = asyncio.Event()
         self.stage = Stage.GRANTED
         self.founding = 0
+        self.was_lost_by_closing = False
         self.expires_s = self.awaited_s = self.renew_s = -math.inf
         self.on_end: Callable[[], None] = _nothing
         self._clock = clock
@@ -213,6 +214,8 @@ class LeaseKeeper:
         self.is_closed = True
         if self._timer is not None:
             self._timer.cancel()
+        for kept in self._kept:
+            kept.was_lost_by_closing = not kept.is_lost
         self._lose_all()
 
     def on_founded_again(self) -> None:
