@@ -177,12 +177,12 @@ class Election(Holding[aio.Election]):
             with terms.term(), self, terms.work(self):
                 call_blocking(work)
                 if stop is not None:
-                    with staying_awake():  # An exit ends the term, and what `work` has started may outlive the process.
-                        try:
+                    try:
+                        with staying_awake():  # An exit ends the term, and what `work` has started may outlive it.
                             self.lost.wait()
-                        finally:
-                            with terms.stopping():
-                                call_blocking(stop)
+                    finally:
+                        with terms.stopping():
+                            call_blocking(stop)
             for pause_s in terms.pauses():
                 time.sleep(pause_s)
 

@@ -16,7 +16,7 @@ from paxoskv.client import host
 from paxoskv.client.caller import BLOCKED, acting_holder
 from paxoskv.client.threads import Outcome, RealLock, new_wakeup, start_thread, wait_for
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
-from paxoskv.sync.parking import park, staying_awake
+from paxoskv.sync.parking import Exit, staying_awake
 
 LINGER_S = 2.0
 """How long running tasks may take to finish when the loop is stopped."""
@@ -85,7 +85,7 @@ class LoopThread:
         self._is_stopped = False
         self._ended: Future[None] = Outcome()
         self._thread_id = 0
-        self._exiting_id = 0
+        self._exit: Exit | None = None
         created: Outcome[asyncio.AbstractEventLoop] = Outcome()
         try:
             self._join = start_thread(partial(self._run, created), f"paxoskv {what}")
@@ -118,14 +118,14 @@ class LoopThread:
             self.park_if_exiting()
             raise self._closed()
 
-    def begin_exit(self) -> None:
-        """Record that this thread is ending the process. From now on, no call returns to another daemon thread."""
-        self._exiting_id = threading.get_ident()
+    def begin_exit(self, exiting: Exit) -> None:
+        """Record that the process is ending. From now on, each call of a daemon thread parks it."""
+        self._exit = exiting
 
     def park_if_exiting(self) -> None:
-        """Never return to a daemon thread after `begin_exit`. Call this before reporting what closing has caused."""
-        if self._exiting_id and self._exiting_id != threading.get_ident() and not self.is_inherited:
-            park()
+        """Park a daemon thread after `begin_exit`. Call this before reporting what closing has caused."""
+        if self._exit is not None and not self.is_inherited:
+            self._exit.park()
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` on the loop, and return its result or raise its error.
@@ -149,7 +149,7 @@ class LoopThread:
                 self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
             self.park_if_exiting()
             raise
-        if self._exiting_id:  # Even a result can come from closing, such as that of `lost.wait()`.
+        if self._exit is not None:  # Even a result can come from closing, such as that of `lost.wait()`.
             self.park_if_exiting()
         if call.error is None:
             return call.result

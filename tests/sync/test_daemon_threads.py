@@ -11,6 +11,10 @@ from tests.client.fake import FakeNode
 START = """
 import atexit, dataclasses, os, sys, threading, time
 from paxoskv import Unavailable, sync
+from paxoskv.client import host
+from paxoskv.sync import parking
+
+parking.OVERDUE_S = 600  # A busy machine must not end the parking.
 
 def connect():
     return sync.connect(sys.argv[1], timeout_s=60).open()
@@ -30,7 +34,6 @@ def start(work, *, daemon=True):
 
 def linger():
     '''Give threads that the closing has woken the time to show it. This hook runs after that of an open client.'''
-    from paxoskv.client import host
     host.after_exit_handlers(lambda: time.sleep(0.2))
 """
 
@@ -154,17 +157,41 @@ def test_the_exit_wakes_a_thread_that_python_has_yet_to_join(node):
     assert run(node, FOLLOWING + ending) == (0, "woken\nfollow has ended\n", "")
 
 
-LEADING = """
-kv, leads = connect(), threading.Event()
-def lead():
-    sync.Election(kv, "name").lead(leads.set, lambda: (say("stopped"), stopped.set()))
-stopped = threading.Event()
-start(lead)
-leads.wait()
-from paxoskv.client import host
-host.after_exit_handlers(lambda: stopped.wait(60))
+FORKING = """
+import multiprocessing.util
+parking.OVERDUE_S = 0.01
+
+def work():
+    # Finalizers run in reverse order, so this one runs after the client's.
+    multiprocessing.util.Finalize(None, lambda: thread.join(), exitpriority=0)
+    main()
+
+child = multiprocessing.get_context("fork").Process(target=work)
+child.start()
+child.join(60)
+child.kill()
+sys.exit(child.exitcode != 0)
 """
 
 
-def test_the_exit_ends_the_term_of_a_leader_in_a_daemon_thread(node):
+def test_a_child_that_waits_for_its_daemon_thread_after_the_closing_ends(node):
+    assert run(node, FOLLOWING + FORKING) == (0, "woken\nfollow has ended\n", "")
+
+
+LEADING = """
+kv, leads, closed, stopped = connect(), threading.Event(), threading.Event(), threading.Event()
+def stop():
+    closed.wait()
+    say("stopped")
+    stopped.set()
+    kv.delete("leader")
+def lead():
+    sync.Election(kv, "name").lead(leads.set, stop)
+start(lead)
+leads.wait()
+host.after_exit_handlers(lambda: (closed.set(), stopped.wait(60), time.sleep(0.2)))
+"""
+
+
+def test_the_exit_ends_the_term_of_a_leader_in_a_daemon_thread_in_silence(node):
     assert run(node, LEADING) == (0, "stopped\n", "")
