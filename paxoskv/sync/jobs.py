@@ -20,6 +20,7 @@ from paxoskv.client.recipes.timetable import Timetable
 from paxoskv.client.recipes.work import Ending, Work, call_blocking, outwait
 from paxoskv.client.threads import is_main_thread, patched_eventlet, patched_gevent
 from paxoskv.errors import OutcomeUnknown
+from paxoskv.sync.parking import staying_awake
 from paxoskv.sync.thread import Link, LoopThread
 
 T = TypeVar("T")
@@ -27,6 +28,7 @@ T = TypeVar("T")
 _POLL_S = 0.05
 
 
+@staying_awake()  # The exit waits for work that has overrun its stop, and closing ends that work's calls.
 def ending_of(work: Work) -> Ending:
     """Call blocking work in this thread."""
     try:

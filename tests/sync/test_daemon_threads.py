@@ -195,3 +195,29 @@ host.after_exit_handlers(lambda: (closed.set(), stopped.wait(60), time.sleep(0.2
 
 def test_the_exit_ends_the_term_of_a_leader_in_a_daemon_thread_in_silence(node):
     assert run(node, LEADING) == (0, "stopped\n", "")
+
+
+OVERRUNNING = """
+kv, began = connect(), threading.Event()
+jobs = sync.Scheduler(kv, stop_timeout_s=0.01)
+
+@jobs.job("name", period_s=1)
+def work():
+    try:
+        began.set()
+        list(kv.watch("k"))
+    finally:
+        say("cleaned up")
+        ended.set()
+
+ended = threading.Event()
+jobs.start()
+began.wait()
+host.after_exit_handlers(lambda: ended.wait(60))
+"""
+
+
+def test_the_exit_wakes_a_job_that_has_overrun_its_stop(node):
+    code, output, errors = run(node, OVERRUNNING)
+    assert (code, output) == (0, "cleaned up\n")
+    assert "Traceback" not in errors
