@@ -294,8 +294,7 @@ class Replica(Roles):
         if is_leader and msg.ballot >= self.promised:
             self._hold.on_acknowledged(msg.ballot, msg.round, now)
         if is_leader and self._leads_us(msg.ballot, msg.commit_slot):
-            # A leader that is out of touch is still followed by a node that would do no better.
-            if msg.connected or not self._connectivity.has_quick_links or self._abilities.is_unable(now):
+            if msg.connected or self._would_do_no_better(now):
                 self._hear_leader(sender, msg.ballot, now, out)
             self._on_commit(sender, msg, now, out)
             return
@@ -304,6 +303,10 @@ class Replica(Roles):
             self._forget_leader(out)
         if self.leader is None:
             self._learner.ask(sender, now, out)
+
+    def _would_do_no_better(self, now: float) -> bool:
+        """Whether to follow a leader that is out of touch. It makes way only for an able node with quick links."""
+        return not self._connectivity.has_quick_links or (self._reaches_quorums(now) and not self._is_able(now))
 
     def _on_heartbeat_ack(self, sender: NodeId, msg: HeartbeatAck, now: float, out: Effects) -> None:
         self._plausibility.check_round(msg.promised)

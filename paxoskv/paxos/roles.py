@@ -165,11 +165,15 @@ class Roles(State):
         A slow disk is no reason, because the peers choose values without our vote. It has to hang, or to hold up writes
         by its backlog. Disks often fill up together, so the others get a moment to report theirs. Otherwise we would
         make way for a node that is about to be no better.
+
+        If our own disk is good, we may have just lost a peer that we need. Its link may only stall. If it is dead, the
+        others count on it until their patience ends, and that may be longer than ours.
         """
         disk = self._abilities.disks[self.node]
         if disk.is_hung or (disk.is_slow and self.is_backlogged and self._others_vote_in_time(leader, now)):
             return f"this node's disk has finished no write for {self._disk.waited_s(now):.1f} s"
-        if leader.unable_s is None or now - leader.unable_s <= self._reporting_s:
+        wait_s = self._reporting_s + (0.0 if disk.is_full else self._timing.patience_s_max)
+        if leader.unable_s is None or now - leader.unable_s <= wait_s:
             return None
         return "this node's disk is full" if disk.is_full else "too few nodes within reach have a disk that takes votes"
 
@@ -267,10 +271,6 @@ class Roles(State):
         elif not self._election.awaits_rival(SYNCS_MAX * self._disk.sync_s(now), now):
             self._stand(now, out)
 
-    def _leaves_it_to_another(self, now: float) -> bool:
-        """Whether this node must not campaign, because it is not able and another node is (P68)."""
-        return self._abilities.is_unable(now) and self._abilities.successor() is not None
-
     def _ask_for_reads(self, now: float, out: Effects) -> None:
         """Ask the leader for a read slot. The answer takes our round trip to it, and its own to a quorum."""
         if (leader := self._election.leader) is not None:
@@ -280,10 +280,11 @@ class Roles(State):
     def _wait_or_give_up(self, candidate: Candidate, now: float, out: Effects) -> None:
         """Phase 1 has made no progress for a timeout. If it waits for disks, a new ballot would only add syncs (P19).
 
-        A promise that is missing may also have been lost, so its acceptor is asked again.
+        A promise that is missing may also have been lost, so its acceptor is asked again. The wait can last for
+        minutes, and those who have promised consent to nobody else. So it ends when only another node is able (P68).
         """
         awaited = candidate.awaited_disks([peer for peer in self._peers if self.hears(peer, now)])
-        if awaited and now - self._campaign_s < self._election.disk_patience_s:
+        if awaited and now - self._campaign_s < self._election.disk_patience_s and not self._leaves_it_to_another(now):
             out.note("candidate waits for disks", f"nodes {awaited} have not synced their promises yet")
             self._candidate_s = now
             prepare = Prepare(candidate.ballot, self.log.commit_slot + 1, self._acceptor.held())
@@ -382,11 +383,13 @@ class Roles(State):
 
         Reports are needed while there is no leader, or a disk is bad. A leader also begins them when its own disk is
         slow, and its followers join in. They all end with their cause, because a good report makes nobody else report.
+
+        A node with a bad disk learns nothing, so it may not know that it has become a voter, or that its leader has.
         """
         abilities, leader, members = self._abilities, self.leader, self._quorums.members
         disk = abilities.disks[self.node]
         is_leader_in_doubt = leader is None or (disk.is_slow if self._leader else abilities.has_reported(leader))
-        if not (is_leader_in_doubt or abilities.knows_bad_disk()) or self.node not in members:
+        if not (is_leader_in_doubt or abilities.knows_bad_disk()):
             return
         own = [self.node] if self._is_able(now) else []
         report = Ability(disk, tuple(sorted(own + abilities.able_peers())))
@@ -394,7 +397,8 @@ class Roles(State):
         if report == last and now - last_s < self._timing.idle_leader_s:
             return
         self._reported = report, now
-        out.send_now += [Envelope(peer, report) for peer in members if peer != self.node]
+        peers = members if leader is None or leader in members else (*members, leader)
+        out.send_now += [Envelope(peer, report) for peer in peers if peer != self.node]
         if disk.is_full and self._leader:
             out.send_now += self.older_peers.tell_followers(self._leader.ballot, members, now)
         elif disk.is_full and leader is not None:

@@ -226,7 +226,9 @@ class State:
             return f"it is {lag} slots behind"
         if self._disk.is_stalled(now):
             return "its disk takes no votes"
-        return None if self._reaches_quorums(now) else "it does not reach a quorum"
+        if not self._reaches_quorums(now):
+            return "it does not reach a quorum"
+        return "too few nodes in its reach have a disk that takes votes" if self._leaves_it_to_another(now) else None
 
     def idle_until_s(self, now: float) -> float:
         """Return when `on_timer` is needed next, provided that only heartbeats arrive until then (P58)."""
@@ -250,3 +252,7 @@ class State:
     def _reaches_quorums(self, now: float) -> bool:
         """Whether round trips prove that this node could win an election, and choose values."""
         return self._connectivity.why_unfit(self._quorums.larger - 1, now) is None
+
+    def _leaves_it_to_another(self, now: float) -> bool:
+        """Whether this node must not campaign, because it is not able and another node is (P68)."""
+        return self._abilities.is_unable(now) and self._abilities.successor() is not None

@@ -8,6 +8,7 @@ import pytest
 from paxoskv.paxos.messages import Ability, Ask, DiskState, Full, Grant
 from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
+from tests.paxos.members import change
 from tests.paxos.progress import DEAD, FULL, GOOD, HUNG, Case, Run, problem, random_cases
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, TIMEOUT_S, Packet
@@ -148,6 +149,53 @@ def test_a_leader_with_slow_links_makes_no_way_for_a_node_whose_quick_links_lead
     assert (c.resignations, c.replica(4).leader) == ([], 1)
 
 
+def test_a_leader_makes_no_way_for_a_dead_node_that_a_distant_peer_still_calls_able():
+    c = SlowCluster()
+    c.slow_down(0.3, only=2)
+    c.fill_disk(2)
+    c.tick(1)
+    c.crash(3)
+    c.tick(Timing().patience_s_max + 1)
+    assert_stays_and_serves_reads(c)
+
+
+def test_a_node_with_quick_links_follows_a_leader_with_slow_ones_until_it_is_known_to_be_able():
+    """Its peers follow that leader and send no reports, so without a leader it would lack the proof for ever."""
+    c = SlowCluster(5)
+    c.crash(4)
+    c.keep_links((1, 2), (1, 3), (1, 4), (2, 4), (3, 4))
+    c.tick(2 * TIMEOUT_S)
+    c.slow_down(1.5 * TIMEOUT_S, only=1)
+    c.start(4)
+    c.tick(TIMEOUT_S)
+    assert c.replica(4).leader == 1
+
+
+def test_a_node_that_is_not_able_refuses_a_transfer():
+    c = SlowCluster(5)
+    c.keep_links((1, 2), (1, 3), (1, 4), (2, 4))
+    c.fill_disk(4)
+    c.tick(1)
+    c.carry_out(c.nodes[1], c.replica(1).hand_over(2, c.now))
+    assert "a disk that takes votes" in c.replica(2).why_not_leading(c.now)
+    assert_stays_and_serves_reads(c)
+
+
+def test_a_candidate_stops_waiting_for_a_hung_disk_once_another_node_is_able():
+    """Node 3 has promised its ballot, and neither campaigns nor consents while the campaign lasts."""
+    c = SlowCluster(5)
+    c.keep_links((1, 2), (1, 3), (3, 4), (4, 5))
+    c.crash(4)
+    c.crash(5)
+    c.hold_disk(2)
+    c.carry_out(c.nodes[1], c.replica(1).step_down(c.now))
+    c.tick(Timing().hung_s + 2)
+    assert c.replica(1).role is Role.CANDIDATE
+    c.start(4)
+    c.start(5)
+    c.tick_until("an able node leads", within_s=2, leader_in=[3, 4])
+
+
 def without_leader_beside_a_full_disk():
     """Nodes 2 and 3 are able, but do not campaign, and node 1 has resigned for its full disk."""
     c = SlowCluster()
@@ -209,4 +257,23 @@ def test_the_disk_of_a_node_without_a_vote_does_not_matter():
     c.fill_disk(4)
     c.tick(3 * TIMEOUT_S)
     c.hand(Packet(4, 1, Ability(DiskState(is_full=True), able=(4,))))
-    assert count_sent(c, Ability, 0.5) == 0
+    assert count_sent(c, Ability, 0.5, frm=1) == 0
+
+
+def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_that_it_has_become_a_voter():
+    c = SlowCluster(members=(1, 2), alpha=8)
+    c.fill_disk(3)
+    c.write(1, change((1, 2, 3)))
+    c.crash(2)
+    c.tick(2 * TIMEOUT_S)
+    assert c.replica(1).starved_by == (3,)
+
+
+def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_it_as_a_voter():
+    c = SlowCluster(4, members=(1, 2, 3), alpha=8)
+    c.fill_disk(3)
+    c.write(1, change((2, 3, 4), listeners=(1,)))
+    c.elect(4)
+    c.crash(2)
+    c.tick(2 * TIMEOUT_S)
+    assert c.replica(4).starved_by == (3,)
