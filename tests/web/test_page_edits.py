@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import time
 
 import pytest
 
 import paxoskv
+from paxoskv.kv import backup_job
 from tests.web.browser import CHROMIUM
 from tests.web.conftest import Stage
 
@@ -71,6 +73,21 @@ async def test_a_job_is_paused_resumed_rerun_and_forgotten(stage: Stage) -> None
         await tab.click(".holders button", "Forget")
         await tab.click("#dialog .danger")
         await tab.sees("No job was found")
+
+
+async def test_the_buttons_of_the_backups_say_that_they_do_not_reach_the_schedule(stage: Stage) -> None:
+    await stage.kv.put(backup_job.KEY, backup_job.record_after(b"", backup_job.Run(1, "host", 7, ""), time.time()))
+    async with stage.tab(f"#jobs?text={backup_job.NAME.decode()}", "ana") as tab:
+        for button, warning, answer in [
+            ("Rerun", "starts no backup", "No backup was started"),
+            ("Pause", "only its alarm paused", "Only the alarm is paused"),
+            ("Forget", "until the next scheduled backup", "No job was found"),
+        ]:
+            await tab.click(".holders button", button)
+            await tab.sees(warning, "#dialog")
+            await tab.sees("paxoskv-backup.timer", "#dialog")
+            await tab.click("#dialog .danger")
+            await tab.sees(answer)
 
 
 async def test_typed_text_waits_while_people_look_elsewhere(stage: Stage) -> None:

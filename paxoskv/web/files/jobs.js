@@ -3,7 +3,7 @@
 import { answerTo, showChange } from "./answers.js";
 import { confirmed } from "./dialog.js";
 import { h } from "./draw.js";
-import { ago, bytes, duration, name, pending, process } from "./format.js";
+import { ago, bytes, duration, name, pending, process, prose } from "./format.js";
 import { mayRead, showLoginFirst, showReadOnly, who } from "./login.js";
 import { say } from "./model.js";
 import { send } from "./node.js";
@@ -15,6 +15,26 @@ const DONE = { Pause: "Paused", Resume: "Resumed", Rerun: "It is due again", For
 const WARNINGS = {
   Rerun: " will run again, even if this period is done.",
   Forget: " will lose its record. A worker that still has it may run it again in this period.",
+};
+// This job only records the scheduled backups. A timer outside paxoskv starts them, and no button reaches that timer.
+const BACKUPS = "paxoskv-backup.keep-days";
+const BACKUP_SCHEDULE =
+  "The schedule of the backups is in whatever runs `paxoskv backup --keep-days`: the systemd unit " +
+  "paxoskv-backup.timer, the Compose service `backup`, a CronJob of Kubernetes, or your crontab.";
+const BACKUP_DONE = {
+  Pause: "Only the alarm is paused",
+  Resume: "The alarm is resumed",
+  Rerun: "No backup was started",
+  Forget: "Forgotten until the next scheduled backup",
+};
+const BACKUP_WARNINGS = {
+  Pause:
+    " will have only its alarm paused: backups are still taken and old ones deleted, but failures are not reported. " +
+    BACKUP_SCHEDULE,
+  Rerun:
+    " only records the backups, so this starts no backup. To take one now, run " +
+    `\`paxoskv backup --keep-days DAYS FOLDER\`. ${BACKUP_SCHEDULE}`,
+  Forget: ` will lose its record until the next scheduled backup. ${BACKUP_SCHEDULE}`,
 };
 const question = ({ prefix, text, after }) => `jobs${query({ prefix, text, after })}`;
 
@@ -58,11 +78,13 @@ function showJob(job, nowS) {
 }
 
 async function act(job, label) {
-  const text = [bytes(job.name), WARNINGS[label]];
-  if (WARNINGS[label] && !(await confirmed({ title: `${label} this job?`, text, yes: label, no: "Cancel" }))) return;
+  const isOfBackups = job.name.join("") === BACKUPS;
+  const warning = (isOfBackups ? BACKUP_WARNINGS : WARNINGS)[label];
+  const text = [bytes(job.name), prose(warning)];
+  if (warning && !(await confirmed({ title: `${label} this job?`, text, yes: label, no: "Cancel" }))) return;
   try {
     await showChange((await send("job", { id: job.id, action: label.toLowerCase(), schedule: job.schedule })).revision);
-    say(DONE[label]);
+    say((isOfBackups ? BACKUP_DONE : DONE)[label]);
   } catch (error) {
     say(error.message);
   }
