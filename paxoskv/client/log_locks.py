@@ -14,6 +14,7 @@ import os
 import sys
 import threading
 import time
+from collections.abc import Callable
 from functools import cache
 from typing import Any
 
@@ -28,7 +29,9 @@ def share_log_locks() -> None:
     _share_future_locks()
     module: Any = logging  # It has no public way to reach its own lock, or all handlers.
     module._lock = _shared(module._lock)
-    for reference in module._handlerList.copy():
+    # `dictConfig` empties the first list, although its handlers may stay in use. The second list lacks the handlers
+    # that override `createLock`.
+    for reference in [*module._handlerList, *module._at_fork_reinit_lock_weakset.data]:
         if _library_of(lock := getattr(reference(), "lock", None)) and (handler := reference()):
             handler.lock = _shared(lock)
 
@@ -64,74 +67,91 @@ def _is_on_main_thread() -> bool:
 class _SharedLock:
     """A reentrant lock that one greenlet of one real thread holds at a time.
 
-    The main thread's greenlets first queue for the green lock, which no other thread takes. They thus keep their order,
-    also behind those that held or awaited the green lock before this one replaced it.
+    A greenlet that finds it free takes only the real lock, which is about as quick as a green one. If the main
+    thread's greenlets have to wait, they first queue for the green lock, which no other thread takes. They thus keep
+    their order, also behind those that held or awaited the green lock before this one replaced it.
     """
 
     def __init__(self, green: Any, library: Any) -> None:
-        self._green = green
         self._library = library
+        self._begin(green)
+
+    def _begin(self, green: Any) -> None:
+        self._green, semaphore = green, green._block
+        if self._library.__name__ == "gevent":
+            self._is_queue_empty: Callable[[], bool] = lambda: semaphore.ready() and not semaphore.linkcount()
+        else:
+            self._is_queue_empty = lambda: semaphore.balance == 1
         self._real: Any = _thread.RLock()  # Neither library patches this one.
-        self._holds: list[object] = []  # the holding greenlet, once for each time that it has entered
-        self._main_root: object = None
+        self._holder: int | None = None  # In a patched program, `get_ident` tells greenlets apart.
+        self._reentries = 0
+        self._green_of_holder: Any = None
+        self._always_queues = False
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         """Take the lock, like `threading.RLock.acquire`."""
-        until_s = 0.0 if not blocking else math.inf if timeout < 0 else time.monotonic() + timeout
-        me = self._library.getcurrent()
-        is_main = self._is_main(me)
-        if is_main and not self._green.acquire(blocking, timeout):
-            return False
-        is_held = False
-        try:
-            is_held = self._take_real(me, until_s, is_main)
-        finally:
-            if is_main and not is_held:  # The time is up, or the greenlet was killed.
-                self._green.release()
-        return is_held
+        if (me := threading.get_ident()) == self._holder:
+            self._reentries += 1
+            return True
+        if not self._always_queues and self._is_queue_empty() and self._real.acquire(False):
+            if self._holder is None:
+                self._holder = me
+                return True
+            self._real.release()
+        return self._wait(me, blocking, timeout)
 
     __enter__ = acquire
 
     def release(self) -> None:
-        """Release what the caller holds. That is only the green lock if it entered before the replacement."""
-        me = self._library.getcurrent()
-        is_holder = me in self._holds
-        if is_holder:
-            self._holds.pop()
-            self._real.release()
-        if not is_holder or self._is_main(me):
+        """Release what the caller holds."""
+        if threading.get_ident() != self._holder:  # It entered before the replacement.
             self._green.release()
+        elif self._reentries:
+            self._reentries -= 1
+        else:
+            green = self._green_of_holder
+            self._green_of_holder = self._holder = None
+            self._real.release()
+            if green is not None:
+                green.release()
 
     def __exit__(self, *_: object) -> None:
         self.release()
 
     def _at_fork_reinit(self) -> None:
         """Forget the parent's holder. `logging` calls this in a forked child."""
-        self._green = threading.RLock()
-        self._real = _thread.RLock()
-        self._holds = []
-        self._main_root = None
+        self._begin(threading.RLock())
 
-    def _is_main(self, greenlet: Any) -> bool:
-        """Whether the caller is in the main thread. Remembering that thread's first greenlet saves system calls."""
-        while greenlet.parent is not None:
-            greenlet = greenlet.parent
-        if greenlet is not self._main_root and _is_on_main_thread():
-            self._main_root = greenlet
-        return greenlet is self._main_root
+    def _wait(self, me: int, blocking: bool, timeout: float) -> bool:
+        until_s = 0.0 if not blocking else math.inf if timeout < 0 else time.monotonic() + timeout
+        if not _is_on_main_thread() or self._is_in_hub():  # A signal handler may log in the hub, which cannot queue.
+            return self._take_real(me, until_s, None)
+        green, is_held = self._green, False
+        if not green.acquire(blocking, timeout):
+            return False
+        try:
+            is_held = self._take_real(me, until_s, green)
+        finally:
+            if not is_held:  # The time is up, or the greenlet was killed.
+                green.release()
+        return is_held
 
-    def _take_real(self, me: object, until_s: float, is_main: bool) -> bool:
+    def _take_real(self, me: int, until_s: float, green: Any) -> bool:
         while True:
             is_in_this_thread = self._real.acquire(timeout=_TURN_S if until_s else 0)
             if is_in_this_thread:
-                if not self._holds or me in self._holds:
-                    self._holds.append(me)
+                if self._holder is None:
+                    self._holder, self._green_of_holder = me, green
                     return True
-                self._real.release()  # Another greenlet of this thread is the holder.
+                self._real.release()
+                # This handler lets other greenlets run. Only the queue wakes the next one as soon as the lock is free.
+                self._always_queues = True
             if time.monotonic() >= until_s:
                 return False
-            if (is_main or is_in_this_thread) and me is not self._hub():  # A signal handler may log in the hub.
+            if is_in_this_thread or green is not None:
                 self._library.sleep(_TURN_S)
 
-    def _hub(self) -> object:
-        return self._library.get_hub() if self._library.__name__ == "gevent" else self._library.hubs.get_hub().greenlet
+    def _is_in_hub(self) -> bool:
+        library = self._library
+        hub = library.get_hub() if library.__name__ == "gevent" else library.hubs.get_hub().greenlet
+        return library.getcurrent() is hub

@@ -13,8 +13,8 @@ from tests.sync.greenlets import patching
 pytestmark = pytest.mark.parametrize("library", ["gevent", "eventlet"])
 
 PROGRAM = """
-import logging, os, sys, time, paxoskv
-from paxoskv.client.log_locks import share_log_locks
+import logging.config, os, sys, threading, time, paxoskv
+from paxoskv.client.log_locks import _shared, share_log_locks
 from paxoskv.client.logs import Log
 from paxoskv.client.threads import start_real_thread
 
@@ -111,6 +111,7 @@ LOCKS = """
 log = logger_with_handler()
 (handler,) = log.handlers
 green_lock = handler.lock
+logging.config.dictConfig({"version": 1, "disable_existing_loggers": False})  # as Django does
 
 # The lock is replaced while one greenlet holds it and others wait.
 handler.acquire()
@@ -147,12 +148,37 @@ if (child := os.fork()) == 0:
     os._exit(0)
 assert os.waitpid(child, 0)[1] == 0
 
-steps.append("let go")
-released()
+def on_signal(*_):
+    steps.append("let go")
+    with handler.lock:
+        steps.append("entered in the hub")
+
+waiting = in_greenlets(log, "waiting", 1)
+time.sleep(0.001)
+if green.__name__ == "gevent":  # A signal handler runs in the hub if all greenlets wait.
+    green.get_hub().loop.run_callback(on_signal)
+else:
+    green.hubs.get_hub().schedule_call_global(0, on_signal)
+released(), waiting()
+assert "entered in the hub" in steps
 in_greenlets(log, "last", 1)()
+
+# A lock that nobody contends for skips the green one. That makes up for the time that the real one takes.
+with (unused := Slow()).lock:
+    assert not unused.lock._green._is_owned()
+
+# The lock is replaced between a release and the turn of the next waiter.
+log.handlers = [handler := Slow()]
+handler.lock = threading.RLock()
+with handler.lock:
+    earlier = in_greenlets(log, "between", 1)
+    time.sleep(0.001)
+handler.lock = _shared(handler.lock)
+log.warning("after the waiters")
+earlier()
 report()
 """
 
 
-def test_a_lock_outlasts_its_replacement_a_timeout_and_a_fork(library):
-    assert run(library, LOCKS) == "28 whole\n"
+def test_a_lock_outlasts_its_replacement_a_timeout_a_fork_and_a_signal(library):
+    assert run(library, LOCKS) == "37 whole\n"
