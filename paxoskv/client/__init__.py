@@ -24,8 +24,8 @@ Where to start reading: `client` (connecting) and `store` (the API, with `calls`
 - Transactions: `ops`, `steps`, `outcomes`, `transaction` (read-modify-write).
 - Watches: `watch` and `events`.
 - Leases: `lease`, `caller` (the calling thread or task), and `threads` (keeps user code away from renewals).
-- `host` has the hooks and the event loop that clients add to their process. `logs` keeps its log handlers harmless.
-  `log_locks` lets real threads log beside the greenlets of gevent and eventlet.
+- `host` has the hooks and the event loop that clients add to their process. `logs` keeps its log handlers harmless,
+  and lets real threads log beside the greenlets of gevent and eventlet.
 - For recipes: `leased_key`, `held_keys` (noticing that it was deleted), and `access` (the internals that they need).
 - Built on the API: `typed` with `codecs` (Python values), `recipes`, and `admin` (for operators).
 """

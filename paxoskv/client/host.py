@@ -17,7 +17,7 @@ Importing a client and calling `connect` add nothing. Later calls add the follow
 - Under gevent, a fork hook suspends a scheduler's runs in a child. A `stop` or `close` in a signal handler returns at
   once while a job runs: a greenlet finishes the call, and an exit hook waits for that greenlet.
 - A job that is a plain function, a backup, and the validation of blocking settings each run in a daemon thread.
-- Under gevent and eventlet, the first real thread that may log replaces the locks of `logging`: see `log_locks`.
+- Under gevent and eventlet, the first real thread that may log replaces the locks of `logging`: see `logs`.
 - `Scheduler.run_forever` in the main thread handles SIGTERM until the stop begins, unless the program has a handler.
   Fork hooks remove ours in a child.
 - `serve` has the node's process, a socket to it, and two threads that watch it. Fork hooks close the socket in a child.

@@ -1,14 +1,29 @@
-"""Logging that never raises. An application's log filter or handler must not end a renewal, a schedule or a cleanup."""
+"""Logging that is safe in the application's process: it never raises, and real threads can log beside greenlets.
+
+An application's log filter or handler must not end a renewal, a schedule or a cleanup.
+
+Under gevent and eventlet, the locks of `logging` are green. If two real threads contend for a green lock, one may
+never wake. A real lock cannot simply replace it: that one is reentrant for a whole thread, so the thread's greenlets
+would enter together, and mix their records. Each lock of `logging` therefore becomes a pair of both kinds.
+"""
 
 from __future__ import annotations
 
+import _thread
 import logging
+import math
+import os
+import sys
+import threading
+import time
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partialmethod
+from functools import cache, partialmethod
+from typing import Any
 
-from paxoskv.client.log_locks import share_log_locks
+_TURN_S = 0.01
+"""While another thread has a lock, the main thread alternately waits this long, and lets its other greenlets run."""
 
 
 @contextmanager
@@ -35,3 +50,138 @@ class Log:
     warning = partialmethod(_call, "warning")
     error = partialmethod(_call, "error")
     exception = partialmethod(_call, "exception")
+
+
+def share_log_locks() -> None:
+    """Make `logging` safe for this thread, if it is a real one beside greenlets. The change lasts until the exit."""
+    if _library_of(threading.RLock()) is None or _is_on_main_thread():
+        return
+    _share_future_locks()
+    module: Any = logging  # It has no public way to reach its own lock, or all handlers.
+    module._lock = _shared(module._lock)
+    # `dictConfig` empties the first list, although its handlers may stay in use. The second list lacks the handlers
+    # that override `createLock`.
+    for reference in [*module._handlerList, *module._at_fork_reinit_lock_weakset.data]:
+        if _library_of(lock := getattr(reference(), "lock", None)) and (handler := reference()):
+            handler.lock = _shared(lock)
+
+
+@cache
+def _share_future_locks() -> None:
+    create = logging.Handler.createLock
+
+    def create_shared(self: logging.Handler) -> None:
+        create(self)
+        self.lock = _shared(self.lock)
+
+    logging.Handler.createLock = create_shared  # type: ignore[method-assign]  # No hook sees a new handler.
+
+
+def _shared(lock: Any) -> Any:
+    """Return the replacement of a green lock, which is the same for all threads that ask. Other locks need none."""
+    library = _library_of(lock)
+    return lock if library is None else vars(lock).setdefault("_paxoskv_shared", _SharedLock(lock, library))
+
+
+def _library_of(lock: object) -> Any:
+    """Return the module `gevent` or `eventlet` if this is a reentrant lock that it has made green, or else None."""
+    name = type(getattr(lock, "_block", None)).__module__.partition(".")[0]
+    return sys.modules[name] if name in ("gevent", "eventlet") else None
+
+
+def _is_on_main_thread() -> bool:
+    """Whether this is any greenlet of the main thread. After a fork, Python may still have the parent's ID for that."""
+    return threading.get_native_id() in (threading.main_thread().native_id, os.getpid())
+
+
+class _SharedLock:
+    """A reentrant lock that one greenlet of one real thread holds at a time.
+
+    A greenlet that finds it free takes only the real lock, which is about as quick as a green one. If the main
+    thread's greenlets have to wait, they first queue for the green lock, which no other thread takes. They thus keep
+    their order, also behind those that held or awaited the green lock before this one replaced it.
+    """
+
+    def __init__(self, green: Any, library: Any) -> None:
+        self._library = library
+        self._begin(green)
+
+    def _begin(self, green: Any) -> None:
+        self._green, semaphore = green, green._block
+        if self._library.__name__ == "gevent":
+            self._is_queue_empty: Callable[[], bool] = lambda: semaphore.ready() and not semaphore.linkcount()
+        else:
+            self._is_queue_empty = lambda: semaphore.balance == 1
+        self._real: Any = _thread.RLock()  # Neither library patches this one.
+        self._holder: int | None = None  # In a patched program, `get_ident` tells greenlets apart.
+        self._reentries = 0
+        self._green_of_holder: Any = None
+        self._always_queues = False
+
+    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
+        """Take the lock, like `threading.RLock.acquire`."""
+        if (me := threading.get_ident()) == self._holder:
+            self._reentries += 1
+            return True
+        if not self._always_queues and self._is_queue_empty() and self._real.acquire(False):
+            if self._holder is None:
+                self._holder = me
+                return True
+            self._real.release()
+        return self._wait(me, blocking, timeout)
+
+    __enter__ = acquire
+
+    def release(self) -> None:
+        """Release what the caller holds."""
+        if threading.get_ident() != self._holder:  # It entered before the replacement.
+            self._green.release()
+        elif self._reentries:
+            self._reentries -= 1
+        else:
+            green = self._green_of_holder
+            self._green_of_holder = self._holder = None
+            self._real.release()
+            if green is not None:
+                green.release()
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    def _at_fork_reinit(self) -> None:
+        """Forget the parent's holder. `logging` calls this in a forked child."""
+        self._begin(threading.RLock())
+
+    def _wait(self, me: int, blocking: bool, timeout: float) -> bool:
+        until_s = 0.0 if not blocking else math.inf if timeout < 0 else time.monotonic() + timeout
+        if not _is_on_main_thread() or self._is_in_hub():  # A signal handler may log in the hub, which cannot queue.
+            return self._take_real(me, until_s, None)
+        green, is_held = self._green, False
+        if not green.acquire(blocking, timeout):
+            return False
+        try:
+            is_held = self._take_real(me, until_s, green)
+        finally:
+            if not is_held:  # The time is up, or the greenlet was killed.
+                green.release()
+        return is_held
+
+    def _take_real(self, me: int, until_s: float, green: Any) -> bool:
+        while True:
+            is_in_this_thread = self._real.acquire(timeout=_TURN_S if until_s else 0)
+            if is_in_this_thread:
+                if self._holder is None:
+                    self._holder, self._green_of_holder = me, green
+                    return True
+                self._real.release()
+                # This handler lets other greenlets run. Only the queue wakes the next one as soon as the lock is free.
+                self._always_queues = True
+            if time.monotonic() >= until_s:
+                return False
+            if is_in_this_thread or green is not None:
+                self._library.sleep(_TURN_S)
+
+    def _is_in_hub(self) -> bool:
+        library = self._library
+        hub = library.get_hub() if library.__name__ == "gevent" else library.hubs.get_hub().greenlet
+        return library.getcurrent() is hub

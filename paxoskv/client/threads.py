@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from paxoskv.client.caller import BLOCKED
-from paxoskv.client.log_locks import share_log_locks
+from paxoskv.client.logs import share_log_locks
 
 T = TypeVar("T")
 Start = Callable[[Callable[[], None]], object]

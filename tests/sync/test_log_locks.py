@@ -14,7 +14,7 @@ pytestmark = pytest.mark.parametrize("library", ["gevent", "eventlet"])
 
 PROGRAM = """
 import logging.config, os, sys, threading, time, paxoskv
-from paxoskv.client.log_locks import _shared, share_log_locks
+from paxoskv.client.logs import _shared, share_log_locks
 from paxoskv.client.logs import Log
 from paxoskv.client.threads import start_real_thread
 
