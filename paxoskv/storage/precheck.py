@@ -43,7 +43,7 @@ _SCHEMA_COOKIE = slice(40, 44)  # of the database's first page: every VACUUM rai
 _FIRST_COOKIE = (3).to_bytes(4, "big")  # creating each of the three tables has raised it once
 
 _REFUSED = b"refused\n"
-"""What a refusal puts into the marker if nothing is left of the log. Every version reads it as having no commit."""
+"""What a refusal appends to a marker that is empty or holds a VACUUM. Every version ignores it as a torn frame."""
 
 logger = logging.getLogger(__name__)
 
@@ -206,14 +206,19 @@ def has_lost_log(directory: Path) -> bool:
 def can_replace_log(directory: Path) -> bool:
     """Whether the marker holds the node's own commits, and they still fit the database. Raises: OSError.
 
-    A VACUUM moves rows to other pages, so a log from before it does not fit. If the log lacks the first page, it does
-    not say how many of them came before it, and only a database that never had one is certain to fit.
+    The marker may be left over from an older copy of the directory. So it replaces no log with other commits, and it
+    does not fit a database that has grown since. Nor does it fit after a VACUUM, which moves rows to other pages. If
+    the marker lacks the first page, it does not count the VACUUMs before it, and fits only a database that had none.
     """
-    own = _own_log(directory / MARK_NAME)
+    mark, wal, journal = directory / MARK_NAME, directory / WAL_NAME, directory / JOURNAL_NAME
+    own = _own_log(mark)
     if own is None or own.pages.keys() == {1}:  # the first page alone holds no vote, and is what a PRAGMA writes
         return False
+    present = read_log(wal, PAGE_BYTES).commits if wal.exists() else []
+    if present != own.commits[: len(present)] or _size(journal) > own.commits[-1].pages_after * PAGE_BYTES:
+        return False
     cookie = own.pages[1][_SCHEMA_COOKIE] if 1 in own.pages else _FIRST_COOKIE
-    return _first_page(directory / JOURNAL_NAME)[_SCHEMA_COOKIE] == cookie
+    return _first_page(journal)[_SCHEMA_COOKIE] == cookie
 
 
 def _lost_log(directory: Path) -> JournalCorrupt:
@@ -225,8 +230,9 @@ def _lost_log(directory: Path) -> JournalCorrupt:
         problem = f"{wal} or {JOURNAL_NAME} has changed since the node last ran"
     if can_replace_log(directory):
         return JournalCorrupt(
-            f"{problem}. Its commits are still in {MARK_NAME}. Close any SQLite tool that has {JOURNAL_NAME} open, copy"
-            f" {mark} to {wal} with the same owner, and start the node again"
+            f"{problem}. Its commits are still in {MARK_NAME}, unless that file and {JOURNAL_NAME} come from different"
+            f" copies of the directory. If they belong together, close any SQLite tool that has {JOURNAL_NAME} open,"
+            f" copy {mark} to {wal} with the same owner, and start the node again"
         )
     return JournalCorrupt(
         f"{problem}, so the latest votes may be lost. A likely cause is an SQLite tool that has opened {JOURNAL_NAME}."
@@ -238,13 +244,16 @@ def _lost_log(directory: Path) -> JournalCorrupt:
 def _keep_evidence(mark: Path, wal: Path) -> None:
     """Make the marker a separate file that is not empty, so that no SQLite tool can overwrite the reason of a refusal.
 
-    The marker keeps its contents. If it has none, it gets those of the log. A failure is only logged, because the
-    refusal itself is the more important error.
+    The marker keeps its contents. If it has none, it gets those of the log. A marker with a VACUUM is stamped, because
+    a copy of it would otherwise look like the log of a node that was killed during its own VACUUM.
+    A failure is only logged, because the refusal itself is the more important error.
     """
     try:
         source = next((path for path in (mark, wal) if _size(path)), None)
-        if source != mark or mark.stat().st_nlink > 1:
-            replace_file(mark, source.read_bytes() if source else _REFUSED)
+        content = source.read_bytes() if source else _REFUSED
+        needs_stamp = source and not content.endswith(_REFUSED) and read_log(source, PAGE_BYTES).has_vacuum
+        if needs_stamp or source != mark or mark.stat().st_nlink > 1:
+            replace_file(mark, content + _REFUSED if needs_stamp else content)
     except (OSError, StorageError) as error:
         logger.error("could not record the refusal: open the journal with no SQLite tool", extra={"reason": str(error)})
 
@@ -272,9 +281,9 @@ def _agrees_with_marker(wal: Path, mark: Path, journal: Path) -> bool:
         return True
     if 1 in log.pages and _first_page(journal)[_SCHEMA_COOKIE] > log.pages[1][_SCHEMA_COOKIE]:
         return False  # the database has had a VACUUM since
-    if mark.read_bytes() == wal.read_bytes():
-        # A tool merges its VACUUM when it ends. A node that was killed during its own has hardly ever done so.
-        return not is_first_cycle(wal) and not (log.has_vacuum and _is_merged(log, journal))
+    content = mark.read_bytes()
+    if content == wal.read_bytes():  # a copy that has lost its link is judged like the original
+        return not is_first_cycle(wal) and not (log.has_vacuum and content.endswith(_REFUSED))
     marked = read_log(mark, PAGE_BYTES)
     if marked.last_durable is not None and not _may_be_of_a_tool(mark, marked):
         return any(commit.sums == marked.last_durable for commit in log.commits)

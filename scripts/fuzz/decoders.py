@@ -37,7 +37,7 @@ from paxoskv.storage.identity import Identity, decode_identity, encode_identity
 from scripts.fuzz import samples
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.target import REFUSED, TAKEN, Tally, Target, decoder, demand
-from scripts.fuzz.wal import merged_logs
+from scripts.fuzz.wal import copied_logs, merged_logs
 
 LIMITS = KvLimits()
 _READER_BYTES_MAX = HELLO_FRAME_BYTES_MAX + HEADER_BYTES
@@ -228,6 +228,7 @@ DECODERS = (
     Target("hellos", 1000, decoder(_one_of(_HELLOS), decode_hello, ProtocolError, Refused)),
     Target("rows", 1000, decoder(_make_row, _take_row, StorageError)),
     Target("wal", 50, merged_logs),
+    Target("wal-copy", 25, copied_logs),
     Target("texts", 1000, decoder(_make_text, _take_text, ConfigError)),
     Target("toml", 200, decoder(_make_toml, _take_toml, ConfigError)),
     Target("txns", 200, decoder(_make_txn, _take_txn, BadRequest)),

@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 
 from paxoskv.storage.errors import JournalCorrupt
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, has_lost_log
+from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, can_replace_log, has_lost_log
 from paxoskv.storage.wal import check_wal, read_log
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.target import REFUSED, TAKEN, Tally, demand
@@ -36,6 +36,36 @@ def merged_logs(noise: Noise, inputs: int, tally: Tally) -> None:
                 tally.count(REFUSED)
             else:
                 demand(_merged(directory) == database, "the database lacks a commit of the marker", number)
+                tally.count(TAKEN)
+
+
+def copied_logs(noise: Noise, inputs: int, tally: Tally) -> None:
+    """Damage the log or the separate marker of a killed node, as in a directory that was copied without its link.
+
+    If the marker is intact, the node must start with all of its commits or not at all.
+    """
+    rng = noise.rng
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        mark, wal = directory / MARK_NAME, directory / WAL_NAME
+        log, versions = _history(directory, rng)
+        (directory / JOURNAL_NAME).write_bytes(versions[-1])
+        mark.write_bytes(log)
+        commits = read_log(mark, PAGE_BYTES).commits
+        for number in range(inputs):
+            marker, present = (noise.spoil(log) if rng.random() < 0.5 else log for _ in range(2))
+            mark.write_bytes(marker)
+            wal.write_bytes(present)
+            is_lost, found = has_lost_log(directory), read_log(wal, PAGE_BYTES)
+            if is_lost or found.is_damaged:
+                demand((marker, present) != (log, log), "an intact copy is refused", number)
+                if can_replace_log(directory):
+                    offered = read_log(mark, PAGE_BYTES).commits
+                    demand(len(offered) >= len(found.commits), "the advised copy would drop a commit", number)
+                tally.count(REFUSED)
+            else:
+                if marker == log and found.commits:  # otherwise the database has been compared with the marker
+                    demand(found.commits == commits, "the log lacks a commit of the marker", number)
                 tally.count(TAKEN)
 
 

@@ -10,11 +10,10 @@ from contextlib import closing
 
 import pytest
 
-from paxoskv.node.process.offline import copy_journal
 from paxoskv.storage import precheck
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME
+from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, mark_open
 from paxoskv.storage.salvage import SalvagedJournal
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES
 from tests.storage.journals import CLUSTER, NODE, opened, slots_in, vote, written
@@ -164,6 +163,22 @@ async def test_no_copy_is_advised_once_a_vacuum_has_moved_the_rows(tmp_path, val
     assert salvaged(killed)[0] == {1}
 
 
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["killed", "stopped"])
+@needs_link
+async def test_the_marker_of_an_older_copy_replaces_no_later_votes(tmp_path, is_stopped):
+    """Copying `journal.db*` over an older copy of the directory leaves that copy's marker."""
+    async with opened(tmp_path / "live") as journal:
+        await journal.write([vote(1)])
+        stale = (tmp_path / "live" / MARK_NAME).read_bytes()
+        await journal.checkpoint()
+        await journal.write([vote(2, bytes(2 * PAGE_BYTES))])
+        killed = shutil.copytree(tmp_path / "live", tmp_path / "killed")
+    mixed = tmp_path / "live" if is_stopped else killed
+    (mixed / MARK_NAME).write_bytes(stale)
+    await assert_refused(mixed)
+    assert salvaged(mixed)[0] == {1, 2}
+
+
 @pytest.mark.parametrize(
     ("spoil", "sql"), [(empty, "VACUUM"), (empty, "REINDEX"), (damage, "VACUUM"), (empty, RESTART + "VACUUM")]
 )
@@ -218,7 +233,7 @@ async def test_an_older_copy_of_the_log_does_not_end_a_refusal(killed, spoil):
     spoil(killed)
     await assert_refused(killed, WAL_NAME)
     (killed / WAL_NAME).write_bytes(older)
-    await assert_refused(killed, "has changed since the node last ran")
+    await assert_refused(killed, "has changed since the node last ran.*" + (COPY if spoil is remove else NO_COPY))
 
 
 async def test_the_right_log_does_not_end_a_refusal_after_a_vacuum_of_the_database(killed):
@@ -332,13 +347,11 @@ async def test_a_node_that_is_killed_during_its_own_vacuum_starts(tmp_path):
         await journal.write([vote(1)])
         await journal._connection.query("VACUUM")
         early = as_killed(tmp_path / "live", tmp_path / "early")
-        copy = shutil.copytree(early, tmp_path / "copy")
         await journal.checkpoint()
         late = as_killed(tmp_path / "live", tmp_path / "late")
-    (tmp_path / "inspected").mkdir()
-    copy_journal(late, tmp_path / "inspected")
-    for directory in (early, copy, late, tmp_path / "inspected"):
-        assert await slots_in(directory) == {1}
+    for directory in (early, late):
+        without_link = shutil.copytree(directory, directory.with_suffix(".copy"))
+        assert await slots_in(directory) == await slots_in(without_link) == {1}
 
 
 @needs_link
@@ -350,6 +363,21 @@ async def test_the_marker_follows_the_log_when_the_journal_shrinks(tmp_path):
         killed = as_killed(tmp_path / "live", tmp_path / "killed")
     look(killed)
     assert await slots_in(killed) == {1, 2}
+
+
+@pytest.mark.linux
+def test_the_directory_is_synced_once_it_has_the_marker(tmp_path, monkeypatch):
+    """Otherwise a power failure could remove it, and a node would start although its log is lost."""
+    durable_names = set()
+
+    def fsync(fd):
+        if os.path.samestat(os.fstat(fd), tmp_path.stat()):
+            durable_names.update(os.listdir(tmp_path))
+
+    (tmp_path / WAL_NAME).write_bytes(b"a log")
+    monkeypatch.setattr(os, "fsync", fsync)
+    mark_open(tmp_path)
+    assert MARK_NAME in durable_names
 
 
 def refuse_links(monkeypatch, code):

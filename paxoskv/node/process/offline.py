@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -29,7 +29,7 @@ from paxoskv.storage.folder import Folder
 from paxoskv.storage.identity import Identity, decode_identity
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import holder
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
+from paxoskv.storage.precheck import JOURNAL_NAME
 from paxoskv.storage.scan import Recovered
 from paxoskv.storage.scratch import scratch_directory
 from paxoskv.storage.sectors import copy_readable
@@ -158,11 +158,6 @@ def copy_journal(directory: Path, copy: Path) -> list[str]:
     for path in sorted(directory.glob("journal.*")):
         if path.name != BALLAST_NAME and (lost := copy_readable(path, copy / path.name)):
             unreadable.append(f"{path}: {lost:,} bytes cannot be read from the disk")
-    with suppress(OSError):  # without a link, the copy is judged like any other copied directory
-        if (directory / MARK_NAME).samefile(directory / WAL_NAME):
-            link = copy / "link"
-            link.hardlink_to(copy / WAL_NAME)
-            link.replace(copy / MARK_NAME)
     return unreadable
 
 
