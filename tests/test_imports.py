@@ -51,7 +51,7 @@ MAY_IMPORT = {
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"}
     | {"environment", "kv", "starter", "version"},
-    "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
+    "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "sockets", "storage", "kv"},
     "verifier": JUDGING
     | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "sync", "testbed"}
     | {"etcd", "grpc", "ops"},
