@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 from html import escape
 
-from scripts.measure.results import Spread, Table
+from scripts.measure.results import Spread, Table, two_digits
 from scripts.measure.rigs import Work
 
 WIDTH, ROW_HEIGHT, TOP = 900, 22, 58
@@ -43,7 +43,7 @@ def _bar(ratio: Spread, y: int) -> list[str]:
     return [
         f'<path d="M{_x(1)} {y}H{_x(ratio.median)}" stroke="{color}" stroke-width="14"/>',
         f'<path d="M{_x(ratio.least)} {y}H{_x(ratio.most)}" stroke="{INK}"/>',
-        _text(_x(max(ratio.most, 1)) + 6, y, f"{ratio.median:.2f}"),
+        _text(_x(max(ratio.most, 1)) + 6, y, two_digits(ratio.median)),
     ]
 
 

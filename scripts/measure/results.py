@@ -82,3 +82,8 @@ def rounded(number: float, digits: int = 3) -> str:
     """Return a number with this many significant digits, and with commas."""
     places = digits - 1 - math.floor(math.log10(number)) if number > 0 else 0
     return f"{round(number, places):,.{max(0, places)}f}"
+
+
+def two_digits(ratio: float) -> str:
+    """Return a ratio as the manual shows it. Short turns on a shared machine support no third digit."""
+    return rounded(float(f"{ratio:.2g}"), digits=2)

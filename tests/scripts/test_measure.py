@@ -20,7 +20,7 @@ from scripts.measure import busy, distance, loads, locks, page, recovery, size, 
 from scripts.measure.__main__ import main
 from scripts.measure.chart import AXIS_LEFT, AXIS_RIGHT, chart
 from scripts.measure.loads import COMPARISONS
-from scripts.measure.results import Spread, Table, rounded
+from scripts.measure.results import Spread, Table, rounded, two_digits
 from scripts.measure.rigs import OPERATIONS, Work
 
 pytestmark = pytest.mark.linux
@@ -89,6 +89,32 @@ def test_a_single_round_shows_no_range():
     assert "**0.50** |" in page.markdown(table_of(ours=[100], theirs=[200]))
     alone = Table({"paxoskv": "paxoskv"}, {"start, s": {"paxoskv": [{"value": 0.5}]}})
     assert page.markdown(alone).split()[-3:] == ["|", "0.500", "|"]
+
+
+@pytest.mark.parametrize(("ratio", "text"), [(11.94, "12"), (0.996, "1.0"), (0.9, "0.90"), (0.00226, "0.0023")])
+def test_a_ratio_on_the_page_has_two_digits(ratio, text):
+    assert two_digits(ratio) == text
+
+
+def test_the_page_shows_two_rounds_as_they_were_and_omits_no_weak_row():
+    def turns(ours, theirs):
+        return {"paxoskv": [{"value": one} for one in ours], "etcd": [{"value": one} for one in theirs]}
+
+    rows = {
+        "wild: put, ms": turns([4700.6, 1894.8], [2161.7, 5000]),
+        "wild: failed calls": turns([23, 0], [0, 176]),
+        "calm: put, ms": turns([1.5, 1.5], [1.5, 2.5]),
+        "calm: failed calls": turns([0, 0], [0, 0]),
+    }
+    lines = page.published("distance", Table(DISTANCE.labels, rows)).splitlines()[2:]
+    assert [" ".join(line.split()) for line in lines] == [
+        "| wild: put, ms | 4,700 and 1,890 | 2,160 and 5,000 | **2.2** and **0.38** |",
+        "| wild: failed calls | 23 and 0 | 0 and 176 | |",
+    ]
+
+
+def test_the_rows_that_the_page_always_shows_are_measured(stored):
+    assert set(page.DISTANCE_ROWS) <= set(stored.tables["distance"].rows)
 
 
 def test_a_figure_of_zero_has_no_ratio():
@@ -238,19 +264,19 @@ def test_one_run_writes_every_figure_of_the_page_and_the_readme(run, tmp_path):
     assert run.invoke().exit_code == 0
     assert len(before) > 30
     assert not before & rows_of_figures(run.page())
-    assert "0123abcd" in run.page()
+    assert page.read(tmp_path / page.RESULTS).machine["commit"] == "0123abcd"
     assert claim not in (tmp_path / "README.md").read_text("utf-8")
 
 
-def test_tables_can_be_measured_separately_and_the_page_names_the_commit_of_each(run, stored):
+def test_tables_can_be_measured_separately_and_the_results_name_the_commit_of_each(run, stored, tmp_path):
     assert [run.invoke(f"--only={name}").exit_code for name in ("size", "recovery")] == [0, 0]
     assert run.taken == [("size", None), ("recovery", None)]
-    text, commit = " ".join(run.page().split()), stored.tables["locks"].commit or stored.machine["commit"]
-    [sentence] = [one for one in text.split(". ") if f" from commit {commit}" in one]
-    assert '"From Python"' in sentence
-    assert '"A large state"' not in text
-    assert page.markdown(stored.tables["locks"]) in run.page()
-    assert page.markdown(stored.tables["size"]) not in run.page()
+    results = page.read(tmp_path / page.RESULTS)
+    commits = {name: table.commit or results.machine["commit"] for name, table in results.tables.items()}
+    assert commits["locks"] == (stored.tables["locks"].commit or stored.machine["commit"])
+    assert commits["size"] == commits["recovery"] == run.commit
+    assert page.published("locks", stored.tables["locks"]) in run.page()
+    assert page.published("size", stored.tables["size"]) not in run.page()
     stored.machine["processor"] = "faster"
     assert "with another processor" in run.invoke("--only=size").output
 
