@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -31,10 +32,13 @@ async def test_a_joining_node_is_live_but_not_ready(tmp_path: Path, ports: PortL
     assert "is waiting to join the cluster" in answers["/readyz"][1]
 
 
-async def test_a_port_that_nobody_has_asked_for_is_not_opened() -> None:
+@pytest.mark.parametrize("values", [{}, {"listen_http": "none"}], ids=["not set", "none"])
+async def test_a_port_that_nobody_has_asked_for_is_not_opened(monkeypatch, values) -> None:
     """The usual one depends on the number that the node is yet to get."""
-    async with waiting_port({}), waiting_port({"listen_http": "none"}):
-        pass
+    bound = []
+    monkeypatch.setattr(socket.socket, "bind", lambda sock, address: bound.append(address))
+    async with waiting_port(values):
+        assert bound == []
 
 
 @pytest.mark.parametrize(("predecessor", "is_ready"), [(3, False), (None, True)])
