@@ -104,7 +104,7 @@ network: $(INSTALLED)  ## try a deployment with TLS and users in network namespa
 	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh
 
 seeds: $(INSTALLED)  ## run the release's simulations with fresh seeds; logs in build/release
-	@exec $(BIN)/python -m scripts.release --only seeds slowness deploys
+	@exec $(BIN)/python -m scripts.release --only seeds slowness deploys progress
 
 release: $(INSTALLED)  ## every check that a release needs, about an hour; a second run repeats only what has not passed
 	@exec $(BIN)/python -m scripts.release

@@ -4,4 +4,6 @@
 real processes, and `paxoskv.testing` uses it too. `verifier` runs workloads on such clusters. `checker` checks the
 histories of both kinds of run. `report` renders the HTML pages of all three commands. `workers` spreads long runs over
 several processes.
+
+exemptions.md lists the checks that these tools skip or soften.
 """

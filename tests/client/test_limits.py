@@ -69,7 +69,7 @@ async def test_late_answer_to_an_overdue_request_finds_nobody(node: FakeNode) ->
 
 
 async def test_requests_beyond_the_transports_buffer_wait_and_arrive(node: FakeNode) -> None:
-    """A node that reads slowly pauses the client instead of filling its memory (P33)."""
+    """A node that reads slowly pauses the client instead of filling its memory (P33, P41)."""
     value = bytes(900_000)
     async with client.connect(node.endpoint) as kv:
         await kv.put("k", "v")

@@ -1,10 +1,43 @@
 """Tracks which task or thread owns which acquisition of a shared recipe object.
 
 A caller that has asked through the object sees only its own place. One that has never asked works for the holder, as a
-health check or a thread of a pool does. docs/api.md has the table of a caller's states.
+health check or a thread of a pool does.
 
 These rules are frozen. A hand-over and a mistake can make the same calls, so each change breaks some released program.
 An object that has to guess logs a warning instead.
+
+What the object does depends on whether the calling thread or task has asked for the lock, with `acquire` or `with`:
+
+    The caller                is_held  guard                 check()    release()                acquire()
+    never asked; object free  False    NotHeld               NotHeld    NotHeld                  waits
+    never asked; object held  True     the holder's          passes     releases for the holder  waits
+    is waiting                False    NotHeld               NotHeld    ends the wait            not reentrant
+    was refused or timed out  False    NotHeld               NotHeld    NotHeld                  waits
+    holds the lock            True     its own               passes     releases                 not reentrant
+    has lost the lock         False    its own, which fails  LeaseLost  LeaseLost                waits for a new turn
+    has released the lock     False    NotHeld               NotHeld    NotHeld                  waits
+
+`token`, `key`, `lost` and `left_s` behave like `guard`. `is_lost` is the opposite of `is_held`, but raises `NotHeld` if
+nobody holds the object or waits for it.
+
+Until a new asyncio task asks for the lock itself, it gets the same results as the task that created it.
+
+A caller that was refused can let a helper thread wait for the lock, as in `loop.run_in_executor(None, lock.acquire)`.
+The caller becomes the holder once the helper has acquired the lock, and has ended or returned to its
+`ThreadPoolExecutor`.
+
+A call to `release` can be a mistake, such as a `finally` clause that runs after a failed `acquire`. That mistake would
+free the lock while its holder is still working. A caller that has asked for the lock before can therefore release it
+for another caller only if that holder used `acquire`, and only in these cases:
+
+- The thread or task that acquired the lock has ended. A plain greenlet never counts as ended.
+- The caller has released the lock before, and the holder is any thread but the main thread.
+- The caller was refused, and the holder is a thread of the same pool, or of a pool to which the caller has then
+  submitted `acquire`. The pools of `concurrent.futures`, `multiprocessing` and Twisted count.
+
+Two exceptions apply to a function that runs in a `ThreadPoolExecutor`. If that function was refused the lock, it can
+never release the lock for another caller. If it has released the lock before, it cannot release the lock for another
+function that is still running.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ class Turn(NamedTuple):
 
 
 class Trouble(NamedTuple):
-    """A fault is injected, or links are cut or work again. codes: of docs/rules.md."""
+    """A fault is injected, or links are cut or work again. codes: as `simulate --list-faults` prints them."""
 
     moment: Moment
     text: str

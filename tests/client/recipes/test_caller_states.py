@@ -1,4 +1,4 @@
-"""What a shared object tells a caller in each of its states, as the table in docs/api.md says."""
+"""What a shared object tells a caller in each of its states, as the table in `recipes.holders` says."""
 
 from __future__ import annotations
 

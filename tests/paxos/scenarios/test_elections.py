@@ -65,7 +65,7 @@ def test_without_a_quorum_nobody_raises_a_ballot() -> None:
 
 
 def test_the_only_node_that_reaches_a_quorum_replaces_a_cut_off_leader() -> None:
-    """P20 (a). Leader 3 is cut from all but node 1, which is the only one that still reaches a quorum.
+    """P20, P20a. Leader 3 is cut from all but node 1, which is the only one that still reaches a quorum.
 
     Node 1 hears the leader, so it must not wait for it: a leader that says it reaches no quorum is none.
     """
@@ -80,7 +80,7 @@ def test_the_only_node_that_reaches_a_quorum_replaces_a_cut_off_leader() -> None
 
 
 def test_a_lagging_node_is_elected_if_it_alone_reaches_a_quorum() -> None:
-    """P20 (b). Only node 1 reaches a quorum, and it has missed everything: it must be able to lead all the same."""
+    """P20b. Only node 1 reaches a quorum, and it has missed everything: it must be able to lead all the same."""
     c = Cluster(nodes=5)
     c.elect(3)
     c.isolate(1)
@@ -91,7 +91,7 @@ def test_a_lagging_node_is_elected_if_it_alone_reaches_a_quorum() -> None:
 
 
 def test_the_leader_stays_when_one_link_of_three_nodes_is_cut() -> None:
-    """P20 (c). Nodes 2 and 3 are cut, both see node 1: no endless exchange of ballots, and the leader stays."""
+    """P20c. Nodes 2 and 3 are cut, both see node 1: no endless exchange of ballots, and the leader stays."""
     c = Cluster()
     c.elect(2)
     ballots = c.oracle.ballots_used

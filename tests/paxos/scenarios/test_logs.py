@@ -34,7 +34,7 @@ def odd_one_out() -> Cluster:
 
 
 def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
-    """It would have said yes to whatever they propose in its old slots, and later have taught them other values."""
+    """H15. It would have agreed to whatever they propose in its old slots, and later have taught them other values."""
     c = odd_one_out()
     c.crash(2)
     c.heal()

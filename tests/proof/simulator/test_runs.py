@@ -157,6 +157,7 @@ def test_the_fault_of_a_wrong_state_leaves_a_node_alone_while_it_loads_another_s
 
 
 def test_writes_meet_overdue_keys_if_a_slot_removes_few():
+    """S31."""
     for seed in range(1, 21):
         result = run_plan(replace(draw(seed, kinds=()), limits={"expiry_keys_max": 1}, safety_s=2.0))
         assert result.passed, result.violation

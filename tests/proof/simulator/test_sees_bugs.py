@@ -9,13 +9,15 @@ from typing import Any, NamedTuple
 import pytest
 
 from paxoskv.kv.sessions import Session
+from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.log_time import LogClock
 from paxoskv.paxos.acceptor import Acceptor
 from paxoskv.paxos.candidate import Candidate
+from paxoskv.paxos.election import Election
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.reads import LeaderReads
-from paxoskv.proof.simulator import Result, run_seed
+from paxoskv.proof.simulator import Plan, Result, ending, run_seed
 from paxoskv.proof.simulator.run import run_plan
 from paxoskv.proof.simulator.shrink import Shrinker
 from paxoskv.proof.simulator.swarm import draw
@@ -105,6 +107,20 @@ def with_ttls_that_do_not_wait_for_the_time(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("paxoskv.node.keys.early_renewals.EarlyRenewals.add", lambda self, commands: None)
 
 
+def with_bytes_that_stay_in_flight(patch: pytest.MonkeyPatch) -> None:
+    create = Proposals.__init__
+
+    def leaking(self: Proposals, *arguments: Any, **options: Any) -> None:
+        create(self, *arguments, **options)
+        self.bytes_in_flight += 1
+
+    patch.setattr(Proposals, "__init__", leaking)
+
+
+def without_elections(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Election, "may_ask", lambda self, now: False)
+
+
 class Bug(NamedTuple):
     """break_it: patches production code. rules: which of them may be found broken. kinds: the faults that it takes.
 
@@ -151,6 +167,18 @@ def test_a_broken_rule_is_seen(name: str, monkeypatch: pytest.MonkeyPatch) -> No
     bug = BUGS[name]
     bug.break_it(monkeypatch)
     assert first_failure(bug).rule in bug.rules
+
+
+@pytest.mark.parametrize(
+    ("break_it", "rule"), [(with_bytes_that_stay_in_flight, "I10"), (without_elections, "I11")], ids=["I10", "I11"]
+)
+def test_the_end_of_a_run_sees_what_is_stuck(break_it: Patch, rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ending, "PROGRESS_S", 3.0)
+    monkeypatch.setattr(ending, "QUIET_S", 3.0)
+    plan = Plan(seed=1, nodes=3, safety_s=0.1, programs=1, turn_s=0.002)
+    assert run_plan(plan).passed
+    break_it(monkeypatch)
+    assert run_plan(plan).rule == rule
 
 
 @pytest.mark.long

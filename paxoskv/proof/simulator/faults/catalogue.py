@@ -15,7 +15,8 @@ Inject = Callable[[Scene, Random], None]
 class Fault:
     """A kind of fault.
 
-    ids: in docs/rules.md. per_minute: how often it happens, on average, in a run that has it at its usual rate.
+    ids: its own code, and those of the rules in docs/rules.md that it tests.
+    per_minute: how often it happens, on average, in a run that has it at its usual rate.
     inject: injects it once, with its own random generator. The fault ends by itself or with the fault phase.
     """
 

@@ -36,7 +36,7 @@ class Need(Enum):
 class Fault:
     """One kind of fault.
 
-    pitfall: the codes in docs/rules.md that it covers. hold_s: the range of its duration.
+    pitfall: its own code, and those of the rules in docs/rules.md that it tests. hold_s: the range of its duration.
     is_long: it takes so long that it runs only when requested by name.
     """
 
