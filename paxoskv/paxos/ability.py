@@ -36,10 +36,8 @@ class Abilities:
         self.disks = {node: READY}
 
     def on_members(self, quorums: Quorums) -> None:
-        """Switch to new voters. What former voters have reported no longer counts."""
+        """Switch to new voters. The reports of former ones expire by themselves."""
         self._quorums = quorums
-        for peer in self._reports.keys() - quorums.members:
-            self.forget(peer)
 
     def on_report(self, sender: NodeId, report: Ability, now: float) -> None:
         """Record the report of another voter."""
@@ -51,12 +49,16 @@ class Abilities:
         if self._reports.pop(peer, None):
             del self.disks[peer]
 
-    def update(self, disk: DiskState, now: float) -> None:
-        """Record the state of our own disk, and drop the reports that have not been repeated."""
+    def update(self, disk: DiskState, due_s: float) -> None:
+        """Record the state of our own disk, and drop the reports whose repetition is overdue.
+
+        due_s: reports from before this time should have been repeated. The patience begins only then. Otherwise a peer
+        that falls silent would lose its report while it still counts as reached, and its full disk would seem good.
+        """
         self.disks[self._node] = disk
         if self._reports:
             for peer, (_, said_s) in list(self._reports.items()):
-                if now - said_s > self._connectivity.patience_with(peer):
+                if due_s - said_s > self._connectivity.patience_with(peer):
                     self.forget(peer)
 
     def has_reported(self, peer: NodeId) -> bool:
@@ -76,9 +78,9 @@ class Abilities:
         return any(disk.is_bad for disk in self.disks.values())
 
     def lacks_room(self, now: float) -> bool:
-        """Whether full disks leave too few of the nodes in reach to choose a value."""
+        """Whether too few of the nodes in reach have room to choose a value."""
         full = self.full()
-        return bool(full) and not self._quorums.is_phase2([node for node in self._reached(now) if node not in full])
+        return not self._quorums.is_phase2([node for node in self._reached(now) if node not in full])
 
     def is_unable(self, now: float, *, is_leading: bool = False) -> bool:
         """Whether bad disks surely keep this node from choosing values. A disk without a report counts as good.

@@ -356,7 +356,7 @@ class Replica(Roles):
 
     def _on_full(self, sender: NodeId, msg: Full, now: float, out: Effects) -> None:
         """An older peer has a full disk. If that is our leader, it makes way only for a follower that asks (P9)."""
-        if msg.ballot != self.ballot or not (self._leader or sender == self.leader):
+        if msg.ballot != self.ballot:
             return
         self._abilities.on_report(sender, FULL_REPORT, now)
         if not self._leader and self._is_able(now):

@@ -170,18 +170,24 @@ class Roles(State):
         others count on it until their patience ends, and that may be longer than ours.
         """
         disk = self._abilities.disks[self.node]
-        if disk.is_hung or (disk.is_slow and self.is_backlogged and self._others_vote_in_time(leader, now)):
+        if disk.is_hung or self._is_slower_than_others(leader, now):
             return f"this node's disk has finished no write for {self._disk.waited_s(now):.1f} s"
         wait_s = self._reporting_s + (0.0 if disk.is_full else self._timing.patience_s_max)
         if leader.unable_s is None or now - leader.unable_s <= wait_s:
             return None
         return "this node's disk is full" if disk.is_full else "too few nodes within reach have a disk that takes votes"
 
-    def _others_vote_in_time(self, leader: Leader, now: float, *, counts_unheard: bool = False) -> bool:
-        """Whether the members that are not late with their votes would be enough for a successor."""
+    def _is_slower_than_others(self, leader: Leader, now: float) -> bool:
+        """Whether our disk hangs or holds up writes, and the members that are not late would do for a successor.
+
+        Those that we cannot hear may be dead, so they count only once our disk hangs.
+        """
+        disk = self._abilities.disks[self.node]
+        if not (disk.is_hung or (disk.is_slow and self.is_backlogged)):
+            return False
         heard = self._connectivity.heard_members(now)
         late = leader.late_voters(heard, now - self._timing.repeat_s)
-        others = len(self._quorums.members) - 1 if counts_unheard else len(heard)
+        others = len(self._quorums.members) - 1 if disk.is_hung else len(heard)
         return late != heard and others - len(late) >= self._quorums.larger
 
     def _name_successor(self, leader: Leader, now: float) -> str | None:
@@ -190,11 +196,8 @@ class Roles(State):
             return f"node {successor}"
         if not self.older_peers.are_among(self._quorums.members):
             return None
-        disk = self._abilities.disks[self.node]
-        if disk.is_full:
-            is_likely = not self._abilities.lacks_room(now)
-        else:
-            is_likely = disk.is_slow and self._others_vote_in_time(leader, now, counts_unheard=disk.is_hung)
+        is_full = self._disk.is_full
+        is_likely = not self._abilities.lacks_room(now) if is_full else self._is_slower_than_others(leader, now)
         return "a node of an earlier release probably" if is_likely else None
 
     def _vote_for_own(self, accept: Accept, now: float, out: Effects) -> None:
@@ -376,7 +379,8 @@ class Roles(State):
 
     def _assess_disks(self, now: float) -> None:
         """Bring the view of all disks up to date. Our own is not blamed for the time in which this node stood still."""
-        self._abilities.update(self._disk.state(self._timing.hung_s, now - self._stalls.allowance_s), now)
+        disk = self._disk.state(self._timing.hung_s, now - self._stalls.allowance_s)
+        self._abilities.update(disk, now - self._timing.idle_leader_s)
 
     def _report_ability(self, now: float, out: Effects) -> None:
         """Tell the other voters who is able: at once if that has changed, and otherwise with every other heartbeat.

@@ -256,3 +256,27 @@ def test_a_candidate_goes_on_if_its_full_disk_is_reported_again():
     fill(c, 2)
     c.settle()
     assert c.leaders() == [2]
+
+
+@pytest.mark.parametrize("is_full", [True, False])
+def test_a_candidate_that_has_given_up_for_another_reason_does_not_stand_back(is_full):
+    """The one with a full disk gets no promises. The one with room is behind, and gets no values."""
+    c = Cluster()
+    c.elect(1)
+    c.isolate(3)
+    c.write(1, b"a")
+    c.crash(1)
+    c.heal()
+    c.replica(2)._election.may_ask = lambda now: False
+    fill(c, 3, full=is_full)
+    ballots = set()
+    for _ in range(round(3 / TICK_S)):
+        c.now += TICK_S
+        c.run_timers()
+        while c.wire:
+            packet = c.wire.pop(0)
+            if isinstance(packet.message, Prepare):
+                ballots.add(packet.message.ballot)
+            if not isinstance(packet.message, Prepare if is_full else CatchUp):
+                c.hand(packet)
+    assert len(ballots) > 1

@@ -5,7 +5,7 @@ import pytest
 from paxoskv.paxos.messages import Ability, Ask, Full
 from paxoskv.paxos.timing import Timing
 from tests.paxos.slow_links import SlowCluster
-from tests.paxos.world import Packet
+from tests.paxos.world import TIMEOUT_S, Packet
 
 
 class MixedCluster(SlowCluster):
@@ -62,7 +62,7 @@ def test_a_leader_stays_if_full_disks_leave_no_quorum(dead, full):
         c.crash(node)
     c.tick(1)
     c.fill(*full)
-    c.tick(3)
+    c.tick(Timing().patience_s_max + 1)
     assert (c.resignations, c.replica(1).starved_by) == ([], full)
 
 
@@ -105,3 +105,66 @@ def test_only_full_disk_reports_of_members_for_the_current_ballot_count():
     c.fill(2, 3, 4)
     c.tick(0.1)
     assert c.replica(1).starved_by == (2, 3)
+
+
+@pytest.mark.parametrize("why", ["is upgraded", "is not heard"])
+def test_an_ask_is_no_offer_from_an_upgraded_or_silent_follower(why):
+    c = MixedCluster()
+    c.crash(3)
+    c.tick(1.0)
+    c.fill(1)
+    if why == "is upgraded":
+        c.replica(1).older_peers.nodes = {3}
+    else:
+        c.now += 1.5 * TIMEOUT_S
+    c.hand(Packet(2, 1, Ask(7)))
+    assert c.leaders() == [1]
+
+
+@pytest.mark.parametrize(("dead", "full", "older", "told"), [(3, (1,), {3}, 0), (3, (1,), {2}, 1), (0, (1, 2), {2}, 0)])
+def test_a_full_leader_tells_only_older_followers_and_only_if_a_member_is_silent(dead, full, older, told):
+    c = MixedCluster()
+    c.replica(1).older_peers.nodes = older
+    if dead:
+        c.crash(dead)
+    c.tick(1.0)
+    c.fill(*full[1:])
+    c.tick(0.1)
+    c.fill(1)
+    c.run_timers()
+    assert len(c.on_wire(Full, frm=1)) == told
+
+
+def test_a_full_leader_that_hears_a_quorum_with_room_tells_no_follower_and_waits_for_their_reports():
+    c = MixedCluster(5)
+    c.crash(5)
+    c.tick(1.0)
+    c.fill(1)
+    c.run_timers()
+    assert not c.on_wire(Full)
+
+
+@pytest.mark.parametrize(("dead", "stays"), [((), False), ((3,), True)])
+def test_a_leader_with_a_backlog_makes_way_only_for_followers_that_it_hears(dead, stays):
+    c = MixedCluster()
+    for node in dead:
+        c.crash(node)
+    c.tick(1)
+    c.hold_disk(1)
+    c.propose(1, b"a")
+    c.replica(1).is_backlogged = True
+    c.tick(1)
+    assert (c.leaders() == [1]) == stays
+
+
+@pytest.mark.parametrize("after_s", [0.3, 0.35])
+def test_a_full_disk_does_not_seem_good_at_the_moment_when_its_node_falls_silent(after_s):
+    """A peer answers two heartbeats for each report that it sends, so its last report may be the older sign."""
+    c = MixedCluster()
+    c.fill(2)
+    c.tick(0.1)
+    c.fill(1)
+    c.tick(after_s)
+    c.crash(2)
+    c.tick(2 * TIMEOUT_S)
+    assert c.resignations == []

@@ -113,7 +113,7 @@ def test_a_leader_stays_if_a_second_disk_fills_up_a_moment_after_its_own(trip_s)
     c.slow_down(trip_s)
     c.tick(2)
     c.fill_disk(1)
-    c.tick(0.15)
+    c.tick(0.15 + trip_s / 2)
     c.fill_disk(2)
     c.tick(2)
     assert_stays_and_serves_reads(c)
@@ -166,6 +166,7 @@ def test_a_node_with_quick_links_follows_a_leader_with_slow_ones_until_it_is_kno
     c.keep_links((1, 2), (1, 3), (1, 4), (2, 4), (3, 4))
     c.tick(2 * TIMEOUT_S)
     c.slow_down(1.5 * TIMEOUT_S, only=1)
+    c.tick(TIMEOUT_S)
     c.start(4)
     c.tick(TIMEOUT_S)
     assert c.replica(4).leader == 1
@@ -194,6 +195,76 @@ def test_a_candidate_stops_waiting_for_a_hung_disk_once_another_node_is_able():
     c.start(4)
     c.start(5)
     c.tick_until("an able node leads", within_s=2, leader_in=[3, 4])
+
+
+def test_a_full_leader_makes_no_way_for_a_node_whose_process_is_known_to_be_gone():
+    c = SlowCluster()
+    c.fill_disk(1)
+    c.tick(0.1)
+    c.crash(3)
+    for node in (1, 2):
+        c.carry_out(c.nodes[node], c.replica(node).on_peer_down(3, c.now))
+    assert_stays_and_serves_reads(c)
+
+
+def test_a_leader_stays_if_its_disk_is_full_twice_for_a_moment():
+    c = SlowCluster()
+    for is_full in (True, False, True, False):
+        c.fill_disk(1, is_full)
+        c.tick(0.15)
+    assert_stays_and_serves_reads(c)
+
+
+def test_a_full_leader_makes_way_for_a_new_voter():
+    c = SlowCluster(5, members=(1, 2, 3), alpha=8)
+    c.write(1, change((1, 4, 5), listeners=(2, 3)))
+    c.tick(2 * TIMEOUT_S)
+    c.fill_disk(1)
+    c.tick_until("a successor", leader_in=[4, 5])
+
+
+def test_a_hung_leader_refuses_no_writes_for_a_full_disk_that_it_does_not_need():
+    c = SlowCluster(phase2=1)
+    c.fill_disk(3)
+    c.hold_disk(1)
+    c.propose(1, b"a")
+    c.tick(Timing().hung_s + 2)
+    assert c.replica(1).can_propose()
+
+
+def test_a_disk_is_not_blamed_for_the_time_in_which_its_node_stood_still():
+    c = SlowCluster()
+    c.tick(2 * TIMEOUT_S)
+    c.hold_disk(1)
+    c.write(1, b"a")
+    c.replica(1).on_stall(2 * TIMEOUT_S, c.now)
+    assert count_sent(c, Ability, 2 * TIMEOUT_S) == 0
+
+
+def test_a_node_that_repairs_its_journal_or_has_no_vote_does_not_call_itself_able():
+    c = SlowCluster(4, members=(1, 2, 3))
+    assert [c.replica(node)._is_able(c.now) for node in (2, 3, 4)] == [True, True, False]
+    c.replica(3).log.known_slot += 1
+    assert not c.replica(3)._is_able(c.now)
+
+
+def test_a_change_is_reported_at_once_and_the_same_state_only_now_and_then():
+    c = SlowCluster()
+    c.fill_disk(3)
+    c.tick(TIMEOUT_S)
+    assert count_sent(c, Ability, 1, frm=3) <= 2 / Timing().idle_leader_s
+    for is_full in (True, False):
+        c.fill_disk(2, is_full)
+        assert count_sent(c, Ability, TICK_S, frm=2) == 2
+
+
+def test_a_leader_with_a_backlog_asks_for_the_reports_that_it_needs_to_make_way():
+    c = SlowCluster()
+    c.tick(3 * TIMEOUT_S)
+    c.hold_disk(1)
+    c.propose(1, b"a")
+    c.replica(1).is_backlogged = True
+    c.tick_until("a successor", leader_in=[2, 3])
 
 
 def without_leader_beside_a_full_disk():
@@ -239,7 +310,7 @@ def test_a_candidate_stays_able_while_its_campaign_keeps_a_slow_disk_busy():
     c.hold_disk(2)
     c.hold_disk(3)
     c.tick(1)
-    assert count_sent(c, Ask, 3, frm=1) == 0
+    assert (count_sent(c, Ask, 3, frm=1), c.replica(1).role) == (0, Role.FOLLOWER)
 
 
 def test_a_healthy_cluster_sends_no_reports_also_after_a_disk_was_full():
