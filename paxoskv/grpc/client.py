@@ -20,12 +20,17 @@ _WINDOW_STEP = 1 << 20
 _CODES = {b"%d" % code: code for code in Code}
 
 
-async def connect(host: str, port: int, ssl: SSLContext | None = None) -> Channel:
-    """Return a connection to a server. `ssl` is changed to ask for HTTP/2. Raises: OSError."""
+def new_channel(host: str, port: int, ssl: SSLContext | None) -> Channel:
+    """Return the protocol for a connection that the caller makes. `ssl` is changed to ask for HTTP/2."""
     if ssl is not None:
         ssl.set_alpn_protocols(["h2"])
     authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    channel = Channel(b"http" if ssl is None else b"https", authority.encode())
+    return Channel(b"http" if ssl is None else b"https", authority.encode())
+
+
+async def connect(host: str, port: int, ssl: SSLContext | None = None) -> Channel:
+    """Return a connection to a server. ssl: as for `new_channel`. Raises: OSError."""
+    channel = new_channel(host, port, ssl)
     try:
         await asyncio.get_running_loop().create_connection(lambda: channel, host, port, ssl=ssl)
     except asyncio.CancelledError:

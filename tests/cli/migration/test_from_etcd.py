@@ -1,6 +1,8 @@
 """The parts of `import --from-etcd` that need no cluster."""
 
 import asyncio
+import socket
+import threading
 from itertools import permutations
 from random import Random
 from types import SimpleNamespace
@@ -9,12 +11,14 @@ from unittest.mock import AsyncMock
 import pytest
 
 from paxoskv.cli.app import run
+from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.migration.from_etcd import mirror as mirroring
 from paxoskv.cli.migration.from_etcd.mirror import Leases, Mirror
 from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences
-from paxoskv.cli.migration.from_etcd.source import OutOfStep
+from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
 from paxoskv.client import Entry
+from paxoskv.client.arguments import Endpoint
 
 
 def random_keys(rng):
@@ -88,3 +92,21 @@ def test_wrong_options_are_explained(line, hint, ports, capsys, monkeypatch):
     names = {"HERE": f"127.0.0.1:{ports.take(1)[0]}", "FILE": __file__}
     assert run(["import", "--endpoints", names["HERE"], *(names.get(word, word) for word in line.split())]) == 2
     assert hint in capsys.readouterr().err
+
+
+def test_a_lookup_that_hangs_is_named_and_does_not_delay_the_exit(monkeypatch):
+    released, ended = threading.Event(), threading.Event()
+
+    def getaddrinfo(*_, **__):
+        released.wait(10)
+        ended.set()
+        raise socket.gaierror(socket.EAI_AGAIN, "no answer")
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    source = Source([Endpoint("etcd.test", 2379)], None, None, 0.05, print)
+    try:
+        with pytest.raises(Failure, match=r"the name server is slow$"):
+            asyncio.run(source.revision())
+        assert not ended.is_set()
+    finally:
+        released.set()

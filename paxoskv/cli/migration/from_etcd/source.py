@@ -16,9 +16,10 @@ from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
 from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.client import Stream, call, log_in, stream
-from paxoskv.grpc.client import Channel, connect
+from paxoskv.grpc.client import Channel, new_channel
 from paxoskv.grpc.protobuf import MASK_64, signed
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.net.dialling import NO_LOOKUP, SLOW_LOOKUP, Dialler
 
 T = TypeVar("T")
 
@@ -53,6 +54,7 @@ class Source:
     ) -> None:
         self.is_patient = False
         self._endpoints = list(endpoints)
+        self._diallers = {one: Dialler(one.host, one.port, ssl, patience_s=timeout_s) for one in endpoints}
         self._ssl = ssl
         self._login = login
         self._timeout_s = timeout_s
@@ -139,7 +141,8 @@ class Source:
                     return await read(self._channel)
             except (OSError, RpcError) as error:
                 _raise_if_final(error)
-                problem = f"{endpoint}: {str(error) or f'no answer within {self._timeout_s:g} s'}"
+                reason = str(error) or f"no answer within {self._timeout_s:g} s"
+                problem = f"{endpoint}: {SLOW_LOOKUP if self._diallers[endpoint].is_looking_up else reason}"
             if self._cluster is not None and endpoint not in problems:
                 self._report(f"cannot read from etcd at {problem}; trying again")
             problems[endpoint] = problem
@@ -150,10 +153,14 @@ class Source:
                 break
             await asyncio.sleep(RETRY_S)
         hint = ". For TLS, see --etcd-ca and --etcd-cert" if self._cluster is None else ". The copy is not complete"
+        if self._cluster is None and all(NO_LOOKUP in one for one in problems.values()):
+            hint = ""
         raise Failure(UNAVAILABLE, "etcd_unavailable", f"cannot read from etcd at {'; '.join(problems.values())}{hint}")
 
     async def _connect(self, endpoint: Endpoint) -> Channel:
-        channel = await self._connection.enter_async_context(await connect(endpoint.host, endpoint.port, self._ssl))
+        channel = new_channel(endpoint.host, endpoint.port, self._ssl)
+        await self._diallers[endpoint].connect(lambda: channel, self._timeout_s)
+        await self._connection.enter_async_context(channel)
         if self._login is not None:
             await log_in(channel, *self._login)
         cluster = (await _header(channel)).cluster_id
