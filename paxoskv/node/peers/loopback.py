@@ -39,16 +39,18 @@ def warn(setting: str, address: str, bound: str) -> None:
 
 
 async def is_elsewhere(address: str, is_connected: bool = False) -> bool:
-    """Return whether a member may run on another machine. Only a loopback address rules that out by itself.
+    """Return whether a member may run on another machine. It does not if its address is one of this machine.
 
-    is_connected: whether this node reaches it. A member at another address of this machine counts as elsewhere until
-    then, because it may have its own /etc/hosts, as in a container that shares the machine's network.
+    is_connected: whether this node reaches it. Until then, a name counts as this machine only if it is a loopback
+    address, because the member may have its own /etc/hosts, as in a container that shares the machine's network.
     """
+    host, port = split_address(address) or ("", 0)
     try:
-        targets = await look_up(*split_address(address) or ("", 0))
+        targets = await look_up(host, port)
     except OSError:
         return True
-    return not is_loopback(targets[0].address[0]) and not (is_connected and await is_local(address))
+    is_certain = is_connected or not is_name(host)
+    return not is_loopback(targets[0].address[0]) and not (is_certain and await is_local(address))
 
 
 class LoopbackCheck:

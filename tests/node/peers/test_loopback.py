@@ -16,7 +16,7 @@ from tests.support import LOOPBACK, eventually
 from tests.virtual_time import on_virtual_time
 
 OWN, FAR = "192.0.2.1", "192.0.2.2"
-HOSTS = {"kv1": LOOPBACK, "alias": "127.0.1.1", "kv2": FAR, "localhost": LOOPBACK}
+HOSTS = {"kv1": LOOPBACK, "alias": "127.0.1.1", "kv2": FAR, "lan": OWN, "localhost": LOOPBACK}
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +44,10 @@ def check_of(listen_peer, bound, members, connected=(), routes=None):
         pytest.param("kv1:1", "::1", "unknown:1", {}, True, id="an unknown name"),
         pytest.param("kv1:1", LOOPBACK, "kv1:2", {}, False, id="the same name"),
         pytest.param("kv1:1", LOOPBACK, "alias:2", {}, False, id="another loopback name"),
-        pytest.param("kv1:1", LOOPBACK, f"{OWN}:2", {"connected": [2]}, False, id="another address of this machine"),
+        pytest.param("kv1:1", LOOPBACK, f"{OWN}:2", {}, False, id="another address of this machine"),
+        pytest.param("kv1:1", LOOPBACK, f"{FAR}:2", {}, True, id="an address of another machine"),
+        pytest.param("kv1:1", LOOPBACK, "lan:2", {"connected": [2]}, False, id="another name of this machine"),
+        pytest.param("kv1:1", LOOPBACK, "lan:2", {}, True, id="which may have its own hosts file"),
         pytest.param("kv1:1", LOOPBACK, "kv2:1", {"routes": {2: "localhost:9"}}, False, id="a tunnel"),
         pytest.param("kv1:1", OWN, "kv2:1", {}, False, id="a real address"),
         pytest.param("localhost:1", LOOPBACK, "kv2:1", {}, False, id="loopback on purpose"),
@@ -54,7 +57,7 @@ def check_of(listen_peer, bound, members, connected=(), routes=None):
 async def test_only_a_cluster_of_several_machines_is_warned(
     listen_peer, bound, other, more, warns, caplog, monkeypatch
 ):
-    monkeypatch.setattr(loopback, "is_local", lambda address: asyncio.sleep(0, address.startswith(OWN)))
+    monkeypatch.setattr(loopback, "is_local", lambda address: asyncio.sleep(0, address.startswith((OWN, "lan"))))
     check = check_of(listen_peer, bound, {1: "kv1:1", 2: other}, **more)
     running = asyncio.create_task(check.run())
     await asyncio.sleep(5 * loopback.CHECK_S)
