@@ -126,8 +126,13 @@ def start_thread(run: Callable[[], None], name: str = _USER_CODE) -> Callable[[]
         try:
             run()
         finally:
+            # `destroy` waits for the hub's pool, where a lookup may hang. Nobody else has to wait for that.
+            is_looking_up = bool(getattr(hub, "_threadpool", None))  # the length of a pool is its number of jobs
+            if is_looking_up:
+                ended.set_result(None)
             hub.destroy(destroy_loop=True)
-            ended.set_result(None)
+            if not is_looking_up:
+                ended.set_result(None)
 
     gevent.monkey.get_original("_thread", "start_new_thread")(run_with_hub, ())
     return lambda: wait_for(ended, threading.TIMEOUT_MAX)

@@ -183,3 +183,25 @@ def test_a_patched_program_can_take_a_backup(tmp_path, module, start):
         command = [sys.executable, "-W", "ignore", "-c", start + BACKUP, node.endpoints, tmp_path / "monday.db"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stdout) == (0, "1 True\n"), done.stderr
+
+
+HANGING_LOOKUP = """
+import _socket
+from paxoskv import Unavailable, sync
+
+never = gevent.monkey.get_original("_thread", "allocate_lock")()
+never.acquire()
+_socket.getaddrinfo = lambda *_: never.acquire()
+try:
+    sync.node_status("kv.test:1", timeout_s=0.3)
+except Unavailable as error:
+    print(error)
+"""
+
+
+def test_a_lookup_that_hangs_delays_neither_the_end_of_a_call_nor_the_exit():
+    pytest.importorskip("gevent")
+    command = [sys.executable, "-W", "ignore", "-c", GEVENT + HANGING_LOOKUP]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert "the name server is slow" in done.stdout
