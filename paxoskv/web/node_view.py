@@ -9,6 +9,7 @@ from typing import Any
 
 from paxoskv.client.admin import advice
 from paxoskv.client.admin.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
+from paxoskv.client.transport.probe import Destination
 from paxoskv.node.api import NodeApi
 from paxoskv.web.logins import Logins
 
@@ -40,6 +41,7 @@ class Members:
     def __init__(self, node: NodeApi, dialling: SSLContext | None) -> None:
         self._node = node
         self._dialling = dialling
+        self._kept: dict[str, Destination] = {}
         self._asking: asyncio.Task[Survey] | None = None
         self._fresh_until_s = 0.0
 
@@ -67,7 +69,7 @@ class Members:
             return answered(endpoint, self._node.report())
         if not endpoint:
             return {**silent(None, "no contact since this node started"), "node": node}
-        return {**await ask_one(endpoint, ASK_TIMEOUT_S_MAX, self._dialling), "node": node}
+        return {**await ask_one(endpoint, ASK_TIMEOUT_S_MAX, self._dialling, kept=self._kept), "node": node}
 
 
 # Builds the page's summary of the cluster

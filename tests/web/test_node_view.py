@@ -55,7 +55,7 @@ def test_the_overview_believes_the_newest_state_and_the_highest_ballot() -> None
 
 @on_virtual_time
 async def test_visitors_share_one_survey_which_outlasts_those_who_leave(monkeypatch) -> None:
-    async def ask_one(endpoint, timeout_s, dialling):
+    async def ask_one(endpoint, timeout_s, dialling, kept):
         asked.append((endpoint, dialling))
         await asyncio.sleep(answer_s)
         return gone(2)

@@ -268,13 +268,17 @@ async def _await_lookups(queries: list[_Query]) -> None:
     """Wait for the lookups that may lead to a live member which has not answered yet.
 
     A slow lookup says nothing about the node. But the lookup of a dead node's name often hangs, as with containers,
-    and must not delay the survey. The nodes that have answered tell the two apart.
+    and must not delay the survey. The nodes that have answered tell the two apart. They know nothing of an alias, so
+    that is awaited only if more endpoints have not answered than members are dead.
     """
     while True:
         known = Survey(tuple(query.task.result() for query in queries if query.task.done()))
-        missing = {one.node for one in known.members if known.reaches(one)} - {row["node"] for row in known.rows}
-        dead = {one.endpoint for one in known.members if not known.reaches(one)}
+        heard = [row["node"] for row in known.rows if "unreachable" not in row]
+        missing = [one.endpoint for one in known.members if known.reaches(one) and one.node not in heard]
+        dead = [one.endpoint for one in known.members if not known.reaches(one)]
         running = [query for query in queries if not query.task.done() and query.endpoint not in dead]
+        if len(queries) - len(heard) <= len(dead):
+            running = [query for query in running if query.endpoint in missing]
         lookups = [query.found for query in running if not query.found.done()]
         if not missing or not lookups:
             return
@@ -288,17 +292,24 @@ async def ask_one(
     ssl: SSLContext | None,
     patience_s: float = math.inf,
     found: asyncio.Future[None] | None = None,
+    kept: dict[str, Destination] | None = None,
 ) -> dict[str, Any]:
-    """Return the row of one node. patience_s: as for `ask`. found: is set when the name has been looked up."""
-    clock = asyncio.get_running_loop().time
+    """Return the row of one node. patience_s: as for `ask`. found: is set when the name has been looked up.
+
+    kept: carries lookups over to the next call, for a caller that asks often and cannot wait for a slow name server.
+    An address is forgotten as soon as its node fails to answer, because another node may get it.
+    """
+    clock, kept = asyncio.get_running_loop().time, {} if kept is None else kept
     try:
-        node = Destination(parse_endpoint(endpoint), Security(to_context(ssl)))
+        node = kept.setdefault(endpoint, Destination(parse_endpoint(endpoint), Security(to_context(ssl))))
         await node.look_up(timeout_s)
         if found is not None:
             found.set_result(None)
         began_s = clock()  # the time of the lookup would look like an error of the node's clock
         reported = await node.status(min(timeout_s, node.lookup_s + patience_s))
     except PaxoskvError as error:
+        if SLOW_LOOKUP not in str(error):
+            kept.pop(endpoint, None)
         return silent(endpoint, str(error), _how(error))
     return answered(endpoint, reported, clock() - began_s)
 

@@ -6,6 +6,7 @@ import asyncio
 import math
 import socket
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +15,7 @@ from paxoskv.client.admin import survey
 from paxoskv.client.admin.advice import problems
 from paxoskv.errors import Unavailable
 from paxoskv.net import dialling
+from paxoskv.web.node_view import Members
 from tests.cli.statuses import reports
 from tests.client.admin.backups import give
 from tests.client.fake import hold
@@ -90,11 +92,38 @@ async def test_the_lookup_of_a_dead_node_is_not_awaited(names, trio, listed):
     assert found.rows[2]["error"].endswith("the name server is slow")
 
 
+@pytest.mark.parametrize(("dead", "delay_s", "took_s"), [([3], NEVER_S, 1), ([], 5, 5)], ids=["dead", "alive"])
+async def test_an_alias_is_not_awaited_if_a_dead_node_explains_it(names, trio, dead, delay_s, took_s):
+    """The list lacks node 2, and calls node 3 by a name that the members do not know."""
+    first, _, third = name_all(names, trio, (0, 0, 0), dead)
+    names.addresses["alias.test"], names.delays_s["alias.test"] = [LOOPBACK], delay_s
+    clock = asyncio.get_running_loop().time
+    began_s = clock()
+    await survey.ask_all([first, third.replace("kv3", "alias")], 30.0)
+    assert clock() - began_s == pytest.approx(took_s, abs=0.1)
+
+
 async def test_the_time_of_a_lookup_is_no_error_of_the_clock(names, node, monkeypatch):
     monkeypatch.setattr(survey.time, "time", lambda: 100.0)
     node.always["status"] = reports(time_s=100.0)
     row = await survey.ask_one(names.endpoint(node, 5), 30.0, None)
     assert row["clock_ahead_s"] == pytest.approx(0, abs=0.1)
+
+
+async def test_the_page_shows_a_member_once_its_slow_lookup_has_ended(names, node):
+    async def error():
+        await asyncio.sleep(1)
+        return (await members.survey()).rows[0]["error"]
+
+    node.always["status"] = reports()
+    listed = {"members": [SimpleNamespace(node=1)], "endpoints": {1: names.endpoint(node, 5)}}
+    members = Members(SimpleNamespace(**listed, config=SimpleNamespace(node=2)), None)
+    errors = [await error() for _ in range(12)]
+    assert errors[0].endswith("the name server is slow")
+    assert errors[4:] == [None] * 8
+    node.always["status"] = hold
+    assert "no answer" in await error()
+    assert "the name server is slow" in await error(), "the address of a silent node is forgotten"
 
 
 async def test_a_backup_waits_for_a_slow_lookup_but_not_for_a_dead_name(names, trio, tmp_path):
