@@ -18,6 +18,8 @@ This module exports the client (`paxoskv.client`) and its errors (`paxoskv.error
 - `proof`, which implements the commands `simulate`, `check` and `verify`.
 - Shared code: `errors`, `version`, `launcher`, and the small modules in `internal`.
 
+To see how they work together, follow one put and one get: the docstring of `paxoskv.node` lists their stations.
+
 Everything is imported on first use. A node does not need the client, and pytest imports this module with the plugin in
 every test run of every project that has paxoskv installed.
 

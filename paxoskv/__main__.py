@@ -18,16 +18,20 @@ def main() -> None:
         # The first process of a container ignores signals that have no handler. Commands that need to clean up
         # replace this handler.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
-    collect_seldom()  # before the rest is imported
+    # Importing creates many objects and little garbage, so the collector is slowed down before the imports below.
+    collect_seldom()
     from paxoskv import cli
     from paxoskv.cli.common.options import make_input_wait
 
     make_input_wait()
-    gc.freeze()  # modules are never garbage
+    # The modules live until the process ends. Freezing them keeps the collector from scanning them again.
+    gc.freeze()
     try:
         cli.main()
     finally:
-        gc.freeze()  # otherwise the interpreter collects several times on exit: a seventh of a short command
+        # The interpreter collects garbage several times as it exits, which would take a seventh of the time of a short
+        # command. It skips frozen objects.
+        gc.freeze()
 
 
 def _open_missing_streams() -> None:
@@ -39,7 +43,8 @@ def _open_missing_streams() -> None:
         try:
             os.fstat(fd)
         except OSError:
-            os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)  # it gets the lowest free number, which is this
+            # A new file gets the lowest free descriptor, which is `fd`.
+            os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)
 
 
 if __name__ == "__main__":

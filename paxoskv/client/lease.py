@@ -78,10 +78,16 @@ class Lease:
         try:
             if keeper.is_closed or kept.stage is Stage.RELEASED:  # closing has revoked it too
                 return not was_lost
+            # The usual case is a lease that is granted and alive. This task revokes it itself, which is quickest. The
+            # answer may show that the lease had lost its key, so the stage is read again afterwards.
             if patience_s is None and not was_lost and kept.stage is not Stage.ASKED:
                 return await keeper.revoke_in_caller(kept, self._timeout_s) and kept.stage is not Stage.LOST_KEY
-            revoking = keeper.revoke(kept.id, kept)  # even a lost one may outlast an outage in the store
+            # Otherwise a background task revokes it, and goes on when this call stops waiting. Even a lost lease is
+            # revoked: "lost" only means that it may have expired. After an outage the cluster may still have it, and
+            # its keys would block others until it expires.
+            revoking = keeper.revoke(kept.id, kept)
             done, _ = await asyncio.wait((revoking,), timeout=self._waits_s(patience_s, was_lost))
+            # Without an answer in time, nothing says that the lease had ended, so it counts as alive.
             return not was_lost and kept.stage is not Stage.LOST_KEY and (not done or revoking.result())
         finally:
             kept.lost.set()

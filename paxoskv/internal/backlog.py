@@ -148,8 +148,14 @@ class Backlog:
         return size_bytes <= SMALL_BYTES or (not self._waiting and self.fits(size_bytes)) or self.has_spare(size_bytes)
 
     def has_spare(self, size_bytes: int) -> bool:
-        """Whether an answer may use the spare room. It overtakes only much larger ones, or those could starve."""
-        return not (self._waiting and 2 * size_bytes > self._least_bytes) and 2 * size_bytes <= self._spare_left_bytes()
+        """Whether an answer of this size may use the spare room, which lies on top of the budget.
+
+        It may take at most half of what is left there, so that smaller answers still fit after it. If other answers
+        wait for room, it may overtake them only if each is at least twice its size. Otherwise a stream of answers could
+        keep a similar one waiting forever.
+        """
+        may_overtake = not self._waiting or 2 * size_bytes <= self._least_bytes
+        return may_overtake and 2 * size_bytes <= self._spare_left_bytes()
 
     def _spare_left_bytes(self) -> int:
         self.follow_excess()

@@ -51,6 +51,9 @@ RELEASE: Final = 27
 GOVERN: Final = 40
 ON_BEHALF: Final = 41
 
+FIRST_RELEASE_OP_MAX: Final = CLOSE_SESSION
+"""The commands up to this number are those of the first release, so every node understands them."""
+
 SHARED = 1
 """For GRANT_WITH: the lease has no owner."""
 

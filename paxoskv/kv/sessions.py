@@ -39,7 +39,8 @@ class Session:
         """Forget the replies up to the sequence number `acked`."""
         if acked <= self.acked:
             return
-        # A client may jump by 2**62. Then the replies are fewer than the numbers.
+        # Usually `acked` grows by a few, and the numbers in between are visited. But it may jump by 2**62, and then the
+        # replies are searched instead.
         is_near = acked - self.acked <= len(self.replies)
         for seq in range(self.acked + 1, acked + 1) if is_near else [seq for seq in self.replies if seq <= acked]:
             kept = self.replies.pop(seq, None)
@@ -52,7 +53,9 @@ class Session:
 
     def keep(self, seq: int, reply: Reply) -> None:
         """Remember the reply of the write `seq` until it is acknowledged."""
-        if len(reply) > BARE_ITEMS and type(reply[-1]) is tuple and any(reply[-1]):  # only that can hold records
+        # Only a reply that ends in a tuple can hold keys and values, whose memory has to be counted. The reply to a
+        # plain put is three numbers, and is kept as it is.
+        if len(reply) > BARE_ITEMS and type(reply[-1]) is tuple and any(reply[-1]):
             self.replies[seq] = kept = KeptReply(reply)
             self.reply_bytes += kept.held_bytes
             self.tally.count(kept, 1)
@@ -156,10 +159,13 @@ class Sessions:
         )
 
     def accept_puts(self, commands: Iterable[Any], now_ms: int, revision: int, slot: int) -> list[Reply]:
-        """Keep and return the replies of the leading commands that are new puts, plain or with only a TTL.
+        """Do the sessions' part for the run of plain, new puts that `commands` begins with, and return their replies.
 
-        Such a put cannot fail, and makes the next revision. The caller executes exactly these. The session of the
-        first other command may have been touched and acknowledged, which its execution does anyway.
+        Such a put has no lease and no condition, so it cannot fail, and its reply is known before it runs: it makes the
+        next revision. The caller then writes exactly these puts to the store.
+
+        The loop stops at the first command that needs `Machine._execute`. It may already have touched that command's
+        session and applied its `acked`, which is harmless, because `_execute` does the same.
         """
         replies: list[Reply] = []
         session_id, forgotten, replies_max = 0, 0, self._limits.session_replies_max
@@ -174,6 +180,7 @@ class Sessions:
                     break
                 session, kept = found, found.replies
             seq, acked = put.seq, put.acked
+            # This is `Session.acknowledge` for the usual step of one, without the cost of a call.
             if acked - session.acked == 1:
                 if type(gone := kept.pop(acked, None)) is tuple:
                     forgotten += 1

@@ -178,7 +178,7 @@ class Store:
     # One change at one revision
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Set `key` to `value`, without a lease: one revision."""
+        """Set `key` to `value` without a lease, as a new revision. `history` keeps the change for watches."""
         prior = self.write(key, value, 0)
         self.revision += 1
         self.history.add(key, self._packed[key], prior)
@@ -250,11 +250,13 @@ class Store:
         """
         modified = self.revision + 1
         prior = self._packed.get(key)
+        # A checkpoint is being written from the store in small steps, and must see this key as it was at its start.
         if self._walk is not None:
             self._walk.keep(key, prior)
         if prior is None:
             created, version, replaced, prior_lease = modified, 1, 0, 0
             self._order.add(key)
+            # The keys of periodic jobs have an index of their own. The test for a dot rules out most keys quickly.
             if _DOT in key and key.find(FOLDER, 1) > 0:
                 self.job_keys.add(key)
             self.size_bytes += len(key)
@@ -263,6 +265,8 @@ class Store:
             replaced, created, prior_modified, version, prior_lease = header(prior)
             if prior_modified != modified:
                 version += 1
+        # `contents` is the sum of the digests of all records, by which nodes compare their states. A sum can be updated
+        # for one key without reading the others. `replaced` is the digest of the old record.
         digest = of_record(key, value, created, modified, version, lease)
         self.contents = (self.contents + digest - replaced) & MASK
         self._packed[key] = packed = pack(digest, created, modified, version, lease, value)

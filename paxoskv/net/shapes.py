@@ -63,7 +63,11 @@ class Shape:
         self._bundle_heads = {head + bytes([self._head]) for head in protocol.BUNDLE_HEADS.values()}
 
     def read(self, payload: bytes) -> Messages:
-        """Return the one message or the bundle in `payload` if all have this shape, and otherwise none."""
+        """Return the messages in `payload` if all of them have this shape, and otherwise an empty tuple.
+
+        In msgpack, the first bytes of an array give its length. So they show whether the payload may be one such
+        message or a bundle of them, and most other payloads are ruled out without being decoded.
+        """
         try:
             if payload[:2] in self._bundle_heads or payload[:4] in self._bundle_heads:
                 messages: Messages = self._read_bundle(payload)

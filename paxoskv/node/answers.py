@@ -71,7 +71,10 @@ class Refusal(Exception):
 
 
 def bytes_allowed(op: int, bytes_max: int) -> int:
-    """Return the limit on bytes in flight for a command. Renewals get more, or other writes could cost a lock."""
+    """Return how many bytes of writes may be in flight when the command `op` is accepted.
+
+    Renewals of leases get an eighth more, so that a flood of other writes cannot make a client lose its lock.
+    """
     return bytes_max + bytes_max // 8 if op == KEEP_ALIVE else bytes_max
 
 
@@ -163,7 +166,11 @@ class Callback(Struct, eq=False):
 
 
 class Waiter(Struct):
-    """One request that waits. A Struct is constructed in C, and there is one for every request."""
+    """The return address of a request: the connection that gets its answer, and the request's number there.
+
+    It travels with the request through the node, in place of a task or a future. There is one for every request, so it
+    is a Struct, which is constructed in C.
+    """
 
     sink: Sink
     number: int = 0
@@ -178,7 +185,7 @@ class Waiter(Struct):
         return Waiter(Callback(refuse))
 
     def serve(self, work: Callable[[Waiter], object]) -> None:
-        """Call `work` to answer a read, now or when there is room for its answer."""
+        """Call `work` to answer a read now, or if the client is slow, once it has read its earlier answers."""
         if self.sink.is_writable:
             work(self)
         else:

@@ -109,16 +109,20 @@ class Service:
             listener()
 
     def on_chosen(self, slots: list[Slot]) -> None:
-        """Slots were chosen; they will be applied."""
+        """Slots were chosen, so the next batch may be proposed. They are not applied yet."""
         self.proposals.on_chosen(slots)
 
     def on_applied(self, slot: Slot, replies: list[Reply]) -> None:
-        """A slot was applied."""
+        """Answer the writes of a slot that was just applied, and then wake the reads and watches that waited for it."""
         self.freshness.on_applied()
         self.proposals.on_applied(slot, replies)
-        if self.engine.machine.rights.trail:  # before a watch receives what its user may no longer read
+        # The slot has changed users or roles. That must take effect before the watches get its events, or a watch could
+        # receive keys that its user may no longer read.
+        if self.engine.machine.rights.trail:
             self._trail.on_applied()
-            for listener in self.on_rights:  # first, because a client that is disconnected logs in and resumes
+            # Connections with an outdated login are closed first. Their clients can log in again and resume their
+            # watches, whereas a watch that is denied ends for good.
+            for listener in self.on_rights:
                 listener()
             self.watches.end_denied()
         self.waits.on_applied()

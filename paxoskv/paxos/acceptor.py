@@ -109,6 +109,8 @@ class Acceptor:
         if msg.ballot > self.promised:
             self.keep_promise(msg.ballot, out)
         if self._has_room(sender, msg):
+            # This is the usual case. The answer waits until the vote is durable. If it left earlier, a crash could
+            # erase a vote that the leader has counted, and an acknowledged write could be lost.
             self._vote(msg.slot, Vote(msg.ballot, msg.value), out)
             out.send_synced.append(Envelope(sender, Accepted(msg.ballot, msg.slot)))
         else:
@@ -116,10 +118,12 @@ class Acceptor:
         return True
 
     def _has_room(self, sender: NodeId, msg: Accept) -> bool:
-        """Whether there is room for a vote.
+        """Whether memory and disk have room for this vote. If not, the leader repeats its proposal later.
 
-        A full disk still takes the votes that reads wait for: the values that phase 1 found, and the no-op after them
-        (P23). Later proposals are new writes. Our own leader has already made this check.
+        A full disk refuses new writes, but keeps a little room for the slots that a new leader must get chosen before
+        it can serve reads (P23). Those are the values that it recovered in phase 1, and the no-op that follows them. So
+        the first no-op of a ballot marks where new writes begin. If this node is the leader, it has checked that
+        already.
         """
         if msg.value == NOOP and self._opened[0] != msg.ballot:
             self._opened = msg.ballot, msg.slot
@@ -203,6 +207,7 @@ class Acceptor:
                         self.on_accept_again(sender, msg, out)
 
     def _record(self, slot: Slot) -> Vote | None:
+        """Return our vote in `slot`, if it is in memory or was just read back from the journal."""
         return self._log.votes.get(slot) or self._read.get(slot)
 
     def _is_unread(self, slot: Slot) -> bool:
@@ -237,6 +242,7 @@ class Acceptor:
         out.persist.append(SavePromise(ballot))
 
     def _vote(self, slot: Slot, vote: Vote, out: Effects) -> None:
+        """Record a vote in memory and ask for it to be stored, unless the same Accept has arrived before."""
         prior = self._log.votes.get(slot)
         if prior is None or prior.ballot < vote.ballot:
             self._log.record(slot, vote)

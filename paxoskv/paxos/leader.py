@@ -22,9 +22,11 @@ LINK_SHARE_MIN = 0.25
 
 
 class InFlight(Struct):
-    """A slot that was proposed and has not been handed out as chosen. voters: the nodes whose vote is durable.
+    """A slot that was proposed and is not chosen yet.
 
-    of: the ballot under which other nodes may have voted for this value before.
+    of: the ballot under which this value was proposed before, if a new leader has recovered it. Otherwise NO_BALLOT.
+    proposed_s, sent_s: when it was first proposed, and when it was last sent.
+    voters: the nodes whose vote is durable.
     """
 
     value: Value
@@ -102,9 +104,11 @@ class Leader:
         return newest.proposed_s + max(slot_s - round_trip_s, slot_s / self._window) - now
 
     def propose(self, value: Value, now: float, out: Effects, of: Ballot = NO_BALLOT) -> Accept:
-        """Phase 2a in the next slot: address the peers, return the Accept for our own acceptor.
+        """Phase 2a: propose `value` to all peers for the next slot, and return the Accept for our own acceptor.
 
-        of: the ballot of an earlier proposal of this value in this slot.
+        The Accepts need not wait for our disk, because the ballot became durable in phase 1. So all nodes sync their
+        votes at the same time.
+        of: for a value that a new leader has recovered, the ballot under which it was proposed before.
         """
         slot = self.next_slot
         assert slot > self._log.commit_slot, f"slot {slot} is already chosen: {self._log.commit_slot}"
@@ -133,13 +137,15 @@ class Leader:
             yield self.propose(vote.value, now, out, of=vote.ballot)
 
     def _window_is_open(self) -> bool:
-        """Whether the window has room, the members of the next slot are known, and our acceptor can vote in it.
+        """Whether the next slot may be proposed. The window is the number of slots that may be in flight at once.
 
-        A full disk still has some room for the slots that reads wait for.
+        The members that decide the slot must also be known (`open_to`), and our own acceptor must have room to vote.
         """
         slot, log = self.next_slot, self._log
         if len(self._in_flight) >= self._window or slot > log.open_to:
             return False
+        # A full disk keeps a little room for the slots up to the barrier. No read is answered until those are chosen,
+        # so without it a new leader could not even serve reads.
         if log.is_full:
             return slot <= self.barrier_slot and log.has_spare(self.recovered[0].value)
         return log.has_room(slot)
@@ -147,13 +153,14 @@ class Leader:
     def on_accepted(self, sender: NodeId, msg: Accepted) -> bool:
         """Count a durable vote; return whether the slot after the commit slot may now be chosen (P11)."""
         flight = self._in_flight.get(msg.slot) if msg.ballot == self.ballot else None
-        if flight is None:
+        if flight is None:  # The vote is for another ballot, or the slot was chosen without it.
             return False
         flight.voters.add(sender)
+        # A later slot may get its quorum first. It then waits, because slots are handed out as chosen in order.
         return msg.slot == self._log.commit_slot + 1 and self._quorums.is_phase2(flight.voters)
 
     def take_chosen(self, now: float) -> bool:
-        """Whether a phase-2 quorum voted for the slot after the commit slot; it is then in flight no more."""
+        """Return whether a quorum has voted for the first open slot. If so, it is no longer in flight."""
         slot = self._log.commit_slot + 1
         flight = self._in_flight.get(slot)
         if flight is None or not self._quorums.is_phase2(flight.voters):

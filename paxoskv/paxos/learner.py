@@ -35,14 +35,17 @@ class Learner:
         self._teacher = node  # the peer that was asked last, and `_taught_s`: when it last showed that it answers
 
     def choose_next(self, out: Effects) -> None:
-        """Hand out the vote after the commit slot as chosen; the caller has proved it."""
+        """Advance the commit slot by one, and hand out our vote there as chosen. The caller knows that it is."""
         out.chosen.append(self._log.choose())
 
     def on_commit(self, sender: NodeId, ballot: Ballot, commit_slot: Slot, now: float, out: Effects) -> None:
-        """The leader of `ballot` knows every slot up to `commit_slot` to be chosen.
+        """The leader of `ballot` says that all slots up to `commit_slot` are chosen.
 
-        That stays true under later leaders. It is kept for several ballots, because the highest one may belong to a
-        leader of former members, while the current members continue under a lower one (P17).
+        This is how a follower learns that it may apply a put. The message carries no values. Usually we have voted for
+        that leader's proposals, so we have them already. Otherwise we ask for them.
+
+        What a leader has said stays true under later leaders. It is kept for several ballots, because the highest one
+        may belong to a leader of former members, while the current members continue under a lower one (P17).
         """
         self.note(sender, commit_slot)
         if commit_slot > self._told.get(ballot, 0):
@@ -208,11 +211,14 @@ class Learner:
             out.note(reason, f"slot {slot}: voted in {prior.ballot}, chosen in {vote.ballot}")
 
     def _follow(self, out: Effects) -> None:
-        """Mark the next slots as chosen, as far as our votes there are provably for the chosen values.
+        """Mark the next slots as chosen, for as long as our votes there are certain to hold the chosen values.
 
-        There are two proofs. The leader of exactly the ballot that we voted in has announced the slot as chosen (P14).
-        Or the slot was known to be chosen before a restart, and its record was damaged. We then started with a promise
-        not below the ballot of the choice, so any vote since is for the chosen value (P2b).
+        It is not enough that a slot is chosen, because our vote may be for an older proposal that lost. The second loop
+        is the usual proof: the leader of the very ballot that we voted in has announced the slot as chosen (P14).
+
+        The first loop matters only after damage to the journal. The slot was known to be chosen before a restart, but
+        its record was lost. We then started with a promise not below the ballot of the choice, so any vote since is for
+        the chosen value (P2b).
         """
         log = self._log
         while log.commit_slot < log.known_slot and log.commit_slot + 1 in log.votes:

@@ -140,7 +140,10 @@ class Log:
         return slot
 
     def choose(self) -> tuple[Slot, Value]:
-        """Mark the vote in the slot after `commit_slot` as chosen, and return it."""
+        """Advance the commit slot by one, and return that slot with the value of our vote there.
+
+        The vote stays in memory for a while, in the tail, so that a peer that missed it can get it without a disk read.
+        """
         slot = self.commit_slot + 1
         ballot, value = self.votes[slot]
         if ballot > self.chosen_ballot:

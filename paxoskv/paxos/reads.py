@@ -1,4 +1,12 @@
-"""Linearizable reads without writing: the read slot, confirmed by a round that began after the read arrived.
+"""Linearizable reads that write nothing to the log.
+
+A read must see every write that was acknowledged before it arrived. The leader notes its commit slot as the read slot,
+and sends a round of heartbeats. If a quorum answers that it has promised no higher ballot, then no other leader can
+have chosen anything before the read arrived. The read is answered as soon as the read slot is applied. The round must
+begin after the read has arrived, because older answers prove nothing about that moment.
+
+A follower asks the leader for such a read slot, waits until it has that slot itself, and answers from its own state. A
+token is the runtime's number for a group of reads.
 
 Source: P23; the idea is ReadIndex of Raft (thesis, 6.4).
 """
@@ -51,7 +59,11 @@ class _Ask(Struct):
 
 
 def _may_overlap(under_way: deque[_Round] | deque[_Ask], round_trip_s: float, now: float) -> bool:
-    """Whether one more confirmation may begin. Reads that wait for the previous one take two round trips."""
+    """Whether another confirmation may begin while some are under way.
+
+    On a short link it may not: new reads wait, and share the next one. On a long link that wait would cost them up to a
+    second round trip, so confirmations overlap, at a limited rate.
+    """
     return round_trip_s >= LONG_LINK_S and len(under_way) < ROUNDS_AT_ONCE + (now - under_way[0].began_s) / ROUND_S
 
 
@@ -68,7 +80,7 @@ class LeaderReads:
         self._ready: list[tuple[Slot, int]] = []
 
     def add(self, token: int) -> None:
-        """A read of ours arrived."""
+        """Queue a read of this node for the next round of heartbeats."""
         self._waiting.tokens.append(token)
 
     def add_ask(self, sender: NodeId, ask: int) -> None:
@@ -91,6 +103,8 @@ class LeaderReads:
 
     def on_round(self, number: int, commit_slot: Slot, now: float) -> None:
         """The round `number` has just begun: it serves every read that has arrived by now."""
+        # A new leader's commit slot may lag behind writes that its predecessor acknowledged. All of those lie before
+        # the barrier slot, so reads wait at least for that.
         read_slot = max(commit_slot, self._barrier_slot)
         self._rounds.append(_Round(number, now, self._waiting, read_slot, {self._node}))
         self._waiting = Group()
@@ -104,11 +118,13 @@ class LeaderReads:
                 one.acks.add(sender)
 
     def finish_rounds(self, commit_slot: Slot, open_to: Slot, out: Effects) -> None:
-        """Release the reads of the rounds that a phase-2 quorum has confirmed. That meets every phase-1 quorum.
+        """Finish the rounds that a quorum has confirmed. Our reads go on to `release`, and followers get an answer.
 
-        open_to: the last slot that this quorum decides. Phase 1 may have recovered a change of members that is not
-        applied yet, so other members may decide the slot that a read waits for. They may have their own leader, even
-        with a lower ballot, and have chosen more than we know. Such a read waits until we lead them, or fails (P17).
+        A phase-2 quorum is enough. A new leader needs promises from a phase-1 quorum, and the two always share a node.
+
+        open_to: the last slot that the present members decide. A read slot lies beyond it only if phase 1 has recovered
+        a change of members that is not applied yet. The new members may have a leader of their own, even with a lower
+        ballot, and may have chosen more than we know. Such a read waits until we lead them, or fails (P17).
         """
         rounds = self._rounds
         while rounds and rounds[0].read_slot <= open_to and self._quorums.is_phase2(rounds[0].acks):
@@ -119,7 +135,7 @@ class LeaderReads:
                 out.send_now.append(Envelope(sender, ReadAnswer(ask, self._ballot, done.read_slot, commit_slot)))
 
     def release(self, commit_slot: Slot, out: Effects) -> None:
-        """Hand out the confirmed reads whose slot has been reached."""
+        """Hand out the confirmed reads whose read slot is chosen. The runtime applies it, and then answers them."""
         if self._ready:
             out.reads_ready += [token for slot, token in self._ready if slot <= commit_slot]
             self._ready = [(slot, token) for slot, token in self._ready if slot > commit_slot]
@@ -145,7 +161,7 @@ class FollowerReads:
         self._ready: list[tuple[Slot, int, float]] = []
 
     def add(self, token: int) -> None:
-        """A read arrived here."""
+        """Queue a read of this node for the next question to the leader."""
         self._waiting.append(token)
 
     @property
@@ -172,7 +188,7 @@ class FollowerReads:
         return True
 
     def release(self, commit_slot: Slot, out: Effects) -> None:
-        """Hand out the reads whose slot has been reached."""
+        """Hand out the reads whose read slot this follower now knows to be chosen."""
         if self._ready:
             out.reads_ready += [token for slot, token, _ in self._ready if slot <= commit_slot]
             self._ready = [ready for ready in self._ready if ready[0] > commit_slot]

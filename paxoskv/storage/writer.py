@@ -1,4 +1,12 @@
-"""The one task that writes: everything queued during a commit is the next transaction (group commit)."""
+"""The one task that writes votes and promises to the journal.
+
+The engine submits records and goes on. All that it submits during one commit becomes the next transaction, so many
+votes share one sync (group commit). After each commit, `on_written` tells the engine which records are durable.
+
+In this module, "WAL" is SQLite's write-ahead log and not the log of Paxos. A commit appends to the WAL and syncs it.
+From time to time the WAL is moved into the database file. SQLite and `Journal.checkpoint` call that a checkpoint, but
+it has nothing to do with the checkpoints of the state machine in `checkpoints`.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +31,11 @@ REFILL_S = 1.0
 
 IDLE_S = 0.05
 IDLE_CHECKPOINT_BYTES = 256 << 10
-"""A log larger than this is moved into the database when nothing was submitted for IDLE_S."""
+"""A WAL larger than this is moved into the database when nothing was submitted for IDLE_S."""
 
 SLOW_S = 0.1
-"""Moving the log takes three more syncs. If a transaction takes this long, that is done only when the log is full, and
-each node lets it grow to a different size, so that the others go on voting meanwhile."""
+"""A disk counts as slow if a transaction takes this long. Moving the WAL takes three more syncs, so on a slow disk it
+is moved only when it is full, and not in idle moments."""
 
 CLOSE_TIMEOUT_S = 5.0
 CLOSE_SYNCS = 8
@@ -56,7 +64,7 @@ class JournalWriter:
     backlog_bytes, backlog_records: what was submitted and is not durable yet. The caller bounds them (P33).
     stalled:    why the disk refuses writes, or None.
     times:      the durations of the transactions, including their syncs.
-    held_back:  why votes are refused although there is space (a checkpoint needs the rest), or None.
+    held_back:  why votes are refused although there is space (a checkpoint of the state needs it), or None.
     """
 
     def __init__(
@@ -101,9 +109,10 @@ class JournalWriter:
             self._on_full(reason)
 
     def submit(self, ticket: int, writes: list[Write]) -> None:
-        """Queue one unit; tickets ascend. Never blocks.
+        """Queue the records of one step of the core, and return at once. They become durable in the order of the calls.
 
-        After a failure or `close` it is dropped, and so never reported as written.
+        ticket: higher than all earlier ones. `on_written` reports it, or a later one, when the records are durable.
+        After a failure or `close` they are dropped, and so never reported.
         """
         if self._has_failed or self._closing:
             return
@@ -147,7 +156,9 @@ class JournalWriter:
         return self._work
 
     async def _write_all(self) -> None:
+        """Write what is queued, one transaction after another, and sleep when there is nothing. Ends after `close`."""
         try:
+            # The ballast is a file that reserves space, which is given up when the disk is full (P9).
             if self._journal.ballast.is_missing:
                 await self._refill()
             while self._queue or not self._closing:
@@ -157,6 +168,7 @@ class JournalWriter:
                     await self._wait_for_space()
                 else:
                     await self._idle()
+                    # If the idle timer ended the sleep, this is a good moment to move the WAL: no vote waits for it.
                     if self._is_quiet and not self._queue and self._took_s <= SLOW_S:
                         await self._checkpoint()
                     self._is_quiet = False
@@ -165,6 +177,8 @@ class JournalWriter:
 
     async def _write(self, unit: _Unit) -> None:
         """Make a unit durable and report it, unless the writer closes while the disk is still full."""
+        # The first attempt usually succeeds. Only a full disk is retried, because SQLite has then changed nothing.
+        # After any other error it is unknown what the disk holds, and the writer stops (P6).
         while True:
             began_s = self._clock()
             try:
@@ -187,14 +201,18 @@ class JournalWriter:
         self.backlog_bytes -= unit.size_bytes
         self.backlog_records -= len(unit.writes)
         self._on_written(unit.ticket)
+        # Under steady load there is no idle moment, so a full WAL is moved now, although votes may wait. All nodes
+        # write the same votes, and would pause for that together. On slow disks each therefore lets its WAL grow to a
+        # different size, so that the others go on voting.
         if self._journal.unsettled_bytes > WAL_BYTES_MAX:
             extra_bytes = self._journal.identity.node % 8 * WAL_BYTES_MAX // 16 if self._took_s > SLOW_S else 0
             if self._journal.unsettled_bytes > WAL_BYTES_MAX + extra_bytes:
                 await self._checkpoint()
 
     async def _on_disk_full(self, error: DiskFull) -> None:
-        """Stop the votes, and give up the reserve for what is queued (P9)."""
+        """Tell the engine to stop voting, and free the reserved space, so that the queued records still fit (P9)."""
         self._stall(error)
+        # A Shortage is a lack of open files or memory, which free space would not cure.
         if not isinstance(error, Shortage):
             with suppress(Shortage):
                 await self._journal.ballast.release()
@@ -206,7 +224,7 @@ class JournalWriter:
         self._on_full(self.stalled)
 
     async def _refill(self) -> None:
-        """Check, at most every REFILL_S, whether there is space again to checkpoint the log and hold the reserve."""
+        """Check, at most every REFILL_S, whether there is space again to move the WAL and to hold the reserve."""
         now = asyncio.get_running_loop().time()
         if now < self._refill_s:
             return
@@ -224,7 +242,10 @@ class JournalWriter:
             self._on_full(self.held_back)
 
     def _take(self) -> _Unit:
-        """Merge the queued units that fit into one transaction, at least one, into a single unit."""
+        """Remove as many queued units as fit into one transaction, at least one, and return them merged.
+
+        The result has the ticket of the last of them, which stands for all earlier ones too.
+        """
         merged = self._queue.popleft()
         while self._queue:
             unit = self._queue[0]
@@ -236,7 +257,7 @@ class JournalWriter:
         return merged
 
     def _idle(self) -> asyncio.Future[None]:
-        """Return what to await for work. A long log is checkpointed as soon as there is nothing to write (P8)."""
+        """Return a future that is done when there is work. If the WAL is long, an idle period also counts (P8)."""
         if self._journal.unsettled_bytes >= IDLE_CHECKPOINT_BYTES:
             self._idle_timer.expect()
         self._sleep = self._loop.create_future()
@@ -262,7 +283,10 @@ class JournalWriter:
         self._wake()
 
     async def _checkpoint(self) -> None:
-        """Checkpoint the log. On a full disk it stays as it is, and the next attempt is at least RETRY_S later."""
+        """Move the WAL into the database file, so that SQLite can reuse it from its beginning.
+
+        On a full disk the WAL stays as it is, and the next attempt is at least RETRY_S later.
+        """
         try:
             await self._journal.checkpoint()
         except DiskFull as error:

@@ -265,22 +265,26 @@ async def test_a_part_is_forgotten_with_its_node(node: FakeNode) -> None:
 @pytest.mark.parametrize(
     "told",
     [
-        (9,),
-        (9, None),
-        (-1, ()),
-        (9, ((5, ((b"k", None),)),)),
-        (9, ((10, None),)),
-        (9, ((5, (("k", None, None),)),)),
-        (9, ((5, ((b"k", (b"v", 1), None),)),)),
-        (9, ((5, ((b"k", (b"v", 1, 1, 1, True), None),)),)),
-        (9, ((5, ((b"k", (b"v", 1, 1, -1, 0), None),)),)),
-        (9, ((5, ((b"k", (b"v", 1, 1 << 63, 1, 0), None),)),)),
-        (9, ((5, ((b"k", None, None),)), (4, ((b"k", None, None),)))),
-        (5, ((6, ((b"k", None, None),)), (7, ((b"k", None, None),)))),
+        pytest.param((9,), id="no changes"),
+        pytest.param((9, None), id="changes that are no list"),
+        pytest.param((-1, ()), id="a negative last revision"),
+        pytest.param((9, ((5, ((b"k", None),)),)), id="an event without its previous record"),
+        pytest.param((9, ((10, None),)), id="events that are no list"),
+        pytest.param((9, ((5, (("k", None, None),)),)), id="a key that is text"),
+        pytest.param((9, ((5, ((b"k", (b"v", 1), None),)),)), id="a record that is too short"),
+        pytest.param((9, ((5, ((b"k", (b"v", 1, 1, 1, True), None),)),)), id="a lease that is a bool"),
+        pytest.param((9, ((5, ((b"k", (b"v", 1, 1, -1, 0), None),)),)), id="a negative version"),
+        pytest.param((9, ((5, ((b"k", (b"v", 1, 1 << 63, 1, 0), None),)),)), id="a revision beyond 63 bits"),
+        pytest.param((9, ((5, ((b"k", None, None),)), (4, ((b"k", None, None),)))), id="revisions out of order"),
+        pytest.param((5, ((6, ((b"k", None, None),)), (7, ((b"k", None, None),)))), id="two incomplete revisions"),
     ],
 )
 async def test_malformed_events_cost_the_connection_and_nothing_else(node: FakeNode, told: tuple[Any, ...]) -> None:
-    """H1."""
+    """H1: the client drops a connection that brings a malformed message, and the watch goes on over a new one.
+
+    told: the last complete revision, and the changes as `[[revision, [[key, record, previous], ...]], ...]`. A record
+    is `[value, created, modified, version, lease]`.
+    """
     async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: node.received("watch"), PATIENCE_S)
         number = protocol.decode(node.received("watch")[0])[1]

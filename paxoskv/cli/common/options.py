@@ -114,6 +114,7 @@ def client_options(timeout_s: float = TIMEOUT_S) -> Callable[[Callable[..., int]
             user: str | None,
             **others: Any,
         ) -> int:
+            # `before` holds the options that were typed before the command's name, as in `paxoskv -o json get KEY`.
             before = click.get_current_context().find_root().params
             given_s = before["timeout"] if timeout is None else timeout
             named = before["endpoints"] if endpoints is None else endpoints

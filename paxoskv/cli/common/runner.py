@@ -14,7 +14,12 @@ Result = TypeVar("Result")
 
 
 def perform(client: ClientOptions, work: Callable[[Client], Awaitable[Result]], *, wait: bool = True) -> Result:
-    """Run `work` with a client in an event loop of its own. wait: as in `connect`. Raises: PaxoskvError."""
+    """Connect a client in a new event loop, run `work` with it, close it, and return the result of `work`.
+
+    This is where a command passes from click's blocking code to the asyncio client.
+    wait: whether to wait for a connection before `work` begins, as in `connect`.
+    Raises: PaxoskvError.
+    """
     return asyncio.run(connected(client, work, wait=wait))
 
 

@@ -145,6 +145,7 @@ def get_command(
     names = _names(key, is_base64, is_raw)
     options = {"consistency": consistency, "revision": revision, "min_revision": min_revision}
     name, result = perform(client, lambda kv: _get(kv, names, options, wait_s), wait=not wait_s)
+    # --base64 applies to the key or to the value, never to both. If the key was used as typed, it is the value.
     encoded = is_base64 and name == os.fsencode(key)
     fallback = None if default is None else os.fsencode(default)
     if client.as_json:
@@ -161,10 +162,12 @@ def get_command(
 
 
 def _names(key: str, is_base64: bool, is_raw: bool) -> list[bytes]:
-    """Return the keys that `key` may mean, the likeliest first. Raises: UsageError.
+    """Return the keys that the argument `key` may mean, the likeliest first. Usually there is only one.
 
-    Existing scripts pass an encoded key with --base64. A user who passes a plain key wants the value encoded. With
-    --raw, only the key can be encoded.
+    `get --base64` has two meanings. Scripts use it to say that the key is encoded, and people use it with a plain key
+    to have the value encoded. So a key that is valid base64 is tried decoded first, and then as typed. With --raw the
+    value is never encoded, which leaves only the first meaning.
+    Raises: UsageError.
     """
     if not is_base64 or is_raw:
         return [to_bytes(key, is_base64)]
@@ -176,7 +179,11 @@ def _names(key: str, is_base64: bool, is_raw: bool) -> list[bytes]:
 async def _get(
     kv: Client, names: Sequence[bytes], options: Mapping[str, Any], wait_s: float
 ) -> tuple[bytes, GetResult | Event]:
-    """Return a key and its read, or the event that has created it within `wait_s`."""
+    """Read the first of `names` that exists, and return that key with the result.
+
+    If `wait_s` is not 0 and no key exists, wait that long for one to be created. The result is then the event that
+    created it. When the time is up, the keys are read once more.
+    """
     if wait_s:
         from paxoskv.cli.data.waiting import wait_for_any  # imported late, so that a plain `get` starts faster
 
@@ -328,12 +335,13 @@ def append_command(client: ClientOptions, key: str, text: str, is_base64: bool) 
 
 
 def _put_document(result: PutResult, is_detailed: bool) -> dict[str, Any]:
-    """Return the document of a put. is_detailed: it had a condition, or asked for the previous value."""
+    """Return the JSON output of a put. is_detailed: the put had a condition, or asked for the previous value."""
     details = {"written": result.written, "previous": optional_document(result.previous)} if is_detailed else {}
     return {**place(result), **details}
 
 
 def _print_put(result: PutResult, previous: bool, is_raw: bool) -> None:
+    """Print the revision of a put, or with --previous only the old value, so that a script can capture it."""
     if not previous:
         click.echo(f"ok, revision {result.revision}")
     elif result.previous is not None:
@@ -341,9 +349,11 @@ def _print_put(result: PutResult, previous: bool, is_raw: bool) -> None:
 
 
 def _get_document(key: bytes, result: GetResult | Event, encoded: bool, default: bytes | None) -> dict[str, Any]:
-    """Return the document of a get. An absent key has no fields of an entry, and its `value` is `default` or null.
+    """Return the JSON output of a get.
 
-    encoded: the value is base64 even if it is text.
+    If the key does not exist, the revisions, version and lease of an entry are left out, and `value` is `default` or
+    null.
+    encoded: give the value as base64 even if it is text.
     """
     entry: dict[str, Any] = {**blob_field("key", key), "value": None}
     if result.entry is not None:

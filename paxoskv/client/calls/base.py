@@ -68,7 +68,12 @@ class Calls:
         return self._state.writer.write(deadline_s, parse, encode, args)
 
     def _write_keys(self, operation: Operation, parse: Parse | None = None) -> Awaitable[WriteAnswer]:
-        """Carry out an operation on keys, if all guards hold. Raises: GuardFailed."""
+        """Send a put, a delete or another operation on keys, and return the awaitable of its answer.
+
+        A view with guards wraps the operation in a transaction, so that the cluster checks the guards and writes in one
+        step. The answer is unwrapped again, so callers see no difference.
+        Raises: GuardFailed.
+        """
         deadline_s, parse = self._deadline_s(), parse or reply_to(operation[0])
         if self._guards:
             parse = _guarded_parse(operation[0], parse)
@@ -76,6 +81,7 @@ class Calls:
         return self._state.writer.write(deadline_s, parse, commands.write, (operation,))
 
     def _read(self, parse: Parse, kind: int, *fields: Any) -> Awaitable[Any]:
+        """Send the read request `[kind, number, *fields]`. It needs no session, because a read is safe to repeat."""
         deadline_s = self._deadline_s()
         channel = self._state.channel
         return channel.perform(channel.request(parse, deadline_s, False, kind, *fields))
@@ -131,7 +137,12 @@ def to_ttl_ms(ttl_s: float) -> int:
 
 
 def attachment(lease: LeaseLike | None, ttl_s: float | None) -> tuple[int, int]:
-    """Return the lease field of a put (a lease, or a TTL in ms) and the option that marks a TTL. Raises: BadRequest."""
+    """Return the two fields of a put that say when its key ends: the lease field, and an option.
+
+    One field serves two purposes. It holds the number of a lease, or 0 for none. If the option is EXPIRES, it holds a
+    time to live in ms instead.
+    Raises: BadRequest.
+    """
     if ttl_s is None:
         return (0 if lease is None else lease_id(lease)), 0
     if lease is not None:

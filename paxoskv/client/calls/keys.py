@@ -41,7 +41,7 @@ _new = tuple.__new__
 
 _PLAIN_PUT = answers.write_answer, commands.put
 _EXPIRING_PUT = answers.put_with_answer, commands.put_expiring
-"""How to check the answer, and how to encode the command."""
+"""For each of the two simple kinds of put: the function that checks its answer, and the one that encodes it."""
 
 Items = Mapping[str, Text] | Mapping[bytes, Text] | Iterable[tuple[Text, Text]]
 """Keys and their values."""
@@ -80,13 +80,18 @@ class KeyCalls(Calls):
         previous: return the old entry.
         Raises: LeaseNotFound, TooManyLeaseKeys.
         """
-        name, content = self._prefix + to_key(key), value if type(value) is bytes else to_bytes("value", value)
+        name = self._prefix + to_key(key)
+        content = value if type(value) is bytes else to_bytes("value", value)
         attached, expiry = (0, 0) if lease is None and ttl_s is None else attachment(lease, ttl_s)
+        # The usual put has no condition and returns no old entry. It goes straight to `Writer.write`, which numbers it
+        # and sends it. Any other put needs the general command, and so does a lease whose number is too large for the
+        # simple one.
         if not (keep_lease or if_absent or if_present or previous or self._guards or attached > NUMBER_MAX):
             deadline_s, writer = self._state.now_s() + self._timeout_s, self._state.writer
             parse, encode = _EXPIRING_PUT if expiry else _PLAIN_PUT
             ballot, reply = await writer.write(deadline_s, parse, encode, (name, content, attached))
-            return _new(PutResult, (reply[1], reply[2], ballot, reply[0] == replies.APPLIED, None))
+            code, revision, slot = reply[0], reply[1], reply[2]
+            return _new(PutResult, (revision, slot, ballot, code == replies.APPLIED, None))
         options = expiry | put_options(keep_lease, if_absent, if_present, previous)
         return await self._put_with(name, content, attached, options)
 
@@ -109,6 +114,7 @@ class KeyCalls(Calls):
         return None if found is None else float(found.remaining_s)
 
     async def _put_with(self, name: bytes, content: bytes, attached: int, options: int) -> PutResult:
+        """Send the general form of a put. attached: see `attachment`. options: the bits of `paxoskv.kv.operations`."""
         operation = operations.put_with(name, content, attached, options)
         ballot, (code, revision, slot, found, *_) = await self._write_keys(operation)
         return PutResult(revision, slot, ballot, code == replies.APPLIED, self._entry(name, found))
@@ -246,6 +252,7 @@ class KeyCalls(Calls):
         Raises: Compacted, FutureRevision.
         """
         name = to_key(key)
+        # The usual get goes straight to the channel. Unlike a put it needs no session, since it is safe to repeat.
         if consistency == "linearizable" and revision is None and min_revision is None:
             deadline_s, channel = self._state.now_s() + self._timeout_s, self._state.channel
             whole = self._prefix + name
@@ -253,6 +260,7 @@ class KeyCalls(Calls):
             answer = await channel.perform(request)
         else:
             answer = await self._get_with(self._prefix + name, consistency, revision, min_revision)
+        # The usual answer has no age. `answers.get_answer` checks all other answers, and always adds that field.
         if len(answer) == 4:
             (ballot, at, slot, record), age_s = answer, None
         else:
@@ -263,8 +271,10 @@ class KeyCalls(Calls):
     async def _get_with(
         self, name: bytes, consistency: str, revision: int | None, min_revision: int | None
     ) -> GetAnswer:
+        """Send a get that has another consistency or names a revision, and return the node's answer."""
         mode, least = read_mode(consistency, min_revision)
-        more = () if revision is None is min_revision else (to_revision("revision", revision or 0), least)
+        names_revision = revision is not None or min_revision is not None
+        more = (to_revision("revision", revision or 0), least) if names_revision else ()
         try:
             answer: GetAnswer = await self._read(answers.get_answer, protocol.GET, mode, name, *more)
         except Unavailable as error:

@@ -113,21 +113,35 @@ def _adopt(records: Records, caller: Caller, now_s: float) -> JobRecord:
 
 
 def _bring_up_to_date(records: Records, record: JobRecord, caller: Caller, now_s: float) -> JobRecord:
-    """Account for a new period, a request for another run, and the runs of earlier releases."""
+    """Return the record as it should be now: whether a run is owed, and how many attempts count against it.
+
+    The stored record may be out of date. A new period may have begun, somebody may have asked for another run, or a
+    client of an earlier release may have run the job without updating the record.
+    """
     schedule = caller.schedule
     period = schedule.at(now_s)
-    horizon_s = schedule.after(period).end_s  # A later time comes from a wrong clock.
-    # A run that another schedule has owed may have become due within this period. Earlier runs do not count for it.
+    # Another host's clock may be a little ahead, so a time in the next period is believed. A later one is not.
+    horizon_s = schedule.after(period).end_s
+    # `owed` is the span in which a success settles the run. It is usually the period. But a run that was left over from
+    # another schedule may have become due in the middle of the period, and earlier successes do not count for it.
     owed = period._replace(start_s=record.due_s) if period.start_s < record.due_s <= now_s else period
     is_requested = records.request not in (0, record.request)
     failure = record.last_failure
     if is_requested or failure is None or not owed.start_s <= failure.started_s < horizon_s:
+        # The count of attempts starts over: another run was requested, or as usual, this run has not failed yet.
         record = replace(record, attempts=0, retry_s=None, request=records.request)
-    elif record.attempts and failure.started_s >= period.end_s:  # The attempts of a clock that is ahead still count.
+    elif record.attempts and failure.started_s >= period.end_s:
+        # A host whose clock is ahead has already failed in the next period. Its attempts are kept, or the limit on them
+        # would not hold. This host has nothing to do until its own clock reaches that period.
         return replace(record, due_s=max(record.due_s, period.end_s))
-    elif record.attempts and record.due_s > now_s:  # Only a later success ends a failure.
+    elif record.attempts and record.due_s > now_s:
+        # The run has failed and is not due again, as when its attempts are used up. The failure stands unless a run
+        # has succeeded since. A success from earlier in the period must not hide it.
         owed = period._replace(start_s=failure.started_s)
     due_s = record.due_s
+    # The record says that nothing is due yet. That is not trusted after a request for another run, if this caller has
+    # had its schedule since the period began, or if the time is from a wrong clock. The period then counts as owed,
+    # unless the next check finds that it is done or has no attempts left.
     if due_s > now_s and (is_requested or period.start_s >= caller.began_s or due_s > horizon_s):
         due_s = period.start_s
     if (due_s <= now_s or record.attempts) and records.is_done(schedule, owed, now_s):

@@ -237,7 +237,11 @@ def _array_of(*types: Any) -> type[Struct]:
 
 @cache
 def reply_to(op: int) -> Callable[[Fields], WriteAnswer]:
-    """Return the function that checks the answer to a command."""
+    """Return the function that checks the answer to the command `op`, and returns its ballot and its reply.
+
+    The answer is `[number, status, ballot, reply]`. The reply comes from the state machine: `[code, revision, slot]`,
+    and then fields that depend on the command and on the code.
+    """
     kind = KINDS[op]
     applied = _array_of(Any, Any, Any, *kind.reply)
 
@@ -287,9 +291,10 @@ def _result_shape(op: int) -> type[Struct]:
 
 
 def get_answer(answer: Fields) -> GetAnswer:
-    """Check the answer to a GET."""
+    """Check the answer to a GET. Return its ballot, revision, slot, record, and age in seconds or None."""
     age_ms = checked(answer, _Get).age_ms
     ballot, revision, slot, record = answer[2:6]
+    # This version knows five fields of a record. A newer node may send more.
     return ballot, revision, slot, record and record[:5], None if age_ms is None else age_ms / 1000
 
 

@@ -1,7 +1,10 @@
-"""All open requests of one client on one connection at a time.
+"""Sends the requests of one client, over one connection at a time, and matches the answers to them.
 
-It numbers, sends, matches answers, retries what may be retried, and ends what is overdue. Which node it talks to is
-the navigator's choice. Costs nothing per request but a dict entry and a future: one timer serves all deadlines.
+Each request gets a number, which its answer repeats, so many can be under way at once. A request stays open until it
+has a result or its deadline passes. If the connection is lost or the node refuses it for now, it is sent again. The
+navigator, a background task, chooses the node and hands the channel each new connection.
+
+A request costs only a dict entry and a future, because one timer serves all deadlines.
 """
 
 from __future__ import annotations
@@ -111,8 +114,10 @@ class Channel(Listener):
     # For callers
 
     def request(self, parse: Parse, deadline_s: float, is_write: bool, kind: int, *fields: Any) -> Request:
-        """Make a request, which travels as `[kind, number, *fields]`.
+        """Number and encode a request as `[kind, number, *fields]`. `perform` sends it.
 
+        parse: checks the answer, and turns it into the result. deadline_s: loop time.
+        is_write: whether an attempt that gets no answer may have changed the store.
         Raises: TooLarge if no frame can hold it.
         """
         self._number = number = self._number + 1
@@ -138,12 +143,13 @@ class Channel(Listener):
             raise request.give_up(self._why_overdue(request))
         self._open[request.number] = request
         self._send_or_wait(request)
+        # Under load the timer is already set for an earlier request, and this one needs no timer of its own.
         if self._timer is None or request.deadline_s < self._timer_s:
             self._set_timer()
         return request.outcome
 
     def repeat(self, request: Request) -> asyncio.Future[Any]:
-        """Perform a request again that has finished."""
+        """Send a finished request again under the same number, and return the future of its new result."""
         request.outcome = self._loop.create_future()
         request.last_loss = ""
         return self.perform(request)
@@ -191,8 +197,12 @@ class Channel(Listener):
     # Listener of connections
 
     def on_answer(self, connection: Connection, number: int, status: int, answer: Fields) -> None:
-        """Handle an answer. A late one is ignored (P31)."""
+        """Finish the request that an answer belongs to, or retry it if the node has refused it for now.
+
+        An answer is ignored if it comes too late: on an earlier connection, or after the request has ended (P31).
+        """
         request = self._open.get(number)
+        # Watches take their numbers from the same sequence as requests, so this may be the answer to a watch.
         if request is None and connection is self.connection:
             if status == protocol.OVERLOADED:  # a watch leaves the node by itself after other refusals
                 self._note_failure()
@@ -214,7 +224,11 @@ class Channel(Listener):
         self._go_on()
 
     def on_checked(self, connection: Connection, parse: Parse, checked: Messages) -> None:
-        """Take answers that need no `parse` any more, if that is the one of their request."""
+        """Finish the requests for plain gets and puts that have succeeded. Most answers take this way.
+
+        The connection has already checked these answers while it decoded them, as `parse` would. A request that expects
+        that parser therefore gets the fields after number and status as they are. Everything else goes to `on_answer`.
+        """
         if connection is not self.connection:
             return
         for answer in checked:
@@ -252,7 +266,7 @@ class Channel(Listener):
         self.on_detached(lease)
 
     def on_writable(self, connection: Connection) -> None:
-        """Send what had to wait."""
+        """Send the requests and watches that had to wait while the connection's buffer was full."""
         if connection is self.connection:
             self._pump()
             self.streams.pump()
@@ -274,8 +288,13 @@ class Channel(Listener):
     # Sending
 
     def _send_or_wait(self, request: Request, beyond_limit: bool = False) -> None:
+        """Send a request now, which is the usual case, or queue it until there is a connection with room.
+
+        beyond_limit: send it even if `in_flight_max` requests are unanswered.
+        """
         connection = self.connection
         if connection is not None and self._has_room(connection, beyond_limit):
+            # The node had no reason to speak until now, so its silence is counted from this request.
             if not self._in_flight and not self._is_owed(connection):
                 connection.heard_s = self._loop.time()
             self._in_flight += 1
@@ -291,23 +310,27 @@ class Channel(Listener):
             self.attention.set()
 
     def _has_room(self, connection: Connection, beyond_limit: bool = False) -> bool:
-        """Whether another request may be sent: watches that are asked for are under way as well."""
+        """Whether another request may be sent. A watch that the node has not confirmed yet counts as a request."""
         in_flight = 0 if beyond_limit else self._in_flight + len(self.streams.unanswered)
         return in_flight < self._in_flight_max and connection.is_writable and connection.closed_because is None
 
     def _is_owed(self, connection: Connection) -> bool:
-        """Whether the node has to say something: time limits may be shorter than the longest silence."""
+        """Whether the node owes this client an answer, so that its silence is a sign of trouble.
+
+        A request that has timed out still counts until the node sends something. Otherwise a client with short timeouts
+        would give up each request in time, and never notice that the node is dead.
+        """
         return self._in_flight > 0 or connection.heard_s < connection.owing_s
 
     def _go_on(self) -> None:
-        """Send what waits for an answer to arrive: watches first, since few programs begin them all the time."""
+        """Use the room that an answer has freed. Watches go first, because they rarely come in a steady stream."""
         if self.streams.asking:
             self.streams.pump()
         if self._waiting:
             self._pump()
 
     def _pump(self) -> None:
-        """Send what waits, as far as the connection and the limit allow."""
+        """Send queued requests in order, for as long as the connection and `in_flight_max` have room."""
         connection = self.connection
         while self._waiting and connection is not None and self._has_room(connection):
             request = self._waiting.popleft()
@@ -315,7 +338,11 @@ class Channel(Listener):
                 self._send_or_wait(request)
 
     def _take_back(self) -> None:
-        """Put the requests in flight at the front of the queue, except those whose callers have given up."""
+        """Queue the unanswered requests of a lost connection again, ahead of all others and in their old order.
+
+        A write among them may have been applied. Sending it again is safe, because it keeps its session and sequence
+        number. A request whose caller has given up is dropped.
+        """
         lost = [request for request in self._open.values() if request.in_flight]
         self._in_flight = 0
         for request in reversed(lost):
@@ -329,6 +356,7 @@ class Channel(Listener):
     # Ending and retrying
 
     def _finish(self, request: Request, outcome: Any) -> None:
+        """Close a request, and give its caller the result or the error, unless the caller was cancelled."""
         del self._open[request.number]
         if request.timer is not None:
             request.timer.cancel()
@@ -347,12 +375,19 @@ class Channel(Listener):
             request.outcome.add_done_callback(partial(self._abandon, request))
 
     def _abandon(self, request: Request, outcome: asyncio.Future[Any]) -> None:
-        """An attempt in flight keeps its place until its answer arrives, but is not repeated."""
+        """Close a request whose caller was cancelled, so that it is not sent again.
+
+        If it is in flight, it stays open until its answer arrives, because it still takes up room on the node.
+        """
         if outcome.cancelled() and not request.in_flight and request.number in self._open:
             self._finish(request, None)
 
     def _on_refusal(self, request: Request, refusal: answers.Refusal) -> None:
-        """End the request, or try again after a pause; leave a node that cannot serve."""
+        """Handle an answer other than OK: fail the request if the error is final, or else retry it after a pause.
+
+        The client also leaves a node that is shutting down, or that keeps saying that it cannot serve. Such a node may
+        be cut off from the others, and another one may do better.
+        """
         self._in_flight -= 1
         request.in_flight = False
         final = request.turn_down(refusal)
@@ -383,6 +418,7 @@ class Channel(Listener):
             self.attention.set()
 
     def _retry(self, request: Request) -> None:
+        """Send a refused request again when its pause is over, unless it has ended meanwhile."""
         request.timer = None
         if not request.outcome.done():
             self._send_or_wait(request)
@@ -399,11 +435,14 @@ class Channel(Listener):
         connection = self.connection
         since_s = connection.heard_s if connection is not None and self._is_owed(connection) else self._loop.time()
         nearest_s = min(request.deadline_s for request in self._open.values())
-        early_s = since_s + _SUSPICIOUS * self._silence_s  # `check_progress` also needs this first reading.
+        # The timer also fires part of the way through a silence. The navigator then looks for another leader, and
+        # `check_progress` takes the first of the two readings that it compares.
+        early_s = since_s + _SUSPICIOUS * self._silence_s
         self._timer_s = min(nearest_s, early_s if early_s > self._loop.time() else since_s + self._silence_s)
         self._timer = self._loop.call_at(self._timer_s, self._on_timer)
 
     def _on_timer(self) -> None:
+        """Leave a node that has been silent for too long, fail the overdue requests, and set the next timer."""
         self._timer = None
         now_s = self._loop.time() + _TIMER_RESOLUTION_S
         self._look_for_outage(now_s)
@@ -421,7 +460,8 @@ class Channel(Listener):
                 self._note_failure()
             self._finish(request, request.give_up(self._why_overdue(request)))
         self._waiting = deque(request for request in self._waiting if not request.outcome.done())
-        for request in [one for one in self._waiting if one.is_urgent]:  # Slow requests must not cost a lease.
+        # Renewals of leases are urgent. If they waited behind slow requests any longer, a lease could expire.
+        for request in [one for one in self._waiting if one.is_urgent]:
             self._waiting.remove(request)
             self._send_or_wait(request, beyond_limit=True)
         self._pump()

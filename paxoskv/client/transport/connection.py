@@ -43,7 +43,7 @@ class Listener:
         """An answer arrived. Raises: ProtocolError, which closes the connection."""
 
     def on_checked(self, connection: Connection, parse: Parse, checked: shapes.Messages) -> None:
-        """OK answers arrived, of which `parse` would return the fields after the status. Raises: ProtocolError."""
+        """Successful answers arrived, and are already checked as `parse` would check them. Raises: ProtocolError."""
         for answer in checked:
             self.on_answer(connection, answer[0], protocol.OK, answer)
 
@@ -146,6 +146,11 @@ class Connection(FrameStream):
     # FrameStream
 
     def on_payload(self, payload: bytes) -> None:
+        """Decode one frame from the node, and pass its answers to the listener, which is usually the `Channel`.
+
+        Most frames hold only successful answers to gets, or only to puts. Each of `shapes` decodes and checks such a
+        frame in one call, and returns nothing for any other. The last branch handles all that remains.
+        """
         if not self._welcomed:
             self._on_welcome(protocol.decode(payload))
         elif checked := shapes.GET_ANSWERS.read(payload):
@@ -160,6 +165,11 @@ class Connection(FrameStream):
             self._on_messages(protocol.decode(payload))
 
     def _on_messages(self, fields: Fields) -> None:
+        """Dispatch one decoded message, or each message of a bundle, by the request number that it begins with.
+
+        The number 0 marks a notification, which answers no request.
+        Raises: ProtocolError.
+        """
         for message in fields if type(fields[0]) is tuple else (fields,):
             if self.closed_because is not None:
                 return

@@ -34,7 +34,11 @@ _DOUBLINGS_MAX = 8
 
 
 def backoff_s(attempts: int, random: Random) -> float:
-    """Return the pause after `attempts` failures in a row (from 1): 10 ms doubling to 100 ms, of it 50 to 100 %."""
+    """Return the pause before the next attempt, after `attempts` failures in a row (at least 1).
+
+    The pause doubles from 10 ms up to 100 ms. It is shortened at random by up to half, so that clients that failed
+    together do not all retry together.
+    """
     doublings = min(attempts - 1, _DOUBLINGS_MAX)
     longest_s: float = min(LONGEST_S, FIRST_S * 2**doublings)
     return longest_s * (0.5 + random.random() / 2)
@@ -66,15 +70,21 @@ _FINAL: dict[int, Callable[[str], PaxoskvError]] = {
 
 
 class Request(Struct, eq=False):
-    """A request and what became of its attempts. Every attempt asks for the same, under the same numbers (P25).
+    """A request, and what became of its attempts. A retry keeps the numbers of the first attempt (P25).
 
-    number: of the request, on every connection. payload: the encoded request. parse: makes the result of an OK
-    answer. deadline_s: loop time. is_write: whether a lost attempt may have changed the store; reads and the opening
-    of a session may be repeated freely. is_urgent: goes before all others that wait for their turn.
+    number: identifies the request on every connection.
+    payload: the encoded request.
+    parse: turns a successful answer into the result.
+    deadline_s: the loop time at which the request is given up.
+    is_write: whether a lost attempt may have changed the store. It is false for reads and for the opening of a session,
+    which are safe to repeat.
     outcome: the result or a PaxoskvError. Once it is done or cancelled, the request is not sent again.
     watched: the same future, once the channel has a callback on it.
-    in_flight: sent on the present connection, unanswered. uncertain: an earlier attempt may have been applied.
-    retries: attempts that a node turned down. last_refusal: its words. timer: ends the pause before the next attempt.
+    is_urgent: it goes before all other queued requests.
+    in_flight: it was sent on the present connection, and has no answer yet.
+    uncertain: an earlier attempt may have been applied, so no error may claim that nothing was written.
+    retries: how many attempts a node has refused. last_refusal: the latest of those answers.
+    timer: ends the pause before the next attempt.
     last_loss: why a connection was last lost while the request was open, or "".
     """
 
@@ -94,14 +104,15 @@ class Request(Struct, eq=False):
     last_loss: str = ""
 
     def lose_attempt(self) -> None:
-        """The attempt in flight, if any, will never be answered."""
+        """Record that the attempt in flight, if any, will never be answered. A write may still have been applied."""
         self.uncertain |= self.in_flight and self.is_write
         self.in_flight = False
 
     def turn_down(self, refusal: Refusal) -> PaxoskvError | None:
-        """Note an answer other than OK; return the error if it is final, None if another attempt makes sense.
+        """Record that a node has refused an attempt. Return the error if it is final, or None to try again.
 
-        A status that only a newer node knows leaves the outcome open.
+        A refusal speaks only of this attempt. If an earlier one may have been applied, the caller gets OutcomeUnknown
+        instead of the node's error. A status that this client does not know counts as "may have been applied".
         """
         self.last_refusal = refusal
         self.retries += 1
@@ -113,12 +124,18 @@ class Request(Struct, eq=False):
         final = QuotaExceeded if is_over_quota else _FINAL.get(refusal.status)
         if final is None:
             return None
-        if final is BadRequest and self.uncertain:  # the cause lets a caller fall back to an older command
+        # The OutcomeUnknown gets the BadRequest as its cause. From that, a caller can tell that the node may not know
+        # the command, and fall back to an older one.
+        if final is BadRequest and self.uncertain:
             return self.refuse(BadRequest(refusal.message))
         return OutcomeUnknown(self._in_doubt(refusal.message)) if self.uncertain else final(refusal.message)
 
     def give_up(self, why: str) -> PaxoskvError:
-        """Return the error for a request that ends without a result; `why` unless a node gave a reason."""
+        """Return the error for a request that ends without a result, usually at its deadline.
+
+        The kind of error tells the caller whether the write may have been applied. Its text is the reason that a node
+        gave last, or else `why`.
+        """
         self.lose_attempt()
         refusal = self.last_refusal
         reason = refusal.message if refusal else why

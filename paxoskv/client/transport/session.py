@@ -1,4 +1,9 @@
-"""Exactly once: every write carries a session id and a sequence number, which stay the same on every retry (P25)."""
+"""Makes each write run at most once, however often it is sent (P25).
+
+A client that gets no answer cannot know whether its write was applied, so it sends it again. To make that safe, it
+opens a session in the cluster, and numbers its writes. A retry keeps its session and sequence number. The state machine
+remembers the reply under these numbers, and answers a second copy without running it.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +29,13 @@ UNFINISHED_MAX = 1_000
 """The most concurrent writes. A session can keep a few more replies than that. Further writes wait."""
 
 SILENT_S_MAX = 1.0
-"""The shortest time after which a cluster may forget an idle session: see `Writer.write`."""
+"""The shortest time after which a cluster may forget an idle session. After a longer silence, `Writer.write` tests the
+connection before it sends a write."""
 
 LARGE_REPLY_BYTES = 1024
 CONFIRM_S = 0.5
-"""A client that is idle for this long after a large reply confirms it. Otherwise only its next write would."""
+"""The nodes keep each reply until the client's next write confirms that it has arrived. After a large reply, a client
+that is idle for this long confirms it with an empty write, so that the nodes can free the memory."""
 _CONFIRM_TIMEOUT_S = 30.0
 
 _NOTHING = operations.txn((), ())
@@ -84,7 +91,11 @@ class Session:
         return encode(*(self.id, seq, self.acked) + args)  # noqa: RUF005 - unpacking builds a list first
 
     def finish(self, seq: int) -> None:
-        """Record that the write `seq` will never be sent again. Call this once for each write."""
+        """Record that the write `seq` will never be sent again. Call this once for each write.
+
+        Writes may finish in any order, but `acked` cannot pass one that is still open. So a number that finishes early
+        waits in `_finished` until all lower ones have finished too.
+        """
         assert self.acked < seq <= self._begun, f"finished {seq}, outside {self.acked + 1}..{self._begun}"
         if seq != self.acked + 1:
             self._finished.add(seq)
@@ -146,7 +157,7 @@ class WriteLimit:
             raise
 
     def release(self) -> None:
-        """End a write, and pass its room to the first that still waits."""
+        """End a write. Its room goes to the write that has waited longest, or is free again if none waits."""
         while self._waiting:
             turn = self._waiting.popleft()
             if not turn.done():
@@ -194,16 +205,22 @@ class Writer:
     async def write(
         self, deadline_s: float, parse: Parse, encode: Callable[..., bytes], args: tuple[object, ...]
     ) -> WriteAnswer:
-        """Send the command `encode(session, seq, acked, *args)`; return its answer, applied or compare failed.
+        """Number a write, send it, and return the ballot and the reply once the cluster has executed it.
 
-        After a long silence, for example on a suspended machine, the connection may be dead and the session expired. A
-        write that is lost on the dead connection and then finds the session expired has an unknown outcome. So the
-        connection is tested first (P25).
-        deadline_s: loop time. Raises: PaxoskvError.
+        The reply says that the write was applied, or that its condition failed. Anything else is raised. The channel
+        retries after lost connections and changes of leader, so the loop here usually runs once. It runs again only if
+        the session has expired and the write was certainly not executed. The write then gets a new session.
+
+        encode: makes the command, as `encode(session, seq, acked, *args)`. parse: checks the answer.
+        deadline_s: loop time.
+        Raises: PaxoskvError.
         """
         if not self._limit.try_acquire():
             await self._limit.acquire(deadline_s)
         try:
+            # After a long silence, as on a suspended machine, the connection may be dead and the session expired. If
+            # the write were lost on that connection, and its retry found no session, nobody could tell whether it had
+            # run. So a harmless request tests the connection first (P25).
             if self._session is not None and self._clock() - self._heard_s > SILENT_S_MAX:
                 await self._prove_connection(deadline_s)
             while True:
@@ -215,19 +232,24 @@ class Writer:
                     try:
                         ballot, reply = await self._channel.perform(request)
                     except PaxoskvError:
-                        del request  # it holds the error, which holds this frame: the value would await a collection
+                        # The request holds the error, whose traceback holds this frame. That cycle would keep a large
+                        # value in memory until the next garbage collection.
+                        del request
                         raise
+                    # The session has no room for another reply, so the write has not run, and is sent again.
                     if reply[0] in CROWDED:
                         encode_anew = partial(session.command, seq, encode, args)
                         ballot, reply = await self._wait_for_room(request, reply, encode_anew)
                 except (OutcomeUnknown, asyncio.CancelledError):
+                    # The write may still be applied later. `settle` needs its number to rule that out.
                     session.in_doubt = max(session.in_doubt, seq)
                     raise
                 finally:
                     session.finish(seq)
                 self._heard_s = self._clock()
-                session.slot = reply[2]
-                if reply[0] == replies.APPLIED or reply[0] == replies.COMPARE_FAILED:
+                code, session.slot = reply[0], reply[2]
+                if code == replies.APPLIED or code == replies.COMPARE_FAILED:
+                    # Only a reply that ends in a tuple can hold values, and so be large: see CONFIRM_S.
                     if type(reply[-1]) is tuple and not self._is_confirming and len(pack(reply)) >= LARGE_REPLY_BYTES:
                         self._is_confirming = True
                         self._background.begin(self._confirm_when_idle(), "confirmation of replies")
@@ -237,9 +259,10 @@ class Writer:
             self._limit.release()
 
     async def write_freely(self, deadline_s: float, parse: Parse, command: bytes) -> WriteAnswer:
-        """Send a command without a session, which is harmless to execute twice. Return its answer, applied.
+        """Send a command that needs no session because it is harmless to run twice, and return its answer.
 
-        It is urgent: a lease would expire behind thousands of reads, and all writes wait for a session to open.
+        Such commands open a session or renew leases. They overtake queued requests: a lease could expire behind
+        thousands of reads, and all writes wait for the session.
         deadline_s: loop time. Raises: PaxoskvError.
         """
         request = self._channel.request(parse, deadline_s, False, protocol.WRITE, command)
@@ -303,7 +326,8 @@ class Writer:
 
     async def _prove_connection(self, deadline_s: float) -> None:
         """Test the connection with an empty request, which is safe to retry. Raises: PaxoskvError."""
-        if len(self._channel.streams):  # a sync would wait for the watches, none of which has the number 0
+        if len(self._channel.streams):
+            # A sync would wait until the watches have caught up. Cancelling watch 0, which never exists, does not.
             request = self._channel.request(tuple, deadline_s, False, protocol.CANCEL, 0)
         else:
             request = self._channel.request(answers.sync_answer, deadline_s, False, protocol.SYNC, protocol.STALE)
@@ -320,6 +344,8 @@ class Writer:
         except TimeoutError:
             raise Unavailable("not sent in time: the session of this client is still being opened") from None
         try:
+            # A new session is not used until the leftovers have ended. Otherwise an old write with an unknown outcome
+            # could be applied after a new one. Usually there are none.
             while self._session is None:
                 if self._unused is None:
                     await self._open(deadline_s)
@@ -333,7 +359,11 @@ class Writer:
             self._opening.release()
 
     async def _open(self, deadline_s: float) -> None:
-        """Open a session, and drop the leftovers that it shows to be another cluster's. Raises: PaxoskvError."""
+        """Open a session with a write of its own. Raises: PaxoskvError.
+
+        The new session may show that some leftovers belong to another cluster. Those are dropped, because their numbers
+        could be those of other clients here.
+        """
         _, (_, _, slot, id, *_) = await self.write_freely(
             deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
         )
@@ -367,10 +397,12 @@ class Writer:
                 return ballot, reply
 
     def _on_rejected(self, reply: replies.Reply, session: Session, request: Request) -> None:
-        """Forget an expired session. Returns if the write was certainly not executed and may be sent anew (P25).
+        """Handle a reply that says that the write was not executed: raise its error, or return to have it sent anew.
 
-        Raises: Refused, TooLarge if the store does not allow the write; SessionExpired if an earlier copy may have
-        run before the session expired; InternalError.
+        It returns only if the session has expired and no earlier attempt can have run. The next attempt then opens a
+        new session (P25).
+        Raises: Refused, TooLarge if the store does not allow the write; SessionExpired if an earlier copy may have run
+        before the session expired; InternalError.
         """
         code = reply[0]
         if code in REFUSALS:

@@ -79,8 +79,21 @@ class ClientStream(FrameStream):
         self.reads_columns = self.reads_crc = False
 
     def on_payload(self, payload: bytes) -> Act | None:
+        """Decode one frame from the client, and return the action that carries out its requests.
+
+        A frame holds one request, or a bundle of those that the client made in one turn of its event loop. Most frames
+        hold only gets or only writes, and `shapes` decodes and checks those in one call. A write takes one of four
+        ways, which differ in speed and not in their result:
+
+        1. A single write, as from `paxoskv put`, goes straight to `NodeApi.prepare_write`. This is the usual way.
+        2. A bundle of writes, from a busy client, goes to `_on_same_shape`, which admits plain puts together. So does a
+           single write beyond the connection's limit, which is refused further on.
+        3. A bundle of mixed requests is taken apart by `_on_each`.
+        4. A single write from a client that did not announce bundles goes to `_on_request`, like any other request.
+        """
         if self._is_paused:
             self._read_ahead(len(payload))
+        # `_bundled_bytes` is 0 until a hello has announced bundles, so the shortcuts cannot bypass the handshake.
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
             return self._on_same_shape(gets, self._clients.bundles.parse_gets)
         if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
@@ -103,7 +116,8 @@ class ClientStream(FrameStream):
         return not self._is_paused and self._turn_bytes < PAUSE_BYTES and self.closed_because is None
 
     def answer(self, *answer: Any) -> None:
-        """Answer one request of this connection. answer: its number, a status, and the other fields."""
+        """Send and count the answer to one request. answer: the request's number, a status, and the other fields."""
+        # The counters need the kind of the request. To keep writes cheap, `_kinds` records only the other kinds.
         kind = self._kinds.pop(answer[0], protocol.WRITE) if self._kinds else protocol.WRITE
         if answer[1] == protocol.OK:
             self._counts.served[kind] += 1
@@ -259,7 +273,11 @@ class ClientStream(FrameStream):
             self.start_bundling()
 
     def _on_same_shape(self, requests: Messages, parse: Callable[[Messages, ClientStream], Act | None]) -> Act | None:
-        """Return what to do about requests of one shape."""
+        """Return the action for a frame that holds only gets or only writes.
+
+        parse: returns one action for all of them, or None if any needs a closer look. They are then handled one by one,
+        as they are if they would exceed the connection's limit on open requests.
+        """
         if len(requests) == 1:
             return self._on_request(requests[0])
         in_flight = self._in_flight + len(requests)
@@ -269,9 +287,15 @@ class ClientStream(FrameStream):
         return self._on_each(requests)
 
     def _on_each(self, requests: Messages) -> Act:
+        """Validate each request of a bundle separately, and return one action that carries them out in order."""
         return partial(act_on_all, [self._on_request(request) for request in requests])
 
     def _on_request(self, fields: Any) -> Act | None:
+        """Validate one request of any kind, and return its action, or None if it was refused already.
+
+        This is the general way, which a single get takes too. `Requests.parse` finds the handler for the kind.
+        Raises: ProtocolError, which closes the connection.
+        """
         if (
             type(fields) is not tuple
             or len(fields) < 2
@@ -290,7 +314,11 @@ class ClientStream(FrameStream):
         return self._clients.requests.parse(fields, self)
 
     def _may_exceed(self, request: Request) -> bool:
-        """A cancel only frees resources. Renewals have room of their own, or other requests could cost a lock."""
+        """Whether a request is accepted although its connection has reached the limit on open requests.
+
+        Cancelling a watch only frees resources. Renewals of leases get extra room, because a client that is busy with
+        other requests would otherwise lose its locks.
+        """
         if request[0] == protocol.WRITE and is_renewal(request[-1]):
             return self._in_flight <= 2 * self._clients.requests_max
         return bool(request[0] == protocol.CANCEL)

@@ -66,7 +66,11 @@ class Requests:
         }
 
     def parse(self, request: Request, connection: Connection) -> Act | None:
-        """Return the action for a request. A bad value gets an error, and no disconnect. Raises: ProtocolError."""
+        """Pass a request to the handler for its kind, and return the action that carries it out.
+
+        A request with a bad value, such as a key that is too long, is answered with an error, and None is returned.
+        Raises: ProtocolError if the request is malformed, which closes the connection.
+        """
         kind = request[0]
         handler = self._handlers.get(kind) if type(kind) is int else None
         waiter = Waiter(connection, request[1])
@@ -76,6 +80,7 @@ class Requests:
         return handler(request, waiter, connection)
 
     def _write(self, request: Request, waiter: Waiter, connection: Connection) -> Act | None:
+        """Handle `[WRITE, number, command]`. The command stays encoded, because these bytes go into the log."""
         if len(request) != 3:
             raise ProtocolError(f"a write has 3 items, not {len(request)}")
         _, _, command = request

@@ -44,7 +44,10 @@ class CommitDelay:
         self._skipped_next = 1
 
     def on_chosen(self, answered: int, queued: int) -> None:
-        """The last batch in flight was chosen. Start a delay for its `answered` commands and the `queued` ones."""
+        """The last batch in flight was chosen. Decide whether the next one waits for more commands, and for how many.
+
+        answered: the commands of the chosen batch, whose clients may soon write again. queued: those that wait already.
+        """
         active = answered + queued
         if self._timer is not None:
             self.end()
@@ -53,6 +56,7 @@ class CommitDelay:
         if self._skip and active >= COMMANDS_MIN:
             self._skip -= 1
         elif active >= COMMANDS_MIN:
+            # Not every client comes back, so seven eighths of them are enough.
             self._active, self._wanted = active, active - active // 8
             wait_s = self._clock() - self._proposed_s + active * COMMAND_S + TIMER_S
             self._timer = self._call_later(min(wait_s, DELAY_S_MAX), self._give_up)
@@ -62,7 +66,7 @@ class CommitDelay:
         return self._wanted > queued
 
     def on_proposed(self) -> None:
-        """A batch has left."""
+        """A batch was proposed. End the delay, and note the time, from which the duration of a slot is measured."""
         self._proposed_s = self._clock()
         if self._timer is not None:
             self.end()
@@ -81,6 +85,7 @@ class CommitDelay:
             self._timer = None
 
     def _judge(self, has_paid: bool) -> None:
+        """Record whether the last delay was worth it. Each failure doubles the number of delays that are skipped."""
         self._active = 0
         if has_paid:
             self._skipped_next = max(1, self._skipped_next // 2)
@@ -88,5 +93,6 @@ class CommitDelay:
             self._skip, self._skipped_next = self._skipped_next, min(2 * self._skipped_next, SKIPPED_MAX)
 
     def _give_up(self) -> None:
+        """The delay has timed out. Let the commands go that have arrived so far."""
         self.end()
         self._on_late()

@@ -42,7 +42,10 @@ class BatchTime:
         self._has_time = self._clock.may_advance
 
     def must_wait(self, queued: Iterable[Submitted], is_distant: bool) -> bool:
-        """Whether the queued commands must wait for a batch that may carry time."""
+        """Whether the queued commands must wait until the open slots are chosen, so that their batch can carry time.
+
+        Usually only commands that start a TTL do. But if log time has fallen far behind the clock, all commands wait.
+        """
         return not self._has_time and (self._clock.is_late() or self._renewals.must_wait(queued, is_distant))
 
     def stamp(self, slot: Slot, batch: Sequence[Submitted]) -> tuple[int, list[Entry]]:
@@ -77,7 +80,7 @@ class EarlyRenewals:
         """Whether one of these commands needs a batch that may carry time. Waiting is cheap on a short link."""
         room_bytes = OWED_BYTES_MAX - self._owed_bytes if is_distant else 0
         for one in commands:
-            if one.fields.op <= CLOSE_SESSION:  # plain puts are the most frequent
+            if one.fields.op <= CLOSE_SESSION:  # A shortcut for puts, deletes and the like, which start no TTL.
                 continue
             if one.fields.op == GOVERN:
                 return True

@@ -52,7 +52,10 @@ class Forwards:
         mesh.on(Disconnected, self._on_disconnected)
 
     def submit(self, leader: int, command: bytes, waiter: Waiter, op: int = 0) -> None:
-        """Forward a valid command. op: its kind."""
+        """Send a valid command to the leader, and keep its waiter until `_on_answer` has the leader's answer.
+
+        op: the kind of command, which decides how many bytes may be in flight.
+        """
         total_bytes = self.bytes_in_flight + len(command)
         if total_bytes > self._bytes_max and total_bytes > bytes_allowed(op, self._bytes_max):
             waiter.fail(protocol.OVERLOADED, f"more than {self._bytes_max} bytes are in flight on this node")

@@ -45,7 +45,10 @@ class Batch(Struct, gc=False):
 
 
 class SmallQueue(deque[Submitted]):
-    """Small commands, oldest first. A method call would slow every put, so whoever adds one updates the attributes."""
+    """The small commands that wait for a slot, oldest first.
+
+    Whoever appends a command also updates `size_bytes` and `may_be_heavy`. A method for that would slow every put.
+    """
 
     __slots__ = ("_limits", "_machine", "may_be_heavy", "size_bytes", "was_full")
 
@@ -57,7 +60,11 @@ class SmallQueue(deque[Submitted]):
         self.was_full = False  # whether the last batch left some commands behind
 
     def take_batch(self, pending: Iterable[list[Submitted]]) -> Batch:
-        """Take the oldest commands that fit in one batch, one at least. pending: the batches not applied yet."""
+        """Remove and return the oldest commands that fit in one batch, and always at least one.
+
+        A batch is limited by its bytes, its number of commands, and its weight: the estimated time to apply it.
+        pending: the batches that are proposed and not applied yet. The values that they write can add to the weight.
+        """
         limits = self._limits
         if (
             not self.may_be_heavy

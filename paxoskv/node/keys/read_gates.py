@@ -28,8 +28,12 @@ TURN_KEYS_MAX = 2_000
 class ReadGate:
     """Holds linearizable reads until the core has confirmed that the state is fresh enough (a read index).
 
-    All reads of one turn of the event loop share a token, and all waiting tokens share one round of heartbeats. While
-    this node holds a lease, reads need no confirmation. times: the latency of confirmations.
+    Even the leader cannot simply answer from its state. It may have been replaced without knowing it, and would then
+    miss writes that the new leader has acknowledged. `paxoskv.paxos.reads` describes the confirmation.
+
+    The core does not see single reads. All reads of one turn of the event loop share a number, called a token, and all
+    waiting tokens share one round of heartbeats.
+    times: how long the confirmations took.
     """
 
     def __init__(self, engine: Engine, loop: Loop) -> None:
@@ -42,12 +46,13 @@ class ReadGate:
 
     def submit(self, serve: Serve, waiter: Waiter) -> None:
         """Call `serve(waiter)` when a linearizable read is allowed, or fail the waiter."""
+        # The first read of a turn schedules the request to the core, and the later ones join it.
         if not self._turn:
             self._call_soon(self._flush_turn)
         self._turn.append((serve, waiter))
 
     def submit_leased(self, serve: Serve, waiter: Waiter) -> None:
-        """As `submit`, but at once while this node has a lease (P24)."""
+        """Like `submit`, but serve the read at once while a read lease rules out any other leader (P24)."""
         if self._engine.has_lease():
             waiter.serve(partial(self._serve_leased, serve))
         else:
@@ -76,6 +81,7 @@ class ReadGate:
         serve(Waiter(Callback(reply, waiter.sink), waiter.number))
 
     def _flush_turn(self) -> None:
+        """Ask the core to confirm the reads of this turn under a new token. The token comes back in `on_reads`."""
         self._token += 1
         self._held[self._token], self._turn = (self._engine.clock(), self._turn), []
         self._engine.read(self._token)

@@ -30,8 +30,10 @@ class Reads:
     def read(self, mode: int, least: int, serve: Serve, waiter: Waiter) -> None:
         """Call `serve(waiter)` when the state is fresh enough for `mode`, or fail the waiter."""
         if self._engine.distrusted is not None:
+            # This node's state is wrong or is being replaced, so it serves no reads at all, not even stale ones.
             waiter.unavailable(self._engine.distrusted)
         elif mode == protocol.LINEARIZABLE:
+            # This is the default. The gate holds the read until a quorum has confirmed the leader.
             self._gate.submit(serve, waiter)
         elif mode == protocol.STALE:
             waiter.serve(serve)
