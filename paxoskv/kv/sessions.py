@@ -184,7 +184,7 @@ class Sessions:
             if acked - session.acked == 1:
                 if type(gone := kept.pop(acked, None)) is tuple:
                     forgotten += 1
-                elif isinstance(gone, KeptReply):  # it holds no keys or values
+                elif isinstance(gone, KeptReply):  # `reply_bytes` is 0 here, so only the tally changes.
                     self._tally.count(gone, -1)
                 session.acked = acked
             elif acked > session.acked:
@@ -236,7 +236,8 @@ class Sessions:
         """Forget an open session and its replies."""
         session = self._by_activity.pop(session_id)
         session.acknowledge(max(session.replies, default=0))
-        session.tally = Tally()  # the reply to its last command is still to come, and must not count
+        # If a command has closed the session, its reply is stored after this. It must not count in the shared totals.
+        session.tally = Tally()
         self._on_end(session_id)
 
     def expire(self, now_ms: int) -> None:

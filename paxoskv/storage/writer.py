@@ -189,7 +189,8 @@ class JournalWriter:
             if self._closing:
                 records = len(unit.writes)
                 log.warning("closing with unwritten records, because the disk is full", extra={"records": records})
-                self._queue.clear()  # a later ticket would report these records as written too
+                # Nothing later may be written either, because its ticket would report these records as durable too.
+                self._queue.clear()
                 return
             await asyncio.sleep(RETRY_S)
         if self.stalled is not None:

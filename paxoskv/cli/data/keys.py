@@ -364,7 +364,7 @@ def _get_document(key: bytes, result: GetResult | Event, encoded: bool, default:
         if result.entry is None:
             entry = {**blob_field("key", key), **blob_field("value", default)}
         entry["found"] = result.entry is not None
-    if isinstance(result, Event):  # a watch does not learn positions in the log
+    if isinstance(result, Event):  # The key was created during --wait, and a watch's event has no slot.
         return {**entry, "revision": result.revision, "slot": None}
     return {**entry, **place(result), **age(result.age_s)}
 

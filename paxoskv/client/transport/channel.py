@@ -204,7 +204,8 @@ class Channel(Listener):
         request = self._open.get(number)
         # Watches take their numbers from the same sequence as requests, so this may be the answer to a watch.
         if request is None and connection is self.connection:
-            if status == protocol.OVERLOADED:  # a watch leaves the node by itself after other refusals
+            # A watch leaves the node by itself after other refusals, so only this one has to be counted here.
+            if status == protocol.OVERLOADED:
                 self._note_failure()
             self.streams.on_answer(connection, number, status, answer)
             self._go_on()

@@ -149,7 +149,7 @@ class WriteLimit:
             async with asyncio.timeout_at(deadline_s):
                 await turn
         except BaseException as error:
-            if not turn.cancelled():  # its turn came too late
+            if not turn.cancelled():  # It was given room just as it gave up, so the room is passed on.
                 self.release()
             if isinstance(error, TimeoutError):
                 why = f"not sent in time: {self._count} earlier writes of this client are not done"
@@ -192,7 +192,7 @@ class Writer:
         self._heard_s = self.first_opened_s = 0.0
         self._loop = asyncio.get_running_loop()
         self._session: Session | None = None
-        self._unused: Session | None = None  # It is open, and waits until the leftovers have ended.
+        self._unused: Session | None = None  # a new session, which is not used until the leftovers have ended
         self._leftovers = list(leftovers)
         self._opening = asyncio.Lock()
         self._limit = WriteLimit(UNFINISHED_MAX)

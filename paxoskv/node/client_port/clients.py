@@ -100,7 +100,7 @@ class ClientStream(FrameStream):
             if len(writes) > 1 or self._in_flight >= self._clients.requests_max:
                 return self._on_same_shape(writes, self._clients.bundles.parse_writes)
             self._in_flight += 1
-            [(_, number, command)] = writes  # the shape has validated it
+            [(_, number, command)] = writes  # `shapes.WRITES` has checked the types of these fields.
             return self._clients.api.prepare_write(self.caller, command, Waiter(self, number))
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
@@ -305,7 +305,8 @@ class ClientStream(FrameStream):
             raise ProtocolError("a request is [kind, number, ...] with a number from 1 to 2**63 - 1")
         self._in_flight += 1
         kind = fields[0]
-        if kind != protocol.WRITE:  # writes are the common case, so only other kinds are recorded
+        # `answer` counts requests by their kind. It assumes a write, the common case, unless another is recorded here.
+        if kind != protocol.WRITE:
             self._kinds[fields[1]] = kind if type(kind) is int and kind in protocol.KINDS else 0
         if self._in_flight > self._clients.requests_max and not self._may_exceed(fields):
             reason = f"more than {self._clients.requests_max} requests on one connection"

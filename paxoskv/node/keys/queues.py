@@ -32,7 +32,7 @@ class Submitted(Struct, gc=False):
     """A command that waits for its slot, or for its answer."""
 
     command: bytes
-    fields: Command  # the same, decoded
+    fields: Command  # `command`, decoded
     waiter: Waiter
     arrived_s: float
 
@@ -70,7 +70,7 @@ class SmallQueue(deque[Submitted]):
             not self.may_be_heavy
             and self.size_bytes <= limits.batch_bytes_max
             and len(self) <= limits.batch_commands_max
-        ):  # the common case: all fit
+        ):  # Usually all queued commands are light and fit in one batch, so none has to be weighed.
             commands = [*self]
             self.clear()
             self.size_bytes, self.was_full = 0, False
