@@ -133,7 +133,7 @@ class Destination:
             greet,
             lambda late: late.connection.abort("another address answered first"),
             lambda error: NOTHING_LISTENS in str(error),
-            PaxoskvError,
+            Unavailable,  # a mismatch is final, as for a client, and a silent address must not hide it
         )
         try:
             if self._security.login is not None:  # only now, because checking a password is slow

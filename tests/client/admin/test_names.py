@@ -13,7 +13,7 @@ import pytest
 from paxoskv import client
 from paxoskv.client.admin import survey
 from paxoskv.client.admin.advice import problems
-from paxoskv.errors import Unavailable
+from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import dialling
 from paxoskv.web.node_view import Members
 from tests.cli.statuses import reports
@@ -169,6 +169,7 @@ class HangsUp(asyncio.Protocol):
         transport.close()
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("other", [asyncio.Protocol, HangsUp], ids=["silent", "hangs up"])
 async def test_every_address_of_a_name_is_tried(names, node, other, tmp_path):
     """A proxy for a container accepts connections at addresses behind which no node listens."""
@@ -178,3 +179,12 @@ async def test_every_address_of_a_name_is_tried(names, node, other, tmp_path):
         assert (await client.node_status(endpoint))["node"] == 1
         async with client.connect(endpoint, timeout_s=60) as kv:
             assert (await kv.backup(tmp_path / "backup")).node == 1
+
+
+@pytest.mark.linux
+async def test_a_silent_address_does_not_hide_a_mismatch_at_another(names, node):
+    endpoint, port = names.endpoint(node, before=["127.0.0.3"]), int(node.endpoint.rpartition(":")[2])
+    node.greeting = b"HTTP/1.1 400 Bad Request\r\n\r\n"
+    silent = await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.3", port)
+    with closing(silent), pytest.raises(ProtocolMismatch):
+        await client.node_status(endpoint)
