@@ -302,7 +302,12 @@ class Replica(Roles):
         if msg.ballot == NO_BALLOT and self._leader is None and self._election.on_gone(sender, now):
             self._forget_leader(out)
         if self.leader is None:
-            self._learner.ask(sender, now, out)
+            self._learner.ask(self._teacher(sender, now), now, out)
+
+    def _teacher(self, sender: NodeId, now: float) -> NodeId:
+        """Return whom to ask for chosen values. A request that is lost on a one-way link would hold up the next one."""
+        peers = (sender, *self._learner.teachers(self.log.commit_slot + 1))
+        return next((peer for peer in peers if self.hears(peer, now)), sender)
 
     def _would_do_no_better(self, now: float) -> bool:
         """Whether to follow a leader that is out of touch. It makes way only for an able node with quick links."""

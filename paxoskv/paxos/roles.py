@@ -156,8 +156,8 @@ class Roles(State):
 
     @property
     def _reporting_s(self) -> float:
-        """The time in which news of a disk reaches a node that is two links away, and its report comes back."""
-        return self._timing.repeat_s + 2 * self.round_trip_s
+        """The time in which a second disk may fill up, and a node that needs it can withdraw its claim to be able."""
+        return self._timing.repeat_s + self.round_trip_s
 
     def _why_unable(self, leader: Leader, now: float) -> str | None:
         """Return why this leader is not able, or None (P18, P68).

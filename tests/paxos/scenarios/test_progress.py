@@ -5,7 +5,8 @@ import random
 
 import pytest
 
-from paxoskv.paxos.messages import Ability, Ask, DiskState, Full, Grant
+from paxoskv.paxos.ballot import NO_BALLOT
+from paxoskv.paxos.messages import Ability, Ask, CatchUp, DiskState, Full, Grant, Heartbeat
 from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
 from tests.paxos.members import change
@@ -113,7 +114,7 @@ def test_a_leader_stays_if_a_second_disk_fills_up_a_moment_after_its_own(trip_s)
     c.slow_down(trip_s)
     c.tick(2)
     c.fill_disk(1)
-    c.tick(0.15 + trip_s / 2)
+    c.tick(0.18)
     c.fill_disk(2)
     c.tick(2)
     assert_stays_and_serves_reads(c)
@@ -348,3 +349,15 @@ def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_it_as_a_voter()
     c.crash(2)
     c.tick(2 * TIMEOUT_S)
     assert c.replica(4).starved_by == (3,)
+
+
+def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
+    """Only one request may be open, so the peer whose heartbeat comes first would get every one of them."""
+    c = SlowCluster()
+    c.cut_one_way(3, 1)
+    c.fill_disk(3)
+    c.write(1, b"a")
+    c.tick(2 * TIMEOUT_S)
+    c.fill_disk(3, False)
+    c.hand(Packet(1, 3, Heartbeat(NO_BALLOT, c.commit_slots()[1], 1, connected=False)))
+    assert [packet.to for packet in c.on_wire(CatchUp)] == [2]
