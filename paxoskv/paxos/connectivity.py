@@ -35,7 +35,7 @@ class Connectivity:
     round: number of the latest round; only grows, so none is used twice in the life of a process (P23).
     round_trip_s: the time that the links need to the nearest quorum and back.
     patience_s: the patience with the links to that quorum. One bad link among good ones does not raise it.
-    may_lead: whether this follower's state and disk let it lead. Otherwise nobody should make way for it.
+    may_lead: whether this follower's state lets it lead, and its disk is quick. Else no leader yields to its links.
     """
 
     def __init__(self, peers: Sequence[NodeId], timing: Timing, first_round: int) -> None:

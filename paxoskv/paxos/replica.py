@@ -311,7 +311,9 @@ class Replica(Roles):
 
     def _would_do_no_better(self, now: float) -> bool:
         """Whether to follow a leader that is out of touch. It makes way only for an able node with quick links."""
-        return not self._connectivity.has_quick_links or (self._reaches_quorums(now) and not self._is_able(now))
+        if not self._connectivity.has_quick_links:
+            return True
+        return self._reaches_quorums(now) and not (self._connectivity.may_lead and self._is_able(now))
 
     def _on_heartbeat_ack(self, sender: NodeId, msg: HeartbeatAck, now: float, out: Effects) -> None:
         self._plausibility.check_round(msg.promised)

@@ -252,7 +252,9 @@ class Roles(State):
 
     def _follow(self, now: float, out: Effects) -> None:
         patience_s = self._connectivity.patience_s
-        self._connectivity.may_lead = not self._election.is_barred and not self._disk.is_stalled(now)
+        # A slow disk is idle just after its promise. If the winner made way for it then, it would be busy again.
+        is_disk_quick = not self._disk.is_full and self._disk.lasting_sync_s(now) <= self._timing.election_timeout_s
+        self._connectivity.may_lead = is_disk_quick and not self._election.is_barred
         if not self._follower_reads.is_idle:
             self._follower_reads.fail_overdue(now - patience_s - self.round_trip_s, out)
             self._ask_for_reads(now, out)

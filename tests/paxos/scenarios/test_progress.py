@@ -361,3 +361,19 @@ def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
     c.fill_disk(3, False)
     c.hand(Packet(1, 3, Heartbeat(NO_BALLOT, c.commit_slots()[1], 1, connected=False)))
     assert [packet.to for packet in c.on_wire(CatchUp)] == [2]
+
+
+def test_a_leader_with_slow_links_makes_no_way_for_followers_whose_slow_disks_are_idle():
+    """They would be busy with the promises of the next election, and idle again just when its winner begins to lead."""
+    c = SlowCluster(4)
+    c.fill_disk(4)  # so that reports prove them able
+    for value in (b"a", b"b"):
+        c.hold_disk(2)
+        c.hold_disk(3)
+        c.write(1, value)
+        c.tick(2 * TIMEOUT_S)
+        c.release_disk(2)
+        c.release_disk(3)
+    c.slow_down(1.5 * TIMEOUT_S, only=1)
+    c.tick(2)
+    assert (c.resignations, c.replica(2).leader) == ([], 1)
