@@ -38,6 +38,7 @@ class DiskProgress:
     def issue(self, now: float, writes: Iterable[Write] = ()) -> int:
         """Return a new ticket for records handed to the journal now."""
         self._last += 1
+        # Each vote records the commit slot of its time. `on_written` reports the highest one, once it is durable.
         told_slot = 0
         for write in writes:
             if isinstance(write, SaveVote):

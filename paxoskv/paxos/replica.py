@@ -126,7 +126,10 @@ class Replica(Roles):
         self._learner.on_arriving(sender, now)
 
     def on_written(self, ticket: int, now: float) -> None:
-        """All records up to `ticket` are durable; what waited for them is released by the runtime."""
+        """All records up to `ticket` are durable. The runtime itself sends the messages that waited for them.
+
+        The core only notes how long the disk took, and which chosen slots the journal can now supply to peers.
+        """
         self.log.settle(self._disk.on_written(ticket, now))
 
     def on_disk_full(self, is_full: bool, now: float) -> Effects:
@@ -224,6 +227,8 @@ class Replica(Roles):
         out = Effects()
         accept = self._leader.propose(value, now, out)
         self._vote_for_own(accept, now, out)
+        # A change of members is waiting for the remaining slots of the present ones. No-ops follow this write to use
+        # them up sooner (P17).
         if self._configurations.end(self._ruling.first_slot) is not None:
             self._go_on(self._leader, now, out, has_proposed=True)
         return accept.slot, self._finish(now, out)
@@ -243,9 +248,11 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def read(self, token: int, now: float) -> Effects:
-        """Ask for a linearizable read; the token comes back in `reads_ready` or `reads_failed`.
+        """Ask for a linearizable read. The token comes back in `reads_ready` or `reads_failed`.
 
-        A node that repairs its journal fails the read: the repair may take any time, and other nodes can serve it.
+        A leader confirms the read with a quorum, and a follower asks its leader. A leader that is waiting for the
+        promises of new members holds the read until it has them. The read fails at once if no leader is known, or if
+        this node is repairing its journal: that may take any time, and other nodes can serve the read.
         """
         out = Effects()
         if self._leader_reads:
@@ -316,8 +323,15 @@ class Replica(Roles):
         return self._reaches_quorums(now) and not (self._connectivity.may_lead and self._is_able(now))
 
     def _on_heartbeat_ack(self, sender: NodeId, msg: HeartbeatAck, now: float, out: Effects) -> None:
+        """Count a peer's answer to a heartbeat. It shows that the link works, and may confirm reads or extend a lease.
+
+        The answer names the highest ballot that the peer has promised. If that is above ours, another node has
+        campaigned since, and this leader steps down instead of confirming any read.
+        """
         self._plausibility.check_round(msg.promised)
         if self._leader and not self._connectivity.reaches(self._quorums.phase2 - 1, now):
+            # Until this answer we were out of touch with a quorum. No lease could be renewed in that time, so the
+            # runtime leaves it out of the time by which leases expire (P18).
             self.alone_s = now
         self._connectivity.on_ack(sender, msg, now)
         is_member = sender in self._quorums.members
@@ -449,6 +463,7 @@ class Replica(Roles):
     # Phase 2
 
     def _on_accept(self, sender: NodeId, msg: Accept, now: float, out: Effects) -> None:
+        """Let the acceptor vote on a proposal. If its ballot is valid, it is also a sign of life from the leader."""
         self._plausibility.check_owner(sender, msg.ballot)
         if self._acceptor.on_accept(sender, msg, out):
             self._on_proposal(sender, msg, now, out)
@@ -471,11 +486,14 @@ class Replica(Roles):
             self._leader.on_lacks(sender, msg, out)
 
     def _on_accepted(self, sender: NodeId, msg: Accepted, now: float, out: Effects) -> None:
+        """Count a vote, and hand out the slots that are now chosen. This is the moment at which a put is decided."""
         leader = self._leader
         if leader is None or not leader.on_accepted(sender, msg):
             return
+        # Later slots may have had their quorum already, and have only waited for this one.
         while leader.take_chosen(now):
             self._learner.choose_next(out)
+        # The window has room again for the values that a new leader still has to propose from phase 1.
         if leader.recovered:
             self._pump(leader, now, out)
 
@@ -551,7 +569,10 @@ class Replica(Roles):
     # Every step
 
     def _finish(self, now: float, out: Effects) -> Effects:
-        """Number the records, and release the reads that the step has made answerable."""
+        """End a step: give its records a ticket, and release the reads whose slot is now chosen.
+
+        This is done here and not in the handlers, because many kinds of step can advance the commit slot.
+        """
         if self._transfer and self._leader:
             self._go_on_with(self._transfer, self._leader, now, out)
         if out.persist:

@@ -368,10 +368,15 @@ class Roles(State):
         self._forget_leader(out)
 
     def _begin_round(self, now: float, out: Effects, *, for_reads: bool = False) -> None:
-        """Send heartbeats, except while a successor is awaited: they would start a new lease (P24)."""
+        """Send a round of heartbeats. On a leader, the answers also confirm the reads that are waiting now.
+
+        A leader that has told a successor to take over sends none, because they would start a new read lease (P24).
+        for_reads: the round is only for reads, and goes to just enough peers for a quorum.
+        """
         if self._transfer and self._transfer.is_silent(now):
             return
         ballot = self._leader.ballot if self._leader else NO_BALLOT
+        # This many peers make a quorum with us. A node that does not lead yet would need quorums for both phases.
         need = (self._quorums.phase2 if self._leader else self._quorums.larger) - 1
         number = self._connectivity.begin_round(ballot, self.log.commit_slot, need, now, out, for_reads=for_reads)
         if self._leader_reads and self._leader_reads.wants_round(self._connectivity.round_trip_s, now):
