@@ -8,9 +8,10 @@ Where to start reading: `messages`, `replica` (handles each message), `roles` (s
 leader), `state` (the parts of a replica), `effects`.
 
 - Paxos: `acceptor` (promises and votes), `candidate` (phase 1), `leader` (phase 2), `learner` (chosen values).
-- Leadership: `election`, `connectivity`, `ability` (who should lead beside bad disks), `older_peers`, `transfer`.
-- Reads: `reads` (confirmed by a quorum), `lease` (answered locally).
-- Faults: `mender` (repairs damaged records), `disk` (detects a stalled disk), `stalls` (pauses of this node),
+- Leadership: `election` (the pre-vote), `connectivity`, `ability` (who should lead beside bad disks), `older_peers`,
+  `transfer`.
+- Reads: `reads` (the read index, confirmed by a quorum), `lease` (answered locally).
+- Faults: `repairer` (of damaged records), `disk` (detects a stalled disk), `stalls` (pauses of this node),
   `plausibility` (rejects impossible messages).
 - Shared types: `ballot`, `log`, `quorum`, `configurations` (the members for each slot), `settings`, `timing`.
 

@@ -42,7 +42,7 @@ class Acceptor:
     """The memory of one node: the highest ballot it promised, and its votes in `log`.
 
     promised:  never lowered. It is set in memory first, and reported only when it is durable (P64).
-    estranged: the evidence that this node's log conflicts with that of the leader's quorum, or None.
+    log_conflict: the evidence that this node's log conflicts with that of the leader's quorum, or None.
     Source: Paxos Made Simple 2.2 and 2.5.
     """
 
@@ -58,7 +58,7 @@ class Acceptor:
         self._opened: tuple[Ballot, Slot] = NO_BALLOT, 0
         """The latest ballot that has proposed a no-op here, and the slot of its first one."""
         self.promised = promised
-        self.estranged: str | None = None
+        self.log_conflict: str | None = None
 
     def on_prepare(self, sender: NodeId, msg: Prepare, out: Effects) -> bool:
         """Phase 1b: promise `msg.ballot` and report every vote that may matter; return whether it promised.
@@ -156,7 +156,7 @@ class Acceptor:
             out.send_now.append(Envelope(sender, Rejected(msg.ballot, prior.ballot)))
             return False
         else:
-            self.estranged = (
+            self.log_conflict = (
                 f"node {sender}, the leader under ballot {msg.ballot}, proposes another value in slot {msg.slot} than"
                 f" node {self._node} knows to be chosen: the two do not share a log. Node {self._node} has stopped"
                 " participating. Keep its directory until you know which is right (`paxoskv docs repairs`,"

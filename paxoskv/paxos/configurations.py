@@ -41,7 +41,7 @@ class Configurations:
     known: tuple[Configuration, ...]
     alpha: int
 
-    def ruling(self, slot: Slot) -> Configuration:
+    def of_slot(self, slot: Slot) -> Configuration:
         """Return the configuration of `slot`, which is at most `alpha` above the last applied slot."""
         return next(one for one in reversed(self.known) if one.first_slot <= slot)
 
@@ -54,4 +54,4 @@ class Configurations:
         newest, known_to = self.known[-1], applied_slot + self.alpha
         if newest.first_slot <= applied_slot + 1:  # the usual case; this runs for every slot
             return newest, known_to
-        return self.ruling(applied_slot + 1), min(known_to, self.end(applied_slot + 1) or known_to)
+        return self.of_slot(applied_slot + 1), min(known_to, self.end(applied_slot + 1) or known_to)

@@ -1,4 +1,4 @@
-"""Decides when a node may campaign: it must reach a quorum, hear no leader, and have the consent of a quorum.
+"""Decides when a node may campaign: it must reach a quorum, hear no leader, and win a pre-vote.
 
 Source: P19 to P21; Paxos Made Simple 2.4 (one distinguished proposer makes progress).
 """
@@ -19,7 +19,7 @@ class Election:
     """What a node that does not lead knows about leaders, and when it may try to become one.
 
     leader:    the quorum-connected leader heard last, None once it has been silent for too long.
-    attempt:   the number of the current request for consent, 0 if there is none. It is random, so that a late grant for
+    attempt:   the number of the current pre-vote, 0 if there is none. It is random, so that a late reply to
                another attempt, or from before a restart, is ignored (P31).
     is_barred: this node must not lead for now, even with consent. It still votes.
     patience_s: how long to wait for a leader or an answer. It follows the links (P67). Consent does not depend on it.
@@ -37,7 +37,7 @@ class Election:
         """The ballot of the leader that we hear. A leader with a lower one has been replaced without knowing it."""
         self.attempt = 0
         self.is_barred = False
-        self._grants: set[NodeId] = set()
+        self._consenting: set[NodeId] = set()
         self._heard_s = _NEVER_S
         self.patience_s = timing.election_timeout_s
         self._jitter_s = 0.0
@@ -108,31 +108,31 @@ class Election:
             self._not_before_s = max(self._not_before_s, until_s)
         return True
 
-    def may_ask(self, now: float) -> bool:
+    def may_start_pre_vote(self, now: float) -> bool:
         """Whether it is time to ask the others for consent, again if an attempt got no answer."""
         if self.is_barred or self.leader is not None or self.hears_leader(now) or now < self._not_before_s:
             return False
         return not self.attempt or now - self._asked_s > self.patience_s / 2
 
-    def ask(self, now: float) -> int:
-        """Begin an attempt, with our own consent; return its number."""
+    def start_pre_vote(self, now: float) -> int:
+        """Begin a pre-vote, with our own consent; return its number."""
         if self.attempt:
             self.back_off(now)
         self.attempt = self._rng.getrandbits(62) | 1
         self._asked_s = now
-        self._grants = {self._node}
+        self._consenting = {self._node}
         return self.attempt
 
-    def on_grant(self, sender: NodeId, attempt: int) -> bool:
-        """Count a grant; return whether it belongs to the current attempt."""
+    def on_pre_vote_reply(self, sender: NodeId, attempt: int) -> bool:
+        """Count a peer's consent; return whether it belongs to the current attempt."""
         if attempt != self.attempt:
             return False
-        self._grants.add(sender)
+        self._consenting.add(sender)
         return True
 
     def is_granted(self) -> bool:
         """Whether a phase-1 quorum consents to the current attempt."""
-        return bool(self.attempt) and not self.is_barred and self._quorums.is_phase1(self._grants)
+        return bool(self.attempt) and not self.is_barred and self._quorums.is_phase1(self._consenting)
 
     def defer(self, now: float) -> bool:
         """Let a better informed peer go first, once: its phase 1 has less to fetch. This is optional (P20b)."""

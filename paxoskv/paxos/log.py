@@ -39,7 +39,7 @@ class Log:
     faulty:         slots above `commit_slot` whose record is damaged: neither a vote nor "no vote" (P5). Ascending.
     open_to:        the last slot that is known to have the current members. This node proposes no further (P17).
     is_full:        the disk takes no more votes, except those that `has_spare` allows (P9).
-    mended:         how many records were rewritten because the old one was damaged.
+    repaired:       how many records were rewritten because the old one was damaged.
     Invariant: compacted_slot <= commit_slot <= known_slot.
     """
 
@@ -59,7 +59,7 @@ class Log:
         self.compacted_slot = compacted_slot
         self.chosen_ballot = NO_BALLOT
         self.faulty = sorted(faulty)
-        self.mended = 0
+        self.repaired = 0
         self.open_to = _EVERYWHERE
         self.is_full = False
         self._spare_bytes = FULL_BYTES_MAX
@@ -116,7 +116,7 @@ class Log:
             self._spare_bytes -= len(vote.value) + _VOTE_BYTES
         if self.faulty and slot in self.faulty:
             self.faulty.remove(slot)
-            self.mended += 1
+            self.repaired += 1
 
     def lose(self, slot: Slot) -> None:
         """Mark as damaged the record of a known slot that is above the commit slot and not in memory (P5)."""

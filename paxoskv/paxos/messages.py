@@ -37,14 +37,14 @@ class HeartbeatAck(Struct, frozen=True):
     promised: Ballot
 
 
-class Ask(Struct, frozen=True):
-    """Asks for consent to campaign. It writes nothing and uses up no ballot. `attempt`: random, new for each try."""
+class PreVote(Struct, frozen=True):
+    """Asks for consent to campaign, as in Raft. It writes nothing and uses no ballot. `attempt`: random each time."""
 
     attempt: int
 
 
-class Grant(Struct, frozen=True):
-    """Consent to an Ask: the sender hears no quorum-connected leader."""
+class PreVoteReply(Struct, frozen=True):
+    """Consent to a PreVote: the sender hears no quorum-connected leader. A node that refuses sends nothing."""
 
     attempt: int
 
@@ -166,26 +166,26 @@ class Recalled(Struct, frozen=True):
     votes: tuple[tuple[Slot, Vote], ...]
 
 
-class ReadAsk(Struct, frozen=True):
-    """A follower asks which slot a linearizable read has to wait for. `ask` is the follower's own number."""
+class ReadIndex(Struct, frozen=True):
+    """A follower asks for the read index: the slot that a linearizable read waits for. `request`: its own number."""
 
-    ask: int
+    request: int
 
 
-class ReadAnswer(Struct, frozen=True):
-    """Leadership of `ballot` was confirmed by a quorum after the ask arrived: wait for `read_slot`.
+class ReadIndexReply(Struct, frozen=True):
+    """Leadership of `ballot` was confirmed by a quorum after the request arrived: wait for `read_slot`.
 
     `commit_slot` as in Heartbeat, so that an idle follower need not wait for the next one.
     """
 
-    ask: int
+    request: int
     ballot: Ballot
     read_slot: Slot
     commit_slot: Slot
 
 
-class TakeOver(Struct, frozen=True):
-    """The leader of `ballot` tells `successor` to campaign at once, without asking for consent.
+class TimeoutNow(Struct, frozen=True):
+    """The leader of `ballot` tells `successor` to campaign at once, without a pre-vote.
 
     The sender gives up its lease, which ends all holds for its rounds up to `round` (P24). `commit_slot` as in
     Heartbeat: a successor that is behind it does not campaign.
@@ -233,8 +233,8 @@ class Full(Struct, frozen=True):
 Message = (
     Heartbeat
     | HeartbeatAck
-    | Ask
-    | Grant
+    | PreVote
+    | PreVoteReply
     | Prepare
     | Standing
     | Promise
@@ -247,9 +247,9 @@ Message = (
     | Learn
     | Recall
     | Recalled
-    | ReadAsk
-    | ReadAnswer
-    | TakeOver
+    | ReadIndex
+    | ReadIndexReply
+    | TimeoutNow
     | Ability
     | Full
 )

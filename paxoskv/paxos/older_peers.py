@@ -37,7 +37,7 @@ class OlderPeers:
     def tell_followers(self, ballot: Ballot, members: Collection[NodeId], now: float) -> list[Envelope]:
         """Return what a leader with a full disk sends, if it stays because some member does not answer.
 
-        A follower may reach that member. If it then has a quorum with room, it answers with an `Ask`.
+        A follower may reach that member. If it then has a quorum with room, it answers with a `PreVote`.
         """
         heard = self._connectivity.heard_members(now)
         if len(heard) + 1 == len(members) or not self._abilities.lacks_room(now):
@@ -45,6 +45,6 @@ class OlderPeers:
         return [Envelope(peer, Full(ballot)) for peer in heard if peer in self.nodes]
 
     def is_offer(self, sender: NodeId, now: float) -> bool:
-        """Whether an `Ask` from `sender` is such an answer."""
+        """Whether a `PreVote` from `sender` is such an answer."""
         connectivity = self._connectivity
         return sender in self.nodes and sender in connectivity.rivals(now) and connectivity.hears(sender, now)

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
 from paxoskv.paxos.effects import Effects
-from paxoskv.paxos.messages import Envelope, HeartbeatAck, ReadAnswer, ReadAsk
+from paxoskv.paxos.messages import Envelope, HeartbeatAck, ReadIndex, ReadIndexReply
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.timing import LONG_LINK_S
 
@@ -31,13 +31,13 @@ ROUNDS_AT_ONCE = 4
 
 @dataclass(slots=True)
 class Group:
-    """Reads that share one confirmation: our own tokens, and the asks of followers."""
+    """Reads that share one confirmation: our own tokens, and the requests of followers."""
 
     tokens: list[int] = field(default_factory=list)
-    asks: list[tuple[NodeId, int]] = field(default_factory=list)
+    requests: list[tuple[NodeId, int]] = field(default_factory=list)
 
     def __bool__(self) -> bool:
-        return bool(self.tokens or self.asks)
+        return bool(self.tokens or self.requests)
 
 
 class _Round(Struct):
@@ -50,15 +50,15 @@ class _Round(Struct):
     acks: set[NodeId]
 
 
-class _Ask(Struct):
-    """A follower's question that is under way."""
+class _Request(Struct):
+    """A follower's ReadIndex that is under way."""
 
     number: int
     began_s: float
     tokens: list[int]
 
 
-def _may_overlap(under_way: deque[_Round] | deque[_Ask], round_trip_s: float, now: float) -> bool:
+def _may_overlap(under_way: deque[_Round] | deque[_Request], round_trip_s: float, now: float) -> bool:
     """Whether another confirmation may begin while some are under way.
 
     On a short link it may not: new reads wait, and share the next one. On a long link that wait would cost them up to a
@@ -83,14 +83,14 @@ class LeaderReads:
         """Queue a read of this node for the next round of heartbeats."""
         self._waiting.tokens.append(token)
 
-    def add_ask(self, sender: NodeId, ask: int) -> None:
+    def add_request(self, sender: NodeId, request: int) -> None:
         """A follower's read arrived."""
-        self._waiting.asks.append((sender, ask))
+        self._waiting.requests.append((sender, request))
 
     def add_all(self, reads: Group) -> None:
         """Add reads that arrived while this node led the former members."""
         self._waiting.tokens += reads.tokens
-        self._waiting.asks += reads.asks
+        self._waiting.requests += reads.requests
 
     @property
     def is_idle(self) -> bool:
@@ -131,8 +131,10 @@ class LeaderReads:
             done = rounds.popleft()
             for token in done.reads.tokens:
                 self._ready.append((done.read_slot, token))
-            for sender, ask in done.reads.asks:
-                out.send_now.append(Envelope(sender, ReadAnswer(ask, self._ballot, done.read_slot, commit_slot)))
+            for sender, request in done.reads.requests:
+                out.send_now.append(
+                    Envelope(sender, ReadIndexReply(request, self._ballot, done.read_slot, commit_slot))
+                )
 
     def release(self, commit_slot: Slot, out: Effects) -> None:
         """Hand out the confirmed reads whose read slot is chosen. The runtime applies it, and then answers them."""
@@ -146,18 +148,19 @@ class LeaderReads:
         groups = [self._waiting, *(one.reads for one in self._rounds), ready]
         self._waiting, self._rounds, self._ready = Group(), deque(), []
         return Group(
-            [token for group in groups for token in group.tokens], [ask for group in groups for ask in group.asks]
+            [token for group in groups for token in group.tokens],
+            [request for group in groups for request in group.requests],
         )
 
 
 class FollowerReads:
-    """Asks the leader for read slots. The reads that arrive between two asks share the second one."""
+    """Asks the leader for read slots. The reads that arrive between two requests share the second one."""
 
-    def __init__(self, first_ask: int) -> None:
-        """first_ask: random, so that an answer from before a restart of this node matches nothing (P31)."""
-        self._ask = first_ask
+    def __init__(self, first_request: int) -> None:
+        """first_request: random, so that an answer from before a restart of this node matches nothing (P31)."""
+        self._request = first_request
         self._waiting: list[int] = []
-        self._asked: deque[_Ask] = deque()
+        self._asked: deque[_Request] = deque()
         self._ready: list[tuple[Slot, int, float]] = []
 
     def add(self, token: int) -> None:
@@ -170,21 +173,21 @@ class FollowerReads:
         return not (self._waiting or self._asked or self._ready)
 
     def ask(self, leader: NodeId, round_trip_s: float, now: float, out: Effects) -> None:
-        """Ask the leader on behalf of the waiting reads, unless they should wait for an ask that is under way."""
+        """Ask the leader on behalf of the waiting reads, unless they should wait for a request that is under way."""
         if not self._waiting or (self._asked and not _may_overlap(self._asked, round_trip_s, now)):
             return
-        self._ask += 1
-        self._asked.append(_Ask(self._ask, now, self._waiting))
+        self._request += 1
+        self._asked.append(_Request(self._request, now, self._waiting))
         self._waiting = []
-        out.send_now.append(Envelope(leader, ReadAsk(self._ask)))
+        out.send_now.append(Envelope(leader, ReadIndex(self._request)))
 
-    def on_answer(self, msg: ReadAnswer) -> bool:
-        """Take the slot for an open ask, and for the earlier ones. Return False for any other answer (P31)."""
-        if not self._asked or not self._asked[0].number <= msg.ask <= self._ask:
+    def on_answer(self, msg: ReadIndexReply) -> bool:
+        """Take the slot for an open request, and for the earlier ones. Return False for any other answer (P31)."""
+        if not self._asked or not self._asked[0].number <= msg.request <= self._request:
             return False
-        while self._asked and self._asked[0].number <= msg.ask:
-            ask = self._asked.popleft()
-            self._ready += [(msg.read_slot, token, ask.began_s) for token in ask.tokens]
+        while self._asked and self._asked[0].number <= msg.request:
+            request = self._asked.popleft()
+            self._ready += [(msg.read_slot, token, request.began_s) for token in request.tokens]
         return True
 
     def release(self, commit_slot: Slot, out: Effects) -> None:
@@ -206,6 +209,6 @@ class FollowerReads:
 
     def fail(self, out: Effects) -> None:
         """The leader has changed or is unknown. Fail all unanswered reads."""
-        out.reads_failed += [token for ask in self._asked for token in ask.tokens]
+        out.reads_failed += [token for request in self._asked for token in request.tokens]
         out.reads_failed += self._waiting + [token for _, token, _ in self._ready]
         self._asked, self._waiting, self._ready = deque(), [], []

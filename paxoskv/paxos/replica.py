@@ -14,25 +14,25 @@ from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
     Accepted,
-    Ask,
     CatchUp,
     Envelope,
     Full,
-    Grant,
     Heartbeat,
     HeartbeatAck,
     Lacks,
     Learn,
     Message,
     Prepare,
+    PreVote,
+    PreVoteReply,
     Promise,
-    ReadAnswer,
-    ReadAsk,
+    ReadIndex,
+    ReadIndexReply,
     Recall,
     Recalled,
     Rejected,
     Standing,
-    TakeOver,
+    TimeoutNow,
 )
 from paxoskv.paxos.older_peers import FULL_REPORT
 from paxoskv.paxos.roles import Roles
@@ -41,7 +41,7 @@ from paxoskv.paxos.transfer import Transfer
 
 __all__ = ["Replica", "Role", "Settings"]
 
-_COUNTED = frozenset({Ability, Accepted, Full, Grant, Recalled})
+_COUNTED = frozenset({Ability, Accepted, Full, PreVoteReply, Recalled})
 """Messages that count towards a quorum. They are ignored if they come from a learner or a former member (P17).
 
 Promises count too, but may come from the next members. A `Candidate` filters them itself.
@@ -61,8 +61,8 @@ class Replica(Roles):
         self._handlers: dict[type, Callable[..., None]] = {
             Heartbeat: self._on_heartbeat,
             HeartbeatAck: self._on_heartbeat_ack,
-            Ask: self._on_ask,
-            Grant: self._on_grant,
+            PreVote: self._on_pre_vote,
+            PreVoteReply: self._on_pre_vote_reply,
             Prepare: self._on_prepare,
             Standing: self._on_standing,
             Promise: self._on_promise,
@@ -75,9 +75,9 @@ class Replica(Roles):
             Learn: self._on_learn,
             Recall: self._on_recall,
             Recalled: self._on_recalled,
-            ReadAsk: self._on_read_ask,
-            ReadAnswer: self._on_read_answer,
-            TakeOver: self._on_take_over,
+            ReadIndex: self._on_read_index,
+            ReadIndexReply: self._on_read_index_reply,
+            TimeoutNow: self._on_timeout_now,
             Ability: self._on_ability,
             Full: self._on_full,
         }
@@ -90,7 +90,7 @@ class Replica(Roles):
         Raises: Implausible, before anything is changed.
         """
         out = Effects()
-        if self.estranged:
+        if self.log_conflict:
             return out
         if type(message) not in _COUNTED or sender in self._quorums.members:
             self._handlers[type(message)](sender, message, now, out)
@@ -99,7 +99,7 @@ class Replica(Roles):
     def on_timer(self, now: float) -> Effects:
         """To be called every few milliseconds, or at `idle_until_s`; late calls are harmless."""
         out = Effects()
-        if self.estranged:
+        if self.log_conflict:
             return out
         self._stalls.expire(now)
         self._election.patience_s = self._connectivity.patience_s
@@ -111,7 +111,7 @@ class Replica(Roles):
         self._report_ability(now, out)
         if self._leader_reads and not self._leader_reads.is_idle:
             self._serve_reads(now, out)
-        self._mender.on_timer(now, out)
+        self._repairer.on_timer(now, out)
         if self._connectivity.is_due(now):
             self._begin_round(now, out)
         return self._finish(now, out)
@@ -155,7 +155,7 @@ class Replica(Roles):
     def on_trim(self, slot: Slot) -> None:
         """The journal is about to delete the votes up to `slot`, because a checkpoint covers them (P15)."""
         self.log.trim(slot)
-        self._mender.on_trim(slot)
+        self._repairer.on_trim(slot)
 
     def on_state(self, slot: Slot, promised: Ballot, now: float) -> Effects:
         """The state at `slot`, beyond our commit slot, was copied from a peer and is durable (P15, P16).
@@ -170,7 +170,7 @@ class Replica(Roles):
             self._become_follower(now, out)
         out.persist.append(SaveCompaction(slot))
         self.log.jump(slot, promised)
-        self._mender.on_trim(slot)
+        self._repairer.on_trim(slot)
         self._learner.on_state(out)
         if self._candidate:
             self._candidate_s = now
@@ -187,13 +187,13 @@ class Replica(Roles):
         was_shut = self._candidate is not None or (leader is not None and leader.next_slot > log.open_to)
         if changed is not None:
             self._configurations = changed
-        ruling, log.open_to = self._configurations.at(slot)
-        if not was_shut and changed is None and ruling is self._ruling:
+        configuration, log.open_to = self._configurations.at(slot)
+        if not was_shut and changed is None and configuration is self._configuration:
             return None
         out = Effects()
-        former, self._ruling = self._ruling, ruling
-        if ruling != former:
-            self._become_one_of(ruling, now, out)
+        former, self._configuration = self._configuration, configuration
+        if configuration != former:
+            self._become_one_of(configuration, now, out)
         elif self._candidate:
             self._try_to_lead(self._candidate, now, out)
         elif self._leader:
@@ -203,7 +203,7 @@ class Replica(Roles):
     def on_damaged(self, slots: Collection[Slot], now: float) -> Effects:
         """The journal has found the records of `slots` damaged. Have them rewritten (P5)."""
         out = Effects()
-        self._mender.on_damaged(slots, now, out)
+        self._repairer.on_damaged(slots, now, out)
         return self._finish(now, out)
 
     def on_peer_down(self, peer: NodeId, now: float) -> Effects:
@@ -229,7 +229,7 @@ class Replica(Roles):
         self._vote_for_own(accept, now, out)
         # A change of members is waiting for the remaining slots of the present ones. No-ops follow this write to use
         # them up sooner (P17).
-        if self._configurations.end(self._ruling.first_slot) is not None:
+        if self._configurations.end(self._configuration.first_slot) is not None:
             self._go_on(self._leader, now, out, has_proposed=True)
         return accept.slot, self._finish(now, out)
 
@@ -243,7 +243,7 @@ class Replica(Roles):
     def on_commit(self, sender: NodeId, ballot: Ballot, slot: Slot, now: float) -> Effects:
         """`sender` has applied `slot` while it led under `ballot`. Its next heartbeat would say the same (P14)."""
         out = Effects()
-        if ballot.node == sender and slot > self.log.commit_slot and not (self._leader or self.estranged):
+        if ballot.node == sender and slot > self.log.commit_slot and not (self._leader or self.log_conflict):
             self._learner.on_commit(sender, ballot, slot, now, out)
         return self._finish(now, out)
 
@@ -347,7 +347,7 @@ class Replica(Roles):
         elif self._candidate:
             self._candidate.on_ack(sender, msg.promised)
 
-    def _on_ask(self, sender: NodeId, msg: Ask, now: float, out: Effects) -> None:
+    def _on_pre_vote(self, sender: NodeId, msg: PreVote, now: float, out: Effects) -> None:
         """Grant consent, unless we hear a quorum-connected leader or are one (P20, P21), or a hold forbids a promise.
 
         Also refuse while another candidate that has our promise makes progress. A candidate that outbids it would have
@@ -362,10 +362,10 @@ class Replica(Roles):
         elif self._election.awaits_other(sender, now):
             out.note("consent refused: another node stands", f"node {sender} asks")
         else:
-            out.send_now.append(Envelope(sender, Grant(msg.attempt)))
+            out.send_now.append(Envelope(sender, PreVoteReply(msg.attempt)))
 
-    def _on_grant(self, sender: NodeId, msg: Grant, now: float, out: Effects) -> None:
-        if not self._election.on_grant(sender, msg.attempt):
+    def _on_pre_vote_reply(self, sender: NodeId, msg: PreVoteReply, now: float, out: Effects) -> None:
+        if not self._election.on_pre_vote_reply(sender, msg.attempt):
             out.note("late consent", f"of node {sender}")
         if self.role is not Role.FOLLOWER or not self._election.is_granted() or self._hold.is_on(now):
             return
@@ -381,10 +381,10 @@ class Replica(Roles):
             return
         self._abilities.on_report(sender, FULL_REPORT, now)
         if not self._leader and self._is_able(now):
-            attempt = self._connectivity.round  # It is not the election's, so a Grant is ignored.
-            out.send_now.append(Envelope(sender, Ask(attempt)))
+            attempt = self._connectivity.round  # It is not the election's, so a PreVoteReply is ignored.
+            out.send_now.append(Envelope(sender, PreVote(attempt)))
 
-    def _on_take_over(self, sender: NodeId, msg: TakeOver, now: float, out: Effects) -> None:
+    def _on_timeout_now(self, sender: NodeId, msg: TimeoutNow, now: float, out: Effects) -> None:
         """End the leader's hold, and campaign if we are the successor. If we cannot yet, the leader repeats this."""
         self._plausibility.check_owner(sender, msg.ballot)
         if msg.ballot < self.promised or not self._hold.on_given_up(msg.ballot, msg.round):
@@ -467,7 +467,7 @@ class Replica(Roles):
         self._plausibility.check_owner(sender, msg.ballot)
         if self._acceptor.on_accept(sender, msg, out):
             self._on_proposal(sender, msg, now, out)
-        elif self.estranged:
+        elif self.log_conflict:
             self._stand_apart(now, out)
 
     def _on_accept_again(self, sender: NodeId, msg: AcceptAgain, now: float, out: Effects) -> None:
@@ -500,7 +500,11 @@ class Replica(Roles):
     # Learning
 
     def _on_commit(
-        self, sender: NodeId, msg: Heartbeat | Accept | AcceptAgain | ReadAnswer | TakeOver, now: float, out: Effects
+        self,
+        sender: NodeId,
+        msg: Heartbeat | Accept | AcceptAgain | ReadIndexReply | TimeoutNow,
+        now: float,
+        out: Effects,
     ) -> None:
         """A leader has announced its commit slot. If we lead too, we only note it: a leader counts votes itself."""
         if self._leader:
@@ -518,14 +522,14 @@ class Replica(Roles):
         ballot.
         """
         self._learner.compare(sender, msg)
-        self._mender.on_learn(msg, out)
+        self._repairer.on_learn(msg, out)
         if sender == self.node:
             self._acceptor.on_read_back(msg.votes, out)
-            if self.estranged:
+            if self.log_conflict:
                 self._stand_apart(now, out)
         if self._leader:
             out.note("leader ignores a lesson", f"from node {sender}")
-        if self._leader or self.estranged:
+        if self._leader or self.log_conflict:
             return
         before = self.log.commit_slot
         self._learner.on_learn(sender, msg, now, out)
@@ -537,18 +541,18 @@ class Replica(Roles):
         self._acceptor.on_recall(sender, msg, out)
 
     def _on_recalled(self, sender: NodeId, msg: Recalled, now: float, out: Effects) -> None:
-        self._mender.on_recalled(sender, msg, out)
+        self._repairer.on_recalled(sender, msg, out)
 
     # Reads
 
-    def _on_read_ask(self, sender: NodeId, msg: ReadAsk, now: float, out: Effects) -> None:
+    def _on_read_index(self, sender: NodeId, msg: ReadIndex, now: float, out: Effects) -> None:
         if self._leader_reads:
-            self._leader_reads.add_ask(sender, msg.ask)
+            self._leader_reads.add_request(sender, msg.request)
             self._serve_reads(now, out)
         elif self.is_renewing:
-            self._held_reads.asks.append((sender, msg.ask))
+            self._held_reads.requests.append((sender, msg.request))
 
-    def _on_read_answer(self, sender: NodeId, msg: ReadAnswer, now: float, out: Effects) -> None:
+    def _on_read_index_reply(self, sender: NodeId, msg: ReadIndexReply, now: float, out: Effects) -> None:
         if self._leader:
             return
         if not self._follower_reads.on_answer(msg):

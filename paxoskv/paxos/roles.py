@@ -11,7 +11,7 @@ from paxoskv.paxos.disk import SYNCS_MAX
 from paxoskv.paxos.effects import RESIGNED, Effects
 from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.lease import LeaderLease
-from paxoskv.paxos.messages import Ability, Accept, Ask, Envelope, Heartbeat, Prepare, Standing, TakeOver
+from paxoskv.paxos.messages import Ability, Accept, Envelope, Heartbeat, Prepare, PreVote, Standing, TimeoutNow
 from paxoskv.paxos.reads import Group, LeaderReads
 from paxoskv.paxos.settings import Role
 from paxoskv.paxos.state import State
@@ -82,7 +82,7 @@ class Roles(State):
         self._leader_reads.finish_rounds(self.log.commit_slot, self.log.open_to, out)  # alone, it needs no answer
         self._go_on(self._leader, now, out)
 
-    def _become_one_of(self, ruling: Configuration, now: float, out: Effects) -> None:
+    def _become_one_of(self, configuration: Configuration, now: float, out: Effects) -> None:
         """Switch to a new configuration. The role that we had in the former one ends.
 
         A leader needs the promises of the new members before it proposes anything to them (P17). It has asked for them
@@ -91,17 +91,17 @@ class Roles(State):
         has_led, next_term = self.role is Role.LEADER, self._next_term
         reads = self._leader_reads.take() if self._leader_reads else Group()
         self._become_follower(now, out)
-        self._quorums, self._peers = ruling.quorums, ruling.peers_of(self.node)
-        self._connectivity.on_members(self._peers, ruling.quorums.members)
-        self._election.on_members(ruling.quorums)
-        self._abilities.on_members(ruling.quorums)
-        self._mender.on_members(ruling.first_slot, ruling.quorums)
-        if has_led and self.node in ruling.quorums.members:
+        self._quorums, self._peers = configuration.quorums, configuration.peers_of(self.node)
+        self._connectivity.on_members(self._peers, configuration.quorums.members)
+        self._election.on_members(configuration.quorums)
+        self._abilities.on_members(configuration.quorums)
+        self._repairer.on_members(configuration.first_slot, configuration.quorums)
+        if has_led and self.node in configuration.quorums.members:
             self._renewed, self._held_reads = self.promised, reads
             candidate = next_term or Candidate(self.promised, self._quorums)
             self._await_promises(candidate, now, out)
             if not candidate.has_quorum():
-                self._ask_for_promises(candidate, ruling.first_slot, self._peers, out)
+                self._ask_for_promises(candidate, configuration.first_slot, self._peers, out)
             self._try_to_lead(candidate, now, out)
             out.note("leads on among others" if self._leader else "promises of other members awaited")
         else:
@@ -211,7 +211,7 @@ class Roles(State):
         No-ops go into an idle log, or accompany a write. A steady stream of them would keep slots open all the time,
         and hold up the batches that wait for all earlier slots (P26).
         """
-        end = self._configurations.end(self._ruling.first_slot)
+        end = self._configurations.end(self._configuration.first_slot)
         if end is not None:
             if has_proposed or leader.is_idle():
                 leader.fill(end)
@@ -223,7 +223,7 @@ class Roles(State):
 
         Nothing has been proposed there under this ballot. We propose once a quorum has promised and their slots begin.
         """
-        following = self._configurations.ruling(first_slot)
+        following = self._configurations.of_slot(first_slot)
         if self._next_term is None and self.node in following.quorums.members:
             self._next_term = Candidate(leader.ballot, following.quorums)
             self._ask_for_promises(self._next_term, first_slot, following.peers_of(self.node), out)
@@ -245,7 +245,7 @@ class Roles(State):
             number = self._connectivity.round
             if self._lease:
                 self._lease.give_up(number)
-            word = TakeOver(leader.ballot, number, self.log.commit_slot, transfer.successor)
+            word = TimeoutNow(leader.ballot, number, self.log.commit_slot, transfer.successor)
             out.send_now += [Envelope(peer, word) for peer in self._peers]
 
     # A follower, and how it becomes the leader
@@ -262,7 +262,7 @@ class Roles(State):
             self._wait_or_give_up(self._candidate, now, out)
         if self._election.lost_leader(now, self._stalls.allowance_s):
             self._forget_leader(out)
-        if self._candidate or self._hold.is_on(now) or not self._election.may_ask(now):
+        if self._candidate or self._hold.is_on(now) or not self._election.may_start_pre_vote(now):
             return
         if self.node not in self._quorums.members:
             return
@@ -309,7 +309,7 @@ class Roles(State):
         learned all that the former ones chose. A promise only restricts votes, so a node without a vote follows the
         voters' leader, whatever it has promised before.
         """
-        if commit_slot < self._ruling.first_slot - 1:
+        if commit_slot < self._configuration.first_slot - 1:
             return False
         return ballot >= self.promised or self.node not in self._quorums.members
 
@@ -328,11 +328,11 @@ class Roles(State):
         self._follower_reads.fail(out)
 
     def _stand(self, now: float, out: Effects) -> None:
-        """Ask for consent. If our own is enough, campaign at once."""
+        """Start a pre-vote. If our own consent is enough, campaign at once."""
         if self._learner.lag() > self._settings.window and self._election.defer(now):
             return
-        attempt = self._election.ask(now)
-        out.send_now += [Envelope(peer, Ask(attempt)) for peer in self._peers]
+        attempt = self._election.start_pre_vote(now)
+        out.send_now += [Envelope(peer, PreVote(attempt)) for peer in self._peers]
         if self._election.is_granted():
             self._become_candidate(now, out)
 

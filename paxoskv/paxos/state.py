@@ -16,12 +16,12 @@ from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.lease import Hold, LeaderLease
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.mender import Mender
 from paxoskv.paxos.messages import Ability
 from paxoskv.paxos.older_peers import OlderPeers
 from paxoskv.paxos.plausibility import Plausibility
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, Group, LeaderReads
+from paxoskv.paxos.repairer import Repairer
 from paxoskv.paxos.settings import Role, Settings
 from paxoskv.paxos.stalls import Stalls
 from paxoskv.paxos.timing import LONG_LINK_S
@@ -35,7 +35,7 @@ class State:
     `_leader_reads`, `_lease`, `_transfer` and `_next_term` for a leader. The other parts explain themselves.
 
     founding:      the configuration of slot 1. `_configurations` holds it and the later ones.
-    _ruling:       the configuration that decides the next slot to be applied. `_quorums` and `_peers` are its.
+    _configuration: the one that decides the next slot to be applied. `_quorums` and `_peers` come from it.
     _campaign_s:   when this campaign began. _candidate_s: when it last made progress, or asked again.
     _reported:     the last report of this node's ability, and when it was sent.
     _next_term:    a leader's phase 1 with the next members, which runs while the present ones still decide (P17).
@@ -52,13 +52,13 @@ class State:
         self._settings = settings
         self.founding = Configuration(1, settings.quorums)
         self._configurations = Configurations((self.founding,), settings.alpha)
-        self._ruling = self._configurations.ruling(1)
+        self._configuration = self._configurations.of_slot(1)
         self._quorums = settings.quorums
         self._timing = settings.timing
-        self._peers = self._ruling.peers_of(settings.node)
+        self._peers = self._configuration.peers_of(settings.node)
         self._acceptor = Acceptor(settings.node, log, promised, rng.getrandbits(62))
         self._learner = Learner(settings.node, log, settings.timing)
-        self._mender = Mender(settings.node, log, self._learner, settings.timing, settings.quorums)
+        self._repairer = Repairer(settings.node, log, self._learner, settings.timing, settings.quorums)
         self._connectivity = Connectivity(self._peers, settings.timing, rng.getrandbits(62))
         self._election = Election(settings.node, settings.quorums, settings.timing, rng, now)
         self._disk = DiskProgress(settings.timing.election_timeout_s)
@@ -95,7 +95,7 @@ class State:
     @property
     def first_slot(self) -> Slot:
         """The first slot that the current members decide."""
-        return self._ruling.first_slot
+        return self._configuration.first_slot
 
     def behind(self, peer: NodeId) -> int | None:
         """How many chosen slots a peer lacks, by its last report; None if it has never reported."""
@@ -128,9 +128,9 @@ class State:
         return self._acceptor.promised
 
     @property
-    def estranged(self) -> str | None:
+    def log_conflict(self) -> str | None:
         """Why this node has stopped participating: its log conflicts with that of a quorum. Otherwise None."""
-        return self._acceptor.estranged
+        return self._acceptor.log_conflict
 
     @property
     def next_slot(self) -> Slot:
@@ -141,7 +141,7 @@ class State:
     @property
     def damaged_slots(self) -> list[Slot]:
         """The slots whose records are damaged and not rewritten yet (P5)."""
-        return [*self._mender.wanted, *self.log.faulty]
+        return [*self._repairer.wanted, *self.log.faulty]
 
     @property
     def grants_leases(self) -> bool:
@@ -232,7 +232,7 @@ class State:
 
     def idle_until_s(self, now: float) -> float:
         """Return when `on_timer` is needed next, provided that only heartbeats arrive until then (P58)."""
-        if not self._disk.is_idle or self._mender.wanted:
+        if not self._disk.is_idle or self._repairer.wanted:
             return now
         timing, slot = self._timing, self.log.commit_slot
         if self._leader and self._has_nothing_to_lead(self._leader, now):
@@ -245,7 +245,7 @@ class State:
     def _has_nothing_to_lead(self, leader: Leader, now: float) -> bool:
         """Whether no write, read, transfer or change of members is under way, and a quorum is healthy."""
         assert self._leader_reads is not None, "a leader serves reads"
-        if self._transfer or leader.starved_by or self._configurations.end(self._ruling.first_slot) is not None:
+        if self._transfer or leader.starved_by or self._configurations.end(self._configuration.first_slot) is not None:
             return False
         return leader.is_idle() and self._leader_reads.is_idle and self.is_in_touch(now)
 

@@ -1,4 +1,4 @@
-"""Leadership transfer to a chosen node, without an election timeout and without asking for consent (P37).
+"""Leadership transfer to a chosen node, without an election timeout and without a pre-vote (P37).
 
 The leader proposes nothing new, waits a moment for the slots in flight, and announces the successor to all nodes. The
 successor campaigns at once. Its Prepare ends the old leadership like that of any other candidate. It finds the slots

@@ -48,7 +48,7 @@ class Inspector:
         lost = islice(_lost(from_slot, commit_slot, rows), LOST_MAX)
         return Inspection(len(rows), tuple(sorted([*damaged, *lost])), rows[-1][0] + 1 if rows else None)
 
-    async def mend_meta(self, good: Callable[[], Mapping[str, Row]]) -> int:
+    async def repair_meta(self, good: Callable[[], Mapping[str, Row]]) -> int:
         """Rewrite the damaged rows of `meta`, and return their number.
 
         good: returns the current correct rows. A row is replaced only if it is still the damaged one: the writer may

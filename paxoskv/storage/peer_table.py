@@ -30,7 +30,7 @@ class PeerTable:
             await self._write(peers)
             self.records.update(peers)
 
-    async def mend(self) -> int:
+    async def repair(self) -> int:
         """Verify the rows, rewrite the damaged ones, and return their number. Raises: StorageError."""
         async with self._writing:
             rows = await self._connection.query(f"SELECT {PEER_COLUMNS} FROM peers")

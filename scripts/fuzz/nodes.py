@@ -74,8 +74,8 @@ class Nodes:
         """Let simulated time pass."""
         self._world.run_until(self._world.now + seconds)
         for node in self.started:
-            if node.replica is not None and node.replica.estranged:  # it has stopped on purpose, but does not exit
-                self._on_exit(AssertionError(node.replica.estranged))
+            if node.replica is not None and node.replica.log_conflict:  # it has stopped on purpose, but does not exit
+                self._on_exit(AssertionError(node.replica.log_conflict))
 
     def serve_a_client(self, value: bytes) -> None:
         """Write a value at the leader and read it back, unless a node stops meanwhile. Raises: Finding."""

@@ -20,16 +20,16 @@ from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.messages import (
     Accept,
     Accepted,
-    Ask,
     CatchUp,
-    Grant,
     Heartbeat,
     HeartbeatAck,
     Learn,
     Message,
     Prepare,
-    ReadAnswer,
-    ReadAsk,
+    PreVote,
+    PreVoteReply,
+    ReadIndex,
+    ReadIndexReply,
     Rejected,
 )
 from tests.cluster.prey import MEMBER, Prey
@@ -130,7 +130,7 @@ async def test_a_forged_member_does_not_push_out_the_real_one(prey: Prey) -> Non
 
 async def test_a_peer_that_sends_before_the_welcome_is_refused(prey: Prey) -> None:
     async with wire(prey.victim.peer_port) as connection:
-        connection.write(frame(prey.hello().encode()) + frame(codec.encode(Ask(1))))
+        connection.write(frame(prey.hello().encode()) + frame(codec.encode(PreVote(1))))
         said = await connection.until_closed()
     assert [items[1] for items in said] == [0]
     assert "must wait for the welcome" in said[0][2]
@@ -260,10 +260,10 @@ async def test_messages_about_far_future_slots_are_ignored(prey: Prey) -> None:
             Learn(0, FAR_SLOT, ()),
             CatchUp(1, FAR_SLOT),
             CatchUp(FAR_SLOT, 1),
-            ReadAsk(FAR_SLOT),
-            ReadAnswer(FAR_SLOT, Ballot(1, MEMBER), FAR_SLOT, 0),
-            Grant(FAR_SLOT),
-            Ask(FAR_SLOT),
+            ReadIndex(FAR_SLOT),
+            ReadIndexReply(FAR_SLOT, Ballot(1, MEMBER), FAR_SLOT, 0),
+            PreVoteReply(FAR_SLOT),
+            PreVote(FAR_SLOT),
             Heartbeat(Ballot(0, 0), FAR_SLOT, 1, True),
         ):
             member.write(frame(codec.encode(message)))
@@ -278,7 +278,7 @@ async def test_old_messages_come_again_and_again(prey: Prey) -> None:
     """P31: late and repeated messages of a connection, or of one before, are harmless."""
     storm = b"".join(
         frame(codec.encode(message))
-        for message in (Prepare(Ballot(0, MEMBER), 1), Accept(Ballot(0, MEMBER), 1, VALUE, 0), Ask(1), ReadAsk(1))
+        for message in (Prepare(Ballot(0, MEMBER), 1), Accept(Ballot(0, MEMBER), 1, VALUE, 0), PreVote(1), ReadIndex(1))
     )
     for _ in range(3):
         async with prey.member() as member:

@@ -150,7 +150,7 @@ def test_two_values_of_one_ballot_in_one_slot_are_refused(is_chosen: bool) -> No
     with pytest.raises(Implausible, match=r"two values in slot 1 under ballot 2\.1"):
         accept(acceptor, MID, 1, b"b")
     assert log.votes == {1: Vote(MID, b"a")}
-    assert acceptor.estranged is None
+    assert acceptor.log_conflict is None
 
 
 def test_another_value_above_a_chosen_one_is_proof_of_another_log() -> None:
@@ -162,8 +162,8 @@ def test_another_value_above_a_chosen_one_is_proof_of_another_log() -> None:
     held, out = accept(acceptor, HIGH, 1, b"b")
     assert not held
     assert out == Effects()
-    assert acceptor.estranged is not None
-    assert "slot 1" in acceptor.estranged
+    assert acceptor.log_conflict is not None
+    assert "slot 1" in acceptor.log_conflict
     assert log.votes == {1: Vote(MID, b"a")}
 
 

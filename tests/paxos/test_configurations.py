@@ -14,19 +14,19 @@ FOUNDING = Quorums.of([1, 2, 3])
 @given(st.integers(1, 6), st.lists(st.booleans(), max_size=40))
 def test_a_change_rules_from_alpha_slots_after_its_own_on(alpha: int, log: list[bool]) -> None:
     """Judged against the definition, slot by slot, with all that was applied and with all that was known before."""
-    rulers = dict.fromkeys(range(1, len(log) + 2 * alpha + 2), FOUNDING)
+    quorums_of = dict.fromkeys(range(1, len(log) + 2 * alpha + 2), FOUNDING)
     states = [Configurations((Configuration(1, FOUNDING),), alpha)]
     for slot, is_change in enumerate(log, 1):
         members = [slot, 100, 101]
         states.append(after(states[-1], slot, change(members) if is_change else b"x"))
         if len(states[-1].known) > len(states[-2].known):
-            rulers.update((later, Quorums.of(members)) for later in rulers if later >= slot + alpha)
+            quorums_of.update((later, Quorums.of(members)) for later in quorums_of if later >= slot + alpha)
     for applied_slot, state in enumerate(states):
-        ruling, open_to = state.at(applied_slot)
-        assert ruling.quorums == rulers[applied_slot + 1]
+        configuration, open_to = state.at(applied_slot)
+        assert configuration.quorums == quorums_of[applied_slot + 1]
         for slot in range(applied_slot + 1, applied_slot + alpha + 1):
-            assert state.ruling(slot).quorums == rulers[slot]
-            assert (slot <= open_to) == (rulers[slot] == rulers[applied_slot + 1])
+            assert state.of_slot(slot).quorums == quorums_of[slot]
+            assert (slot <= open_to) == (quorums_of[slot] == quorums_of[applied_slot + 1])
         assert applied_slot < open_to <= applied_slot + alpha
 
 

@@ -24,8 +24,8 @@ def election(nodes: int = 3, seed: int = 1) -> Election:
 def test_a_new_node_waits_before_it_asks_for_consent() -> None:
     """A node that has just started listens first, for a random time."""
     one = election()
-    assert not one.may_ask(T0)
-    assert one.may_ask(T0 + 2 * TIMING.heartbeat_s)
+    assert not one.may_start_pre_vote(T0)
+    assert one.may_start_pre_vote(T0 + 2 * TIMING.heartbeat_s)
 
 
 def test_a_new_leader_is_reported_once() -> None:
@@ -57,7 +57,7 @@ def test_while_a_leader_is_heard_nobody_asks() -> None:
     one = election()
     one.hear_leader(2, B1, T0)
     assert one.hears_leader(T0 + TIMING.election_timeout_s - 0.001)
-    assert not one.may_ask(T0 + TIMING.election_timeout_s - 0.001)
+    assert not one.may_start_pre_vote(T0 + TIMING.election_timeout_s - 0.001)
 
 
 def test_a_silent_leader_is_forgotten_once_after_a_random_patience() -> None:
@@ -67,7 +67,7 @@ def test_a_silent_leader_is_forgotten_once_after_a_random_patience() -> None:
         one.hear_leader(2, B1, T0)
         patience_ms = 0
         while not one.lost_leader(T0 + patience_ms / 1000):
-            assert not one.may_ask(T0 + patience_ms / 1000), "not even once consent would be given"
+            assert not one.may_start_pre_vote(T0 + patience_ms / 1000), "not even once consent would be given"
             patience_ms += 1
         assert one.leader is None
         assert not one.lost_leader(T0 + LONG_S)
@@ -84,55 +84,55 @@ def test_a_leader_known_to_be_gone_need_not_be_waited_for() -> None:
     assert one.on_gone(2, T0)
     assert one.leader is None
     assert not one.hears_leader(T0)
-    assert one.may_ask(T0 + TIMING.heartbeat_s)
+    assert one.may_start_pre_vote(T0 + TIMING.heartbeat_s)
 
 
-def test_a_quorum_of_grants_of_the_current_attempt_is_consent() -> None:
+def test_a_quorum_of_replies_of_the_current_attempt_is_consent() -> None:
     one = election(nodes=5)
-    attempt = one.ask(T0)
-    one.on_grant(2, attempt)
-    one.on_grant(2, attempt)
+    attempt = one.start_pre_vote(T0)
+    one.on_pre_vote_reply(2, attempt)
+    one.on_pre_vote_reply(2, attempt)
     assert not one.is_granted()
-    one.on_grant(3, attempt)
+    one.on_pre_vote_reply(3, attempt)
     assert one.is_granted()
 
 
 def test_a_grant_of_another_attempt_counts_for_nothing() -> None:
     """P31: late, or meant for an earlier life of this node."""
     one = election()
-    first = one.ask(T0)
-    second = one.ask(T0 + 1)
-    one.on_grant(2, first)
-    one.on_grant(3, 0)
+    first = one.start_pre_vote(T0)
+    second = one.start_pre_vote(T0 + 1)
+    one.on_pre_vote_reply(2, first)
+    one.on_pre_vote_reply(3, 0)
     assert not one.is_granted()
-    one.on_grant(2, second)
+    one.on_pre_vote_reply(2, second)
     assert one.is_granted()
 
 
 def test_without_an_attempt_no_grant_counts() -> None:
     one = election()
-    one.on_grant(2, 0)
-    one.on_grant(3, 0)
+    one.on_pre_vote_reply(2, 0)
+    one.on_pre_vote_reply(3, 0)
     assert not one.is_granted()
 
 
 def test_attempts_of_two_lives_differ() -> None:
-    assert election(seed=1).ask(T0) != election(seed=2).ask(T0)
+    assert election(seed=1).start_pre_vote(T0) != election(seed=2).start_pre_vote(T0)
 
 
 def test_a_new_leader_ends_our_attempt() -> None:
     one = election()
-    attempt = one.ask(T0)
+    attempt = one.start_pre_vote(T0)
     one.hear_leader(2, B1, T0)
-    one.on_grant(2, attempt)
+    one.on_pre_vote_reply(2, attempt)
     assert not one.is_granted()
 
 
 def test_an_unanswered_question_is_repeated() -> None:
     one = election()
-    one.ask(T0)
-    assert not one.may_ask(T0 + TIMING.repeat_s - 0.001)
-    assert one.may_ask(T0 + TIMING.repeat_s + 0.001)
+    one.start_pre_vote(T0)
+    assert not one.may_start_pre_vote(T0 + TIMING.repeat_s - 0.001)
+    assert one.may_start_pre_vote(T0 + TIMING.repeat_s + 0.001)
 
 
 def test_the_wait_after_a_loss_is_random_grows_and_is_bounded() -> None:
@@ -144,7 +144,7 @@ def test_the_wait_after_a_loss_is_random_grows_and_is_bounded() -> None:
         for loss, bound in enumerate(bounds):
             now += LONG_S
             one.back_off(now)
-            wait_s = next(ms / 1000 for ms in range(2000) if one.may_ask(now + ms / 1000))
+            wait_s = next(ms / 1000 for ms in range(2000) if one.may_start_pre_vote(now + ms / 1000))
             assert wait_s <= bound + 0.001
             longest[loss] = max(longest[loss], wait_s)
     assert all(seen > bound / 2 for seen, bound in zip(longest, bounds, strict=True))
@@ -157,18 +157,18 @@ def test_hearing_a_new_leader_ends_the_memory_of_losses() -> None:
     one.hear_leader(2, B1, T0)
     one.on_gone(2, T0 + LONG_S)
     one.back_off(T0 + LONG_S)
-    assert one.may_ask(T0 + LONG_S + TIMING.heartbeat_s)
+    assert one.may_start_pre_vote(T0 + LONG_S + TIMING.heartbeat_s)
 
 
 def test_a_node_that_promised_another_candidate_waits_one_election_timeout() -> None:
     """P19."""
     one = election()
-    attempt = one.ask(T0)
+    attempt = one.start_pre_vote(T0)
     one.yield_to(3, T0)
-    one.on_grant(2, attempt)
+    one.on_pre_vote_reply(2, attempt)
     assert not one.is_granted()
-    assert not one.may_ask(T0 + TIMING.election_timeout_s - 0.001)
-    assert one.may_ask(T0 + TIMING.election_timeout_s)
+    assert not one.may_start_pre_vote(T0 + TIMING.election_timeout_s - 0.001)
+    assert one.may_start_pre_vote(T0 + TIMING.election_timeout_s)
 
 
 @pytest.mark.parametrize(("candidate", "waits"), [(3, True), (2, False)])
@@ -178,7 +178,7 @@ def test_the_end_of_a_leader_ends_only_the_wait_for_that_node(candidate: int, wa
     one.hear_leader(2, B1, T0)
     one.yield_to(candidate, T0)
     one.on_gone(2, T0)
-    assert one.may_ask(T0 + TIMING.heartbeat_s) is not waits
+    assert one.may_start_pre_vote(T0 + TIMING.heartbeat_s) is not waits
 
 
 def test_a_candidate_that_makes_progress_is_awaited_until_it_is_silent_or_gone() -> None:
@@ -200,8 +200,8 @@ def test_a_node_defers_to_a_better_informed_peer_only_once() -> None:
     one = election()
     now = T0 + LONG_S
     assert one.defer(now)
-    assert not one.may_ask(now)
-    assert one.may_ask(now + TIMING.election_jitter_s)
+    assert not one.may_start_pre_vote(now)
+    assert one.may_start_pre_vote(now + TIMING.election_jitter_s)
     assert not one.defer(now + LONG_S)
     one.hear_leader(2, B1, now)
     assert one.defer(now)
@@ -209,16 +209,16 @@ def test_a_node_defers_to_a_better_informed_peer_only_once() -> None:
 
 def test_a_node_alone_consents_to_itself() -> None:
     one = election(nodes=1)
-    one.ask(T0)
+    one.start_pre_vote(T0)
     assert one.is_granted()
 
 
 def test_consent_of_former_members_means_nothing() -> None:
     """P17."""
     one = election()
-    attempt = one.ask(T0)
+    attempt = one.start_pre_vote(T0)
     one.on_members(Quorums.of([1, 4, 5]))
-    one.on_grant(4, attempt)
+    one.on_pre_vote_reply(4, attempt)
     assert not one.is_granted()
 
 

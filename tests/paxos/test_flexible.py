@@ -15,7 +15,7 @@ from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.election import Election
 from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import Accept, Accepted, Ask, Heartbeat, HeartbeatAck, Prepare, Promise
+from paxoskv.paxos.messages import Accept, Accepted, Heartbeat, HeartbeatAck, Prepare, PreVote, Promise
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import LeaderReads
 from paxoskv.paxos.replica import Replica, Role, Settings
@@ -97,10 +97,10 @@ def test_a_phase_2_quorum_confirms_a_read(phase1: int, phase2: int) -> None:
 def test_consent_is_that_of_a_phase_1_quorum(phase1: int, phase2: int) -> None:
     """P19: whoever can be elected may raise its ballot."""
     one = Election(1, quorums(phase2), Timing(), Random(1), NOW)
-    attempt = one.ask(NOW)
+    attempt = one.start_pre_vote(NOW)
     for node in range(2, 6):
         assert one.is_granted() == (node > phase1)
-        one.on_grant(node, attempt)
+        one.on_pre_vote_reply(node, attempt)
 
 
 def claims(out: Effects) -> set[bool]:
@@ -121,7 +121,7 @@ def test_a_node_stands_when_it_reaches_quorums_of_both_phases(phase1: int, phase
     for reached in (3, 4):
         one = replica(phase2)
         reach(one, *range(2, reached + 1))
-        asks = [envelope for envelope in one.on_timer(NOW + 0.2).send_now if isinstance(envelope.message, Ask)]
+        asks = [envelope for envelope in one.on_timer(NOW + 0.2).send_now if isinstance(envelope.message, PreVote)]
         assert len(asks) == (4 if reached == 4 else 0)
 
 

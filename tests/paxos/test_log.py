@@ -198,7 +198,7 @@ def test_choosing_moves_the_known_slot_when_it_is_passed() -> None:
         log.record(slot, vote(f"v{slot}"))
         log.choose()
         assert (log.commit_slot, log.known_slot) == (slot, slot)
-    assert log.mended == 1
+    assert log.repaired == 1
 
 
 def test_only_chosen_slots_still_to_be_read_from_the_journal_can_be_lost() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.effects import Effects
-from paxoskv.paxos.messages import Envelope, HeartbeatAck, ReadAnswer, ReadAsk
+from paxoskv.paxos.messages import Envelope, HeartbeatAck, ReadIndex, ReadIndexReply
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, LeaderReads
 
@@ -111,11 +111,11 @@ def test_a_read_waits_for_the_slot_noted_when_its_round_began() -> None:
 
 def test_a_follower_is_told_the_slot_and_may_be_answered_before_we_reached_it() -> None:
     reads = leader_reads()
-    reads.add_ask(3, 77)
+    reads.add_request(3, 77)
     assert reads.wants_round(0.0, 10.0)
     reads.on_round(7, 2, now=10.0)
     reads.on_ack(2, ack(7))
-    assert confirmed(reads, 3) == Effects(send_now=[Envelope(3, ReadAnswer(77, MINE, BARRIER, 3))])
+    assert confirmed(reads, 3) == Effects(send_now=[Envelope(3, ReadIndexReply(77, MINE, BARRIER, 3))])
 
 
 def test_a_lost_leadership_fails_every_read_whatever_it_waits_for() -> None:
@@ -133,18 +133,18 @@ def test_a_lost_leadership_fails_every_read_whatever_it_waits_for() -> None:
 
 
 def test_a_follower_asks_once_for_all_that_waits() -> None:
-    reads, out = FollowerReads(first_ask=40), Effects()
+    reads, out = FollowerReads(first_request=40), Effects()
     reads.add(1)
     reads.add(2)
     reads.ask(3, 0.0, 10.0, out)
     reads.add(4)
     reads.ask(3, 0.0, 10.1, out)
-    assert out == Effects(send_now=[Envelope(3, ReadAsk(41))])
+    assert out == Effects(send_now=[Envelope(3, ReadIndex(41))])
 
 
 def answered(reads: FollowerReads, ask: int, read_slot: int, commit_slot: int) -> Effects:
     out = Effects()
-    reads.on_answer(ReadAnswer(ask, MINE, read_slot, read_slot))
+    reads.on_answer(ReadIndexReply(ask, MINE, read_slot, read_slot))
     reads.release(commit_slot, out)
     return out
 
@@ -191,7 +191,7 @@ def test_only_an_overdue_question_is_given_up_and_what_waits_may_be_asked_next()
     assert out.reads_failed == []
     reads.fail_overdue(10.0, out)
     reads.ask(3, 0.0, 10.5, out)
-    assert out == Effects(send_now=[Envelope(3, ReadAsk(41)), Envelope(3, ReadAsk(42))], reads_failed=[1])
+    assert out == Effects(send_now=[Envelope(3, ReadIndex(41)), Envelope(3, ReadIndex(42))], reads_failed=[1])
 
 
 def test_the_reads_of_all_overlapping_questions_fail() -> None:
@@ -261,10 +261,10 @@ def test_asks_overlap_on_a_long_link_and_an_answer_serves_no_later_one():
     for token in (1, 2, 3):
         reads.add(token)
         reads.ask(3, LONG_S, 10.0, out)
-    assert [envelope.message.ask for envelope in out.send_now] == [101, 102, 103]
-    assert not reads.on_answer(ReadAnswer(104, MINE, 9, 9))
-    assert reads.on_answer(ReadAnswer(102, MINE, 9, 9))
-    assert not reads.on_answer(ReadAnswer(101, MINE, 9, 9))
+    assert [envelope.message.request for envelope in out.send_now] == [101, 102, 103]
+    assert not reads.on_answer(ReadIndexReply(104, MINE, 9, 9))
+    assert reads.on_answer(ReadIndexReply(102, MINE, 9, 9))
+    assert not reads.on_answer(ReadIndexReply(101, MINE, 9, 9))
     reads.release(9, out)
     reads.fail(out)
     assert (out.reads_ready, out.reads_failed) == ([1, 2], [3])

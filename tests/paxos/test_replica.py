@@ -15,20 +15,20 @@ from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
     Accepted,
-    Ask,
     CatchUp,
     DiskState,
     Envelope,
-    Grant,
     Heartbeat,
     HeartbeatAck,
     Lacks,
     Learn,
     Message,
     Prepare,
+    PreVote,
+    PreVoteReply,
     Promise,
-    ReadAnswer,
-    ReadAsk,
+    ReadIndex,
+    ReadIndexReply,
     Rejected,
     Standing,
 )
@@ -68,17 +68,17 @@ def reach(one: Replica, now: float, *peers: int) -> None:
             one.on_message(envelope.to, HeartbeatAck(envelope.message.ballot, envelope.message.round, NO_BALLOT), now)
 
 
-def ask_of(one: Replica, now: float) -> int:
+def pre_vote_of(one: Replica, now: float) -> int:
     """Let the replica ask for consent at `now`; return the number of its attempt."""
-    envelope = sent(one.on_timer(now), Ask)[0]
-    assert isinstance(envelope.message, Ask)
+    envelope = sent(one.on_timer(now), PreVote)[0]
+    assert isinstance(envelope.message, PreVote)
     return envelope.message.attempt
 
 
 def stand(one: Replica) -> tuple[Ballot, Effects]:
     """Make the replica a candidate of a cluster of three."""
     reach(one, NOW, 2)
-    out = one.on_message(2, Grant(ask_of(one, NOW + 0.2)), NOW + 0.2)
+    out = one.on_message(2, PreVoteReply(pre_vote_of(one, NOW + 0.2)), NOW + 0.2)
     assert role_of(one) is Role.CANDIDATE
     return one.promised, out
 
@@ -106,14 +106,14 @@ def test_a_node_that_reaches_nobody_does_not_ask() -> None:
     """P21: what it could hear, it does not."""
     one = replica()
     outs = [one.on_timer(NOW + ms / 1000) for ms in range(0, 3000, 10)]
-    assert not any(sent(out, Ask) for out in outs)
+    assert not any(sent(out, PreVote) for out in outs)
 
 
 def test_a_node_that_reaches_a_quorum_and_hears_no_leader_asks_everybody() -> None:
     one = replica()
     reach(one, NOW, 3)
     out = one.on_timer(NOW + 0.2)
-    assert [envelope.to for envelope in sent(out, Ask)] == [2, 3]
+    assert [envelope.to for envelope in sent(out, PreVote)] == [2, 3]
     assert one.promised == NO_BALLOT, "asking raises no ballot"
 
 
@@ -121,11 +121,11 @@ def test_consent_of_too_few_or_to_another_attempt_makes_no_candidate() -> None:
     """P19, P31."""
     one = replica(nodes=5)
     reach(one, NOW, 2, 3)
-    attempt = ask_of(one, NOW + 0.2)
+    attempt = pre_vote_of(one, NOW + 0.2)
     for sender, grant in ((2, attempt), (2, attempt), (3, attempt + 2), (4, 0)):
-        one.on_message(sender, Grant(grant), NOW + 0.2)
+        one.on_message(sender, PreVoteReply(grant), NOW + 0.2)
         assert role_of(one) is Role.FOLLOWER
-    one.on_message(3, Grant(attempt), NOW + 0.2)
+    one.on_message(3, PreVoteReply(attempt), NOW + 0.2)
     assert role_of(one) is Role.CANDIDATE
 
 
@@ -133,7 +133,7 @@ def test_a_candidate_asks_for_no_more_consent() -> None:
     """It would bring itself down: whoever promised it must not be asked to forget it."""
     one = replica()
     stand(one)
-    assert not any(sent(one.on_timer(NOW + ms / 1000), Ask) for ms in range(210, 600, 10))
+    assert not any(sent(one.on_timer(NOW + ms / 1000), PreVote) for ms in range(210, 600, 10))
 
 
 def test_a_laggard_lets_others_go_first_once_and_then_stands_all_the_same() -> None:
@@ -142,20 +142,20 @@ def test_a_laggard_lets_others_go_first_once_and_then_stands_all_the_same() -> N
         one = replica()
         reach(one, NOW, 2)
         one.on_message(2, Heartbeat(NO_BALLOT, ahead, 1, connected=True), NOW + 0.2)
-        asked = [bool(sent(one.on_timer(NOW + 0.2 + wait_s), Ask)) for wait_s in (0.0, 0.19)]
+        asked = [bool(sent(one.on_timer(NOW + 0.2 + wait_s), PreVote)) for wait_s in (0.0, 0.19)]
         assert asked == ([False, False] if is_laggard else [True, False])
         if is_laggard:
-            assert sent(one.on_timer(NOW + 0.2 + Timing().election_jitter_s), Ask)
+            assert sent(one.on_timer(NOW + 0.2 + Timing().election_jitter_s), PreVote)
 
 
 def test_a_node_stands_only_if_it_could_also_finish_phase_2() -> None:
     """With phase-1 quorums of 2 and phase-2 quorums of 4, one peer is enough to win and too few to lead."""
     one = replica(nodes=5, phase2=4)
     reach(one, NOW, 2)
-    assert sent(one.on_timer(NOW + 0.2), Ask) == []
+    assert sent(one.on_timer(NOW + 0.2), PreVote) == []
     other = replica(nodes=5, phase2=4)
     reach(other, NOW, 2, 3, 4)
-    assert len(sent(other.on_timer(NOW + 0.2), Ask)) == 4
+    assert len(sent(other.on_timer(NOW + 0.2), PreVote)) == 4
 
 
 def test_hearing_others_is_not_reaching_them() -> None:
@@ -165,20 +165,20 @@ def test_hearing_others_is_not_reaching_them() -> None:
     for ms in range(210, 1200, 10):
         for one in (idle, leader):
             one.on_message(2, Heartbeat(NO_BALLOT, 0, ms, connected=True), NOW + ms / 1000)
-            assert sent(one.on_timer(NOW + ms / 1000), Ask) == []
+            assert sent(one.on_timer(NOW + ms / 1000), PreVote) == []
     assert role_of(leader) is Role.FOLLOWER
 
 
 def test_consent_is_given_when_no_leader_is_heard() -> None:
-    assert replica().on_message(2, Ask(77), NOW) == Effects(send_now=[Envelope(2, Grant(77))])
+    assert replica().on_message(2, PreVote(77), NOW) == Effects(send_now=[Envelope(2, PreVoteReply(77))])
 
 
 def test_no_consent_while_a_connected_leader_is_heard() -> None:
     """P20, P21."""
     one = replica()
     one.on_message(2, Heartbeat(B1, 0, 1, connected=True), NOW)
-    assert one.on_message(3, Ask(77), NOW + 0.39) == Effects()
-    assert one.on_message(3, Ask(77), NOW + 0.41) == Effects(send_now=[Envelope(3, Grant(77))])
+    assert one.on_message(3, PreVote(77), NOW + 0.39) == Effects()
+    assert one.on_message(3, PreVote(77), NOW + 0.41) == Effects(send_now=[Envelope(3, PreVoteReply(77))])
 
 
 def test_a_leader_without_a_quorum_is_no_reason_to_refuse_consent() -> None:
@@ -186,13 +186,13 @@ def test_a_leader_without_a_quorum_is_no_reason_to_refuse_consent() -> None:
     one = replica()
     one.on_message(2, Heartbeat(B1, 0, 1, connected=False), NOW)
     assert one.leader is None
-    assert sent(one.on_message(3, Ask(77), NOW), Grant)
+    assert sent(one.on_message(3, PreVote(77), NOW), PreVoteReply)
 
 
 def test_a_leader_gives_no_consent() -> None:
     one = replica()
     lead(one)
-    out = one.on_message(3, Ask(77), NOW + 0.2)
+    out = one.on_message(3, PreVote(77), NOW + 0.2)
     assert out == Effects()
     assert out.notes == (Note("consent refused: a leader is heard", "node 3 asks, and node 1 leads"),)
 
@@ -227,7 +227,7 @@ def test_a_stalled_disk_does_not_stand() -> None:
     one = replica()
     one.on_message(2, Accept(B1, 1, b"x", 0), NOW - 1)
     reach(one, NOW, 2)
-    assert sent(one.on_timer(NOW + 0.3), Ask) == []
+    assert sent(one.on_timer(NOW + 0.3), PreVote) == []
 
 
 def test_a_candidate_without_answers_gives_up() -> None:
@@ -283,7 +283,7 @@ def test_a_node_that_promised_another_candidate_does_not_ask_for_consent_at_once
     one = replica()
     reach(one, NOW, 2)
     one.on_message(2, Prepare(B1, 1), NOW + 0.1)
-    assert sent(one.on_timer(NOW + 0.2), Ask) == []
+    assert sent(one.on_timer(NOW + 0.2), PreVote) == []
 
 
 # Leading
@@ -421,7 +421,7 @@ def test_a_leader_learns_nothing_from_others() -> None:
     one = replica()
     lead(one)
     assert one.on_message(2, Learn(1, 0, ((1, Vote(B1, b"a")),)), NOW + 0.2) == Effects()
-    assert one.on_message(2, ReadAnswer(1, Ballot(0, 2), 9, 9), NOW + 0.2) == Effects()
+    assert one.on_message(2, ReadIndexReply(1, Ballot(0, 2), 9, 9), NOW + 0.2) == Effects()
 
 
 def test_an_unanswered_accept_is_repeated_to_a_peer_within_reach() -> None:
@@ -468,9 +468,9 @@ def test_a_candidate_whose_process_is_gone_is_awaited_no_more() -> None:
     one = replica()
     one.on_message(2, Prepare(B1, 1), NOW)
     one.on_message(2, Standing(B1), NOW)
-    assert one.on_message(3, Ask(77), NOW) == Effects()
+    assert one.on_message(3, PreVote(77), NOW) == Effects()
     one.on_peer_down(2, NOW)
-    assert sent(one.on_message(3, Ask(77), NOW), Grant)
+    assert sent(one.on_message(3, PreVote(77), NOW), PreVoteReply)
 
 
 def test_a_peer_whose_process_is_gone_is_not_heard() -> None:
@@ -566,8 +566,8 @@ def test_a_follower_passes_a_read_on_and_answers_when_it_has_the_slot() -> None:
     one = replica(Log(0, {1: Vote(B1, b"a")}), B1)
     one.on_message(2, Heartbeat(B1, 0, 5, connected=True), NOW)
     [envelope] = one.read(11, NOW).send_now
-    assert isinstance(envelope.message, ReadAsk)
-    out = one.on_message(2, ReadAnswer(envelope.message.ask, B1, 1, 1), NOW + 0.01)
+    assert isinstance(envelope.message, ReadIndex)
+    out = one.on_message(2, ReadIndexReply(envelope.message.request, B1, 1, 1), NOW + 0.01)
     assert out == Effects(chosen=[(1, b"a")], reads_ready=[11])
 
 
@@ -584,9 +584,9 @@ def test_reads_that_wait_behind_a_lost_question_are_asked_in_their_turn() -> Non
     one.on_message(2, Heartbeat(B1, 0, 2, connected=True), NOW + 0.4)
     out = one.on_timer(NOW + 0.41)
     assert out.reads_failed == [11]
-    [envelope] = sent(out, ReadAsk)
-    assert isinstance(envelope.message, ReadAsk)
-    answer = ReadAnswer(envelope.message.ask, B1, 0, 0)
+    [envelope] = sent(out, ReadIndex)
+    assert isinstance(envelope.message, ReadIndex)
+    answer = ReadIndexReply(envelope.message.request, B1, 0, 0)
     assert one.on_message(2, answer, NOW + 0.42).reads_ready == [12]
 
 
@@ -654,7 +654,7 @@ def test_a_bounded_jump_of_the_round_is_believed() -> None:
     assert one.promised == Ballot(ROUND_JUMP_MAX, 2)
 
 
-@pytest.mark.parametrize("message", [Lacks(Ballot(1, 1), 1), ReadAsk(1)])
+@pytest.mark.parametrize("message", [Lacks(Ballot(1, 1), 1), ReadIndex(1)])
 def test_a_former_leader_ignores_requests_for_a_leader(message):
     assert replica(promised=Ballot(1, 1)).on_message(2, message, NOW) == Effects()
 

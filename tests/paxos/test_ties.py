@@ -23,16 +23,16 @@ from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
     Accepted,
-    Ask,
     CatchUp,
     Envelope,
-    Grant,
     Heartbeat,
     HeartbeatAck,
     Lacks,
     Learn,
     Message,
     Prepare,
+    PreVote,
+    PreVoteReply,
     Promise,
     Rejected,
     Standing,
@@ -94,7 +94,7 @@ def test_a_late_accept_of_a_lower_ballot_in_the_chosen_round_is_rejected() -> No
     acceptor = Acceptor(1, log, LOW, 0)
     acceptor.on_accept(2, Accept(MID, 1, b"late", 0), out)
     assert out == Effects(send_now=[Envelope(2, Rejected(MID, HIGH))])
-    assert acceptor.estranged is None
+    assert acceptor.log_conflict is None
     assert log.votes[1] == Vote(HIGH, b"chosen")
 
 
@@ -248,7 +248,7 @@ def test_a_node_defers_only_to_the_candidate_that_it_promised() -> None:
     one = replica(promised=MID)
     for node, ballot in ((1, LOW), (3, HIGH)):
         one.on_message(node, Standing(ballot), 100.0)
-        assert one.on_message(3, Ask(77), 100.0) == Effects(send_now=[Envelope(3, Grant(77))])
+        assert one.on_message(3, PreVote(77), 100.0) == Effects(send_now=[Envelope(3, PreVoteReply(77))])
     one.on_message(2, Standing(MID), 100.0)
-    assert one.on_message(3, Ask(77), 100.0) == Effects()
-    assert one.on_message(2, Ask(77), 100.0) == Effects(send_now=[Envelope(2, Grant(77))])
+    assert one.on_message(3, PreVote(77), 100.0) == Effects()
+    assert one.on_message(2, PreVote(77), 100.0) == Effects(send_now=[Envelope(2, PreVoteReply(77))])

@@ -16,7 +16,7 @@ from paxoskv.paxos.configurations import Configuration, Configurations
 from paxoskv.paxos.effects import Effects, Load, SaveVote, Write
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import Accept, Ask, Envelope, Grant, Heartbeat, HeartbeatAck, Learn, Message
+from paxoskv.paxos.messages import Accept, Envelope, Heartbeat, HeartbeatAck, Learn, Message, PreVote, PreVoteReply
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Role, Settings
 from paxoskv.paxos.timing import Timing
@@ -66,7 +66,7 @@ class Oracle(Agreement):
     """The simulator's rules, with the members of `tests.paxos.members`. prefix_slot: all slots up to it are chosen."""
 
     def __init__(self, founding: Configurations) -> None:
-        super().__init__(lambda slot: self.configurations.ruling(slot).quorums, fail)
+        super().__init__(lambda slot: self.configurations.of_slot(slot).quorums, fail)
         self.configurations = founding
         self.prefix_slot = self.acknowledged_slot = 0
 
@@ -248,7 +248,7 @@ class Cluster:
     # Leadership
 
     def elect(self, node: NodeId) -> None:
-        """Make `node` the leader of everybody it can reach: the others keep their Asks to themselves."""
+        """Make `node` the leader of everybody it can reach: the others keep their PreVotes to themselves."""
         for leader in self.leaders():
             if leader != node:
                 self.carry_out(self.nodes[leader], self.replica(leader).step_down(self.local_s(leader)))
@@ -259,7 +259,7 @@ class Cluster:
             self.run_timers()
             while self.wire:
                 packet = self.wire.pop(0)
-                if packet.frm == node or not isinstance(packet.message, Ask):
+                if packet.frm == node or not isinstance(packet.message, PreVote):
                     self.hand(packet)
         self.tick(0.1)
 
@@ -290,11 +290,11 @@ class Cluster:
                 ack = HeartbeatAck(message.ballot, message.round, to.replica.promised)
                 if to.up:
                     self.hand(Packet(packet.to, packet.frm, ack))
-            elif isinstance(message, Heartbeat | HeartbeatAck | Grant) or (
-                isinstance(message, Ask) and packet.frm == node
+            elif isinstance(message, Heartbeat | HeartbeatAck | PreVoteReply) or (
+                isinstance(message, PreVote) and packet.frm == node
             ):
                 self.hand(packet)
-            elif not isinstance(message, Ask):
+            elif not isinstance(message, PreVote):
                 left.append(packet)
         return left
 

@@ -22,13 +22,21 @@ WORDS = {
     for release in RELEASES
     for name, word in json.loads((Path(__file__).parent / release / "words.json").read_text()).items()
 }
+RENAMED = {
+    "Ask": "PreVote",
+    "Grant": "PreVoteReply",
+    "ReadAsk": "ReadIndex",
+    "ReadAnswer": "ReadIndexReply",
+    "TakeOver": "TimeoutNow",
+}
+"""The names that the classes had in a release, and their names today. Only a message's number is sent."""
 HELLOS = {release: WORDS.pop((release, "Card")) for release in RELEASES}
 
 
 @pytest.mark.parametrize(("release", "name"), WORDS)
 def test_a_message_is_what_it_was(release: str, name: str) -> None:
     message, announced = codec.decode(WORDS[release, name])
-    assert type(message).__name__ == name
+    assert type(message).__name__ == RENAMED.get(name, name)
     assert codec.encode(message, *[announced] * isinstance(message, codec.ANNOUNCING)) == WORDS[release, name]
 
 

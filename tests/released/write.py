@@ -51,8 +51,8 @@ HIGH, LOW = Ballot(7, 3), Ballot(5, 2)
 SAMPLES = (
     messages.Heartbeat(HIGH, 12, 900, True),
     messages.HeartbeatAck(HIGH, 12, LOW),
-    messages.Ask(3),
-    messages.Grant(3),
+    messages.PreVote(3),
+    messages.PreVoteReply(3),
     messages.Prepare(HIGH, 901, ((902, LOW),)),
     messages.Standing(HIGH),
     messages.Promise(HIGH, 1, 901, 900, 903, ((902, Vote(LOW, b"value")),), (903,), 0, 2),
@@ -65,9 +65,9 @@ SAMPLES = (
     messages.Learn(900, 800, ((901, Vote(LOW, b"value")),)),
     messages.Recall(902),
     messages.Recalled(902, ((902, Vote(LOW, b"value")),)),
-    messages.ReadAsk(5),
-    messages.ReadAnswer(5, HIGH, 900, 899),
-    messages.TakeOver(HIGH, 12, 900, 2),
+    messages.ReadIndex(5),
+    messages.ReadIndexReply(5, HIGH, 900, 899),
+    messages.TimeoutNow(HIGH, 12, 900, 2),
     messages.Full(HIGH),
     messages.Ability(messages.DiskState(is_full=True), (1, 3)),
 )

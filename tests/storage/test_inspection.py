@@ -84,10 +84,10 @@ async def test_facts_are_written_anew_from_memory(tmp_path: Path, name: str, dam
     async with opened(tmp_path) as journal:
         await journal.write([SavePromise(B2), vote(1, ballot=B2)])
         identity, seq = journal.identity, journal.seq
-        assert await journal.mend_facts() == 0
+        assert await journal.repair_facts() == 0
         await change(journal, f"{damage} WHERE name = '{name}'")
-        assert await journal.mend_facts() == 1
-        assert await journal.mend_facts() == 0
+        assert await journal.repair_facts() == 1
+        assert await journal.repair_facts() == 0
     async with opened(tmp_path) as journal:
         assert (journal.identity, journal.recovered.promised, journal.seq) == (identity, B2, seq)
 
@@ -107,7 +107,7 @@ async def test_a_damaged_promise_is_not_written_over_a_newer_one(
             journal._promised = B1  # as if the writer had not come back yet
 
         disk.before = lambda sql: promise_first(sql) if sql.startswith("UPDATE meta") else None
-        await journal.mend_facts()
+        await journal.repair_facts()
     async with opened(tmp_path) as journal:
         assert journal.recovered.promised == B3
 
@@ -124,8 +124,8 @@ async def test_peers_are_written_anew_from_memory(tmp_path: Path, damage: str) -
     async with opened(tmp_path) as journal:
         await journal.save_peers(PEERS)
         await change(journal, damage)
-        assert await journal.mend_facts() > 0
-        assert await journal.mend_facts() == 0
+        assert await journal.repair_facts() > 0
+        assert await journal.repair_facts() == 0
     async with opened(tmp_path) as journal:
         assert journal.peers == PEERS
 
@@ -133,7 +133,7 @@ async def test_peers_are_written_anew_from_memory(tmp_path: Path, damage: str) -
 async def test_a_damaged_row_of_a_peer_that_was_never_met_is_removed(tmp_path: Path) -> None:
     async with opened(tmp_path) as journal:
         await change(journal, "INSERT INTO peers VALUES (9, x'00', 1, 1)")
-        assert await journal.mend_facts() == 1
+        assert await journal.repair_facts() == 1
     async with opened(tmp_path) as journal:
         assert journal.peers == {}
 

@@ -108,7 +108,7 @@ async def test_a_sweep_takes_trimmed_rows_for_what_they_are(tmp_path: Path) -> N
         await journal.trim(4)
         assert (await journal.inspect(1)).damaged == ()
         await journal._connection.query("UPDATE meta SET payload = x'00' WHERE name = 'compaction'")
-        assert await journal.mend_facts() == 1
+        assert await journal.repair_facts() == 1
     async with opened(tmp_path) as journal:
         assert journal.recovered.compacted_slot == 4
         assert journal.recovered.faulty == ()

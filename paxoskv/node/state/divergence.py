@@ -112,12 +112,12 @@ class Divergence:
         A node with a different log must not restart. It would fetch its missing slots from the others, overwrite the
         slots that only it has, and send them the rest (P51).
         """
-        estranged = self._engine.replica.estranged
-        if (self._founders.is_alone or estranged is not None) != self._is_apart:
+        log_conflict = self._engine.replica.log_conflict
+        if (self._founders.is_alone or log_conflict is not None) != self._is_apart:
             self._is_apart = not self._is_apart
-            if estranged is not None:
-                quarantine(self._checkpoints.folder.directory, estranged)
-            reason = estranged or (self._founders.error() if self._is_apart else self._checkpoints.wrong or None)
+            if log_conflict is not None:
+                quarantine(self._checkpoints.folder.directory, log_conflict)
+            reason = log_conflict or (self._founders.error() if self._is_apart else self._checkpoints.wrong or None)
             self._engine.distrust(reason)
             if reason is not None:
                 self._on_wrong(reason)

@@ -103,7 +103,7 @@ class Health:
             if error is not None and logged is None:
                 log.error("not healthy", extra={"reason": error})
             elif error is None and logged is not None:
-                log.info("healthy again", extra={"repaired_rows": self._replica.log.mended})
+                log.info("healthy again", extra={"repaired_rows": self._replica.log.repaired})
             logged = error
             await asyncio.sleep(WATCH_S)
 
@@ -124,7 +124,7 @@ class Health:
             "quarantined": lambda: False,
             "repairing": lambda: replica.log.is_repairing,
             "faulty_slots": lambda: replica.damaged_slots[:SLOTS_SHOWN],
-            "repaired_rows": lambda: replica.log.mended + self._scrubber.mended,
+            "repaired_rows": lambda: replica.log.repaired + self._scrubber.repaired,
             **self._scrubber.gauges(),
         }
 

@@ -26,7 +26,7 @@ class Scrubber:
     """Sweeps the journal every `interval_s`, and has damaged records rewritten.
 
     on_damaged: rewrites the votes of these slots, from memory or from peers. clock: monotonic seconds.
-    rows: how many rows were verified. mended: damaged rows other than votes that were rewritten from memory.
+    rows: how many rows were verified. repaired: damaged rows other than votes that were rewritten from memory.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class Scrubber:
         self._clock = clock
         self._swept_s: float | None = None
         self.rows = 0
-        self.mended = 0
+        self.repaired = 0
 
     async def run(self) -> None:
         """Sweep until cancelled. Raises: StorageError."""
@@ -75,10 +75,10 @@ class Scrubber:
 
     async def _mend_facts(self) -> None:
         try:
-            mended = await self._journal.mend_facts()
+            repaired = await self._journal.repair_facts()
         except DiskFull as error:
             log.error("cannot rewrite damaged records right now", extra={"reason": str(error)})
             return
-        if mended:
-            self.mended += mended
-            log.error("records were damaged since they were written; rewritten from memory", extra={"rows": mended})
+        if repaired:
+            self.repaired += repaired
+            log.error("records were damaged since they were written; rewritten from memory", extra={"rows": repaired})

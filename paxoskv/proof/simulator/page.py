@@ -14,18 +14,18 @@ from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
     Accepted,
-    Ask,
     CatchUp,
     DiskState,
     Full,
-    Grant,
     Heartbeat,
     Learn,
     Message,
     Prepare,
+    PreVote,
+    PreVoteReply,
     Promise,
     Rejected,
-    TakeOver,
+    TimeoutNow,
 )
 from paxoskv.paxos.settings import Role
 from paxoskv.proof.report.document import (
@@ -246,11 +246,11 @@ def explain(message: Message) -> Lesson:
         case Rejected(ballot, promised):
             text = f"Refused: ballot {ballot} is too low, since {promised} is promised already."
             return Lesson("rejected", TROUBLE, text, ("P1a", "P19"))
-        case Ask() | Grant():
-            asks = isinstance(message, Ask)
+        case PreVote() | PreVoteReply():
+            asks = isinstance(message, PreVote)
             text = "May I start an election?" if asks else "Yes: I hear no leader either."
-            text += " Consent comes before a new ballot, so that rivals do not outbid one another. It is not binding."
-            return Lesson("may I?" if asks else "yes", OTHER, text, ("P19", "P20"))
+            text += " A pre-vote precedes a new ballot, so that rivals do not outbid one another. It is not binding."
+            return Lesson("pre-vote" if asks else "pre-vote reply", OTHER, text, ("P19", "P20"))
         case Heartbeat(commit_slot=commit_slot):
             text = f"A heartbeat of the leader. It brings news: every slot up to {commit_slot} is chosen."
             return Lesson("heartbeat", OTHER, text, ("P14",))
@@ -259,9 +259,9 @@ def explain(message: Message) -> Lesson:
                 message
             )
             return Lesson("catch up" if isinstance(message, CatchUp) else "learn", OTHER, text, ("P15", "P22"))
-        case TakeOver(successor=successor):
+        case TimeoutNow(successor=successor):
             return Lesson(
-                "take over", OTHER, f"The leader wants node {successor} to lead, and asks it to start an election."
+                "timeout now", OTHER, f"The leader wants node {successor} to lead, and asks it to start an election."
             )
         case Full() | Ability(disk=DiskState(is_full=True)):
             text = "My disk is full: I keep my promises, and vote for nothing new."

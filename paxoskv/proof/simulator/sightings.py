@@ -21,9 +21,9 @@ from paxoskv.paxos.messages import (
     Learn,
     Message,
     Promise,
-    ReadAnswer,
+    ReadIndexReply,
     Standing,
-    TakeOver,
+    TimeoutNow,
 )
 from paxoskv.paxos.replica import Replica, Role
 from paxoskv.proof.simulator.marks import Marks
@@ -105,7 +105,7 @@ class Sightings:
             case Learn() if message.votes and replica.role is not Role.LEADER:
                 is_partial = replica.log.commit_slot < message.votes[-1][0] < message.commit_slot
                 self._hit("catch-up in several answers" if is_partial else "catch-up from memory")
-            case ReadAnswer() if message.read_slot > replica.log.commit_slot:
+            case ReadIndexReply() if message.read_slot > replica.log.commit_slot:
                 is_barrier = message.read_slot > message.commit_slot
                 self._hit("read waits for the barrier" if is_barrier else "follower waits for the read slot")
 
@@ -126,7 +126,7 @@ class Sightings:
         if replica.role is Role.LEADER:
             if replica.next_slot - replica.log.commit_slot > self._config.window:
                 self._hit("window full")
-            if len(out.reads_ready) + sum(type(one.message) is ReadAnswer for one in out.send_now) > 1:
+            if len(out.reads_ready) + sum(type(one.message) is ReadIndexReply for one in out.send_now) > 1:
                 self._hit("many reads in one round")
         elif out.reads_ready:
             self._hit("read through the leader")
@@ -142,7 +142,7 @@ class Sightings:
             self._stood_s[replica.node] = now
             if before is not role and role in self._roles.values():
                 self._hit("two candidates at once")
-            if type(heard) is TakeOver:
+            if type(heard) is TimeoutNow:
                 self._called.add(replica.promised)
         elif role is Role.LEADER and before is not role:
             if replica.ballot in self._called:

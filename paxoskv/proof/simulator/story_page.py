@@ -19,7 +19,7 @@ TERMS = (
 GUIDE = (
     "Each box shows the promise and the votes on a node's disk. A slot turns green when that node knows that it is "
     "chosen, and the changes of the current step are highlighted. An arrow is drawn when its message arrives, and the "
-    "newest arrow is the lowest. Most heartbeats, and the request for consent before an election, are left out."
+    "newest arrow is the lowest. Most heartbeats, and the pre-vote before an election, are left out."
 )
 _EVENTS_SHOWN = 5
 _COLOURS: dict[type, str] = {Prepare: PHASE_1, Promise: PHASE_1, Accept: PHASE_2, Accepted: PHASE_2, Rejected: TROUBLE}

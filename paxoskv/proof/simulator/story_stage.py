@@ -17,7 +17,7 @@ from paxoskv.paxos.timing import Timing
 NODES = (1, 2, 3)
 _TICK_S = 0.01
 _PATIENCE_S = 60.0
-_BACKGROUND = (m.Heartbeat, m.HeartbeatAck, m.Ability, m.Ask, m.Grant)
+_BACKGROUND = (m.Heartbeat, m.HeartbeatAck, m.Ability, m.PreVote, m.PreVoteReply)
 """These messages decide when a node campaigns. Safety does not depend on them, so the stories leave them out."""
 
 

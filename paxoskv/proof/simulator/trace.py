@@ -48,7 +48,7 @@ def in_words(message: m.Message) -> str:
             return f"Heartbeat: {role}, commit {commit_slot}{'' if connected else ', hears no quorum'}"
         case m.HeartbeatAck(ballot, _, promised):
             return f"HeartbeatAck {ballot}, promised {promised}"
-        case m.Ask() | m.Grant() | m.ReadAsk():
+        case m.PreVote() | m.PreVoteReply() | m.ReadIndex():
             return type(message).__name__
         case m.Prepare(ballot, from_slot, held):
             named = f", holds {{{', '.join(f'{slot}:{of}' for slot, of in held[:_VOTES_SHOWN])}}}" if held else ""
@@ -77,15 +77,15 @@ def in_words(message: m.Message) -> str:
             return f"CatchUp slots {from_slot} to {to_slot}"
         case m.Learn(commit_slot=commit_slot, votes=votes):
             return f"Learn {_votes(votes)}, commit {commit_slot}"
-        case m.TakeOver(ballot, _, commit_slot, successor):
-            return f"TakeOver: {ballot} hands over to node {successor}, commit {commit_slot}"
+        case m.TimeoutNow(ballot, _, commit_slot, successor):
+            return f"TimeoutNow: {ballot} hands over to node {successor}, commit {commit_slot}"
         case m.Ability(disk, able):
             faults = [name for name, is_so in zip(("full", "slow", "hung"), disk, strict=True) if is_so]
             return f"Ability: the disk is {' and '.join(faults) or 'good'}, and nodes {list(able)} are able to lead"
         case m.Full(ballot):
             return f"Full: no votes for {ballot}, because the disk is full"
-        case m.ReadAnswer(_, ballot, read_slot, commit_slot):
-            return f"ReadAnswer {ballot}: read at slot {read_slot}, commit {commit_slot}"
+        case m.ReadIndexReply(_, ballot, read_slot, commit_slot):
+            return f"ReadIndexReply {ballot}: read at slot {read_slot}, commit {commit_slot}"
 
 
 def value_text(value: Value, with_sessions: bool = True) -> str:

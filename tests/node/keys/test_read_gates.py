@@ -8,7 +8,7 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.node.keys.read_gates import ReadGate
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
-from paxoskv.paxos.messages import Accepted, Heartbeat, ReadAsk
+from paxoskv.paxos.messages import Accepted, Heartbeat, ReadIndex
 from tests.node.lab import Answers, Lab
 
 
@@ -86,7 +86,7 @@ def test_a_follower_asks_the_leader_once_for_a_turn_and_answers_itself() -> None
     harness = ReadGateHarness(3, leader=2)
     harness.read(1, 2, 3)
     harness.lab.end_turn()
-    assert harness.sent(ReadAsk) == 1
+    assert harness.sent(ReadIndex) == 1
     harness.lab.settle()
     assert harness.answers.statuses == dict.fromkeys((1, 2, 3), protocol.OK)
 
@@ -220,7 +220,7 @@ def test_a_follower_has_no_lease_and_asks_the_leader() -> None:
     harness = ReadGateHarness(3, leader=2, lease=LEASE)
     harness.read_leased(1)
     harness.lab.end_turn()
-    assert harness.sent(ReadAsk) == 1
+    assert harness.sent(ReadIndex) == 1
     harness.lab.settle()
     assert harness.answers.statuses == {1: protocol.OK}
 

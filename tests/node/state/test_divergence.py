@@ -20,7 +20,7 @@ from paxoskv.node.state import divergence as module
 from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.state.divergence import DISPUTE_S, Divergence
 from paxoskv.paxos.ballot import Ballot
-from paxoskv.paxos.messages import Accept, Grant
+from paxoskv.paxos.messages import Accept, PreVoteReply
 from paxoskv.storage.checkpoints import NEWEST, WRONG, Checkpoints
 from paxoskv.storage.directory import check_quarantine
 from paxoskv.storage.errors import JournalCorrupt
@@ -114,7 +114,7 @@ async def test_a_late_grant_does_not_make_a_diverged_node_a_candidate(harness):
             break
     election.attempt = election.attempt or 7
     harness.engine.distrust("wrong")
-    harness.engine.on_message(2, Grant(election.attempt))
+    harness.engine.on_message(2, PreVoteReply(election.attempt))
     assert harness.engine.replica.role.value == "follower"
 
 
@@ -140,7 +140,7 @@ async def test_a_node_with_a_conflicting_log_serves_nothing_and_copies_no_state(
     harness.engine.on_message(2, Accept(Ballot(replica.ballot.round + 1, 2), 2, b"other", 1))
     await eventually(lambda: harness.engine.distrusted is not None)
     assert set(harness.answers().values()) == {protocol.UNAVAILABLE}
-    assert harness.divergence.error() == replica.estranged == harness.sent_away[0]
+    assert harness.divergence.error() == replica.log_conflict == harness.sent_away[0]
     assert not harness.asked
     assert not (tmp_path / WRONG).exists()
     with pytest.raises(JournalCorrupt, match="proposes another value in slot 2"):

@@ -36,7 +36,7 @@ class Rest:
 
     stalled: str | None = None
     held_back: str | None = None
-    mended: int = 0
+    repaired: int = 0
     backlog_records: int = 0
     times: Histogram = field(default_factory=Histogram)
     fields: dict[str, Callable[[], Any]] = field(default_factory=dict)
@@ -146,7 +146,7 @@ async def test_a_slow_disk_is_logged_and_reported_but_its_node_stays_healthy(cap
 
 def leading(open_slots=0, has_room=True):
     """Return a harness whose replica leads."""
-    replica = SimpleNamespace(role=Role.LEADER, log=SimpleNamespace(commit_slot=7, is_repairing=False, mended=0))
+    replica = SimpleNamespace(role=Role.LEADER, log=SimpleNamespace(commit_slot=7, is_repairing=False, repaired=0))
     replica.next_slot, replica.damaged_slots, replica.can_propose = 8 + open_slots, [], lambda: has_room
     return HealthHarness(Log(), replica)
 

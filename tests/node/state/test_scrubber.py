@@ -55,7 +55,7 @@ async def test_facts_are_mended_and_counted(tmp_path: Path) -> None:
         await journal._connection.query("UPDATE meta SET payload = x'00' WHERE name = 'promise'")
         harness = ScrubberHarness(journal)
         await harness.scrubber.sweep()
-        assert (harness.scrubber.mended, harness.reported) == (1, [])
+        assert (harness.scrubber.repaired, harness.reported) == (1, [])
     async with opened(tmp_path) as journal:
         assert journal.recovered.promised == B1
 
@@ -91,9 +91,9 @@ async def test_a_full_disk_is_no_reason_to_stop(tmp_path: Path, monkeypatch: pyt
         disk.errors = [sqlite_error(13, "SQLITE_FULL")]
         harness = ScrubberHarness(journal)
         await harness.scrubber.sweep()
-        assert (harness.scrubber.mended, harness.scrubber.rows) == (0, 1)
+        assert (harness.scrubber.repaired, harness.scrubber.rows) == (0, 1)
         await harness.scrubber.sweep()
-        assert harness.scrubber.mended == 1
+        assert harness.scrubber.repaired == 1
 
 
 async def test_a_structure_that_cannot_be_read_ends_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

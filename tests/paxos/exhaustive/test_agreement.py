@@ -115,7 +115,7 @@ class Life:
 
     def _carry_out(self, out):
         """Do what the runtime does. A message to the node itself arrives at once."""
-        assert not self.replica.estranged, self.replica.estranged
+        assert not self.replica.log_conflict, self.replica.log_conflict
         own = deque(self._send(out.send_now))
         self.said.update(map(Chosen._make, out.chosen))
         if self.bounds.learns and self.replica.role is Role.LEADER:

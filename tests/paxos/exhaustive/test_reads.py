@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.effects import Effects
-from paxoskv.paxos.messages import HeartbeatAck, ReadAnswer, ReadAsk
+from paxoskv.paxos.messages import HeartbeatAck, ReadIndex, ReadIndexReply
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, LeaderReads
 from tests.paxos.exhaustive.search import visit_all
@@ -48,7 +48,7 @@ class Cluster:
             yield ("depose",)
         yield from (("acknowledge", number) for number in range(1, self.round + 1))
         for message in self.sent:
-            if isinstance(message, ReadAnswer) or self.round <= len(self.readers):  # each ask begins a round
+            if isinstance(message, ReadIndexReply) or self.round <= len(self.readers):  # each request begins a round
                 yield "deliver", message
 
     def read(self, node):
@@ -67,8 +67,8 @@ class Cluster:
         self.leader.on_ack(THIRD, HeartbeatAck(OLD, number, OLD if is_in_time else NEW))
 
     def deliver(self, message):
-        if isinstance(message, ReadAsk):
-            self.leader.add_ask(FOLLOWER, message.ask)
+        if isinstance(message, ReadIndex):
+            self.leader.add_request(FOLLOWER, message.request)
         else:
             self.follower.on_answer(message)
 

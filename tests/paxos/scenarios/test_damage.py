@@ -51,7 +51,7 @@ def test_a_damaged_chosen_record_is_fetched_and_the_rest_read_from_the_journal()
     assert asked[0] == (4, 5)
     assert all(first >= 8 for first, _ in asked[1:])
     assert_repaired(c, 3)
-    assert c.replica(3).log.mended == 2
+    assert c.replica(3).log.repaired == 2
 
 
 def test_a_repairing_node_leaves_reads_to_others() -> None:
@@ -302,7 +302,7 @@ def test_an_open_damaged_slot_waits_for_others_and_is_voted_in_again() -> None:
 # Damage that is found while the node runs
 
 
-def test_damage_found_later_is_mended_from_memory() -> None:
+def test_damage_found_later_is_repaired_from_memory() -> None:
     """Open or chosen: what is in memory is what was said."""
     c = Cluster()
     written(c)
@@ -314,7 +314,7 @@ def test_damage_found_later_is_mended_from_memory() -> None:
     assert out.send_now == []
 
 
-def test_damage_found_later_is_mended_by_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_damage_found_later_is_repaired_by_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     """The values left memory long ago; the leader does not answer, another peer does."""
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)
     c = Cluster()
@@ -326,7 +326,7 @@ def test_damage_found_later_is_mended_by_peers(monkeypatch: pytest.MonkeyPatch) 
     c.cut(1, 3)
     c.tick(1.0)
     assert_repaired(c, 3)
-    assert c.replica(3).log.mended == 3
+    assert c.replica(3).log.repaired == 3
 
 
 def test_a_leader_mends_its_journal_without_giving_up(monkeypatch: pytest.MonkeyPatch) -> None:

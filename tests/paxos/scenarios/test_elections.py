@@ -6,7 +6,7 @@ import pytest
 
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.log import SLOT_AHEAD_MAX
-from paxoskv.paxos.messages import Accept, Ask, Prepare, Promise
+from paxoskv.paxos.messages import Accept, Prepare, PreVote, Promise
 from paxoskv.paxos.plausibility import Implausible
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import TIMEOUT_S, Cluster, Packet
@@ -237,7 +237,7 @@ def test_a_lost_question_for_consent_is_asked_again() -> None:
         c.run_timers()
         while c.wire:
             packet = c.wire.pop(0)
-            if isinstance(packet.message, Ask):
+            if isinstance(packet.message, PreVote):
                 lost += 1
             else:
                 c.hand(packet)

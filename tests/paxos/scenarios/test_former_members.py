@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
-from paxoskv.paxos.messages import Accept, Heartbeat, HeartbeatAck, Learn, Prepare, Promise, TakeOver
+from paxoskv.paxos.messages import Accept, Heartbeat, HeartbeatAck, Learn, Prepare, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role
 from tests.paxos.members import change
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster, Packet
@@ -159,10 +159,10 @@ def test_a_follower_owes_each_of_two_leaders_its_own_hold() -> None:
     assert len(c.on_wire(Promise, to=2)) == 1
 
 
-def test_a_take_over_from_a_leader_of_former_members_is_ignored() -> None:
+def test_a_timeout_now_from_a_leader_of_former_members_is_ignored() -> None:
     """P37. Node 4 was told late; it follows node 1, which needs no successor."""
     c = parted((1, 3, 4))
     heard = elect_former(c)
-    c.hand(Packet(2, 4, TakeOver(heard, 7, 1, 4)))
+    c.hand(Packet(2, 4, TimeoutNow(heard, 7, 1, 4)))
     assert c.replica(4).role is Role.FOLLOWER
     assert c.replica(4).leader == 1

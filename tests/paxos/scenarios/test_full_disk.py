@@ -6,7 +6,7 @@ import pytest
 
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
 from paxoskv.paxos.effects import SaveVote
-from paxoskv.paxos.messages import Accept, AcceptAgain, Ask, CatchUp, Lacks, Prepare, Promise
+from paxoskv.paxos.messages import Accept, AcceptAgain, CatchUp, Lacks, Prepare, PreVote, Promise
 from paxoskv.paxos.replica import Role
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, Cluster
@@ -234,7 +234,7 @@ def behind_and_first_to_campaign(trip_s):
     while c.replica(3).role is not Role.CANDIDATE:
         c.now += TICK_S
         c.run_timers()
-        c.wire = [packet for packet in c.wire if packet.frm == 3 or not isinstance(packet.message, Ask)]
+        c.wire = [packet for packet in c.wire if packet.frm == 3 or not isinstance(packet.message, PreVote)]
         c.settle()
     return c
 
@@ -267,7 +267,7 @@ def test_a_candidate_that_has_given_up_for_another_reason_does_not_stand_back(is
     c.write(1, b"a")
     c.crash(1)
     c.heal()
-    c.replica(2)._election.may_ask = lambda now: False
+    c.replica(2)._election.may_start_pre_vote = lambda now: False
     fill(c, 3, full=is_full)
     ballots = set()
     for _ in range(round(3 / TICK_S)):

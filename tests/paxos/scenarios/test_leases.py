@@ -12,7 +12,7 @@ import pytest
 from paxoskv.paxos import log
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.lease import LeaseTerms
-from paxoskv.paxos.messages import Accept, Accepted, Ask, Grant, Heartbeat, HeartbeatAck, Prepare, Promise
+from paxoskv.paxos.messages import Accept, Accepted, Heartbeat, HeartbeatAck, Prepare, PreVote, PreVoteReply, Promise
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
@@ -156,8 +156,8 @@ def test_followers_neither_consent_nor_campaign_during_the_leader_lease() -> Non
     c.tick(TERMS.length_s - 0.1)
     assert c.leaders() == [1]
     assert c.replica(2).role is c.replica(3).role is Role.FOLLOWER
-    c.carry_out(c.nodes[2], c.replica(2).on_message(3, Ask(77), c.local_s(2)))
-    assert c.on_wire(Grant) == []
+    c.carry_out(c.nodes[2], c.replica(2).on_message(3, PreVote(77), c.local_s(2)))
+    assert c.on_wire(PreVoteReply) == []
     c.tick_until("the lease is over, and nobody waits for more", within_s=0.3, leader_in=[2, 3])
 
 
@@ -166,11 +166,11 @@ def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grant
     c = led()
     ballot = c.replica(1).ballot
     c.isolate(1)
-    while not (grants := c.on_wire(Grant, to=3)):
+    while not (grants := c.on_wire(PreVoteReply, to=3)):
         c.now += 0.01
         c.run_timers(late={2})
         for packet in list(c.wire):
-            if packet.to in (2, 3) and isinstance(packet.message, Heartbeat | HeartbeatAck | Ask):
+            if packet.to in (2, 3) and isinstance(packet.message, Heartbeat | HeartbeatAck | PreVote):
                 c.wire.remove(packet)
                 c.hand(packet)
     c.hand(Packet(1, 3, Heartbeat(ballot, 0, 99, connected=False)))

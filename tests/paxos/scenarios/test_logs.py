@@ -42,7 +42,7 @@ def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
     assert slot == 2
     c.deliver(Accept, to=3)
     assert c.on_wire(Accepted, frm=3) == []
-    assert "slot 2" in (c.replica(3).estranged or "")
+    assert "slot 2" in (c.replica(3).log_conflict or "")
     c.tick(4 * TIMEOUT_S)
     assert c.leaders() == []
     assert c.replica(3).leader is None
@@ -106,7 +106,7 @@ def test_a_value_that_is_not_remembered_is_compared_all_the_same() -> None:
     c.restart(3)
     ballot = Ballot(9, 2)
     c.hand(Packet(2, 3, Accept(ballot, 2, b"other", 1)))
-    assert "slot 2" in (c.replica(3).estranged or "")
+    assert "slot 2" in (c.replica(3).log_conflict or "")
     assert c.on_wire(Accepted, frm=3) == []
 
 
@@ -143,7 +143,7 @@ def test_a_value_learned_before_a_promise_does_not_count_as_a_vote() -> None:
     lessons = c.take(Learn, to=1)
     for packet in [*promises, *lessons, *late]:
         c.hand(packet)
-    assert c.replica(1).estranged is None
+    assert c.replica(1).log_conflict is None
     c.tick(4 * TIMEOUT_S)
     assert c.commit_slots()[1] == c.commit_slots()[3] > slot
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from paxoskv.paxos import acceptor
 from paxoskv.paxos.lease import LeaseTerms
-from paxoskv.paxos.messages import Accept, Accepted, CatchUp, HeartbeatAck, Learn, Prepare, Promise, ReadAsk
+from paxoskv.paxos.messages import Accept, Accepted, CatchUp, HeartbeatAck, Learn, Prepare, Promise, ReadIndex
 from paxoskv.paxos.replica import Role
 from tests.paxos.members import change
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster, Packet
@@ -331,7 +331,7 @@ def test_a_follower_read_succeeds_while_new_members_promise_the_ballot_of_the_le
     c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
     renewing(c)
     token = c.read(2)
-    c.deliver(ReadAsk, to=1)
+    c.deliver(ReadIndex, to=1)
     c.settle()
     c.tick(0.1)
     assert c.reads_done[token] == "ready"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.paxos.messages import Ability, Ask, Full
+from paxoskv.paxos.messages import Ability, Full, PreVote
 from paxoskv.paxos.timing import Timing
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TIMEOUT_S, Packet
@@ -73,7 +73,7 @@ def test_only_a_leader_with_a_full_disk_resigns_on_a_late_ask_of_a_follower_with
     c.tick(1.0)
     c.fill(*full)
     c.tick(1.0)
-    c.hand(Packet(2, 1, Ask(7)))
+    c.hand(Packet(2, 1, PreVote(7)))
     assert c.leaders() == leaders
 
 
@@ -84,7 +84,7 @@ def test_a_follower_with_a_full_disk_does_not_offer_to_take_over():
     c.fill(2)
     c.tick(1.0)
     c.hand(Packet(1, 2, Full(c.replica(1).ballot)))
-    assert not c.on_wire(Ask, frm=2)
+    assert not c.on_wire(PreVote, frm=2)
 
 
 def test_only_full_disk_reports_of_members_for_the_current_ballot_count():
@@ -117,7 +117,7 @@ def test_an_ask_is_no_offer_from_an_upgraded_or_silent_follower(why):
         c.replica(1).older_peers.nodes = {3}
     else:
         c.now += 1.5 * TIMEOUT_S
-    c.hand(Packet(2, 1, Ask(7)))
+    c.hand(Packet(2, 1, PreVote(7)))
     assert c.leaders() == [1]
 
 

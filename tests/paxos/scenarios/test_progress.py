@@ -6,7 +6,7 @@ import random
 import pytest
 
 from paxoskv.paxos.ballot import NO_BALLOT
-from paxoskv.paxos.messages import Ability, Ask, CatchUp, DiskState, Full, Grant, Heartbeat
+from paxoskv.paxos.messages import Ability, CatchUp, DiskState, Full, Heartbeat, PreVote, PreVoteReply
 from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
 from tests.paxos.members import change
@@ -272,7 +272,7 @@ def without_leader_beside_a_full_disk():
     """Nodes 2 and 3 are able, but do not campaign, and node 1 has resigned for its full disk."""
     c = SlowCluster()
     for node in (2, 3):
-        c.replica(node)._election.may_ask = lambda now: False
+        c.replica(node)._election.may_start_pre_vote = lambda now: False
     c.fill_disk(1)
     c.tick(1)
     assert c.leaders() == []
@@ -280,7 +280,7 @@ def without_leader_beside_a_full_disk():
 
 
 def test_a_node_that_is_not_able_does_not_ask_for_consent_while_another_is_able():
-    assert count_sent(without_leader_beside_a_full_disk(), Ask, 3) == 0
+    assert count_sent(without_leader_beside_a_full_disk(), PreVote, 3) == 0
 
 
 def test_a_node_that_is_not_able_leads_again_once_no_other_is_able():
@@ -294,14 +294,14 @@ def test_consent_is_not_used_if_an_able_node_has_become_known_since_the_request(
     c = SlowCluster()
     c.crash(1)
     c.fill_disk(2)
-    c.replica(3)._election.may_ask = lambda now: False
-    while not c.on_wire(Ask, frm=2):
+    c.replica(3)._election.may_start_pre_vote = lambda now: False
+    while not c.on_wire(PreVote, frm=2):
         c.settle()
         c.now += TICK_S
         c.run_timers()
-    c.deliver(Ask, to=3)
+    c.deliver(PreVote, to=3)
     c.hand(Packet(3, 2, Ability(DiskState(), able=(3,))))
-    c.deliver(Grant)
+    c.deliver(PreVoteReply)
     assert c.replica(2).role is Role.FOLLOWER
 
 
@@ -311,7 +311,7 @@ def test_a_candidate_stays_able_while_its_campaign_keeps_a_slow_disk_busy():
     c.hold_disk(2)
     c.hold_disk(3)
     c.tick(1)
-    assert (count_sent(c, Ask, 3, frm=1), c.replica(1).role) == (0, Role.FOLLOWER)
+    assert (count_sent(c, PreVote, 3, frm=1), c.replica(1).role) == (0, Role.FOLLOWER)
 
 
 def test_a_healthy_cluster_sends_no_reports_also_after_a_disk_was_full():

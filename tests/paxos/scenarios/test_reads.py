@@ -7,16 +7,16 @@ import pytest
 from paxoskv.paxos.messages import (
     Accept,
     Accepted,
-    Ask,
-    Grant,
     Heartbeat,
     HeartbeatAck,
     Learn,
     Message,
     Prepare,
+    PreVote,
+    PreVoteReply,
     Promise,
-    ReadAnswer,
-    ReadAsk,
+    ReadIndex,
+    ReadIndexReply,
 )
 from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
@@ -132,10 +132,10 @@ def test_a_follower_answers_when_it_has_applied_the_slot() -> None:
     c.heal()
     assert c.commit_slots()[3] == 1
     read = c.read(3)
-    c.deliver(ReadAsk)
+    c.deliver(ReadIndex)
     c.deliver(Heartbeat)
     c.deliver(HeartbeatAck)
-    c.deliver(ReadAnswer)
+    c.deliver(ReadIndexReply)
     assert read not in c.reads_done
     c.tick(0.3)
     assert c.reads_done[read] == "ready"
@@ -189,7 +189,7 @@ def test_a_leader_that_stood_still_answers_no_read_from_the_past() -> None:
 
 
 @pytest.mark.parametrize("reader", [1, 2, 3])
-@pytest.mark.parametrize("lost", [Heartbeat, HeartbeatAck, ReadAsk, ReadAnswer])
+@pytest.mark.parametrize("lost", [Heartbeat, HeartbeatAck, ReadIndex, ReadIndexReply])
 def test_no_read_hangs_whatever_is_lost(reader: int, lost: type[Message]) -> None:
     """A read comes back, answered or failed, within an election timeout and a bit of the loss being over."""
     c = Cluster()
@@ -245,23 +245,23 @@ def test_duplicating_every_message_changes_nothing() -> None:
     assert all(c.reads_done[read] == "ready" for read in reads)
 
 
-def test_a_read_answer_from_before_a_restart_is_ignored() -> None:
-    """P31: Grant, HeartbeatAck and ReadAnswer of before the restart, delivered at the moment they would fit best."""
+def test_a_read_index_reply_from_before_a_restart_is_ignored() -> None:
+    """P31: PreVoteReply, HeartbeatAck and ReadIndexReply from before the restart arrive when they would fit best."""
     c = Cluster()
     c.elect(1)
     read = c.read(3)
-    c.deliver(ReadAsk)
+    c.deliver(ReadIndex)
     c.deliver(Heartbeat)
     c.deliver(HeartbeatAck, to=1)
-    answers = c.take(ReadAnswer, to=3)
+    answers = c.take(ReadIndexReply, to=3)
     c.restart(3)
     c.tick(0.1)
     assert read not in c.reads_done
     c.write(1, b"x")
     late = c.read(3)
-    c.take(ReadAsk)
+    c.take(ReadIndex)
     c.put(answers)
-    c.deliver(ReadAnswer)
+    c.deliver(ReadIndexReply)
     assert late not in c.reads_done
 
 
@@ -274,7 +274,7 @@ def test_grants_from_before_a_restart_make_no_candidate() -> None:
         c.run_timers()
         while c.wire:
             packet = c.wire.pop(0)
-            if isinstance(packet.message, Grant):
+            if isinstance(packet.message, PreVoteReply):
                 grants.append(packet)
             else:
                 c.hand(packet)
@@ -297,7 +297,7 @@ def test_a_heartbeat_ack_from_before_a_restart_proves_no_link() -> None:
     for _ in range(20):
         c.now += 0.01
         c.run_timers()
-        asked += c.on_wire(Ask, frm=3)
+        asked += c.on_wire(PreVote, frm=3)
         c.wire.clear()
         for packet in late:
             c.hand(packet)

@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
-from paxoskv.paxos.messages import Accept, Accepted, Heartbeat, HeartbeatAck, Prepare, Promise, TakeOver
+from paxoskv.paxos.messages import Accept, Accepted, Heartbeat, HeartbeatAck, Prepare, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, Cluster, Packet
@@ -47,7 +47,7 @@ def test_a_successor_that_is_slow_is_not_outbid(exits: bool) -> None:
     """P19. A node that has promised the successor keeps waiting for it when the former leader steps down."""
     c = led(5)
     hand_over(c, 2)
-    c.deliver(TakeOver)
+    c.deliver(TimeoutNow)
     c.deliver(Prepare)
     promises = c.take(Promise)
     if exits:
@@ -70,7 +70,7 @@ def test_a_former_leader_knows_no_leader_until_it_hears_its_successor() -> None:
     c.settle()
     assert c.replica(2).leader == 2
     hand_over(c, 3, leader=2)
-    c.deliver(TakeOver, to=3)
+    c.deliver(TimeoutNow, to=3)
     c.deliver(Prepare, to=2)
     assert c.replica(2).leader is None
 
@@ -95,11 +95,11 @@ def test_proposals_in_flight_are_chosen_before_the_transfer() -> None:
     c = led()
     slot = c.propose(1, b"in flight")
     hand_over(c, 2)
-    assert not c.on_wire(TakeOver)
+    assert not c.on_wire(TimeoutNow)
     c.deliver(Accept, to=3)
     c.deliver(Accepted, to=1)
     assert c.commit_slots()[1] == slot
-    assert c.on_wire(TakeOver, to=2)
+    assert c.on_wire(TimeoutNow, to=2)
     c.settle()
     assert c.leaders() == [2]
 
@@ -153,7 +153,7 @@ def test_a_successor_that_cannot_lead_does_not_campaign(trouble: str) -> None:
         c.deliver(Accepted, to=1)
     assert (c.replica(2).why_not_leading(c.local_s(2)) is None) == (trouble == "slots behind")
     hand_over(c, 2)
-    c.deliver(TakeOver, to=2)
+    c.deliver(TimeoutNow, to=2)
     assert c.replica(2).role is Role.FOLLOWER
     assert c.leaders() == [1]
     assert c.replica(1).ballot == ballot
@@ -187,16 +187,16 @@ def wait_in_vain(c: Cluster, seconds: float = TIMING.repeat_s + 0.1) -> None:
     for _ in range(round(seconds / TICK_S)):
         c.now += TICK_S
         c.run_timers()
-        c.wire = [packet for packet in c.wire if not isinstance(packet.message, TakeOver)]
+        c.wire = [packet for packet in c.wire if not isinstance(packet.message, TimeoutNow)]
         c.settle()
 
 
-def test_a_late_take_over_message_is_ignored() -> None:
+def test_a_late_timeout_now_message_is_ignored() -> None:
     """P31. The leader has gone on meanwhile, and was heard."""
     c = led()
     ballot = c.replica(1).ballot
     hand_over(c, 2)
-    late = c.take(TakeOver)
+    late = c.take(TimeoutNow)
     wait_in_vain(c)
     c.put(late)
     c.settle()
@@ -206,12 +206,12 @@ def test_a_late_take_over_message_is_ignored() -> None:
 # Leases
 
 
-def test_the_leader_gives_up_its_lease_when_it_sends_take_over() -> None:
+def test_the_leader_gives_up_its_lease_when_it_sends_timeout_now() -> None:
     """P24. The successor may lead at any time from now on."""
     c = led(lease=TERMS)
     assert c.has_lease(1)
     hand_over(c, 2)
-    assert c.on_wire(TakeOver)
+    assert c.on_wire(TimeoutNow)
     assert not c.has_lease(1)
 
 
@@ -239,11 +239,11 @@ def test_no_round_begins_while_the_successor_is_awaited() -> None:
     assert not c.on_wire(Heartbeat, frm=1)
 
 
-def test_a_leader_regains_its_lease_after_a_failed_transfer_despite_a_late_take_over() -> None:
+def test_a_leader_regains_its_lease_after_a_failed_transfer_despite_a_late_timeout_now() -> None:
     """P24, P31. Node 3 has acknowledged a later round: it promises nobody anything."""
     c = led(lease=TERMS)
     hand_over(c, 2)
-    late = c.take(TakeOver)
+    late = c.take(TimeoutNow)
     wait_in_vain(c)
     assert c.has_lease(1)
     c.put(late)

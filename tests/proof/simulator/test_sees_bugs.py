@@ -118,7 +118,7 @@ def with_bytes_that_stay_in_flight(patch: pytest.MonkeyPatch) -> None:
 
 
 def without_elections(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Election, "may_ask", lambda self, now: False)
+    patch.setattr(Election, "may_start_pre_vote", lambda self, now: False)
 
 
 class Bug(NamedTuple):

@@ -10,7 +10,7 @@ from paxoskv.kv import commands
 from paxoskv.kv.gate import admit_own
 from paxoskv.net import codec
 from paxoskv.node.answers import Callback, Caller, Waiter
-from paxoskv.paxos.messages import Accepted, Ask, Learn, Prepare, Promise, TakeOver
+from paxoskv.paxos.messages import Accepted, Learn, Prepare, PreVote, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.faults.disks import flipped
@@ -22,7 +22,7 @@ _PAUSES = 4
 _STRANDED_WRITES = 12
 _NO_SESSION = 1 << 40
 _ACCEPTED = codec.TAGS[Accepted]
-_ASK = codec.TAGS[Ask]
+_PRE_VOTE = codec.TAGS[PreVote]
 _PREPARE = codec.TAGS[Prepare]
 _PROMISE = codec.TAGS[Promise]
 _LEARN = codec.TAGS[Learn]
@@ -60,9 +60,9 @@ def late_promises(scene: Scene, rng: Random) -> None:
 def _hold_news(link: Link, held_s: float) -> None:
     """Promises arrive late, several times.
 
-    Learn is late too, or the rival would know everything. So is Ask, or another node would become leader.
+    Learn is late too, or the rival would know everything. So is PreVote, or another node would become leader.
     """
-    late = replace(link.mood, held_tags=(_ASK, _PROMISE, _LEARN), held_s=held_s)
+    late = replace(link.mood, held_tags=(_PRE_VOTE, _PROMISE, _LEARN), held_s=held_s)
     link.mood = replace(late, copied_tags=(_PROMISE,), copied_s=held_s, copies=4)
 
 
@@ -159,7 +159,7 @@ def transfers(scene: Scene, rng: Random) -> None:
         scene.later(rng.choice((0.0, 0.01, 0.1, 0.5)), partial(_want, at, successor))
     if leader is not None and leader.config.lease_reads and rng.random() < 0.5:
         away = [scene.network.link(leader.node, node) for node in scene.ids if node != leader.node]
-        scene.while_it_lasts(away, 1.0, lambda link: _hold(link, codec.TAGS[TakeOver], leader.config.lease_s))
+        scene.while_it_lasts(away, 1.0, lambda link: _hold(link, codec.TAGS[TimeoutNow], leader.config.lease_s))
 
 
 def _hold(link: Link, tag: int, held_s: float) -> None:

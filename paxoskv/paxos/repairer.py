@@ -1,4 +1,4 @@
-"""The mender: rewrites damaged records, from memory or from peers (P5)."""
+"""The repairer: rewrites damaged records, from memory or from peers (P5)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.timing import Timing
 
 
-class Mender:
+class Repairer:
     """Repairs records that are found damaged while the node runs.
 
     A record that is still in memory is written again. A chosen value that has left memory is fetched from a peer; it
@@ -117,5 +117,5 @@ class Mender:
         return last
 
     def _write(self, slot: Slot, vote: Vote, out: Effects) -> None:
-        self._log.mended += 1
+        self._log.repaired += 1
         out.persist.append(SaveVote(slot, vote, self._log.commit_slot))
