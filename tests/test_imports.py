@@ -276,7 +276,7 @@ LAYERS = {
             "admin",
             "metrics",
             "reader",
-            "holders",
+            "holder_lookup",
             "jobs",
             "followers",
             "browsing",
@@ -324,7 +324,7 @@ def test_the_layers_of_a_package_import_only_downward(package: str) -> None:
     assert sorted(upward) == []
 
 
-INTERFACE = ("api", "admin", "answers", "reader", "holders", "jobs", "followers", "browsing", "view", "metrics")
+INTERFACE = ("api", "admin", "answers", "reader", "holder_lookup", "jobs", "followers", "browsing", "view", "metrics")
 """The modules of a node that its ports may import."""
 OPENS_A_PORT = ("web/server.py", "web/joining.py")
 """These also need its settings, certificates and sockets."""

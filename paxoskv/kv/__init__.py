@@ -22,7 +22,7 @@ Where to start reading: `schema` (one class per command), `commands` and `operat
 - Saving and comparing states: `snapshot`, `walk`, `digest`, `founding` (the initial state), `milestones` (earlier
   digests).
 - For reads of locks: `line_orders` (the blockers of a waiter in a long line).
-- Also: `queries` (range reads), `lines` (the keys and rules of locks), `holders` (their description),
+- Also: `queries` (range reads), `lines` (the keys and rules of locks), `holder_info` (their description),
   `jobs`, `job_runs`, `job_reports`, `backup_job`, `limits`, `quota` (the estimated memory of the state),
   `weights` and `growth` (the estimated time and memory of a command), `words` (commands for a person to read).
 """

@@ -18,7 +18,7 @@ _RECORD_BYTES = 48
 """The cost of a record in a reply, in addition to its key and value."""
 
 
-class Change:
+class StoreChange:
     """Writes to the store immediately, so that later operations see it. It ends with `commit` or `undo`.
 
     A key that is written several times has one event, and its version grows by one.

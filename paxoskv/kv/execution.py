@@ -9,7 +9,7 @@ from itertools import islice, takewhile
 from typing import Any
 
 from paxoskv.kv import commands, schema
-from paxoskv.kv.change import Change, Found
+from paxoskv.kv.change import Found, StoreChange
 from paxoskv.kv.limits import BULK_KEYS_MAX, SORTED_BYTES_PER_KEY
 from paxoskv.kv.operations import (
     ABSENT,
@@ -62,7 +62,7 @@ _PLACES = (0, 3, 1, 2, 4, 0)
 _RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (operator.eq, operator.ne, operator.lt, operator.gt)
 
 
-def execute(change: Change, operation: schema.Operation) -> Result:
+def execute(change: StoreChange, operation: schema.Operation) -> Result:
     """Carry out an operation or a transaction atomically. A refused one changes nothing.
 
     Returns the reply's code, and its fields after revision and slot.
@@ -100,7 +100,7 @@ def cas(store: Store, command: schema.Cas) -> Result:
 def plain_transaction(store: Store, txn: schema.Txn) -> Result | None:
     """Carry out the commonest transaction: compares of single keys, then puts without a lease.
 
-    It cannot be refused, so it needs no `Change`. Return None for any other, and change nothing.
+    It cannot be refused, so it needs no `StoreChange`. Return None for any other, and change nothing.
     With three compares and three puts, it saves each node 20,000 instructions: 12 % of the work of three nodes.
     """
     succeeded = 1
@@ -125,12 +125,12 @@ _Decided = tuple[int, list[Any]]
 """Whether the compares held, and the chosen branch. Its nested transactions are also decided."""
 
 
-def _transaction(change: Change, operation: schema.Txn) -> tuple[int, Result]:
+def _transaction(change: StoreChange, operation: schema.Txn) -> tuple[int, Result]:
     """Evaluate every compare on the state before the transaction, as etcd does. Then run the chosen branch."""
     return _carry_out(change, _decide(change, operation))
 
 
-def _decide(change: Change, operation: schema.Txn) -> _Decided:
+def _decide(change: StoreChange, operation: schema.Txn) -> _Decided:
     succeeded = 1
     for compare in operation.compares:
         if compare[3] is not None and compare[0] != ABSENT:
@@ -146,7 +146,7 @@ def _decide(change: Change, operation: schema.Txn) -> _Decided:
     return succeeded, [_decide(change, one) if type(one) is schema.Txn else one for one in branch]
 
 
-def _carry_out(change: Change, decided: _Decided) -> tuple[int, Result]:
+def _carry_out(change: StoreChange, decided: _Decided) -> tuple[int, Result]:
     """Carry out the branch of a decided transaction; return whether it is `then`, and its results."""
     succeeded, branch = decided
     results = []
@@ -223,16 +223,16 @@ def _number(value: bytes) -> int:
 # The operations
 
 
-def _delete(change: Change, operation: schema.Delete) -> int:
+def _delete(change: StoreChange, operation: schema.Delete) -> int:
     return int(change.delete(operation.key))
 
 
-def _get(change: Change, operation: schema.Get) -> Record | None:
+def _get(change: StoreChange, operation: schema.Get) -> Record | None:
     key = operation.key
     return change.give(key, change.get(key))
 
 
-def _incr(change: Change, operation: schema.Incr) -> int:
+def _incr(change: StoreChange, operation: schema.Incr) -> int:
     key, delta = operation.key, operation.delta
     record = change.get(key)
     number = incremented(record[VALUE] if record else None, delta)
@@ -241,7 +241,7 @@ def _incr(change: Change, operation: schema.Incr) -> int:
     return number
 
 
-def _append(change: Change, operation: schema.Append) -> int:
+def _append(change: StoreChange, operation: schema.Append) -> int:
     key, suffix = operation.key, operation.value
     record = change.get(key)
     value = appended(bytes(record[VALUE]) if record else None, suffix, change.limits.grown_value_bytes_max)
@@ -249,7 +249,7 @@ def _append(change: Change, operation: schema.Append) -> int:
     return len(value)
 
 
-def _put_with(change: Change, operation: schema.PutWith) -> tuple[int, Record | None]:
+def _put_with(change: StoreChange, operation: schema.PutWith) -> tuple[int, Record | None]:
     key, value, lease, options = operation.key, operation.value, operation.lease, operation.options
     record = change.get(key)
     if options & MUST_EXIST and record is None:
@@ -268,7 +268,7 @@ def _put_with(change: Change, operation: schema.PutWith) -> tuple[int, Record | 
     return 1, change.give(key, record) if options & PREVIOUS else None
 
 
-def _delete_range(change: Change, operation: schema.DeleteRange) -> Result:
+def _delete_range(change: StoreChange, operation: schema.DeleteRange) -> Result:
     start, end, limit, options = operation.start, operation.end, operation.limit, operation.options
     total = change.store.count(start, end)
     is_page = limit and options == PREVIOUS  # it stops early, so that its records fit in the reply
@@ -285,7 +285,7 @@ def _delete_range(change: Change, operation: schema.DeleteRange) -> Result:
     return len(keys), int(total > len(keys)), previous
 
 
-def _range(change: Change, operation: schema.Range) -> tuple[int, int, tuple[Found, ...]]:
+def _range(change: StoreChange, operation: schema.Range) -> tuple[int, int, tuple[Found, ...]]:
     query = Query.of(operation, scan_max=change.keys_left)
     if query.shape is Shape.COUNT:
         return change.store.count(operation.start, operation.end), 0, ()
@@ -295,7 +295,7 @@ def _range(change: Change, operation: schema.Range) -> tuple[int, int, tuple[Fou
     return len(records), int(following is not None or len(records) < len(found)), records
 
 
-def _range_with(change: Change, operation: schema.RangeWith) -> Result:
+def _range_with(change: StoreChange, operation: schema.RangeWith) -> Result:
     total = change.store.count(operation.start, operation.end)
     query = Query.of(operation, scan_max=total)
     if query.shape is Shape.COUNT:
@@ -317,15 +317,15 @@ def _range_with(change: Change, operation: schema.RangeWith) -> Result:
     return total, int(following is not None or len(records) < len(found)), records
 
 
-def _fitting(change: Change, found: Matches, query: Query) -> tuple[Found, ...]:
+def _fitting(change: StoreChange, found: Matches, query: Query) -> tuple[Found, ...]:
     """Return as many of the first records as the reply has room for."""
     show = unpack_bare if query.shape is Shape.KEYS else lend
     records = ((key, show(packed)) for key, packed in found)
     return tuple(takewhile(lambda one: change.has_room(*one), records))
 
 
-_OPERATIONS: dict[int, Callable[[Change, Any], Any]] = {
-    PUT: Change.put,
+_OPERATIONS: dict[int, Callable[[StoreChange, Any], Any]] = {
+    PUT: StoreChange.put,
     DELETE: _delete,
     DELETE_RANGE: _delete_range,
     INCR: _incr,

@@ -44,8 +44,8 @@ def is_essential(command: schema.Command) -> bool:
     match command:
         case schema.Govern():
             return True
-        case schema.Grant():
-            return not isinstance(command, schema.GrantWith)
+        case schema.GrantLease():
+            return not isinstance(command, schema.GrantLeaseWith)
         case schema.Put() | schema.PutWith() | schema.Cas() | schema.Incr():
             return any(directory in command.key for directory in _ESSENTIAL_DIRECTORIES)
         case schema.Txn():
@@ -56,7 +56,7 @@ def is_essential(command: schema.Command) -> bool:
 
 def is_long_grant(command: schema.Command) -> bool:
     """Whether a command grants a long lease without taking a lock. A leak of such leases may have filled the store."""
-    return isinstance(command, schema.Grant) and command.ttl_ms > LONG_TTL_MS
+    return isinstance(command, schema.GrantLease) and command.ttl_ms > LONG_TTL_MS
 
 
 def is_small_change(command: schema.Command, size_bytes: int) -> bool:
@@ -120,7 +120,7 @@ class Growth:
     def _estimate(self, command: schema.Command) -> int:
         if self._is_futile(command):
             return 0
-        if isinstance(command, schema.Grant):
+        if isinstance(command, schema.GrantLease):
             return _lease_size(command)
         if isinstance(command, schema.Acquire):
             return _lease_size(command) + origin_bytes(command.origin) + max(0, self._change(command, self._sizes))

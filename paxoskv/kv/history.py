@@ -48,7 +48,7 @@ class Event(NamedTuple):
     previous: Record | None
 
 
-class Change(NamedTuple):
+class RevisionEvents(NamedTuple):
     """The events of a revision, sorted by key, with at most one for each key."""
 
     revision: int

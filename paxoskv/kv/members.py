@@ -45,7 +45,7 @@ class Member(NamedTuple):
     incarnation: str
 
 
-class Change(NamedTuple):
+class MembersChange(NamedTuple):
     """All members from `first_slot` on, sorted by number. slot: where the change was chosen.
 
     phase2: the number of votes that choose a value, or 0 for a majority.
@@ -63,7 +63,7 @@ class Members:
     """changes: the change in effect for the next slot and the pending one, if any. The tuple is only ever replaced."""
 
     def __init__(self) -> None:
-        self.changes: tuple[Change, ...] = ()
+        self.changes: tuple[MembersChange, ...] = ()
 
     @property
     def latest(self) -> int:
@@ -82,12 +82,12 @@ class Members:
             if slot < last.first_slot or any(last.highest >= one.node not in known for one in named):
                 return False
             highest = max(highest, last.highest)
-        self.changes = (*self.changes[-1:], Change(slot, slot + ALPHA, phase2, highest, named))
+        self.changes = (*self.changes[-1:], MembersChange(slot, slot + ALPHA, phase2, highest, named))
         return True
 
     def take(self, items: Iterable[Sequence[Any]]) -> None:
         """Take over the next changes of a snapshot, which may come in several pieces."""
-        self.changes += tuple(Change._make((*one[:4], tuple(map(Member._make, one[4])))) for one in items)
+        self.changes += tuple(MembersChange._make((*one[:4], tuple(map(Member._make, one[4])))) for one in items)
 
 
 def check_members(phase2: int, members: MemberList) -> None:

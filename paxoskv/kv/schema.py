@@ -354,7 +354,7 @@ class CloseSession(Command, tag=commands.CLOSE_SESSION):
 
 
 @register
-class Grant(Command, tag=commands.GRANT, kw_only=True):
+class GrantLease(Command, tag=commands.GRANT, kw_only=True):
     """Make a lease. Reply: its number and its time to live."""
 
     name, reply = "grant", (Unsigned, Number)
@@ -365,7 +365,7 @@ class Grant(Command, tag=commands.GRANT, kw_only=True):
 
 
 @register
-class GrantWith(Grant, tag=commands.GRANT_WITH, kw_only=True):
+class GrantLeaseWith(GrantLease, tag=commands.GRANT_WITH, kw_only=True):
     """Make a lease with a chosen number, or with 0 the next free one."""
 
     name, feature = "grant with options", ETCD

@@ -10,10 +10,10 @@ from paxoskv.internal.untrusted import shown
 from paxoskv.kv import access, digest, milestones, queries
 from paxoskv.kv.founding import Founding, digest_of_rules, founding_of
 from paxoskv.kv.gate import FEATURES
-from paxoskv.kv.history import Change, Compacted, unpack_event
+from paxoskv.kv.history import Compacted, RevisionEvents, unpack_event
 from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import Caps, KvLimits
-from paxoskv.kv.members import Change as MembersChange, Members
+from paxoskv.kv.members import Members, MembersChange
 from paxoskv.kv.quota import LEASE_BYTES, OWNER_BYTES, Usage, UsersSize
 from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.rights import Rights
@@ -275,12 +275,12 @@ class MachineState:
         """Return a page of records, now or at a past revision. Raises: Compacted, FutureRevision."""
         return queries.read(self._store, query)
 
-    def events(self, first: int, last: int) -> Iterator[Change]:
+    def events(self, first: int, last: int) -> Iterator[RevisionEvents]:
         """Yield what the revisions from `first` to `last` changed, see `History.walk`. Raises: Compacted."""
         if first <= self.compacted_revision:
             raise Compacted(first, self.compacted_revision)
         for revision, events in self._store.history.walk(first, last):
-            yield Change(revision, tuple(map(unpack_event, events)))
+            yield RevisionEvents(revision, tuple(map(unpack_event, events)))
 
     def free_memory(self, needed: int) -> None:
         """Trim the history, see `History.trim`, and shrink emptied tables. No command's result depends on it."""

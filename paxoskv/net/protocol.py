@@ -92,7 +92,7 @@ Answers come in any order. The first item is the request's number, and the secon
                                                            {, takes_hard      1 if all members know such verifiers
                                                            {, [role, ...]}}]  those that may take backups
     FOLLOW  [number, OK, ballot, revision, slot, [key_count, ...]]        0 if the lease is gone, or not the user's
-    HOLDERS [number, OK, ballot, revision, slot, [line, ...], resume]     line: see `paxoskv.kv.holders`
+    HOLDERS [number, OK, ballot, revision, slot, [line, ...], resume]     line: see `paxoskv.kv.holder_info`
     JOBS    [number, OK, ballot, revision, slot, [name, ...], resume]
     any     [number, status, message, retry_after_ms {, more}]            status: one of the errors below
 

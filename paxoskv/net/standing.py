@@ -3,7 +3,7 @@
     question  any node -> peer port    [PEER_MAGIC, STANDING, field of `Standing`, ...]
     answer    peer port -> that node   the same, about the other node
 
-Each question has a connection of its own. Earlier versions refuse it. `paxoskv.node.peers.rivals` has the rule.
+Each question has a connection of its own. Earlier versions refuse it. `paxoskv.node.peers.rival_nodes` has the rule.
 """
 
 from __future__ import annotations

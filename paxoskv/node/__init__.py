@@ -39,8 +39,8 @@ Each line imports only lines below it:
 - `server`: builds the parts and connects them.
 - `client_port`: connections and requests of our own clients.
 - `api`: the interface that all ports use, with `admin` (for administrators) and `metrics`.
-- `reader` (when a read runs), `holders` (of locks), `jobs`, `followers` (of leases), `browsing` (folders) and `view`
-  (what a caller may read): the reads of that interface.
+- `reader` (when a read runs), `holder_lookup` (of locks), `jobs`, `followers` (of leases), `browsing` (folders) and
+  `view` (what a caller may read): the reads of that interface.
 - `service`: the parts behind it.
 - `status`: what a node reports about itself.
 - `access`: logins and the audit log.

@@ -119,7 +119,7 @@ def _check_cost(store: Store, prefix: bytes) -> None:
         raise Expiring
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
     """What a revision did to a key. record: None if it was deleted. has_expired: its TTL deleted it."""
 
     revision: int
@@ -127,30 +127,30 @@ class Change(NamedTuple):
     has_expired: bool
 
     @staticmethod
-    def of(revision: int, event: KeptEvent) -> Change:
+    def of(revision: int, event: KeptEvent) -> KeyChange:
         """Return the change that an event of the history describes."""
         _, packed, before = event
         if packed is not None:
-            return Change(revision, lend(packed), has_expired=False)
-        return Change(revision, None, before is not None and has_expired(lend(before)[LEASE]))
+            return KeyChange(revision, lend(packed), has_expired=False)
+        return KeyChange(revision, None, before is not None and has_expired(lend(before)[LEASE]))
 
 
-def changes_of(store: Store, key: bytes, before: int) -> Iterator[Change]:
+def changes_of(store: Store, key: bytes, before: int) -> Iterator[KeyChange]:
     """Yield the changes of a key before a revision, or up to now if that is 0, the newest first.
 
     Index the history first, and consume the iterator before the next command is applied.
     """
-    return (Change.of(*change) for change in store.history.changes_of(key, before or store.revision + 1))
+    return (KeyChange.of(*change) for change in store.history.changes_of(key, before or store.revision + 1))
 
 
-def versions(store: Store, key: bytes, before: int) -> Iterator[Change]:
+def versions(store: Store, key: bytes, before: int) -> Iterator[KeyChange]:
     """Yield `changes_of`, and then the version that the key had where the history begins."""
     yield from changes_of(store, key, before)
     oldest = store.packed_at(key, store.history.compacted_revision)
     if oldest is not None:
         record = lend(oldest)
         if not before or record[MODIFIED] < before:
-            yield Change(record[MODIFIED], record, has_expired=False)
+            yield KeyChange(record[MODIFIED], record, has_expired=False)
 
 
 class Listing:
@@ -260,18 +260,18 @@ class Listing:
 
     # The history
 
-    def changes(self, key: bytes, before: int, limit: int) -> Steps[list[Change]]:
+    def changes(self, key: bytes, before: int, limit: int) -> Steps[list[KeyChange]]:
         """Return the latest changes of a key before a revision, or up to now if that is 0. Raises: Refusal."""
         yield from self.view.index()
         self.view.check(key, key + b"\0")
         return list(islice(changes_of(self._machine.store, key, before), limit))
 
-    def versions(self, key: bytes, before: int, limit: int) -> Steps[tuple[list[Change], bool]]:
+    def versions(self, key: bytes, before: int, limit: int) -> Steps[tuple[list[KeyChange], bool]]:
         """Return a page of the function `versions`, and whether more follow. Raises: Refusal, NoRoom."""
         yield from self.view.index()
         self.view.check(key, key + b"\0")
         self.view.source.timekeeper.sample()  # so that the newest change keeps its time in later answers
-        found: list[Change] = []
+        found: list[KeyChange] = []
         more, size_bytes = False, 0
         for change in versions(self._machine.store, key, before):
             size_bytes += 0 if change.record is None else len(change.record[VALUE])
@@ -283,8 +283,8 @@ class Listing:
         self.view.check_room(size_bytes)
         return found, more
 
-    def changes_below(self, prefix: bytes, first: int, before: int, limit: int) -> list[tuple[bytes, Change]]:
+    def changes_below(self, prefix: bytes, first: int, before: int, limit: int) -> list[tuple[bytes, KeyChange]]:
         """Return the latest changes of keys with a prefix, from one revision up to another."""
         below = self._machine.store.history.changes_below(prefix, first, before)
         visible = (change for change in below if self.readable.covers(change[1][0], change[1][0] + b"\0"))
-        return [(event[0], Change.of(revision, event)) for revision, event in islice(visible, limit)]
+        return [(event[0], KeyChange.of(revision, event)) for revision, event in islice(visible, limit)]

@@ -9,7 +9,7 @@ Where to start reading: `server` (the port) and `site` (the routes).
   node has joined).
 - Monitoring: `health`, `metrics`.
 - The page: `page` (its API), `files` (HTML and scripts).
-- Its reads: `read_requests` (parsing), `reading` (permissions), `history`, `holders`.
+- Its reads: `read_requests` (parsing), `reading` (permissions), `history`, `holder_lists`.
 - Formatting: `entries`.
 - Logins and changes: `logins`, `edits`.
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from paxoskv.internal.scheduler import Steps
 from paxoskv.kv.records import LEASE, VALUE
-from paxoskv.node.browsing import Change
+from paxoskv.node.browsing import KeyChange
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.reading import State, Work
@@ -79,6 +79,6 @@ def recent(prefix: bytes) -> Work:
     return work
 
 
-def _described(state: State, changed: bytes, change: Change) -> dict[str, Any]:
+def _described(state: State, changed: bytes, change: KeyChange) -> dict[str, Any]:
     when = {"revision": change.revision, "time_s": state.time_s(change.revision), "has_expired": change.has_expired}
     return version(state, changed, change.record, PREVIEW_BYTES) | when

@@ -10,7 +10,7 @@ from typing import Any
 from paxoskv.internal.scheduler import Steps
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.browsing import Sized
-from paxoskv.web import history, holders
+from paxoskv.web import history, holder_lists
 from paxoskv.web.entries import PREVIEW_BYTES, entry, from_id, identity, name, to_id
 from paxoskv.web.reading import ReadRequest, State, Work
 
@@ -55,9 +55,11 @@ READS: Mapping[str, Callable[[Query], ReadRequest]] = {
     "value": lambda query: _about(query, lambda key: history.value(key, _number(query, "revision"))),
     "history": lambda query: _about(query, lambda key: history.changes(key, _number(query, "before"))),
     "recent": lambda query: _below(query, history.recent),
-    "leases": lambda query: ReadRequest(b"", b"", holders.leases(_number(query, "after")), is_for_admins=True),
-    "jobs": lambda query: _below(query, lambda prefix: holders.jobs(prefix, key_in(query, "after"), _text(query))),
-    "locks": lambda query: _below(query, lambda prefix: holders.locks(prefix, key_in(query, "after"), _text(query))),
+    "leases": lambda query: ReadRequest(b"", b"", holder_lists.leases(_number(query, "after")), is_for_admins=True),
+    "jobs": lambda query: _below(query, lambda prefix: holder_lists.jobs(prefix, key_in(query, "after"), _text(query))),
+    "locks": lambda query: _below(
+        query, lambda prefix: holder_lists.locks(prefix, key_in(query, "after"), _text(query))
+    ),
 }
 
 

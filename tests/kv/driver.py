@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from paxoskv.kv import commands
-from paxoskv.kv.history import Change
+from paxoskv.kv.history import RevisionEvents
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Operation
@@ -84,7 +84,7 @@ class Driver:
         """Compact as the next write of the session."""
         return self.one(commands.compact(session, *self._next(session), revision))
 
-    def changes(self, first: int = 1) -> list[Change]:
+    def changes(self, first: int = 1) -> list[RevisionEvents]:
         """Return all that changed from a revision on."""
         return list(self.machine.events(first, self.machine.revision))
 

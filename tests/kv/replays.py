@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.kv.history import Change
+from paxoskv.kv.history import RevisionEvents
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
@@ -15,6 +15,6 @@ def replay(log: list[bytes], limits: KvLimits = LIMITS) -> tuple[Machine, list[l
     return machine, [machine.apply(slot, value) for slot, value in enumerate(log, 1)]
 
 
-def history(machine: Machine) -> list[Change]:
+def history(machine: Machine) -> list[RevisionEvents]:
     """Return all that a watch could be told."""
     return list(machine.events(machine.compacted_revision + 1, machine.revision))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgpack
 
-from paxoskv.kv.history import Change
+from paxoskv.kv.history import RevisionEvents
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
@@ -45,7 +45,7 @@ def look(machine: Machine) -> list[object]:
     return [records, machine.list_leases(0, 99), machine.next_expiry_ms, machine.sessions, machine.digest()]
 
 
-def history(machine: Machine) -> list[Change]:
+def history(machine: Machine) -> list[RevisionEvents]:
     """What watches and past reads find."""
     first = machine.compacted_revision + 1
     return list(machine.events(first, machine.revision)) if first <= machine.revision else []

@@ -81,7 +81,7 @@ def test_a_large_delete_pulses_before_it_has_listed_its_keys(kv, monkeypatch):
     seen = []
     monkeypatch.setattr(store.Store, "stored_keys", lambda *_: (seen.append(key) or key for key in KEYS))
     monkeypatch.setattr(store.Store, "remove", lambda *_: None)
-    monkeypatch.setattr(change.Change, "commit", lambda _: None)
+    monkeypatch.setattr(change.StoreChange, "commit", lambda _: None)
     batch = commands.encode_batch(0, [commands.write(1, 2, 1, ops.delete_range(b"k", b"l"))])
     kv.machine.apply(kv.machine.applied_slot + 1, batch, pulse=lambda: seen.append("pulse"))
     assert seen.index("pulse") < len(KEYS)

@@ -10,7 +10,7 @@ from paxoskv.kv.commands import BadCommand, change_members, encode_batch
 from paxoskv.kv.gate import admit, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.members import ALPHA, FORMER, LEARNER, VOTER, Change, Member
+from paxoskv.kv.members import ALPHA, FORMER, LEARNER, VOTER, Member, MembersChange
 from paxoskv.kv.replies import APPLIED, MEMBERS_CHANGED
 
 LIMITS = KvLimits()
@@ -42,7 +42,7 @@ def test_a_change_lists_all_members_and_takes_effect_alpha_slots_later() -> None
     log = Log()
     assert log.machine.members == ()
     assert log.change(0, 1, 2, 4, learner=3) == APPLIED
-    assert log.machine.members == (Change(1, 1 + ALPHA, 0, 4, tuple(members(1, 2, 4, learner=3))),)
+    assert log.machine.members == (MembersChange(1, 1 + ALPHA, 0, 4, tuple(members(1, 2, 4, learner=3))),)
 
 
 def test_there_is_one_change_at_a_time() -> None:

@@ -5,18 +5,18 @@ from itertools import islice
 import pytest
 
 from paxoskv.kv import commands, job_runs, operations as ops, rights
-from paxoskv.kv.holders import VALUE_BYTES
+from paxoskv.kv.holder_info import VALUE_BYTES
 from paxoskv.net import protocol
-from paxoskv.node import holders, jobs
+from paxoskv.node import holder_lookup, jobs
 from paxoskv.node.browsing import Listing
-from paxoskv.node.holders import Holders
+from paxoskv.node.holder_lookup import HolderLookup
 from paxoskv.node.view import View
 from tests.node.live import LiveNode
 from tests.virtual_time import on_virtual_time
 
 
 def seen_by(node, user="root"):
-    return Holders(Listing(node.view(user), b"", b""))
+    return HolderLookup(Listing(node.view(user), b"", b""))
 
 
 async def counts(node, user="root", prefix=b"", text=b""):
@@ -44,8 +44,8 @@ def dated(monkeypatch):
 @pytest.mark.parametrize("scanned_max", [0, 99], ids=["through leases", "through keys"])
 @on_virtual_time
 async def test_each_kind_of_line_counts_its_holders_by_its_own_rule(monkeypatch, scanned_max):
-    monkeypatch.setattr(holders, "SCANNED_KEYS_MAX", scanned_max)
-    monkeypatch.setattr(holders, "_CHUNK", 20)
+    monkeypatch.setattr(holder_lookup, "SCANNED_KEYS_MAX", scanned_max)
+    monkeypatch.setattr(holder_lookup, "_CHUNK", 20)
     node = LiveNode()
     for directory, names in {
         b"a/.lock/": b"3 2 1",
@@ -88,7 +88,7 @@ async def test_each_kind_of_line_counts_its_holders_by_its_own_rule(monkeypatch,
 @pytest.mark.parametrize("limit", [1, 2, 7])
 @on_virtual_time
 async def test_pages_of_lines_have_each_one_once_and_a_filter_looks_only_at_names(monkeypatch, limit):
-    monkeypatch.setattr(holders, "_CHUNK", 20)
+    monkeypatch.setattr(holder_lookup, "_CHUNK", 20)
     node, names, listed, start = LiveNode(), [b"N%d" % number for number in range(7)], [], b""
     for lease, name in enumerate(reversed(names), 0xA0):
         await (queue_as_etcd(node, name, lease) if lease % 3 else node.put(name + b"/.lock/1"))
@@ -111,8 +111,8 @@ async def test_the_lines_of_one_name_leave_out_those_below_it_and_go_on_at_a_dir
 
 @on_virtual_time
 async def test_a_long_line_is_counted_whole_although_only_its_first_parties_are_described(monkeypatch):
-    monkeypatch.setattr(holders, "PARTIES_MAX", 2)
-    monkeypatch.setattr(holders, "_CHUNK", 2)
+    monkeypatch.setattr(holder_lookup, "PARTIES_MAX", 2)
+    monkeypatch.setattr(holder_lookup, "_CHUNK", 2)
     node = LiveNode()
     for name, ending in ((b"readers", b".r"), (b"writers", b".w")):
         await node.put(*(b"%b/.rwlock/%d%b" % (name, number, ending) for number in (5, 1, 4, 2, 3)))
@@ -124,7 +124,7 @@ async def test_a_long_line_is_counted_whole_although_only_its_first_parties_are_
 @pytest.mark.parametrize("is_back", [False, True])
 @on_virtual_time
 async def test_a_party_that_leaves_between_two_steps_is_not_shown_as_the_holder(monkeypatch, is_back):
-    monkeypatch.setattr(holders, "_CHUNK", 2)
+    monkeypatch.setattr(holder_lookup, "_CHUNK", 2)
     node = LiveNode()
     await node.put(b"n/.lock/1", b"n/.lock/2", b"n/.lock/3")
     await node.run(node.view().index())
@@ -209,8 +209,8 @@ async def test_jobs_are_listed_in_pages_as_far_as_they_are_readable(monkeypatch)
 
 @on_virtual_time
 async def test_a_turn_is_dated_however_many_others_have_come_and_gone(dated, monkeypatch):
-    monkeypatch.setattr(holders, "GONE_MAX", 2)
-    monkeypatch.setattr(holders, "_CHUNK", 3)
+    monkeypatch.setattr(holder_lookup, "GONE_MAX", 2)
+    monkeypatch.setattr(holder_lookup, "_CHUNK", 3)
     node = LiveNode()
     for step in b"1 -1 8 -8 9 -9 5 holder -5 2 -2 6 -6 7 -7".split():
         key = b"n/.lock/" + step.lstrip(b"-")

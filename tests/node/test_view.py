@@ -15,7 +15,7 @@ from paxoskv.node.answers import Caller, Refusal, Waiter
 from paxoskv.node.browsing import Listing, Readable
 from paxoskv.node.client_port.bundles import Bundles
 from paxoskv.node.client_port.reads import ReadRequests
-from paxoskv.node.holders import Holders
+from paxoskv.node.holder_lookup import HolderLookup
 from paxoskv.node.reader import Reading
 from paxoskv.node.view import View
 from tests.node.access.harness import RightsHarness
@@ -40,7 +40,7 @@ READS = {
     "a past page": past_page,
     "changes": lambda view: listing(view).changes(KEY, 0, 9),
     "versions": lambda view: listing(view).versions(KEY, 0, 9),
-    "holders": lambda view: Holders(listing(view)).named(b"jobs/name", b""),
+    "holders": lambda view: HolderLookup(listing(view)).named(b"jobs/name", b""),
 }
 
 

@@ -94,7 +94,7 @@ class WatchHarness:
         self.lab = Lab(nodes, limits, lease=lease)
         self.service = serve(self.lab, limits, lambda leader, number, command: False, **settings)
         self.events: list[Told] = []
-        self.desk = Answers()
+        self.writer_answers = Answers()
         self._numbers = count(1)
         self._seqs = count(1)
         self.lab.elect()
@@ -108,7 +108,7 @@ class WatchHarness:
         """Have a command applied, and let the lab settle; return its reply."""
         self.submit(command)
         self.lab.settle()
-        fields = self.desk.got[max(self.desk.got)]
+        fields = self.writer_answers.got[max(self.writer_answers.got)]
         assert fields[0] == protocol.OK, fields
         reply: tuple[Any, ...] = fields[2]
         return reply
@@ -116,8 +116,8 @@ class WatchHarness:
     def submit(self, command: bytes) -> None:
         """Have a command applied, by and by."""
         number, before = next(self._numbers), self.machine.revision
-        do(self.service.requests.parse((protocol.WRITE, number, command), self.desk))
-        while number not in self.desk.got:
+        do(self.service.requests.parse((protocol.WRITE, number, command), self.writer_answers))
+        while number not in self.writer_answers.got:
             self.lab.deliver()
             for seat in self.lab.seats.values():
                 seat.disk.sync()

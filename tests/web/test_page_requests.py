@@ -12,7 +12,7 @@ from paxoskv.kv import commands, job_runs, operations as ops, replies, rights
 from paxoskv.net import passwords, protocol
 from paxoskv.node.answers import Refusal
 from paxoskv.node.api import SECRET_CHARS_MAX, WriteResult
-from paxoskv.web import edits, history, holders, page, read_requests
+from paxoskv.web import edits, history, holder_lists, page, read_requests
 from paxoskv.web.entries import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SHOWN, to_id
 from paxoskv.web.logins import LEASE_MS
 from tests.client.admin.rows import answering
@@ -316,8 +316,8 @@ async def test_lists_are_bounded_in_bytes_but_never_empty_and_sizes_count_all_ro
 
 @on_virtual_time
 async def test_the_list_of_leases_skips_any_number_of_logins_and_rounds_no_id(monkeypatch):
-    monkeypatch.setattr(holders, "LEASES", 2)
-    monkeypatch.setattr(holders, "_CHUNK", 2)
+    monkeypatch.setattr(holder_lists, "LEASES", 2)
+    monkeypatch.setattr(holder_lists, "_CHUNK", 2)
     async with port() as served:
         node, large = served.node, (1 << 53) + 1
         await as_user(served, "root")
@@ -338,7 +338,7 @@ async def test_the_list_of_leases_skips_any_number_of_logins_and_rounds_no_id(mo
 
 @on_virtual_time
 async def test_a_line_shows_a_bounded_number_of_holders_and_none_of_its_waiters(monkeypatch):
-    monkeypatch.setattr(holders, "SHOWN_MAX", 2)
+    monkeypatch.setattr(holder_lists, "SHOWN_MAX", 2)
     async with port() as served:
         await served.node.put(b"a/.lock/1", b"a/.lock/2", b"a/.lock/1", *(b"b/.rwlock/%d.r" % n for n in range(3)))
         first, second = (await served.get("/page/locks")).json["locks"]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv.web import history, holders, read_requests, reading
+from paxoskv.web import history, holder_lists, read_requests, reading
 from paxoskv.web.entries import ESCAPED_BYTES_MAX, VALUE_BYTES_SHOWN, to_id
 from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, running
@@ -84,7 +84,12 @@ async def test_the_pages_of_every_list_have_each_row_once(served, monkeypatch, c
         assert [len(page[field]) for page in found] == {6: [3, 3], 8: [3, 3, 2]}[count]
         return [row for page in found for row in page[field]]
 
-    for module, limit in ((read_requests, "ROWS"), (history, "CHANGES"), (holders, "LEASES"), (holders, "LOCKS")):
+    for module, limit in (
+        (read_requests, "ROWS"),
+        (history, "CHANGES"),
+        (holder_lists, "LEASES"),
+        (holder_lists, "LOCKS"),
+    ):
         monkeypatch.setattr(module, limit, 3)
     names, leases, revisions = [f"n/{number}" for number in range(count)], [], []
     for name in names:

@@ -15,10 +15,10 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import blob_field, format_value, optional_document, print_document, print_message
 from paxoskv.cli.common.runner import connected, perform, run_loop
-from paxoskv.cli.data import rivals
+from paxoskv.cli.data import lock_and_job
 from paxoskv.cli.data.child import check_command, run_child
 from paxoskv.cli.data.command_job import CommandJob
-from paxoskv.cli.data.holders import describe_holders, show
+from paxoskv.cli.data.holder_commands import describe_holders, show
 from paxoskv.client import Client, Election, Lock, PeriodicJob
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import LONGEST_S
@@ -138,7 +138,7 @@ def lock_command(
         raise click.UsageError("Missing argument 'CMD...'.")
 
     async def work(kv: Client) -> int:
-        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=rivals.owner(name))
+        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=lock_and_job.owner(name))
         return await _run(kv, client, holding, name, words, wait_s, forever)
 
     if forever:  # A refused login ends the command, but a store that is down does not.
@@ -276,7 +276,7 @@ async def _run(
             "PAXOSKV_LOCK_KEY": os.fsdecode(holding.key),
             "PAXOSKV_LOCK_NAME": name,
             "PAXOSKV_ENDPOINTS": client.endpoints,
-            **rivals.variables(),
+            **lock_and_job.variables(),
             **client.access.variables(),
             **more,
         }
@@ -297,7 +297,7 @@ async def _held(kv: Client, holding: Holding, name: str, wait_s: float | None) -
     """
     reporting = asyncio.create_task(_report_wait(kv, holding, name))
     try:
-        await rivals.acquire(holding, wait_s)
+        await lock_and_job.acquire(holding, wait_s)
     except NoAnswer:
         raise
     except TimeoutError:

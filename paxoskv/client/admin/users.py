@@ -22,7 +22,7 @@ class User(NamedTuple):
     roles: tuple[str, ...]
 
 
-class Grant(NamedTuple):
+class Permission(NamedTuple):
     """A role's access to the keys `start <= key < end`."""
 
     start: bytes
@@ -39,7 +39,7 @@ class Known(NamedTuple):
 
     is_enforced: bool
     users: tuple[User, ...]
-    roles: dict[str, tuple[Grant, ...]]
+    roles: dict[str, tuple[Permission, ...]]
     takes_hard: bool = False
     copiers: tuple[str, ...] = ()
 
@@ -121,7 +121,7 @@ async def known(kv: Calls) -> Known:
 class _Rights(answers.Read):
     is_enforced: Number
     users: tuple[User, ...]
-    roles: tuple[tuple[str, tuple[Grant, ...]], ...]
+    roles: tuple[tuple[str, tuple[Permission, ...]], ...]
     takes_hard: Number = 0
     copiers: tuple[str, ...] = ()
 

@@ -15,7 +15,7 @@ from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS
 from paxoskv.errors import BadRequest, PermissionDenied
 from paxoskv.internal.untrusted import Fields
 from paxoskv.kv import lines
-from paxoskv.kv.holders import Line, Party
+from paxoskv.kv.holder_info import Line, Party
 from paxoskv.net import protocol
 
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from paxoskv.kv import replies
 from paxoskv.kv.commands import BadCommand, change_members
 from paxoskv.kv.gate import admit_own
-from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
+from paxoskv.kv.members import FORMER, LEARNER, VOTER, Member, MembersChange
 from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
 from paxoskv.net.phrases import REMOVED
@@ -211,7 +211,7 @@ class MemberChanges:
         changes = self._engine.machine.members
         return not changes or self._has_settled(changes[-1])
 
-    def _has_settled(self, last: Change) -> bool:
+    def _has_settled(self, last: MembersChange) -> bool:
         replica = self._engine.replica
         known = {**self._durable, replica.node: self._journal.commit_slot}
         quorums = PlannedChange(last.phase2, last.members, 0).quorums

@@ -1,4 +1,4 @@
-"""Looks for other clusters and for copies of members, and stops this node if `rivals` says so (P63).
+"""Looks for other clusters and for copies of members, and stops this node if `rival_nodes` says so (P63).
 
 Every node answers questions, and reports in its status what it has seen. Only an embedded replica asks, and can stop.
 """
@@ -25,7 +25,7 @@ from paxoskv.net.phrases import COPY, OTHER_CLUSTER, SAME_NUMBER
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.standing import Standing, decode_standing
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.peers import rivals
+from paxoskv.node.peers import rival_nodes
 from paxoskv.node.peers.mesh import Inquirer, Mesh, Rebuff
 from paxoskv.node.runtime.exits import USAGE, NodeFailure
 from paxoskv.node.runtime.supervisor import Supervisor
@@ -83,7 +83,7 @@ class Lookout:
         config, members = self._config, self._members
         if address == config.listen_peer or not is_wildcard(config.listen_peer) or self._listed:
             named = self._listed | {members[node] for node in config.routes if node in members}
-            if rivals.is_stranded(config.node, address, members, named):
+            if rival_nodes.is_stranded(config.node, address, members, named):
                 raise NodeFailure(USAGE, self._stranded())
 
     def _stranded(self) -> str:
@@ -144,8 +144,8 @@ class Lookout:
             return
         # Another cluster may have taken over an address that this node has left.
         is_relevant = address in self._listed or other.cluster == own.cluster
-        if other.cluster and is_relevant and rivals.are_rivals(own, other):
-            self._meet(own, replace(other, address=address), has_lost=rivals.loser(own, other) is own)
+        if other.cluster and is_relevant and rival_nodes.are_rivals(own, other):
+            self._meet(own, replace(other, address=address), has_lost=rival_nodes.loser(own, other) is own)
 
     def _on_inquirer(self, _: NodeId, inquirer: Inquirer) -> None:
         inbound, other = inquirer
@@ -155,8 +155,8 @@ class Lookout:
         own = self._standing(other.address)
         if self._loss is None:  # a node that is stopping is nobody's rival
             inbound.send(own.encode())
-            if rivals.are_rivals(own, other):
-                self._meet(own, other, has_lost=rivals.loser(other, own) is own)
+            if rival_nodes.are_rivals(own, other):
+                self._meet(own, other, has_lost=rival_nodes.loser(other, own) is own)
         inbound.close("it was told who this node is")
 
     @property
@@ -186,7 +186,7 @@ class Lookout:
         )
 
     def _meet(self, own: Standing, other: Standing, has_lost: bool) -> None:
-        conflict = rivals.conflict(own, other)
+        conflict = rival_nodes.conflict(own, other)
         if not has_lost:
             self._report(conflict)
         elif self._loss is None:

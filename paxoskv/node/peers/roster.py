@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from paxoskv.kv.members import FORMER, VOTER, Change, Member
+from paxoskv.kv.members import FORMER, VOTER, Member, MembersChange
 from paxoskv.net.checks import number
 from paxoskv.net.peering import RosterSnapshot, decode_roster
 from paxoskv.node.settings import ConfigError
@@ -62,7 +62,7 @@ class Roster:
         members = tuple((node, VOTER, address, "") for node, address in sorted(founders.items()))
         self.founders = RosterSnapshot(0, max(founders), members)
         self._received = joined or self.founders
-        self._changes: tuple[Change, ...] = ()
+        self._changes: tuple[MembersChange, ...] = ()
         self.on_changed: list[Callable[[], None]] = []
         self._update()
 
@@ -111,7 +111,7 @@ class Roster:
         """Return whether a node's number was removed or skipped, so that it can never be a member."""
         return node not in self and 0 < node <= self.latest.highest
 
-    def follow(self, changes: Sequence[Change]) -> None:
+    def follow(self, changes: Sequence[MembersChange]) -> None:
         """Adopt the changes that this node has applied."""
         self._changes = tuple(changes)
         self._update()

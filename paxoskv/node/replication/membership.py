@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
 from paxoskv.kv import members
-from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, NODE_MAX, VOTER, Change, Member
+from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, NODE_MAX, VOTER, Member, MembersChange
 from paxoskv.paxos.configurations import Configuration, Configurations
 from paxoskv.paxos.quorum import QuorumError, Quorums
 
@@ -39,7 +39,7 @@ class ChangeRequest(NamedTuple):
 
 
 class Membership(NamedTuple):
-    """The members before a change; see `Change`."""
+    """The members before a change; see `MembersChange`."""
 
     phase2: int
     highest: int
@@ -63,12 +63,12 @@ class Refused(Exception):
     """The change is invalid or harmful. The message says why, and what to do instead."""
 
 
-def configurations(founding: Configuration, changes: Iterable[Change]) -> Configurations:
+def configurations(founding: Configuration, changes: Iterable[MembersChange]) -> Configurations:
     """Return the configurations for the core. founding: the configuration before the first change."""
     return Configurations((founding, *map(_configuration, changes)), members.ALPHA)
 
 
-def _configuration(change: Change) -> Configuration:
+def _configuration(change: MembersChange) -> Configuration:
     listeners = tuple(member.node for member in change.members if member.part != VOTER)
     return Configuration(change.first_slot, _quorums(change.phase2, change.members), listeners)
 

@@ -12,7 +12,7 @@ from paxoskv.client.calls.base import Consistency
 from paxoskv.client.client import Client
 from paxoskv.client.lease import Lease
 from paxoskv.errors import LeaseLost, OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Refused, Unavailable
-from paxoskv.proof.simulator.calls import Desk, draw
+from paxoskv.proof.simulator.calls import CallContext, draw
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
 from paxoskv.proof.simulator.judge import Judge, Open
 from paxoskv.proof.simulator.network import Network
@@ -82,7 +82,7 @@ class Program:
         self._client: Client | None = None
         self._life = 0
         self._begun = 0
-        self._open: dict[Desk, None] = {}
+        self._open: dict[CallContext, None] = {}
         self.onlookers = [Onlooker(world, judge, world.rng(f"onlooker {host}.{n}")) for n in range(habits.onlookers)]
         self._holders = [Holder(judge, world.rng(f"holder {host}.{n}")) for n in range(habits.holders)]
 
@@ -106,8 +106,8 @@ class Program:
             return
         opened = list(self._open)  # dying tasks remove their operations from `_open`
         process.die()
-        for desk in opened:
-            self._lose(desk, "the client was killed")
+        for context in opened:
+            self._lose(context, "the client was killed")
 
     def start_again(self) -> None:
         """Start a new process, if the last one has ended."""
@@ -168,29 +168,29 @@ class Program:
         """Do one operation; return the process number that the worker uses next."""
         mark = f"{self.host}.{self._begun}".encode()
         keys, strict = self._habits.keys, self._strict()
-        desk = Desk(client, self._judge, process, self._rng, keys, mark, strict, self.value_bytes)
-        self._open[desk] = None
+        context = CallContext(client, self._judge, process, self._rng, keys, mark, strict, self.value_bytes)
+        self._open[context] = None
         try:
             async with asyncio.timeout(self._patience_s()):
-                await draw(desk, self.reads, self._habits.locks, self._habits.fills)(desk)
+                await draw(context, self.reads, self._habits.locks, self._habits.fills)(context)
             self.completed += 1
         except TimeoutError:
-            return self._lose(desk, "cancelled")
+            return self._lose(context, "cancelled")
         except asyncio.CancelledError:
-            self._lose(desk, "cancelled with its client")
+            self._lose(context, "cancelled with its client")
             raise
         except OutcomeUnknown as error:
-            return self._lose(desk, str(error))
+            return self._lose(context, str(error))
         except (Unavailable, Overloaded) as error:
-            self._judge.fail(_opened(desk), str(error))
+            self._judge.fail(_opened(context), str(error))
         except PermissionDenied as error:  # a node that does not know of users yet does not name the user of a write
             if not self._network.users:
-                self._world.fail("bug", f"client {self.host}, {desk.op}: {error!r} where there are no users")
-            self._judge.fail(_opened(desk), str(error))
+                self._world.fail("bug", f"client {self.host}, {context.op}: {error!r} where there are no users")
+            self._judge.fail(_opened(context), str(error))
         except PaxoskvError as error:
-            self._world.fail("bug", f"client {self.host}, {desk.op}: {error!r}")
+            self._world.fail("bug", f"client {self.host}, {context.op}: {error!r}")
         finally:
-            self._open.pop(desk, None)
+            self._open.pop(context, None)
         return process
 
     def _strict(self) -> Consistency:
@@ -204,15 +204,15 @@ class Program:
             return None
         return self._rng.expovariate(1.0) * 0.02
 
-    def _lose(self, desk: Desk, error: str) -> int:
-        """Report the open operation of a desk as unknown; return the process number that its worker uses next."""
-        self._open.pop(desk, None)
-        return self._judge.new_process() if self._judge.lose(_opened(desk), error) else desk.process
+    def _lose(self, context: CallContext, error: str) -> int:
+        """Report the open operation of a call as unknown; return the process number that its worker uses next."""
+        self._open.pop(context, None)
+        return self._judge.new_process() if self._judge.lose(_opened(context), error) else context.process
 
 
-def _opened(desk: Desk) -> Open:
-    assert desk.op is not None, "a call begins with the invocation of an operation"
-    return desk.op
+def _opened(context: CallContext) -> Open:
+    assert context.op is not None, "a call begins with the invocation of an operation"
+    return context.op
 
 
 class Holder:

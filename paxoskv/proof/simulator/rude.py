@@ -13,7 +13,7 @@ from typing import Any
 from paxoskv.kv import commands, replies
 from paxoskv.net import protocol
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, FrameReader, frame
-from paxoskv.proof.simulator.calls.desk import KEYS
+from paxoskv.proof.simulator.calls.context import KEYS
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
 from paxoskv.proof.simulator.judge import Judge, Open
 from paxoskv.proof.simulator.network import Network

@@ -19,7 +19,7 @@ from paxoskv.node.api import NodeApi, WriteResult
 from paxoskv.node.keys.retries import Write
 from paxoskv.node.reader import Reading
 from paxoskv.node.view import NoRoom
-from paxoskv.proof.simulator.calls.desk import ANY
+from paxoskv.proof.simulator.calls.context import ANY
 from paxoskv.proof.simulator.judge import Open
 from paxoskv.proof.simulator.model_history import Interval, Question
 from paxoskv.proof.simulator.scene import Scene

@@ -28,7 +28,7 @@ from paxoskv.errors import (
     Unavailable,
 )
 from paxoskv.kv import commands, operations as raw, rights
-from paxoskv.proof.simulator.calls.desk import ANY, KEYS
+from paxoskv.proof.simulator.calls.context import ANY, KEYS
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
 from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.network import Network

@@ -12,7 +12,7 @@ from paxoskv.client.results import Entry
 from paxoskv.client.watch import Watch
 from paxoskv.errors import Compacted, Overloaded, Unavailable
 from paxoskv.node.keys.watches import MISSED
-from paxoskv.proof.simulator.calls.desk import ANY, COUNTERS, KEYS, TEXTS, record_of
+from paxoskv.proof.simulator.calls.context import ANY, COUNTERS, KEYS, TEXTS, record_of
 from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.model import Model

@@ -9,7 +9,7 @@ import runpy
 from typing import Final
 
 from paxoskv.kv import execution, schema
-from paxoskv.kv.change import Change
+from paxoskv.kv.change import StoreChange
 from paxoskv.kv.operations import INCR
 
 TALLY: Final = 250
@@ -23,7 +23,7 @@ class Tally(schema.Operation, tag=TALLY, kw_only=True):
     key: schema.Key
 
 
-def _tally(change: Change, operation: Tally) -> int:
+def _tally(change: StoreChange, operation: Tally) -> int:
     number: int = execution._OPERATIONS[INCR](change, schema.Incr(key=operation.key, delta=1))
     return number
 

@@ -15,7 +15,7 @@ from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.migration.from_etcd import mirror as mirroring
 from paxoskv.cli.migration.from_etcd.mirror import Leases, Mirror
-from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences
+from paxoskv.cli.migration.from_etcd.plan import KeyWrite, batches, differences
 from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
 from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
@@ -53,7 +53,7 @@ async def test_a_write_that_overtakes_another_is_noticed():
 
     mirror = Mirror(None, SimpleNamespace(txn=txn), False, False, ProgressLine())
     with pytest.raises(OutOfStep):
-        await mirror._write([[Change(b"a", b"1")], [Change(b"a", b"2")]])
+        await mirror._write([[KeyWrite(b"a", b"1")], [KeyWrite(b"a", b"2")]])
 
 
 @pytest.mark.parametrize(("passed_s", "renewals"), [(9, 0), (11, 1)])

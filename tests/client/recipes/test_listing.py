@@ -7,7 +7,7 @@ import pytest
 
 from paxoskv import BadRequest, Election, Lock, PermissionDenied, Semaphore
 from paxoskv.client.recipes.listing import lines_below, lines_of
-from paxoskv.kv.holders import VALUE_BYTES, Line, Party
+from paxoskv.kv.holder_info import VALUE_BYTES, Line, Party
 from paxoskv.net import protocol
 from tests.client import fake
 from tests.client.fake import BALLOT, raw, refuse, serve

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
+from paxoskv.kv.members import FORMER, LEARNER, VOTER, Member, MembersChange
 from paxoskv.net import protocol
 from paxoskv.node.members.member_changes import MemberChanges
 from paxoskv.node.peers.messages import Settled
@@ -24,7 +24,7 @@ class ChangesHarness:
 
     def __init__(self, part: int = VOTER, node: int = 1, fourth: Member | None = None) -> None:
         members = (Member(1, part, "a:1", ""), fourth or Member(4, VOTER, "a:4", ""), Member(5, VOTER, "a:5", ""))
-        self.change = Change(6, FIRST_SLOT, 0, 5, members)
+        self.change = MembersChange(6, FIRST_SLOT, 0, 5, members)
         replica = SimpleNamespace(node=node, leader=1, behind=lambda node: None)
         engine = SimpleNamespace(leads=True, replica=replica, machine=SimpleNamespace(members=(self.change,)))
         self.journal = SimpleNamespace(commit_slot=0)

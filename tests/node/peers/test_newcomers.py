@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from paxoskv.kv.members import LEARNER, VOTER, Change, Member
+from paxoskv.kv.members import LEARNER, VOTER, Member, MembersChange
 from paxoskv.net.peering import Life, Refused, decode_request, encode_refusal
 from paxoskv.node.config import NodeConfig, settings
 from paxoskv.node.peers.newcomers import Step, next_step
@@ -44,7 +44,7 @@ def test_the_first_claim_of_a_learner_stands():
 async def test_a_node_that_the_log_names_does_not_stop_for_a_peer_that_met_another_directory():
     harness = HandshakeHarness()
     members = tuple(Member(node, VOTER, f"a:{node}", f"life-{node}") for node in (1, 2, 3))
-    harness.handshake.roster.follow([Change(9, 73, 0, 3, members)])
+    harness.handshake.roster.follow([MembersChange(9, 73, 0, 3, members)])
     await harness.handshake.admit(replace(TWO, known={1: Life("an empty directory", 5)}))
     assert harness.failures == []
 

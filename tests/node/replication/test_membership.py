@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Change, Member
+from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member, MembersChange
 from paxoskv.net.peering import RosterSnapshot
 from paxoskv.node.peers.roster import Roster
 from paxoskv.node.replication.membership import (
@@ -165,14 +165,14 @@ def test_members_at_addresses_of_their_own_are_left_alone() -> None:
 def test_a_member_replaced_at_the_same_address_is_no_longer_dialled() -> None:
     roster = Roster({node: f"host{node}:7400" for node in (1, 2, 3)})
     both = plan(THREE, ChangeRequest(ADD, 0, "host2:7400", 2)).members
-    roster.follow([Change(1, 65, 0, 5, both)])
+    roster.follow([MembersChange(1, 65, 0, 5, both)])
     found = roster.find(0, "host2:7400")
     assert found is not None
     assert (found.node, roster.addresses.keys()) == (5, {1, 2, 3, 5})
     roster.follow(
         [
-            Change(1, 65, 0, 5, both),
-            Change(70, 134, 0, 5, plan(Membership(0, 5, both), ChangeRequest(PROMOTE, 5, other=2)).members),
+            MembersChange(1, 65, 0, 5, both),
+            MembersChange(70, 134, 0, 5, plan(Membership(0, 5, both), ChangeRequest(PROMOTE, 5, other=2)).members),
         ]
     )
     assert roster.addresses.keys() == {1, 3, 5}
@@ -189,7 +189,7 @@ def test_a_roster_follows_the_log_and_what_others_have_seen_of_it() -> None:
     assert roster.was_removed(1)
     roster.hear(RosterSnapshot(40, 4, (member(4),)))
     assert 4 not in roster, "old news"
-    roster.follow((Change(60, 124, 0, 5, (member(3, FORMER), member(5))),))
+    roster.follow((MembersChange(60, 124, 0, 5, (member(3, FORMER), member(5))),))
     assert [one.node for one in roster.members] == [5]
     assert 3 in roster, "it has to hear that it was removed"
     assert roster.find(0, "host5:7400") == member(5)

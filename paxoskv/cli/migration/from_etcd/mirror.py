@@ -18,7 +18,7 @@ from paxoskv.cli.common.failures import NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.output import count_text
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences, holds_the_same, turned_back
+from paxoskv.cli.migration.from_etcd.plan import KeyWrite, batches, differences, holds_the_same, turned_back
 from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
 from paxoskv.client import Client, Entry, Store, ops
 from paxoskv.client.admin.upgrade import lacks
@@ -129,7 +129,7 @@ class Mirror:
         surplus = ours.keys() - theirs.keys()
         gone = surplus if self._delete else surplus & self.keys
         self.keys.update(theirs)
-        await self._write([[Change(key) for key in gone]])
+        await self._write([[KeyWrite(key) for key in gone]])
         await self._write(differences(theirs.values(), ours))
         self.revision, self.keys, self.foreign = revision, set(theirs), len(surplus) - len(gone)
         if self.foreign:
@@ -174,7 +174,7 @@ class Mirror:
             self.keys.difference_update(key for key, value in last_values.items() if value is None)
             self.revision = max(revisions)
 
-    async def _write(self, revisions: Iterable[list[Change]]) -> None:
+    async def _write(self, revisions: Iterable[list[KeyWrite]]) -> None:
         """Write each list as one transaction, or as several if it is too large. Raises: OutOfStep, Failure."""
         limits = _LIMITS.txn_operations_max, _LIMITS.value_bytes_max
         txns = (txn for changes in revisions for txn in batches(((one, one.size_bytes) for one in changes), *limits))
@@ -190,7 +190,7 @@ class Mirror:
                 raise OutOfStep("writes were retried and took effect in another order")
             self._progress.show(f"import: {self.writes:,} keys written")
 
-    async def _transact(self, changes: list[Change]) -> int:
+    async def _transact(self, changes: list[KeyWrite]) -> int:
         """Return the revision after the transaction."""
         steps = [ops.delete(key) if value is None else ops.put(key, value, lease=id) for key, value, id in changes]
         try:

@@ -12,7 +12,7 @@ from paxoskv.client import Entry
 T = TypeVar("T")
 
 
-class Change(NamedTuple):
+class KeyWrite(NamedTuple):
     """A put, or a delete if the value is None."""
 
     key: bytes
@@ -30,7 +30,7 @@ def holds_the_same(one: Entry, other: Entry) -> bool:
     return (one.value, one.lease) == (other.value, other.lease)
 
 
-def differences(theirs: Iterable[Entry], ours: Mapping[bytes, Entry]) -> Iterator[list[Change]]:
+def differences(theirs: Iterable[Entry], ours: Mapping[bytes, Entry]) -> Iterator[list[KeyWrite]]:
     """Yield the transactions that give us their keys, in their order of creation.
 
     Locks, elections and queues belong to the oldest key. So once a key has to be created, all younger keys have to be
@@ -46,16 +46,16 @@ def differences(theirs: Iterable[Entry], ours: Mapping[bytes, Entry]) -> Iterato
         if is_in_order:
             entries = [entry for entry in entries if not holds_the_same(entry, ours[entry.key])]
         elif youngest:
-            yield [Change(entry.key) for entry in entries if entry.key in ours]
+            yield [KeyWrite(entry.key) for entry in entries if entry.key in ours]
         if entries:
-            yield [Change(entry.key, entry.value, entry.lease) for entry in entries]
+            yield [KeyWrite(entry.key, entry.value, entry.lease) for entry in entries]
 
 
-def turned_back(theirs: Iterable[Entry], ours: Mapping[bytes, Entry]) -> Iterator[list[Change]]:
+def turned_back(theirs: Iterable[Entry], ours: Mapping[bytes, Entry]) -> Iterator[list[KeyWrite]]:
     """Yield a put for each key that is equal here but has no higher revision, as after `--keep-revision`."""
     for entry in theirs:
         if (our := ours.get(entry.key)) and holds_the_same(entry, our) and our.modified <= entry.modified:
-            yield [Change(entry.key, entry.value, entry.lease)]
+            yield [KeyWrite(entry.key, entry.value, entry.lease)]
 
 
 def batches(items: Iterable[tuple[T, int]], count_max: int, bytes_max: int) -> Iterator[tuple[list[T], int]]:

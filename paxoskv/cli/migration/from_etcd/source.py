@@ -11,7 +11,7 @@ from ssl import SSLContext
 from typing import TypeVar
 
 from paxoskv.cli.common.failures import DENIED, UNAVAILABLE, Failure, UsageFailure
-from paxoskv.cli.migration.from_etcd.plan import Change
+from paxoskv.cli.migration.from_etcd.plan import KeyWrite
 from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
 from paxoskv.etcd import messages as m, methods
@@ -91,7 +91,7 @@ class Source:
             ]
             start = kvs[-1].key + b"\0"
 
-    async def changes(self, after: int, goal: int) -> dict[int, list[Change]]:
+    async def changes(self, after: int, goal: int) -> dict[int, list[KeyWrite]]:
         """Return a page of changes by revision. `goal` has to exist, because silence before it counts as a failure."""
 
         async def read(channel: Channel) -> m.WatchResponse:
@@ -105,12 +105,12 @@ class Source:
                 raise RpcError(code, response.cancel_reason or f"revision {after} has been compacted")
             return response
 
-        revisions: dict[int, list[Change]] = {}
+        revisions: dict[int, list[KeyWrite]] = {}
         size_bytes = 0
         while after < goal and len(revisions) < PAGE_KEYS_MAX and size_bytes < PAGE_BYTES:
             for event in (await self._retrying(read)).events:
                 if (kv := event.kv) is not None and kv.mod_revision > after:
-                    change = Change(kv.key) if event.type else Change(kv.key, kv.value, kv.lease & MASK_64)
+                    change = KeyWrite(kv.key) if event.type else KeyWrite(kv.key, kv.value, kv.lease & MASK_64)
                     revisions.setdefault(kv.mod_revision, []).append(change)
                     size_bytes += change.size_bytes
             after = next(reversed(revisions), after)

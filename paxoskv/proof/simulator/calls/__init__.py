@@ -6,27 +6,27 @@ l* are the line of a lock, and q* fill a small quota.
 
 To add a kind of call, write a function in one of these modules and list it in the table at the module's end.
 
-Where to start reading: `desk` (the context of one call), `plain` (single keys), `writes`, `reads`, `leases`,
+Where to start reading: `context` (what one call works with), `plain` (single keys), `writes`, `reads`, `leases`,
 `locks`, `quota`.
 """
 
 from __future__ import annotations
 
 from paxoskv.proof.simulator.calls import leases, locks, plain, quota, reads, writes
-from paxoskv.proof.simulator.calls.desk import Call, Desk
+from paxoskv.proof.simulator.calls.context import Call, CallContext
 
 READS = plain.READS | reads.READS | leases.READS
 WRITES = plain.WRITES | writes.WRITES | leases.WRITES
 
 
-def draw(desk: Desk, reads_share: float, locks_share: float = 0.0, fills_share: float = 0.0) -> Call:
+def draw(context: CallContext, reads_share: float, locks_share: float = 0.0, fills_share: float = 0.0) -> Call:
     """Choose a call. locks_share, fills_share: of those in `locks` and `quota`. reads_share: of the others."""
-    share = desk.rng.random() if locks_share or fills_share else 1.0
+    share = context.rng.random() if locks_share or fills_share else 1.0
     if share < locks_share + fills_share:
         kinds = locks.WRITES if share < locks_share else quota.WRITES
     else:
-        kinds = READS if desk.rng.random() < reads_share else WRITES
-    return desk.rng.choices(list(kinds), list(kinds.values()))[0]
+        kinds = READS if context.rng.random() < reads_share else WRITES
+    return context.rng.choices(list(kinds), list(kinds.values()))[0]
 
 
-__all__ = ["Desk", "draw"]
+__all__ = ["CallContext", "draw"]

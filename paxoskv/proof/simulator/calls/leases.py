@@ -4,72 +4,72 @@ from __future__ import annotations
 
 from paxoskv.errors import LeaseNotFound
 from paxoskv.kv import commands, operations as raw, replies
-from paxoskv.proof.simulator.calls.desk import ANY, Call, Desk
+from paxoskv.proof.simulator.calls.context import ANY, Call, CallContext
 
 _TTLS_S = (0.1, 0.3, 1.0, 1.5)
 _NEVER_GRANTED = 1 << 40
 _CHOSEN = (0, 0, 0, 0x694D << 48, (1 << 64) - 1)
 
 
-async def grant(desk: Desk) -> None:
+async def grant(context: CallContext) -> None:
     """Make a lease."""
-    ttl_s = desk.rng.choice(_TTLS_S)
+    ttl_s = context.rng.choice(_TTLS_S)
     ttl_ms = round(ttl_s * 1000)
-    chosen = _CHOSEN[sum(desk.mark) % len(_CHOSEN)]
+    chosen = _CHOSEN[sum(context.mark) % len(_CHOSEN)]
     deed = (commands.GRANT_WITH, ttl_ms, chosen, 0) if chosen else (commands.GRANT, ttl_ms)
-    op = desk.open(desk.judge.attempt("write", b"", b"", deed))
-    result = await desk.settle(op, desk.client.grant(ttl_s, id=chosen))
+    op = context.open(context.judge.attempt("write", b"", b"", deed))
+    result = await context.settle(op, context.client.grant(ttl_s, id=chosen))
     if result is not None:
-        desk.judge.leases.append(result.lease)
-        desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, result.lease, ttl_ms))
+        context.judge.leases.append(result.lease)
+        context.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, result.lease, ttl_ms))
 
 
-async def attach(desk: Desk) -> None:
+async def attach(context: CallContext) -> None:
     """Put a key under a lease."""
-    key, lease = desk.rng.choice(ANY), _some_lease(desk)
-    op = desk.open(desk.judge.attempt("write", key, desk.mark, raw.put(key, desk.mark, lease)))
-    result = await desk.settle(op, desk.client.put(key, desk.mark, lease=lease))
+    key, lease = context.rng.choice(ANY), _some_lease(context)
+    op = context.open(context.judge.attempt("write", key, context.mark, raw.put(key, context.mark, lease)))
+    result = await context.settle(op, context.client.put(key, context.mark, lease=lease))
     if result is not None:
         previous = (None,) if op.deed[0] == raw.PUT_WITH else ()
-        desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, *previous))
+        context.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, *previous))
 
 
-async def keep_alive(desk: Desk) -> None:
+async def keep_alive(context: CallContext) -> None:
     """Renew a lease."""
-    lease = _some_lease(desk)
-    op = desk.open(desk.judge.ask("lease"))
+    lease = _some_lease(context)
+    op = context.open(context.judge.ask("lease"))
     try:
-        ttl_s = await desk.client.keep_alive(lease)
+        ttl_s = await context.client.keep_alive(lease)
     except LeaseNotFound:
-        desk.judge.renewed(op, lease, 0)
+        context.judge.renewed(op, lease, 0)
     else:
-        desk.judge.renewed(op, lease, round(ttl_s * 1000))
+        context.judge.renewed(op, lease, round(ttl_s * 1000))
 
 
-async def revoke(desk: Desk) -> None:
+async def revoke(context: CallContext) -> None:
     """End a lease."""
-    lease = _some_lease(desk)
-    op = desk.open(desk.judge.attempt("write", b"", b"", (commands.REVOKE, lease)))
-    result = await desk.settle(op, desk.client.revoke(lease))
+    lease = _some_lease(context)
+    op = context.open(context.judge.attempt("write", b"", b"", (commands.REVOKE, lease)))
+    result = await context.settle(op, context.client.revoke(lease))
     if result is not None:
-        desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, result.deleted))
+        context.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, result.deleted))
 
 
-async def look_up(desk: Desk) -> None:
+async def look_up(context: CallContext) -> None:
     """Look up a lease and its keys."""
-    lease = _some_lease(desk)
-    op = desk.open(desk.judge.ask("lease"))
+    lease = _some_lease(context)
+    op = context.open(context.judge.ask("lease"))
     try:
-        info = await desk.client.time_to_live(lease)
+        info = await context.client.time_to_live(lease)
     except LeaseNotFound:
-        desk.judge.renewed(op, lease, 0)
+        context.judge.renewed(op, lease, 0)
     else:
-        desk.judge.looked_up(op, lease, info.keys)
+        context.judge.looked_up(op, lease, info.keys)
 
 
-def _some_lease(desk: Desk) -> int:
+def _some_lease(context: CallContext) -> int:
     """Return one of the latest leases, which may have ended, or one that never existed."""
-    return desk.rng.choice(desk.judge.leases[-4:] or [_NEVER_GRANTED])
+    return context.rng.choice(context.judge.leases[-4:] or [_NEVER_GRANTED])
 
 
 READS: dict[Call, int] = {look_up: 2}

@@ -4,55 +4,55 @@ from __future__ import annotations
 
 from paxoskv.client.results import CasResult
 from paxoskv.kv import replies
-from paxoskv.proof.simulator.calls.desk import Call, Desk, record_of, records_of
+from paxoskv.proof.simulator.calls.context import Call, CallContext, record_of, records_of
 
 
-async def put(desk: Desk) -> None:
+async def put(context: CallContext) -> None:
     """Put a value."""
-    op = desk.open(desk.judge.invoke(desk.process, "put", desk.key(), desk.large_value()))
-    result = await desk.client.put(op.key, op.value)
-    desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot))
+    op = context.open(context.judge.invoke(context.process, "put", context.key(), context.large_value()))
+    result = await context.client.put(op.key, op.value)
+    context.judge.wrote(op, (replies.APPLIED, result.revision, result.slot))
 
 
-async def delete(desk: Desk) -> None:
+async def delete(context: CallContext) -> None:
     """Delete a key."""
-    op = desk.open(desk.judge.invoke(desk.process, "delete", desk.key()))
-    result = await desk.client.delete(op.key)
-    desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, int(result.deleted)))
+    op = context.open(context.judge.invoke(context.process, "delete", context.key()))
+    result = await context.client.delete(op.key)
+    context.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, int(result.deleted)))
 
 
-async def cas(desk: Desk) -> None:
+async def cas(context: CallContext) -> None:
     """Compare and set a key, with a guess at its value."""
-    key = desk.key()
-    expected = desk.rng.choice([None, b"1.1", desk.judge.last_value(key)])
-    op = desk.open(desk.judge.invoke(desk.process, "cas", key, desk.mark, expected))
+    key = context.key()
+    expected = context.rng.choice([None, b"1.1", context.judge.last_value(key)])
+    op = context.open(context.judge.invoke(context.process, "cas", key, context.mark, expected))
     if expected is None:
-        result = await desk.client.cas(op.key, op.value, absent=True)
+        result = await context.client.cas(op.key, op.value, absent=True)
     else:
-        result = await desk.client.cas(op.key, op.value, expect=expected)
-    desk.judge.wrote(op, _cas_reply(result))
+        result = await context.client.cas(op.key, op.value, expect=expected)
+    context.judge.wrote(op, _cas_reply(result))
 
 
-async def get(desk: Desk) -> None:
+async def get(context: CallContext) -> None:
     """Read a key."""
-    op = desk.open(desk.judge.invoke(desk.process, "get", desk.key()))
-    result = await desk.client.get(op.key, consistency=desk.strict)
-    desk.judge.read(op, result.revision, result.slot, record_of(result.entry))
+    op = context.open(context.judge.invoke(context.process, "get", context.key()))
+    result = await context.client.get(op.key, consistency=context.strict)
+    context.judge.read(op, result.revision, result.slot, record_of(result.entry))
 
 
-async def stale(desk: Desk) -> None:
+async def stale(context: CallContext) -> None:
     """Read a key from the local state of the connected node."""
-    op = desk.open(desk.judge.invoke(desk.process, "get", desk.key(), strict=False))
-    result = await desk.client.get(op.key, consistency="stale")
-    desk.judge.read(op, result.revision, result.slot, record_of(result.entry))
+    op = context.open(context.judge.invoke(context.process, "get", context.key(), strict=False))
+    result = await context.client.get(op.key, consistency="stale")
+    context.judge.read(op, result.revision, result.slot, record_of(result.entry))
 
 
-async def some(desk: Desk) -> None:
+async def some(context: CallContext) -> None:
     """Read the first keys of all."""
-    limit, strict = desk.rng.choice((1, 3, 100)), desk.rng.random() < 0.8
-    op = desk.open(desk.judge.invoke(desk.process, "range", b"", strict=strict))
-    result = await desk.client.range(limit=limit, consistency=desk.strict if strict else "stale")
-    desk.judge.ranged(op, result.slot, list(records_of(result.entries)), limit, result.more)
+    limit, strict = context.rng.choice((1, 3, 100)), context.rng.random() < 0.8
+    op = context.open(context.judge.invoke(context.process, "range", b"", strict=strict))
+    result = await context.client.range(limit=limit, consistency=context.strict if strict else "stale")
+    context.judge.ranged(op, result.slot, list(records_of(result.entries)), limit, result.more)
 
 
 def _cas_reply(result: CasResult) -> replies.Reply:

@@ -3,7 +3,7 @@
 `catalogue` holds the list; each family adds to it when it is imported, which happens here.
 
 Where to start reading: `catalogue`, then by target: `links`, `bandwidth`, `partitions`, `processes`, `disks`,
-`elections`, `members`, `rivals`, `slowness`, `wrong_states`, `copies` (late duplicates) and `strangers`.
+`elections`, `members`, `rival_leaders`, `slowness`, `wrong_states`, `copies` (late duplicates) and `strangers`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from paxoskv.proof.simulator.faults import (
     members,
     partitions,
     processes,
-    rivals,
+    rival_leaders,
     slowness,
     strangers,
     wrong_states,
@@ -35,7 +35,7 @@ __all__ = [
     "members",
     "partitions",
     "processes",
-    "rivals",
+    "rival_leaders",
     "slowness",
     "strangers",
     "wrong_states",

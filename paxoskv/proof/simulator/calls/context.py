@@ -26,8 +26,8 @@ ACCOUNTS = [b"m1", b"m2", b"m3"]
 ANY = [b"x1", b"x2", b"x3", b"x4", b"x5"]
 
 
-class Desk:
-    """One call of one worker.
+class CallContext:
+    """What one call of one worker works with.
 
     keys: how many of KEYS are in use. mark: a value that no other call writes. strict: the mode of its fresh reads.
     value_bytes: of the largest values that are put.
@@ -86,7 +86,7 @@ class Desk:
             return None
 
 
-Call = Callable[[Desk], Awaitable[None]]
+Call = Callable[[CallContext], Awaitable[None]]
 """A kind of call. It makes one with random arguments, and reports it to the judge."""
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.standing import Standing, decode_standing
-from paxoskv.node.peers.rivals import are_rivals, is_stranded, loser
+from paxoskv.node.peers.rival_nodes import are_rivals, is_stranded, loser
 
 MEMBER = Standing("real", 2, "p1", "a:2", 3, 3, 9, True, holds_list=True, has_leader=True, is_serving=True)
 RESTARTING = replace(MEMBER, has_leader=False, is_serving=False)

@@ -16,7 +16,7 @@ from paxoskv.cli.common.runner import perform
 from paxoskv.cli.data.jobs import last_runs
 from paxoskv.client import Client, ops
 from paxoskv.client.recipes.listing import lines_below, lines_of
-from paxoskv.kv.holders import VALUE_BYTES, Line, Party
+from paxoskv.kv.holder_info import VALUE_BYTES, Line, Party
 from paxoskv.kv.job_runs import JobRun
 from paxoskv.kv.lines import KINDS
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.internal.scheduler import Steps
-from paxoskv.kv.holders import VALUE_BYTES, Party
+from paxoskv.kv.holder_info import VALUE_BYTES, Party
 from paxoskv.kv.job_runs import LAST, JobRun
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Origin
 from paxoskv.node import jobs as stored_jobs
-from paxoskv.node.holders import Holders
+from paxoskv.node.holder_lookup import HolderLookup
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import identity, name, readable, to_id, unrounded
 from paxoskv.web.logins import LEASE_MS as LOGIN_LEASE_MS
@@ -76,7 +76,7 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
     """
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        lines, following = yield from Holders(state.listing).page(prefix, after, LOCKS, text.encode().lower())
+        lines, following = yield from HolderLookup(state.listing).page(prefix, after, LOCKS, text.encode().lower())
         described = []
         for line in lines:
             holders = [_holder(state, party) for party in line.parties[:SHOWN_MAX] if party.is_holder]

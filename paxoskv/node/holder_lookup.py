@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from paxoskv.internal.scheduler import Steps
 from paxoskv.kv import lines
-from paxoskv.kv.holders import VALUE_BYTES, Line, Party
+from paxoskv.kv.holder_info import VALUE_BYTES, Line, Party
 from paxoskv.kv.queries import PAGE_BYTES_MAX
 from paxoskv.kv.records import CREATED, HEADER_BYTES, LEASE, header, is_deadline, value_head
 from paxoskv.net.protocol import prefix_end
@@ -45,7 +45,7 @@ class _Arrival(NamedTuple):
     key: bytes
 
 
-class Holders:
+class HolderLookup:
     """The lines that the caller of a listing may read. Its methods raise Refusal."""
 
     def __init__(self, listing: Listing) -> None:
