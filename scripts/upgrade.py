@@ -105,7 +105,7 @@ class Load:
         demand(counted.value == self.done["increment"] + 1, "an increment was lost or ran twice")
 
     async def limit_rate(self) -> None:
-        """Use a released recipe, which must not close the way back."""
+        """Use a released recipe, which must not rule out a rollback."""
         await paxoskv.RateLimiter(self._kv, "rate", 1_000, 1.0).hit()
         await asyncio.sleep(0.1)
 
@@ -154,15 +154,15 @@ class Operator:
         await self._say(self._previous, "user", "add", "ann", "--no-password")
         await self._roll(THIS)
         await self._say(THIS, "user", "add", "bob", "--no-password")
-        await self._demand_way_back(is_open=True)
+        await self._demand_rollback(is_possible=True)
         await self._roll(self._previous)
         await self._roll(THIS)
         await self._kill_all_and_start(self._previous)
         await self._kill_all_and_start(THIS)
         await self._say(THIS, "upgrade", "finish", "--dry-run")
-        await self._demand_way_back(is_open=True)
+        await self._demand_rollback(is_possible=True)
         is_changed = json.loads(await self._say(THIS, "upgrade", "finish", "-o", "json"))["changed"]
-        await self._demand_way_back(is_open=FEATURES == PREVIOUS_FEATURES)
+        await self._demand_rollback(is_possible=FEATURES == PREVIOUS_FEATURES)
         if is_changed:
             await self._demand_refusal(self._cluster.nodes[0])
         else:
@@ -201,12 +201,12 @@ class Operator:
         flags = (f"{flag}={self._root / CERTIFICATES / name}" for flag, name in files.items())
         await self._say(self._previous, "status", "--endpoints", ",".join(one.endpoint for one in members), *flags)
 
-    async def _demand_way_back(self, is_open: bool) -> None:
+    async def _demand_rollback(self, is_possible: bool) -> None:
         status = json.loads(await self._say(THIS, "status", "-o", "json"))
-        demand(status["can_downgrade"] == is_open, f"the way back is not {'open' if is_open else 'closed'}")
+        demand(status["can_downgrade"] == is_possible, f"can_downgrade is not {is_possible}")
 
     async def _demand_refusal(self, node: int) -> None:
-        """Downgrade a node although the way back is closed."""
+        """Downgrade a node although a rollback is ruled out."""
         await self._cluster.terminate(node)
         self._cluster.member(node).build = self._previous
         process = await self._cluster.start(node, may_end=True)

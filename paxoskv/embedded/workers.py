@@ -176,7 +176,7 @@ class Workers:
         versions = {"node_version": self._build, "workers_version": following.build or "0.3.0"}
         if is_downgrade(self._build, following.build) and not self.can_downgrade(following.build):
             self._refused = following
-            log.warning("the node stays newer than its workers, because the way back is closed", extra=versions)
+            log.warning("the node stays newer than its workers, because it cannot roll back", extra=versions)
             return False
         if not self.may_stop(True):
             self._waits_to_yield = True

@@ -170,7 +170,9 @@ def test_the_node_yields_to_other_workers_once_the_cluster_allows_it(node):
 
 @pytest.mark.parametrize(("generation", "lines"), [(OLDER, [YIELDS]), (Generation(), [])])
 @pytest.mark.parametrize("can_downgrade", [True, False])
-def test_the_node_yields_to_an_earlier_release_only_while_the_way_back_is_open(node, generation, lines, can_downgrade):
+def test_the_node_yields_to_an_earlier_release_only_while_a_rollback_is_possible(
+    node, generation, lines, can_downgrade
+):
     node.workers.can_downgrade = lambda _: can_downgrade
     first, older = node.come(node.first), node.come(generation=generation)
     assert (node.leave(first), heard(older)) == ((False, lines) if can_downgrade else (True, []))
@@ -236,7 +238,7 @@ def test_a_worker_that_has_not_introduced_itself_keeps_the_node_from_yielding(no
     assert (node.leave(silent), heard(newer)) == (False, [YIELDS])
 
 
-def test_a_closed_way_back_is_logged_once_and_a_newer_release_still_takes_over(node, caplog):
+def test_an_impossible_rollback_is_logged_once_and_a_newer_release_still_takes_over(node, caplog):
     node.workers.can_downgrade = lambda _: False
     first, older = node.come(node.first), node.come(generation=OLDER)
     assert node.leave(first)

@@ -257,7 +257,7 @@ async def test_sysdump(lived, config, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.cluster
-async def test_rolling_upgrade_and_the_way_back(tmp_path, ports):
+async def test_rolling_upgrade_and_a_rollback(tmp_path, ports):
     """The short form is in tests/released/test_data.py, which opens what the previous release has left."""
     previous = earlier_release(PREVIOUS_RELEASE, package := tmp_path / "released")
     cluster = await Cluster.found(tmp_path, 3, Shim(tmp_path, "no disk faults are needed"), 0, build=previous)

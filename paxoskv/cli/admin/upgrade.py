@@ -17,7 +17,7 @@ def upgrade_command() -> None:
     """Finish an upgrade of the cluster. `paxoskv docs operations` describes all steps."""
 
 
-@upgrade_command.command("finish", short_help="Turn on the new release's behavior, and close the way back.")
+@upgrade_command.command("finish", short_help="Turn on the new release's behavior, and rule out a rollback.")
 @click.option("--dry-run", is_flag=True, help="Check that all members are upgraded, without changing anything.")
 @client_options()
 def finish_command(client: ClientOptions, dry_run: bool) -> int:
@@ -32,7 +32,7 @@ def finish_command(client: ClientOptions, dry_run: bool) -> int:
     elif dry_run:
         text = "all members are upgraded: without --dry-run, this turns on features that older releases lack"
     else:
-        text = "the upgrade is finished, and the way back to releases without its features is closed"
+        text = "the upgrade is finished, and a rollback to a release without its features is no longer possible"
     is_changed = not was_finished and not dry_run
     document = {"finished": was_finished or is_changed, "changed": is_changed, "dry_run": dry_run}
     print_result(client.as_json, document, text)

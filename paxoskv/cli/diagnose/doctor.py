@@ -115,5 +115,5 @@ def _has_bad_jobs(job_notes: Sequence[str]) -> bool:
 
 def _notes(survey: Survey, found: list[Problem]) -> list[str]:
     """Return what the operator should know although it is no problem."""
-    notes = (advice.quota_use(survey), advice.way_back(survey), advice.pair_of_voters(survey))
+    notes = (advice.quota_use(survey), advice.rollback(survey), advice.pair_of_voters(survey))
     return [note for note in notes if note and not any(note == problem.what for problem in found)]

@@ -55,8 +55,8 @@ def _summary(survey: Survey) -> list[str]:
     lines = []
     if different := advice.versions(survey):
         lines.append(f"mixed versions: {different}")
-    if way_back := advice.way_back(survey):
-        lines.append(way_back)
+    if rollback := advice.rollback(survey):
+        lines.append(rollback)
     if use := advice.quota_use(survey):
         lines.append(use)
     if survey.serves and (tolerated := advice.tolerated(survey)):

@@ -60,9 +60,9 @@ __all__ = [
     "pair_of_voters",
     "problems",
     "quota_use",
+    "rollback",
     "tolerated",
     "versions",
-    "way_back",
 ]
 
 
@@ -227,23 +227,23 @@ def versions(survey: Survey) -> str | None:
     return "; ".join(f"{version} on {named(nodes)}" for version, nodes in running.items())
 
 
-def way_back(survey: Survey) -> str | None:
+def rollback(survey: Survey) -> str | None:
     """Return whether the nodes can go back to the previous release, or None if the cluster has never run that.
 
-    An open way back is not among the problems, because an operator may want to keep it open for a while.
+    An unfinished upgrade is not among the problems, because an operator may want to be able to roll back for a while.
     """
     older = _older(survey)
     if not survey.newest or not (older or any(row.get("was_upgraded") is True for row in survey.newest)):
         return None
-    way = "the way back to the previous release is"
+    opening = "a rollback to the previous release is"
     if not survey.can_downgrade:
-        return f"{way} closed"
+        return f"{opening} no longer possible"
     if older:
-        return f"{way} open. Not upgraded yet: {named(older)}"
+        return f"{opening} possible. Not upgraded yet: {named(older)}"
     if not any(row.get("missing_features", True) for row in survey.newest):
-        return f"{way} open, and there is nothing to finish"
+        return f"{opening} possible, and there is nothing to finish"
     gains = "strict expiry and the larger limits" if survey.lacks(LARGE_STORE) else "the new features"
-    return f"{way} open. To turn on {gains}, run `paxoskv upgrade finish`"
+    return f"{opening} possible. To turn on {gains}, run `paxoskv upgrade finish`"
 
 
 def _older(survey: Survey) -> list[int]:
@@ -253,7 +253,7 @@ def _older(survey: Survey) -> list[int]:
 
 def _shut_out(survey: Survey) -> Iterator[Problem]:
     older = _older(survey)
-    if survey.can_downgrade:  # the way back to 0.3.0 may be closed nevertheless
+    if survey.can_downgrade:  # a rollback to 0.3.0 may be impossible nevertheless
         is_finished = not all(row.get("missing_features", True) for row in survey.newest)
         before_0_4 = [row["node"] for row in filter(answers, survey.rows) if "missing_features" not in row]
         older = before_0_4 if is_finished else []

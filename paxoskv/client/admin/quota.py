@@ -98,7 +98,7 @@ def _more_room(survey: Survey, quota_bytes: int) -> str:
     command = f"paxoskv limit set quota_bytes {min(2 * quota_bytes, *known.values()) // _MB}MB"
     unknown = [node for node in sizes if node not in known]
     caveat = f" Check first that {named(unknown)} will have the memory for it." if unknown else ""
-    caveat += " That closes the way back to 0.3.0." if survey.lacks(SET_QUOTA) else ""
+    caveat += " That rules out a rollback to 0.3.0." if survey.lacks(SET_QUOTA) else ""
     return f"Or raise the quota, which needs no restart: `{command}`.{caveat}"
 
 

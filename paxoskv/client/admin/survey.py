@@ -144,7 +144,7 @@ class Survey:
 
     @cached_property
     def newest(self) -> list[Mapping[str, Any]]:
-        """The rows of the newest release that reports on the way back. An earlier release means another way."""
+        """The rows of the newest release that reports on a rollback. An earlier release reports on another one."""
         reporting = [row for row in self.rows if type(row.get("can_downgrade")) is bool]
         reporting = [row for row in reporting if "missing_features" in row] or reporting  # new in 0.4.0
         releases = [major_and_minor(str(row.get("previous_release"))) for row in reporting]  # new in 0.5.0

@@ -27,7 +27,7 @@ class Plan:
     programs: how many client processes. habits: of each, fields of `client.Habits`.
     users: whether permissions are enforced after a while.
     sessionless: whether there are callers whose requests the nodes repeat, as for etcd's clients.
-    upgraded: whether an earlier release has founded the cluster, so that the way back to it is open.
+    upgraded: whether an earlier release has founded the cluster, so that a rollback to it is possible.
     replacements: an orchestrator deploys embedded replicas until it has used so many new numbers.
     safety_s: simulated seconds in which faults are injected. ending: seed of what is healed afterwards.
     """

@@ -14,7 +14,7 @@ async def test_all_is_well_in_one_line(shell: Shell) -> None:
     assert (outcome.code, outcome.out) == (0, b"All is well: node 1 leads, 3 of 3 nodes answer\n")
 
 
-async def test_an_open_way_back_is_a_note_and_no_problem(shell: Shell) -> None:
+async def test_a_possible_rollback_is_a_note_and_no_problem(shell: Shell) -> None:
     for node, role in zip(shell.nodes, ("leader", "follower", "follower"), strict=True):
         node.always["status"] = reports(role=role, leader=1, can_downgrade=True, was_upgraded=True)
     outcome = await shell("doctor", "-o", "json")
@@ -30,8 +30,8 @@ async def test_a_node_of_the_previous_release_is_named(shell: Shell) -> None:
         assert (outcome.code, words in outcome.out.decode()) == (code, True)
 
 
-async def test_only_upgraded_nodes_say_whether_the_way_back_is_open(shell: Shell) -> None:
-    """For a node of 0.3.0 it is the way back to 0.2.0."""
+async def test_only_upgraded_nodes_say_whether_a_rollback_is_possible(shell: Shell) -> None:
+    """For a node of 0.3.0 that would be a rollback to 0.2.0."""
     for node, role in zip(shell.nodes, ("leader", "follower", "follower"), strict=True):
         node.always["status"] = reports(role=role, leader=1, can_downgrade=False, was_upgraded=True)
     upgraded = {"can_downgrade": True, "was_upgraded": True, "missing_features": ["new"]}
@@ -49,7 +49,7 @@ async def test_a_finished_upgrade_shuts_out_0_3_but_not_0_4(shell: Shell) -> Non
         node.always["status"] = reports(role="leader" if fields is of_0_5 else "follower", **fields)
     text = " ".join((await shell("doctor")).out.decode().split())
     assert "the members refuse node 3" in text
-    assert "is open. Not upgraded yet: nodes 2, 3" in text
+    assert "is possible. Not upgraded yet: nodes 2, 3" in text
 
 
 @pytest.mark.parametrize(("older", "newer"), [("0.4.0", "0.5.0"), ("0.9.0", "0.10.0")])

@@ -19,7 +19,7 @@ TROUBLES = {
     "a limit of a node": {"limits": [{"name": "watches_max", "used": 9, "limit": 10, "node": 1}]},
     "a limit of the cluster": {"limits": [{"name": "leases_max", "used": 9, "limit": 10}]},
     "another version": {"version": "9.0"},
-    "a closed way back": {"can_downgrade": False},
+    "no rollback": {"can_downgrade": False},
     "a slow disk": {"fsync_p99_ms": 500.0},
     "a certificate": {"certificate_days_left": 1, "authority_days_left": 1},
     "a clock": {"clock_ahead_s": 60.0},

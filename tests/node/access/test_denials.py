@@ -102,7 +102,7 @@ def test_a_write_that_races_a_revocation_uses_no_new_feature(caplog, revocation)
     race.lab.settle()
     assert (got[1][0], retried[1][0]) == (protocol.OVERLOADED, protocol.DENIED)
     assert race.lab.engine.machine.features == before
-    assert "way back" not in caplog.text
+    assert "a rollback" not in caplog.text
 
 
 def test_a_permitted_write_that_meets_another_change_succeeds_when_it_is_repeated(caplog):
@@ -111,7 +111,7 @@ def test_a_permitted_write_that_meets_another_change_succeeds_when_it_is_repeate
     race.send("ana", command := race.command("ana", commands.write, COUNTER))
     race.lab.settle()
     assert race.ask("ana", command)[0] == APPLIED
-    assert "closing the way back" in caplog.text
+    assert "ruling out a rollback" in caplog.text
 
 
 def test_an_administrator_who_loses_the_role_meanwhile_finishes_no_upgrade(caplog):

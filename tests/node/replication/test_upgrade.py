@@ -1,4 +1,4 @@
-"""Only a new feature or an explicit step closes the way back to the previous release (P35)."""
+"""Only a new feature or an explicit step rules out a rollback to the previous release (P35)."""
 
 import asyncio
 import json
@@ -33,7 +33,7 @@ async def upgraded(tmp_path, ports):
     return config
 
 
-async def test_an_upgraded_cluster_keeps_the_way_back_until_the_upgrade_is_finished(upgraded, capfd):
+async def test_an_upgraded_cluster_can_roll_back_until_the_upgrade_is_finished(upgraded, capfd):
     async def say(*words):
         capfd.readouterr()
         code = await asyncio.to_thread(run, ["--endpoints", upgraded.listen_client, "--timeout", "60", *words])
@@ -53,8 +53,9 @@ async def test_an_upgraded_cluster_keeps_the_way_back_until_the_upgrade_is_finis
             assert document == {"finished": True, "changed": is_changed, "dry_run": False}
     async with running(upgraded) as node:
         assert not (await node.status())["missing_features"]
-        way = "closed" if gate.FEATURES > gate.PREVIOUS_FEATURES else "open, and there is nothing to finish"
-        assert f"the way back to the previous release is {way}" in await say("status")
+        has_new_features = gate.FEATURES > gate.PREVIOUS_FEATURES
+        verdict = "no longer possible" if has_new_features else "possible, and there is nothing to finish"
+        assert f"a rollback to the previous release is {verdict}" in await say("status")
 
 
 async def test_a_feature_of_an_earlier_release_brings_the_others_of_that_release_only(upgraded, caplog):
@@ -62,12 +63,12 @@ async def test_a_feature_of_an_earlier_release_brings_the_others_of_that_release
         await kv.incr("hits", ttl_s=60)
         status = await node.status()
     assert (status["can_downgrade"], set(status["missing_features"])) == (True, gate.FEATURES - gate.FEATURES_OF_0_3)
-    (line,) = (record for record in caplog.records if "way back" in record.message)
-    assert line.message == "closing the way back to 0.2.0"
+    (line,) = (record for record in caplog.records if "a rollback" in record.message)
+    assert line.message == "ruling out a rollback to 0.2.0"
     assert line.reason == "a command uses expiring counters"
 
 
-async def test_a_new_cluster_needs_no_step_and_says_nothing_of_a_way_back(tmp_path, ports, capfd, caplog):
+async def test_a_new_cluster_needs_no_step_and_says_nothing_of_a_rollback(tmp_path, ports, capfd, caplog):
     config = replace(config_in(tmp_path, ports), ballast_bytes=0)
     async with running(config) as node, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
         for words in (["status"], ["doctor"], ["upgrade", "finish"]):
@@ -77,7 +78,7 @@ async def test_a_new_cluster_needs_no_step_and_says_nothing_of_a_way_back(tmp_pa
     assert (status["can_downgrade"], list(status["missing_features"])) == (False, [])
     printed = capfd.readouterr().out
     assert "nothing to finish" in printed
-    assert "way back" not in printed + caplog.text
+    assert "a rollback" not in printed + caplog.text
 
 
 NEXT = gate.FEATURES | {"a", "b"}
@@ -106,7 +107,7 @@ def test_a_batch_brings_the_features_of_one_release(monkeypatch, caplog, origin,
     upgrade = Upgrade(engine, SimpleNamespace(announcements=announcements, all_support=lambda _: True))
     for _ in range(2):
         assert {*required, *upgrade.features_for([SimpleNamespace(features=lambda: needed)], needed)} == after
-    assert caplog.messages == ([f"closing the way back to {closed}"] if closed else [])
+    assert caplog.messages == ([f"ruling out a rollback to {closed}"] if closed else [])
 
 
 @pytest.mark.parametrize(

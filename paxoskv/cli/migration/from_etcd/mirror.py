@@ -319,7 +319,7 @@ class Revision:
             ours = await self._step(ours, theirs + 1)
 
     async def _jump(self, revision: int) -> bool:
-        """Go to a revision at once, unless that would close the way back to an earlier release (P35)."""
+        """Go to a revision at once, unless that would rule out a rollback to an earlier release (P35)."""
         if not self._is_admin or lacks(await self._client.status(), RaiseRevision.feature):
             return False
         try:
