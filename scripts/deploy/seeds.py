@@ -9,7 +9,7 @@ from concurrent.futures import ProcessPoolExecutor
 import click
 
 from paxoskv.proof.simulator import run_plan
-from paxoskv.proof.simulator.swarm import draw_deploys
+from paxoskv.proof.simulator.plans.swarm import draw_deploys
 
 REPLACEMENTS = 12
 

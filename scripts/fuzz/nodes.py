@@ -11,12 +11,13 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.node.config import NodeConfig
 from paxoskv.paxos.settings import Role
-from paxoskv.proof.simulator import knobs, trace
-from paxoskv.proof.simulator.cluster import CLIENT_PORT, PEER_PORT, Cluster
-from paxoskv.proof.simulator.links import Mood
-from paxoskv.proof.simulator.marks import Marks
-from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.node import DIRECTORY, SimulatedNode, Watcher
+from paxoskv.proof.simulator.machines.cluster import CLIENT_PORT, PEER_PORT, Cluster
+from paxoskv.proof.simulator.machines.links import Mood
+from paxoskv.proof.simulator.machines.network import Network
+from paxoskv.proof.simulator.machines.node import DIRECTORY, SimulatedNode, Watcher
+from paxoskv.proof.simulator.plans import knobs
+from paxoskv.proof.simulator.tracing import trace
+from paxoskv.proof.simulator.tracing.marks import Marks
 from paxoskv.proof.simulator.world import World
 from scripts.fuzz import samples
 from scripts.fuzz.noise import Tree, packed

@@ -18,15 +18,16 @@ from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import print_document, print_result, table
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.internal.textfiles import to_utf8
-from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds, saved
-from paxoskv.proof.simulator.chronicle import Chronicle
-from paxoskv.proof.simulator.marks import never_hit
-from paxoskv.proof.simulator.page import life_page
-from paxoskv.proof.simulator.shrink import Shrinker
-from paxoskv.proof.simulator.stories import STORIES
-from paxoskv.proof.simulator.story_page import story_page
-from paxoskv.proof.simulator.story_stage import Stage
-from paxoskv.proof.simulator.swarm import draw_small
+from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds
+from paxoskv.proof.simulator.plans import saved
+from paxoskv.proof.simulator.plans.shrink import Shrinker
+from paxoskv.proof.simulator.plans.swarm import draw_small
+from paxoskv.proof.simulator.tracing.chronicle import Chronicle
+from paxoskv.proof.simulator.tracing.marks import never_hit
+from paxoskv.proof.simulator.tracing.page import life_page
+from paxoskv.proof.simulator.tracing.stories import STORIES
+from paxoskv.proof.simulator.tracing.story_page import story_page
+from paxoskv.proof.simulator.tracing.story_stage import Stage
 
 MARKS_DEMANDED_FROM_SEEDS = 1_000
 """A run of this many seeds with all faults fails unless it has seen every mark."""

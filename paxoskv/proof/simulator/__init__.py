@@ -9,30 +9,25 @@ determines the whole run, which is called a life. A failure can therefore be rep
 
 The simulator never reads real clocks, opens sockets or files, or depends on PYTHONHASHSEED.
 
-Where to start reading: `world` (time), `run` (one run), `plan` and `swarm` (from a seed to a plan).
+Where to start reading: `world` (time) and `run` (one run), which puts these parts together:
 
-- The environment: `loop`, `process`, `network`, `links`, `transport`, `disk`.
-- Faults: `faults`, `scene` (where they are injected), `knobs` (tiny limits).
-- Servers: `cluster`, `node`.
-- Workloads: `client`, `calls`, `watches`, `bulk`, `rude`, `users`, `replacement` (of members), `sessionless`
-  (as etcd's clients), `deploys` (of embedded replicas).
-- Plans for rare situations: `read_leases`, `changing_members`, `long_slots`, `quota`.
-- Checks: `oracle` (disks and state machines), `judge` (replies to clients), `ending` (progress after healing),
-  `clock_gains` (how early a lease may end), `expiry` (how late), `read_watch` (what a read waits for).
-- The reference state machine: `model`, `model_operations`, `model_history`, `model_lines`, `key_leases`,
-  `permissions`, `electorate`.
-- Many runs: `runner`, `worker`, `shrink`, `saved`.
-- Traces and coverage of rare events: `trace`, `sightings`, `marks`.
-- Drawing a short run: `chronicle`, `page`. Scripted runs that teach Paxos: `stories`, `story_stage`, `story_page`.
+- `plans`: what happens in a run, drawn from its seed.
+- `machines`: processes, network and disks, and the nodes on them.
+- `workloads`: the clients and operators.
+- `faults`: what goes wrong. They act on a `scene`.
+- `checks`: what must hold. They compare the nodes with the state machine in `reference`.
+- `tracing`: traces, the coverage of rare events, diagrams and stories.
+
+`runner` and `worker` run many seeds in several processes.
 """
 
 from __future__ import annotations
 
 from paxoskv.proof.simulator.faults import CATALOGUE
-from paxoskv.proof.simulator.marks import MARKS
-from paxoskv.proof.simulator.plan import Plan
+from paxoskv.proof.simulator.plans.plan import Plan
+from paxoskv.proof.simulator.plans.swarm import draw
 from paxoskv.proof.simulator.run import Result, run_plan, run_seed
 from paxoskv.proof.simulator.runner import Totals, run_seeds
-from paxoskv.proof.simulator.swarm import draw
+from paxoskv.proof.simulator.tracing.marks import MARKS
 
 __all__ = ["CATALOGUE", "MARKS", "Plan", "Result", "Totals", "draw", "run_plan", "run_seed", "run_seeds"]

@@ -17,32 +17,33 @@ from paxoskv.paxos.ballot import NO_BALLOT, NodeId, Slot, Value
 from paxoskv.paxos.effects import Effects, Note
 from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
 from paxoskv.paxos.replica import Replica
-from paxoskv.proof.simulator import knobs, trace
-from paxoskv.proof.simulator.bulk import Reign
-from paxoskv.proof.simulator.chronicle import Chronicle, Cuts
-from paxoskv.proof.simulator.client import Habits, Program
-from paxoskv.proof.simulator.cluster import PEER_PORT, Cluster
-from paxoskv.proof.simulator.deploys import Orchestrator
-from paxoskv.proof.simulator.ending import Ending, excesses
-from paxoskv.proof.simulator.expiry import ExpiryWatch
+from paxoskv.proof.simulator.checks.ending import Ending, excesses
+from paxoskv.proof.simulator.checks.expiry import ExpiryWatch
+from paxoskv.proof.simulator.checks.judge import Judge
+from paxoskv.proof.simulator.checks.oracle import Oracle
+from paxoskv.proof.simulator.checks.read_watch import ReadWatch
 from paxoskv.proof.simulator.faults import CATALOGUE
-from paxoskv.proof.simulator.judge import Judge
-from paxoskv.proof.simulator.links import Mood
-from paxoskv.proof.simulator.marks import Marks
-from paxoskv.proof.simulator.model import Model
-from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.node import SimulatedNode, Watcher
-from paxoskv.proof.simulator.oracle import Oracle
-from paxoskv.proof.simulator.plan import Plan
-from paxoskv.proof.simulator.quota import QuotaCheck
-from paxoskv.proof.simulator.read_leases import LeaseWatch
-from paxoskv.proof.simulator.read_watch import ReadWatch
+from paxoskv.proof.simulator.machines.cluster import PEER_PORT, Cluster
+from paxoskv.proof.simulator.machines.links import Mood
+from paxoskv.proof.simulator.machines.network import Network
+from paxoskv.proof.simulator.machines.node import SimulatedNode, Watcher
+from paxoskv.proof.simulator.plans import knobs
+from paxoskv.proof.simulator.plans.bulk import Reign
+from paxoskv.proof.simulator.plans.plan import Plan
+from paxoskv.proof.simulator.plans.quota import QuotaCheck
+from paxoskv.proof.simulator.plans.read_leases import LeaseWatch
+from paxoskv.proof.simulator.plans.swarm import ALL, draw
+from paxoskv.proof.simulator.reference.model import Model
 from paxoskv.proof.simulator.scene import Scene
-from paxoskv.proof.simulator.sessionless import Sessionless
-from paxoskv.proof.simulator.sightings import Sightings
-from paxoskv.proof.simulator.swarm import ALL, draw
-from paxoskv.proof.simulator.trace import in_words
-from paxoskv.proof.simulator.users import PROGRAM, Users
+from paxoskv.proof.simulator.tracing import trace
+from paxoskv.proof.simulator.tracing.chronicle import Chronicle, Cuts
+from paxoskv.proof.simulator.tracing.marks import Marks
+from paxoskv.proof.simulator.tracing.sightings import Sightings
+from paxoskv.proof.simulator.tracing.trace import in_words
+from paxoskv.proof.simulator.workloads.client import Habits, Program
+from paxoskv.proof.simulator.workloads.deploys import Orchestrator
+from paxoskv.proof.simulator.workloads.sessionless import Sessionless
+from paxoskv.proof.simulator.workloads.users import PROGRAM, Users
 from paxoskv.proof.simulator.world import Violation, World
 from paxoskv.storage.journal import Journal
 

@@ -6,16 +6,16 @@ from collections.abc import Callable
 from random import Random
 
 from paxoskv.paxos.replica import Role
-from paxoskv.proof.simulator.client import Program
-from paxoskv.proof.simulator.cluster import Cluster
-from paxoskv.proof.simulator.disk import Disk
-from paxoskv.proof.simulator.judge import Judge
-from paxoskv.proof.simulator.links import Link
-from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.node import SimulatedNode
-from paxoskv.proof.simulator.process import Process
-from paxoskv.proof.simulator.replacement import Rejoins, Replacement
-from paxoskv.proof.simulator.rude import RudeClient
+from paxoskv.proof.simulator.checks.judge import Judge
+from paxoskv.proof.simulator.machines.cluster import Cluster
+from paxoskv.proof.simulator.machines.disk import Disk
+from paxoskv.proof.simulator.machines.links import Link
+from paxoskv.proof.simulator.machines.network import Network
+from paxoskv.proof.simulator.machines.node import SimulatedNode
+from paxoskv.proof.simulator.machines.process import Process
+from paxoskv.proof.simulator.workloads.client import Program
+from paxoskv.proof.simulator.workloads.replacement import Rejoins, Replacement
+from paxoskv.proof.simulator.workloads.rude import RudeClient
 from paxoskv.proof.simulator.world import Act, World
 
 

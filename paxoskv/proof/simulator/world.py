@@ -7,7 +7,7 @@ from collections.abc import Callable
 from hashlib import blake2b
 from random import Random
 
-from paxoskv.proof.simulator.clock_gains import ClockGains
+from paxoskv.proof.simulator.checks.clock_gains import ClockGains
 
 Act = Callable[[], None]
 

@@ -18,8 +18,9 @@ import pytest
 from paxoskv.cli import app
 from paxoskv.cli.proof import simulate
 from paxoskv.kv.sessions import Session
-from paxoskv.proof.simulator import CATALOGUE, MARKS, draw, run_seed, swarm
-from paxoskv.proof.simulator.saved import read_plan
+from paxoskv.proof.simulator import CATALOGUE, MARKS, draw, run_seed
+from paxoskv.proof.simulator.plans import swarm
+from paxoskv.proof.simulator.plans.saved import read_plan
 from tests.support import eventually, processes_with
 
 KINDS = "reset,kill"

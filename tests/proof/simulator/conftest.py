@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.proof.simulator import swarm
+from paxoskv.proof.simulator.plans import swarm
 
 
 @pytest.fixture

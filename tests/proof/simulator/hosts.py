@@ -7,10 +7,10 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any
 
-from paxoskv.proof.simulator.links import Mood
-from paxoskv.proof.simulator.marks import Marks
-from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.process import Process
+from paxoskv.proof.simulator.machines.links import Mood
+from paxoskv.proof.simulator.machines.network import Network
+from paxoskv.proof.simulator.machines.process import Process
+from paxoskv.proof.simulator.tracing.marks import Marks
 from paxoskv.proof.simulator.world import World
 
 PORT = 1

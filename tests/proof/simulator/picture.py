@@ -7,9 +7,9 @@ import base64
 import tempfile
 from pathlib import Path
 
-from paxoskv.proof.simulator.stories import STORIES
-from paxoskv.proof.simulator.story_page import story_page
-from paxoskv.proof.simulator.story_stage import Stage
+from paxoskv.proof.simulator.tracing.stories import STORIES
+from paxoskv.proof.simulator.tracing.story_page import story_page
+from paxoskv.proof.simulator.tracing.story_stage import Stage
 from tests.manual import ROOT
 from tests.web.browser import browser
 

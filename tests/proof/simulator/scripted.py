@@ -13,9 +13,9 @@ from paxoskv.paxos.messages import Accept, Accepted, Envelope, Message
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Settings
 from paxoskv.paxos.timing import Timing
-from paxoskv.proof.simulator.disk import Disk
-from paxoskv.proof.simulator.model import Model
-from paxoskv.proof.simulator.oracle import Oracle
+from paxoskv.proof.simulator.checks.oracle import Oracle
+from paxoskv.proof.simulator.machines.disk import Disk
+from paxoskv.proof.simulator.reference.model import Model
 from paxoskv.proof.simulator.world import World
 from paxoskv.storage.scan import Recovered
 

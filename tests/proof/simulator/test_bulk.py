@@ -9,9 +9,9 @@ import pytest
 
 from paxoskv.net import flow
 from paxoskv.proof.simulator import draw, run_seed
-from paxoskv.proof.simulator.bulk import BANDWIDTH, VALUE_BYTES_MAX, with_bulk
-from paxoskv.proof.simulator.knobs import TICK, turned
-from paxoskv.proof.simulator.swarm import ALL
+from paxoskv.proof.simulator.plans.bulk import BANDWIDTH, VALUE_BYTES_MAX, with_bulk
+from paxoskv.proof.simulator.plans.knobs import TICK, turned
+from paxoskv.proof.simulator.plans.swarm import ALL
 from paxoskv.proof.simulator.world import World
 
 ALONE = (BANDWIDTH,)

@@ -7,8 +7,9 @@ import faulthandler
 import pytest
 
 from paxoskv.node.members.resizer import Resizer
-from paxoskv.proof.simulator import deploys, run_plan
-from paxoskv.proof.simulator.swarm import draw_deploys
+from paxoskv.proof.simulator import run_plan
+from paxoskv.proof.simulator.plans.swarm import draw_deploys
+from paxoskv.proof.simulator.workloads import deploys
 
 
 @pytest.mark.parametrize("replacements", [6, pytest.param(300, marks=pytest.mark.long)])

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from paxoskv.paxos.ballot import Ballot
-from paxoskv.proof.simulator.disk import Disk, SimulatedBallast, SimulatedFolder
-from paxoskv.proof.simulator.links import Mood
-from paxoskv.proof.simulator.marks import Marks
-from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.process import Process
+from paxoskv.proof.simulator.machines.disk import Disk, SimulatedBallast, SimulatedFolder
+from paxoskv.proof.simulator.machines.links import Mood
+from paxoskv.proof.simulator.machines.network import Network
+from paxoskv.proof.simulator.machines.process import Process
+from paxoskv.proof.simulator.tracing.marks import Marks
 from paxoskv.proof.simulator.world import World
 from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER
 from paxoskv.storage.errors import DiskFull

@@ -8,11 +8,13 @@ from dataclasses import replace
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.state import MachineState
 from paxoskv.node.replication import log_time
-from paxoskv.proof.simulator import Plan, client, draw, expiry, run_plan
-from paxoskv.proof.simulator.calls.leases import grant
-from paxoskv.proof.simulator.knobs import TICK
-from paxoskv.proof.simulator.long_slots import LONG_SLOTS
-from paxoskv.proof.simulator.plan import FaultEvent
+from paxoskv.proof.simulator import Plan, draw, run_plan
+from paxoskv.proof.simulator.checks import expiry
+from paxoskv.proof.simulator.plans.knobs import TICK
+from paxoskv.proof.simulator.plans.long_slots import LONG_SLOTS
+from paxoskv.proof.simulator.plans.plan import FaultEvent
+from paxoskv.proof.simulator.workloads import client
+from paxoskv.proof.simulator.workloads.calls.leases import grant
 
 QUIET = Plan(
     seed=5,

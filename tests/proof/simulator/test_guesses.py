@@ -15,9 +15,10 @@ from paxoskv.kv.members import VOTER
 from paxoskv.node.members import resizer, resizing, waits
 from paxoskv.node.members.waits import State
 from paxoskv.node.replication.membership import ADD, ChangeRequest
-from paxoskv.proof.simulator import loop, run_plan
-from paxoskv.proof.simulator.deploys import Machine, Orchestrator
-from paxoskv.proof.simulator.swarm import draw_deploys
+from paxoskv.proof.simulator import run_plan
+from paxoskv.proof.simulator.machines import loop
+from paxoskv.proof.simulator.plans.swarm import draw_deploys
+from paxoskv.proof.simulator.workloads.deploys import Machine, Orchestrator
 
 DISKS = pytest.mark.parametrize("is_fresh", [False, True], ids=["kept disks", "fresh disks"])
 

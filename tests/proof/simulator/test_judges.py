@@ -10,10 +10,10 @@ from paxoskv.errors import LeaseNotFound, NotANumber, PaxoskvError
 from paxoskv.kv import commands, operations, replies
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.proof.simulator.judge import Judge, Ledger
-from paxoskv.proof.simulator.marks import Marks
-from paxoskv.proof.simulator.model import Model
-from paxoskv.proof.simulator.model_history import Interval, Question
+from paxoskv.proof.simulator.checks.judge import Judge, Ledger
+from paxoskv.proof.simulator.reference.model import Model
+from paxoskv.proof.simulator.reference.model_history import Interval, Question
+from paxoskv.proof.simulator.tracing.marks import Marks
 from paxoskv.proof.simulator.world import World
 
 LIMITS = KvLimits(sessions_max=3, session_replies_max=3, session_reply_bytes_max=20, session_idle_ms=100)

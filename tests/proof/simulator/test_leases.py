@@ -11,9 +11,10 @@ import pytest
 
 from paxoskv.paxos.lease import Hold, LeaderLease, LeaseTerms
 from paxoskv.paxos.replica import Replica
-from paxoskv.proof.simulator import CATALOGUE, draw, run_plan, swarm
-from paxoskv.proof.simulator.plan import FaultEvent
-from paxoskv.proof.simulator.read_leases import BEYOND_BOUNDS, LeaseWatch, with_leases
+from paxoskv.proof.simulator import CATALOGUE, draw, run_plan
+from paxoskv.proof.simulator.plans import swarm
+from paxoskv.proof.simulator.plans.plan import FaultEvent
+from paxoskv.proof.simulator.plans.read_leases import BEYOND_BOUNDS, LeaseWatch, with_leases
 from paxoskv.proof.simulator.run import Result
 from tests.support import seeds
 

@@ -10,9 +10,9 @@ from paxoskv.kv import commands
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.messages import Accept
 from paxoskv.proof.simulator import Result, run_plan
-from paxoskv.proof.simulator.chronicle import Chronicle, Learned, Moment, Passage
-from paxoskv.proof.simulator.page import life_page
-from paxoskv.proof.simulator.swarm import draw_small
+from paxoskv.proof.simulator.plans.swarm import draw_small
+from paxoskv.proof.simulator.tracing.chronicle import Chronicle, Learned, Moment, Passage
+from paxoskv.proof.simulator.tracing.page import life_page
 from tests.reports import body, text_in
 
 

@@ -10,9 +10,11 @@ from paxoskv.node.members.member_changes import MemberChanges
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.lease import Hold
 from paxoskv.paxos.quorum import Quorums
-from paxoskv.proof.simulator import draw, ending, run_plan, swarm
-from paxoskv.proof.simulator.changing_members import MADE, MEMBERS, REJOIN, REPLACEMENT, RIVALS
-from paxoskv.proof.simulator.electorate import Electorate
+from paxoskv.proof.simulator import draw, run_plan
+from paxoskv.proof.simulator.checks import ending
+from paxoskv.proof.simulator.plans import swarm
+from paxoskv.proof.simulator.plans.changing_members import MADE, MEMBERS, REJOIN, REPLACEMENT, RIVALS
+from paxoskv.proof.simulator.reference.electorate import Electorate
 from tests.proof.simulator.scripted import Bench
 
 FOUNDING = Quorums.of([1, 2, 3])

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from paxoskv.net.frames import FrameError, FrameReader, frame
-from paxoskv.proof.simulator.links import Mood, flip_bit, frames_in, tag_of
-from paxoskv.proof.simulator.transport import USER_TIMEOUT_S
+from paxoskv.proof.simulator.machines.links import Mood, flip_bit, frames_in, tag_of
+from paxoskv.proof.simulator.machines.transport import USER_TIMEOUT_S
 from tests.proof.simulator.hosts import PORT, Place
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.proof.simulator import Plan, run_plan
-from paxoskv.proof.simulator.knobs import TICK
-from paxoskv.proof.simulator.plan import FaultEvent
+from paxoskv.proof.simulator.machines.transport import Transport
+from paxoskv.proof.simulator.plans.knobs import TICK
+from paxoskv.proof.simulator.plans.plan import FaultEvent
 from paxoskv.proof.simulator.run import Run
-from paxoskv.proof.simulator.transport import Transport
 
 QUIET = {"programs": 1, "habits": {"workers": 1, "think_s": 0.2}}
 KNOCKS = tuple(FaultEvent(1.0, "second self", seed) for seed in range(9))

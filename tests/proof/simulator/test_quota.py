@@ -6,8 +6,8 @@ import pytest
 
 from paxoskv.kv.quota import Usage
 from paxoskv.proof.simulator import Plan, run_plan
-from paxoskv.proof.simulator.knobs import TICK
-from paxoskv.proof.simulator.quota import with_quota
+from paxoskv.proof.simulator.plans.knobs import TICK
+from paxoskv.proof.simulator.plans.quota import with_quota
 
 HABITS = {"workers": 3, "think_s": 0.02, "reads": 0.1, "locks": 0.2}
 PLAN = with_quota(Plan(seed=1, nodes=3, safety_s=2.5, programs=1, knobs={TICK: 0.04}, habits=HABITS), 8_000)

@@ -7,11 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from paxoskv.proof.simulator import deploys, run_plan
-from paxoskv.proof.simulator.cluster import Cluster
-from paxoskv.proof.simulator.disk import Disk
-from paxoskv.proof.simulator.node import SimulatedNode, Watcher
-from paxoskv.proof.simulator.swarm import draw_deploys
+from paxoskv.proof.simulator import run_plan
+from paxoskv.proof.simulator.machines.cluster import Cluster
+from paxoskv.proof.simulator.machines.disk import Disk
+from paxoskv.proof.simulator.machines.node import SimulatedNode, Watcher
+from paxoskv.proof.simulator.plans.swarm import draw_deploys
+from paxoskv.proof.simulator.workloads import deploys
 from paxoskv.storage.identity import Identity
 
 STRAY = 80

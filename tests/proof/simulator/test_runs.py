@@ -16,12 +16,13 @@ import pytest
 from paxoskv import paxos
 from paxoskv.net import read_ahead
 from paxoskv.node.state import receivers, sender
-from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds, trace
-from paxoskv.proof.simulator.ending import Ending
+from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds
+from paxoskv.proof.simulator.checks.ending import Ending
+from paxoskv.proof.simulator.checks.judge import Judge
 from paxoskv.proof.simulator.faults import wrong_states
-from paxoskv.proof.simulator.judge import Judge
-from paxoskv.proof.simulator.knobs import TICK, turned
-from paxoskv.proof.simulator.plan import FaultEvent
+from paxoskv.proof.simulator.plans.knobs import TICK, turned
+from paxoskv.proof.simulator.plans.plan import FaultEvent
+from paxoskv.proof.simulator.tracing import trace
 from paxoskv.proof.simulator.world import World
 
 HASHES = """

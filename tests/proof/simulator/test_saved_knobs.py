@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from paxoskv.proof.simulator import Plan
-from paxoskv.proof.simulator.knobs import KNOBS, current_name, turned
-from paxoskv.proof.simulator.saved import read_plan
+from paxoskv.proof.simulator.plans.knobs import KNOBS, current_name, turned
+from paxoskv.proof.simulator.plans.saved import read_plan
 from paxoskv.proof.simulator.world import World
 
 

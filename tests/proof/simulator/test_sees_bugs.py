@@ -17,10 +17,11 @@ from paxoskv.paxos.candidate import Candidate
 from paxoskv.paxos.election import Election
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.reads import LeaderReads
-from paxoskv.proof.simulator import Plan, Result, ending, run_seed
+from paxoskv.proof.simulator import Plan, Result, run_seed
+from paxoskv.proof.simulator.checks import ending
+from paxoskv.proof.simulator.plans.shrink import Shrinker
+from paxoskv.proof.simulator.plans.swarm import draw
 from paxoskv.proof.simulator.run import run_plan
-from paxoskv.proof.simulator.shrink import Shrinker
-from paxoskv.proof.simulator.swarm import draw
 
 SEEDS = 300
 

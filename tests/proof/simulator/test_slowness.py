@@ -4,7 +4,7 @@ import pytest
 
 from paxoskv.proof.simulator import run_seed
 from paxoskv.proof.simulator.faults import slowness
-from paxoskv.proof.simulator.plan import Plan
+from paxoskv.proof.simulator.plans.plan import Plan
 from paxoskv.proof.simulator.run import run_plan
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
 from paxoskv.paxos.candidate import Candidate
-from paxoskv.proof.simulator.stories import STORIES
-from paxoskv.proof.simulator.story_page import story_page
-from paxoskv.proof.simulator.story_stage import Stage
+from paxoskv.proof.simulator.tracing.stories import STORIES
+from paxoskv.proof.simulator.tracing.story_page import story_page
+from paxoskv.proof.simulator.tracing.story_stage import Stage
 from tests.web.browser import CHROMIUM, PHONE, browser
 
 A, B = b"x = A", b"x = B"

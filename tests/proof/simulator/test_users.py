@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv.kv.rights import Rights
 from paxoskv.proof.simulator import run_seed
-from paxoskv.proof.simulator.users import are_wanted
+from paxoskv.proof.simulator.workloads.users import are_wanted
 
 SEED = next(filter(are_wanted, itertools.count(1)))
 

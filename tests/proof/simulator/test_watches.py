@@ -9,10 +9,10 @@ import pytest
 from paxoskv.client.results import Entry
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
-from paxoskv.proof.simulator.marks import Marks
-from paxoskv.proof.simulator.model import Model
-from paxoskv.proof.simulator.model_history import EVERYTHING, Interval
-from paxoskv.proof.simulator.watches import WatchCheck, Wish
+from paxoskv.proof.simulator.reference.model import Model
+from paxoskv.proof.simulator.reference.model_history import EVERYTHING, Interval
+from paxoskv.proof.simulator.tracing.marks import Marks
+from paxoskv.proof.simulator.workloads.watches import WatchCheck, Wish
 from paxoskv.proof.simulator.world import World
 
 Told = tuple[bytes, Entry | None, Entry | None]

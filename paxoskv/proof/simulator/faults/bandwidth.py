@@ -1,11 +1,11 @@
-"""Links of limited bandwidth, and values that use much of it (P46). See `simulator.bulk` for the plans."""
+"""Links of limited bandwidth, and values that use much of it (P46). See `plans.bulk` for the plans."""
 
 from __future__ import annotations
 
 from random import Random
 
-from paxoskv.proof.simulator.bulk import BANDWIDTH
 from paxoskv.proof.simulator.faults.catalogue import fault
+from paxoskv.proof.simulator.plans.bulk import BANDWIDTH
 from paxoskv.proof.simulator.scene import Scene
 
 _VALUE_TAKES_S = (0.01, 0.08, 0.3, 1.0)

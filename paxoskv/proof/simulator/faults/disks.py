@@ -5,9 +5,9 @@ from __future__ import annotations
 import sqlite3
 from random import Random
 
-from paxoskv.proof.simulator.disk import ROOM_BYTES, Disk
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.node import SimulatedNode
+from paxoskv.proof.simulator.machines.disk import ROOM_BYTES, Disk
+from paxoskv.proof.simulator.machines.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.identity import Identity

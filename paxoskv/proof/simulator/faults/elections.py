@@ -14,8 +14,8 @@ from paxoskv.paxos.messages import Accepted, Learn, Prepare, PreVote, Promise, T
 from paxoskv.paxos.replica import Role
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.faults.disks import flipped
-from paxoskv.proof.simulator.links import Link
-from paxoskv.proof.simulator.node import SimulatedNode
+from paxoskv.proof.simulator.machines.links import Link
+from paxoskv.proof.simulator.machines.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
 
 _PAUSES = 4

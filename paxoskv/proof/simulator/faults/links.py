@@ -9,7 +9,7 @@ from typing import Any
 
 from paxoskv.net.frames import frame
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.links import Link
+from paxoskv.proof.simulator.machines.links import Link
 from paxoskv.proof.simulator.scene import Scene
 
 _TAGS = range(1, 14)

@@ -1,4 +1,4 @@
-"""Faults that change the members while the cluster works. See `simulator.changing_members` for the plans."""
+"""Faults that change the members while the cluster works. See `plans.changing_members` for the plans."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Callback, Waiter
 from paxoskv.node.server import Node
 from paxoskv.paxos.ballot import NodeId
-from paxoskv.proof.simulator.changing_members import MEMBERS, REJOIN, REPLACEMENT
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.node import SimulatedNode
+from paxoskv.proof.simulator.machines.node import SimulatedNode
+from paxoskv.proof.simulator.plans.changing_members import MEMBERS, REJOIN, REPLACEMENT
 from paxoskv.proof.simulator.scene import Scene
 
 

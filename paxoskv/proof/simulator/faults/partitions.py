@@ -6,7 +6,7 @@ from itertools import pairwise
 from random import Random
 
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.links import Link
+from paxoskv.proof.simulator.machines.links import Link
 from paxoskv.proof.simulator.scene import Scene
 
 

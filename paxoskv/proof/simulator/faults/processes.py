@@ -8,11 +8,11 @@ from random import Random
 
 from paxoskv.node.replication.engine import LONG_SLOT_S
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.long_slots import LONG_SLOTS
-from paxoskv.proof.simulator.node import SimulatedNode
-from paxoskv.proof.simulator.process import Process
+from paxoskv.proof.simulator.machines.node import SimulatedNode
+from paxoskv.proof.simulator.machines.process import Process
+from paxoskv.proof.simulator.plans.long_slots import LONG_SLOTS
 from paxoskv.proof.simulator.scene import Scene
-from paxoskv.proof.simulator.sessionless import put_expiring
+from paxoskv.proof.simulator.workloads.sessionless import put_expiring
 from paxoskv.storage.checkpoints import DRAFT, FETCHED
 
 WORK_STEP_S = 0.02

@@ -1,4 +1,4 @@
-"""Two leaders at a time, of the current members and of former ones. See `simulator.changing_members` for the plans."""
+"""Two leaders at a time, of the current members and of former ones. See `plans.changing_members` for the plans."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from random import Random
 from paxoskv.net import codec
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import Accept, Prepare
-from paxoskv.proof.simulator.changing_members import RIVAL_NODES, RIVALS
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.faults.members import propose
-from paxoskv.proof.simulator.links import Link
-from paxoskv.proof.simulator.node import SimulatedNode
+from paxoskv.proof.simulator.machines.links import Link
+from paxoskv.proof.simulator.machines.node import SimulatedNode
+from paxoskv.proof.simulator.plans.changing_members import RIVAL_NODES, RIVALS
 from paxoskv.proof.simulator.scene import Scene
 
 _LOOK_S = 0.005

@@ -10,11 +10,11 @@ from statistics import median
 
 from paxoskv.client.client import Client
 from paxoskv.errors import PaxoskvError
-from paxoskv.proof.simulator.cluster import CLIENT_PORT
-from paxoskv.proof.simulator.disk import ROOM_BYTES
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.plan import FaultEvent, Plan
-from paxoskv.proof.simulator.process import Process
+from paxoskv.proof.simulator.machines.cluster import CLIENT_PORT
+from paxoskv.proof.simulator.machines.disk import ROOM_BYTES
+from paxoskv.proof.simulator.machines.process import Process
+from paxoskv.proof.simulator.plans.plan import FaultEvent, Plan
 from paxoskv.proof.simulator.scene import Scene
 
 SLOWNESS = "slowness"

@@ -22,9 +22,9 @@ from paxoskv.net.peering import (
 )
 from paxoskv.net.protocol import MAGIC, PROTOCOL, encode
 from paxoskv.node.features import FEATURES
-from paxoskv.proof.simulator.cluster import CLIENT_PORT, PEER_PORT
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.process import Process
+from paxoskv.proof.simulator.machines.cluster import CLIENT_PORT, PEER_PORT
+from paxoskv.proof.simulator.machines.process import Process
 from paxoskv.proof.simulator.scene import Scene
 
 _STRANGERS_HOST = 200

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.node import SimulatedNode
+from paxoskv.proof.simulator.machines.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
 from paxoskv.storage.checkpoints import WRONG
 
