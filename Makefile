@@ -31,7 +31,7 @@ PARALLEL := -n $(or $(WORKERS),4) --dist worksteal
 ARGS ?=
 PYTEST := $(BIN)/python -m pytest $(PARALLEL) $(ARGS)
 # `make test` runs these folders and files, except for those that try thousands of inputs or start many processes.
-CORE := tests/paper tests/paxos tests/proof/simulator/test_short_run.py tests/cluster/test_kills.py \
+CORE := tests/paper tests/paxos tests/verification/simulator/test_short_run.py tests/cluster/test_kills.py \
 	$(wildcard tests/kv/test_*.py tests/storage/test_*.py tests/node/test_*.py tests/client/test_*.py tests/cli/data/test_*.py) \
 	$(addprefix tests/node/,access client_port keys members peers replication) \
 	$(addprefix tests/client/,transport recipes/test_election.py recipes/test_holding.py recipes/test_waiting.py) \
@@ -109,7 +109,7 @@ seeds: $(INSTALLED)  ## run the release's simulations with fresh seeds; logs in 
 release: $(INSTALLED)  ## every check that a release needs, about an hour; a second run repeats only what has not passed
 	@exec $(BIN)/python -m scripts.release
 
-prove: $(INSTALLED)  ## the long forms of all proofs, hours: simulations, real clusters with faults, exhaustive runs, mutants, fuzzing
+prove: $(INSTALLED)  ## long runs of all verification tools, hours: simulations, real clusters with faults, exhaustive runs, mutants, fuzzing
 	PAXOSKV_LONG_TESTS=1 $(BIN)/python -m pytest -n $(JOBS)
 	$(BIN)/paxoskv simulate --seeds $(PROVE_SEEDS)
 	for nodes in 3 5; do $(BIN)/paxoskv verify --nodes $$nodes --seconds $(PROVE_SECONDS); done

@@ -12,10 +12,10 @@ This module exports the client (`paxoskv.client`) and its errors (`paxoskv.error
 
 - The pure core: `paxos` (the algorithm) and `kv` (the state machine).
 - The server: `storage`, `net`, `node`, `backup`, `web`, and etcd's API in `etcd` and `grpc`.
-- Clients: `client`, `sync` and `cli`, with their defaults in `environment`, and `ops` for transactions.
+- Clients: `client`, `sync` and `cli`, with their defaults in `client_config`, and `ops` for transactions.
 - `embedded`, which implements `serve`: a client with a node of its own.
 - Support for users' tests: `testing` and `pytest_plugin`.
-- `proof`, which implements the commands `simulate`, `check` and `verify`.
+- `verification`, which implements the commands `simulate`, `check` and `verify`.
 - Shared code: `errors`, `version`, `launcher`, and the small modules in `internal`.
 
 To see how they work together, follow one put and one get: the docstring of `paxoskv.node` lists their stations.

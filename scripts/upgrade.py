@@ -23,13 +23,13 @@ import click
 
 import paxoskv
 from paxoskv.cli.local.layout import certify
-from paxoskv.environment.choices import CERTIFICATES
+from paxoskv.client_config.choices import CERTIFICATES
 from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.process import THIS, Build
-from paxoskv.proof.testbed.cluster import Cluster
-from paxoskv.proof.testbed.links.disturbance import Disturbance
-from paxoskv.proof.testbed.shim.library import Shim
+from paxoskv.verification.testbed.cluster import Cluster
+from paxoskv.verification.testbed.links.disturbance import Disturbance
+from paxoskv.verification.testbed.shim.library import Shim
 
 PREVIOUS_RELEASE = "a68cde65"
 UNFINISHED_RELEASE = "95817bd3"

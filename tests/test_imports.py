@@ -38,8 +38,8 @@ MAY_IMPORT = {
     "net": {"packing", "paxos", "sockets", "untrusted"},
     "storage": {"histogram", "paxos", "untrusted", "version"},
     "backup": {"packing", "storage", "kv", "paxos"},
-    "environment": {"errors", "net", "textfiles"},
-    "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "starter", "untrusted"}
+    "client_config": {"errors", "net", "textfiles"},
+    "client": {"backup", "client_config", "garbage", "net", "kv", "errors", "packing", "starter", "untrusted"}
     | {"sockets", "version"},
     "ops": {"client"},
     "sync": {"client", "embedded", "errors"},
@@ -50,23 +50,23 @@ MAY_IMPORT = {
     "simulator": JUDGING | {"client", "errors", "scheduler", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"}
-    | {"environment", "kv", "starter", "version"},
+    | {"client_config", "kv", "starter", "version"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "sockets", "storage", "kv"},
     "verifier": JUDGING
     | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "sync", "testbed"}
     | {"etcd", "grpc", "ops"},
-    "proof": set(),
+    "verification": set(),
     "internal": set(),
-    "testing": {"", "client", "environment", "errors", "node", "sync", "launcher", "testbed"},
+    "testing": {"", "client", "client_config", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},
     "": {"client", "embedded", "errors", "sync", "testing", "version"},  # paxoskv/__init__.py itself
     "__main__": {"cli", "garbage"},
 }
 """Package -> packages of ours that it may import, itself aside. A new package needs a line, and so a decision.
 
-Those in `proof/` and `internal/` are named without it.
+Those in `verification/` and `internal/` are named without it.
 """
-MAY_IMPORT["cli"] = MAY_IMPORT.keys() - {"proof", "pytest_plugin", "__main__"}
+MAY_IMPORT["cli"] = MAY_IMPORT.keys() - {"verification", "pytest_plugin", "__main__"}
 
 PURE_STDLIB = {
     "__future__",
@@ -104,7 +104,7 @@ def package_of(path: Path) -> str:
 
 def package_in(parts: Sequence[str]) -> str:
     """Return the package of a module whose name below paxoskv has these parts."""
-    return parts[1] if parts[0] in ("proof", "internal") and parts[1] in MAY_IMPORT else parts[0]
+    return parts[1] if parts[0] in ("verification", "internal") and parts[1] in MAY_IMPORT else parts[0]
 
 
 def imported(tree: ast.AST) -> Iterator[tuple[int, str, str]]:
@@ -289,7 +289,19 @@ LAYERS = {
         *("features", "answers"),
     ),
     "cli": (
-        *("shell", "prompt", "app", "admin", "backups", "data", "proof", "docs", "diagnose", "migration", "local"),
+        *(
+            "shell",
+            "prompt",
+            "app",
+            "admin",
+            "backups",
+            "data",
+            "verification",
+            "docs",
+            "diagnose",
+            "migration",
+            "local",
+        ),
         *("security", "common"),
     ),
 }

@@ -18,7 +18,7 @@ from paxoskv.cli.common import failures
 from paxoskv.cli.local.layout import plan
 from paxoskv.cli.local.startup import check_ports
 from paxoskv.client import recipes
-from paxoskv.environment.choices import HOST
+from paxoskv.client_config.choices import HOST
 from paxoskv.node.runtime import exits
 from scripts.measure import __main__ as measure
 from tests.manual import PAGES, ROOT, blocks, read

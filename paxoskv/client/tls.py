@@ -6,7 +6,7 @@ import ssl
 from _ssl import _SSLContext
 
 from paxoskv.client.arguments import Endpoint
-from paxoskv.environment.access import tls_context as tls_context
+from paxoskv.client_config.access import tls_context as tls_context
 from paxoskv.errors import (
     CertificateExpired,
     CertificateRefused,

@@ -16,12 +16,12 @@ from pathlib import Path
 
 import msgspec
 
+from paxoskv.client_config.secret import node_files
 from paxoskv.embedded import addresses, shared_memory, upgrading, withdrawal
 from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json
 from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.succession import features_of
 from paxoskv.embedded.workers import Workers
-from paxoskv.environment.secret import node_files
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.main import run

@@ -25,7 +25,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from paxoskv.environment.secret import to_secrets
+from paxoskv.client_config.secret import to_secrets
 from paxoskv.errors import BadRequest
 from paxoskv.internal.untrusted import shown
 from paxoskv.net.addresses import is_wildcard, why_no_address
@@ -79,7 +79,7 @@ class Options(msgspec.Struct, frozen=True):
     """What an application asks of its node.
 
     me: the node's peer address, or "" if it may choose one. members: all peer addresses, sorted. given: further
-    settings by key, as a configuration file would hold them. secrets: see `paxoskv.environment.secret`.
+    settings by key, as a configuration file would hold them. secrets: see `paxoskv.client_config.secret`.
     cluster_exists: the deployment says so. is_surplus: the application's list omits `me`, which `members` has anyway.
     """
 

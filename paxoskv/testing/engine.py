@@ -11,11 +11,11 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
-from paxoskv.proof.testbed import changes
-from paxoskv.proof.testbed.cluster import Cluster
-from paxoskv.proof.testbed.links.disturbance import CLIENTS, Disturbance
-from paxoskv.proof.testbed.links.network import Direction
-from paxoskv.proof.testbed.shim.library import prepare
+from paxoskv.verification.testbed import changes
+from paxoskv.verification.testbed.cluster import Cluster
+from paxoskv.verification.testbed.links.disturbance import CLIENTS, Disturbance
+from paxoskv.verification.testbed.links.network import Direction
+from paxoskv.verification.testbed.shim.library import prepare
 
 NODES_MAX = 9
 PATIENCE_S = 60.0

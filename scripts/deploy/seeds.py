@@ -8,8 +8,8 @@ from concurrent.futures import ProcessPoolExecutor
 
 import click
 
-from paxoskv.proof.simulator import run_plan
-from paxoskv.proof.simulator.plans.swarm import draw_deploys
+from paxoskv.verification.simulator import run_plan
+from paxoskv.verification.simulator.plans.swarm import draw_deploys
 
 REPLACEMENTS = 12
 

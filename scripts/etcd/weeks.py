@@ -27,7 +27,7 @@ from unittest.mock import patch
 
 import click
 
-from paxoskv.proof.testbed.shim.library import Page, prepare
+from paxoskv.verification.testbed.shim.library import Page, prepare
 from scripts.cluster import NODES, cluster, free_base, http_endpoint, wait_for
 from scripts.etcd import patroni
 from scripts.etcd.run import Outcomes, Run

@@ -29,11 +29,11 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.config import ConfigError, load
 from paxoskv.node.settings import parse_address, parse_members
 from paxoskv.paxos.ballot import Ballot, Vote
-from paxoskv.proof.checker.events import HistoryError
-from paxoskv.proof.checker.history import parse_history
 from paxoskv.storage import records
 from paxoskv.storage.errors import JournalCorrupt, StorageError
 from paxoskv.storage.identity import Identity, decode_identity, encode_identity
+from paxoskv.verification.checker.events import HistoryError
+from paxoskv.verification.checker.history import parse_history
 from scripts.fuzz import samples
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.target import REFUSED, TAKEN, Tally, Target, decoder, demand

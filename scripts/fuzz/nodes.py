@@ -11,14 +11,14 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.node.config import NodeConfig
 from paxoskv.paxos.settings import Role
-from paxoskv.proof.simulator.machines.cluster import CLIENT_PORT, PEER_PORT, Cluster
-from paxoskv.proof.simulator.machines.links import Mood
-from paxoskv.proof.simulator.machines.network import Network
-from paxoskv.proof.simulator.machines.node import DIRECTORY, SimulatedNode, Watcher
-from paxoskv.proof.simulator.plans import knobs
-from paxoskv.proof.simulator.tracing import trace
-from paxoskv.proof.simulator.tracing.marks import Marks
-from paxoskv.proof.simulator.world import World
+from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT, PEER_PORT, Cluster
+from paxoskv.verification.simulator.machines.links import Mood
+from paxoskv.verification.simulator.machines.network import Network
+from paxoskv.verification.simulator.machines.node import DIRECTORY, SimulatedNode, Watcher
+from paxoskv.verification.simulator.plans import knobs
+from paxoskv.verification.simulator.tracing import trace
+from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.world import World
 from scripts.fuzz import samples
 from scripts.fuzz.noise import Tree, packed
 from scripts.fuzz.pipe import Pipe

@@ -9,7 +9,7 @@ from paxoskv.kv.commands import BadBatch
 from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.replica import Replica
-from paxoskv.proof.simulator.machines.cluster import CLIENT_PORT, PEER_PORT
+from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT, PEER_PORT
 from scripts.fuzz import samples
 from scripts.fuzz.nodes import Connection, Nodes, running
 from scripts.fuzz.noise import Noise, Tree

@@ -26,10 +26,10 @@ import uvloop
 from paxoskv import Client, Watch, connect, tls_context
 
 if TYPE_CHECKING:
-    from paxoskv.cli.proof import bench_operations
+    from paxoskv.cli.verification import bench_operations
     from scripts.measure import bare
 else:  # the top of this checkout is not on the path, because it would hide the paxoskv of another build
-    sys.path.append(str(Path(__file__).resolve().parents[2] / "paxoskv/cli/proof"))
+    sys.path.append(str(Path(__file__).resolve().parents[2] / "paxoskv/cli/verification"))
     import bare
     import bench_operations
 

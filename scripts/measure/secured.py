@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from paxoskv.cli.local.layout import certify
-from paxoskv.environment.choices import CERTIFICATES
+from paxoskv.client_config.choices import CERTIFICATES
 from scripts.cluster import NODES, Cluster, paxoskv
 from scripts.etcd.servers import Servers, etcd_cluster
 from scripts.etcd.tools import output, program

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 
-from paxoskv.proof.simulator import run_seed
+from paxoskv.verification.simulator import run_seed
 
 REASON_CHARS_MAX = 300
 

@@ -61,7 +61,7 @@ BUSY = {
 STEPS = SIMULATED | WAITING | BUSY
 WITHOUT_SIMULATOR = {"upgrade", "slow-syncs", "hung-disks", "verify", "hosts", "hosts-newest", "etcd", "memory"}
 """These never import the simulator, so their stamps outlast a change of it. The tests of `previous` run `simulate`."""
-SIMULATOR = "paxoskv/proof/simulator/"
+SIMULATOR = "paxoskv/verification/simulator/"
 
 
 def run(name: str, command: str) -> bool:

@@ -11,7 +11,7 @@ from tests.cli.conftest import PIPE, Shell, ending
 
 UNNEEDED = {
     *("paxoskv.node", "paxoskv.paxos", "paxoskv.storage", "paxoskv.web", "paxoskv.kv.machine", "paxoskv.backup"),
-    *("paxoskv.client.recipes", "paxoskv.sync", "paxoskv.launcher", "paxoskv.proof", "paxoskv.cli.data.waiting"),
+    *("paxoskv.client.recipes", "paxoskv.sync", "paxoskv.launcher", "paxoskv.verification", "paxoskv.cli.data.waiting"),
     *("uvloop", "sortedcontainers", "sqlite3", "cryptography", "click.shell_completion"),
     *("pathlib", "hashlib", "difflib", "tempfile", "tomllib", "importlib.metadata"),
 }
@@ -43,4 +43,4 @@ async def test_a_backup_imports_neither_the_node_nor_the_checker() -> None:
     code, _, loaded = await ending(await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE))
     assert code == 0, loaded
     assert "paxoskv.cli.backups.backup" in loaded.split()
-    assert {"paxoskv.node", "paxoskv.proof"}.intersection(loaded.split()) == set()
+    assert {"paxoskv.node", "paxoskv.verification"}.intersection(loaded.split()) == set()

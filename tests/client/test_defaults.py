@@ -7,7 +7,7 @@ import pytest
 
 from paxoskv import BadRequest, LoginFailed, client, sync
 from paxoskv.cli.local import layout
-from paxoskv.environment.defaults import remember
+from paxoskv.client_config.defaults import remember
 
 
 @pytest.fixture(autouse=True)

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from paxoskv.node.runtime.exits import JOURNAL_FAILED
-from paxoskv.proof.testbed.shim import library
-from paxoskv.proof.testbed.shim.library import Page, Shim
+from paxoskv.verification.testbed.shim import library
+from paxoskv.verification.testbed.shim.library import Page, Shim
 from tests.cluster.clusters import Cluster, Node
 from tests.cluster.workload import Workload, check
 from tests.support import PortLease

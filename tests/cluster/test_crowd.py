@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from paxoskv.launcher.ports import PEER_PORT_OFFSET
-from paxoskv.proof.testbed.shim.library import Page, prepare
+from paxoskv.verification.testbed.shim.library import Page, prepare
 from scripts.cluster import NODES, cluster, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.linux]

@@ -16,9 +16,9 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 import paxoskv
-from paxoskv.environment import secret
-from paxoskv.environment.access import Access
-from paxoskv.environment.defaults import completed
+from paxoskv.client_config import secret
+from paxoskv.client_config.access import Access
+from paxoskv.client_config.defaults import completed
 from paxoskv.net.node_names import client_name, names_a_node
 from paxoskv.net.tls import BadCertificates, certificate_of, server_side
 from paxoskv.storage.lockfile import holder

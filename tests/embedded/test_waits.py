@@ -1,4 +1,4 @@
-"""A replica that cannot know what to do waits, and says why. `tests/proof/simulator/test_guesses.py` has the rest."""
+"""A replica that cannot know what to do waits, and says why. The simulator's `test_guesses.py` has the rest."""
 
 import asyncio
 import logging
@@ -29,7 +29,7 @@ A, B, C = (f"127.0.0.1:{port}" for port in range(7401, 7404))
 
 
 def test_every_state_is_reached_by_a_test():
-    text = Path(__file__).read_text() + (ROOT / "tests/proof/simulator/test_guesses.py").read_text()
+    text = Path(__file__).read_text() + (ROOT / "tests/verification/simulator/test_guesses.py").read_text()
     assert set(re.findall(r"State\.([A-Z]+)", text)) == set(State.__members__)
 
 

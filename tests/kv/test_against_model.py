@@ -15,7 +15,7 @@ from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query, Shape, select
 from paxoskv.kv.records import DEADLINE, is_deadline
-from paxoskv.proof.simulator.reference.model import Model
+from paxoskv.verification.simulator.reference.model import Model
 from tests.kv.logs import LIMITS, command, governed_log, key, random_log, recipe_command
 from tests.kv.snapshots import reloaded
 from tests.support import seeds

@@ -14,8 +14,8 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
 from paxoskv.kv.snapshot import BadSnapshot
-from paxoskv.proof.simulator.reference.model import Model
-from paxoskv.proof.simulator.reference.model_history import EVERYTHING, Interval
+from paxoskv.verification.simulator.reference.model import Model
+from paxoskv.verification.simulator.reference.model_history import EVERYTHING, Interval
 from tests.kv.driver import Driver, restored
 from tests.kv.logs import LIMITS, key, random_log
 from tests.support import seeds

@@ -34,7 +34,7 @@ from paxoskv.kv.operations import (
 )
 from paxoskv.kv.schema import OPERATIONS, Step
 from paxoskv.kv.weights import WEIGHTY
-from paxoskv.proof.simulator.reference import model_operations
+from paxoskv.verification.simulator.reference import model_operations
 from tests.kv import logs
 from tests.kv.driver import Driver
 from tests.kv.strategies import anything, assert_refused_or_applied, headers, keys, packed, values

@@ -6,7 +6,7 @@ from paxoskv.kv import commands
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.proof.simulator.reference.model import Model
+from paxoskv.verification.simulator.reference.model import Model
 from tests.kv.driver import Driver
 
 

@@ -29,9 +29,9 @@ from paxoskv.kv.operations import LARGE_STORE, SET_QUOTA
 from paxoskv.launcher.nodes import try_status
 from paxoskv.launcher.process import THIS, Build, NodeProcess
 from paxoskv.node.config import NodeConfig
-from paxoskv.proof.testbed.cluster import Cluster
-from paxoskv.proof.testbed.shim.library import Shim
 from paxoskv.storage.checkpoints import NEWEST, OLDER
+from paxoskv.verification.testbed.cluster import Cluster
+from paxoskv.verification.testbed.shim.library import Shim
 from scripts.upgrade import PREVIOUS_RELEASE
 from tests.lived_in import program
 from tests.lived_in.filling import FOLDERS, ROOT, Replies, add_users, fill, live_in, say, trim_journal

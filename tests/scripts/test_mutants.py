@@ -339,8 +339,8 @@ def run_seed(seed):
 @pytest.fixture
 def simulated(repository: Path) -> Path:
     """The small repository with a simulator."""
-    (repository / "paxoskv" / "proof").mkdir()
-    (repository / "paxoskv" / "proof" / "simulator.py").write_text(SIMULATOR)
+    (repository / "paxoskv" / "verification").mkdir()
+    (repository / "paxoskv" / "verification" / "simulator.py").write_text(SIMULATOR)
     script = Path("scripts") / "mutants" / "seeds.py"
     (repository / script).parent.mkdir(parents=True)
     (repository / script).write_text((ROOT / script).read_text(encoding="utf-8"))
@@ -362,7 +362,9 @@ def test_seeds_are_counted_until_one_sees_the_mutant(simulated: Path, tmp_path: 
 
 
 def test_a_seed_that_fails_without_the_mutant_has_seen_nothing(simulated: Path, tmp_path: Path) -> None:
-    (simulated / "paxoskv" / "proof" / "simulator.py").write_text("def run_seed(seed):\n    raise KeyError(seed)\n")
+    (simulated / "paxoskv" / "verification" / "simulator.py").write_text(
+        "def run_seed(seed):\n    raise KeyError(seed)\n"
+    )
     place = Workplace(simulated, tmp_path / "place")
     verdict = judge(place, mutant("one", "b + a"), replace(LIMITS, seeds=6, seeds_s=60.0))
     assert verdict.status == INVALID

@@ -80,9 +80,11 @@ def test_the_steps_that_outlast_a_change_of_the_simulator_cannot_import_it():
     folders = ["paxoskv", "scripts/etcd", "tests/hosts", "tests/released"]
     files = [file for name in folders for file in (ROOT / name).rglob("*.py")]
     files += [*ROOT.glob("scripts/*.py"), *ROOT.glob("tests/*.py"), *ROOT.glob("tests/cluster/*.py")]
-    importing = re.compile(r"^ *(from|import) paxoskv\.proof\b.*\bsimulator\b", re.MULTILINE)
+    importing = re.compile(r"^ *(from|import) paxoskv\.verification\b.*\bsimulator\b", re.MULTILINE)
     users = {str(file.relative_to(ROOT)) for file in files if importing.search(file.read_text())}
-    assert {name for name in users if not name.startswith(release.SIMULATOR)} == {"paxoskv/cli/proof/simulate.py"}
+    assert {name for name in users if not name.startswith(release.SIMULATOR)} == {
+        "paxoskv/cli/verification/simulate.py"
+    }
     assert "previous" not in release.WITHOUT_SIMULATOR, "its tests of the command line run `simulate`"
     assert [name for name in release.WITHOUT_SIMULATOR if "simulate" in release.STEPS[name]] == []
 

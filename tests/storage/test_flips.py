@@ -14,9 +14,9 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from paxoskv.paxos.effects import SavePromise
-from paxoskv.proof.verifier.exhaustive.crash import Files, read_files
-from paxoskv.proof.verifier.exhaustive.flip import Memory, Outcome, compare, open_files
 from paxoskv.storage.records import PeerRecord
+from paxoskv.verification.verifier.exhaustive.crash import Files, read_files
+from paxoskv.verification.verifier.exhaustive.flip import Memory, Outcome, compare, open_files
 from tests.storage.journals import B1, B2, CLUSTER, NODE, opened, vote
 
 EVERY = 101

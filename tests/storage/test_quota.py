@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.proof.testbed.shim.library import Page, Shim, prepare
 from paxoskv.storage.directory import has_room
+from paxoskv.verification.testbed.shim.library import Page, Shim, prepare
 from tests.storage.journals import opened, vote
 
 

@@ -13,7 +13,7 @@ import pytest
 
 import paxoskv
 from paxoskv import testing
-from paxoskv.proof.testbed.shim import library
+from paxoskv.verification.testbed.shim import library
 from tests.support import eventually, only_threads, pause, wait_for
 
 PATIENCE_S = 60.0

@@ -23,8 +23,8 @@ from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, with_processes
 from paxoskv.client.admin import survey
 from paxoskv.client.admin.survey import Survey
-from paxoskv.environment.access import Access
-from paxoskv.environment.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
+from paxoskv.client_config.access import Access
+from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
 from paxoskv.launcher import detached
 from paxoskv.node.config import ConfigError
 

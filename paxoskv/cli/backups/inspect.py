@@ -18,7 +18,7 @@ from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, read_from
 from paxoskv.cli.common.failures import CORRUPT, DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document, print_result, table
-from paxoskv.environment.choices import FILE_NAME
+from paxoskv.client_config.choices import FILE_NAME
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.process.offline import Found, VoteFound, examine
 from paxoskv.storage.checkpoints import NEWEST, OLDER

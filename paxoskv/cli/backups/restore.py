@@ -21,7 +21,7 @@ from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document, print_message
 from paxoskv.cli.common.signals import interruptible
 from paxoskv.cli.local import layout as files, startup
-from paxoskv.environment.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
+from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.process.charter import RESTORED_NAME, save_charter
 

@@ -13,8 +13,8 @@ from click.exceptions import NoArgsIsHelpError
 from paxoskv import errors
 from paxoskv.cli.common.hints import option_hint
 from paxoskv.cli.common.output import OutputLost, print_message
-from paxoskv.environment.access import BadEnvironment
-from paxoskv.environment.choices import DamagedChoices
+from paxoskv.client_config.access import BadEnvironment
+from paxoskv.client_config.choices import DamagedChoices
 
 DONE = 0
 NOT_MET = 1

@@ -18,8 +18,8 @@ from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import with_processes
 from paxoskv.client.admin.survey import Survey, ask_all
 from paxoskv.client.arguments import parse_endpoints
-from paxoskv.environment import choices
-from paxoskv.environment.access import Access, BadEnvironment
+from paxoskv.client_config import choices
+from paxoskv.client_config.access import Access, BadEnvironment
 
 
 def directory_option(command: Callable[..., int]) -> Callable[..., int]:

@@ -12,6 +12,6 @@ Process state is never stored. A node is running if its directory is locked, and
 reused process ID is never signalled, and every command works from any terminal.
 
 Where to start reading: `layout` (files and certificates), `startup` (creating a cluster), `processes`, `foreground`
-(until Ctrl-C), `members` (membership changes). Clients read cluster.json too, so `paxoskv.environment.choices`
+(until Ctrl-C), `members` (membership changes). Clients read cluster.json too, so `paxoskv.client_config.choices`
 describes it.
 """

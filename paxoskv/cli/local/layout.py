@@ -15,9 +15,9 @@ from typing import Any
 
 from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.cli.security.certs import DAYS_MAX, load_authority
-from paxoskv.environment import choices
-from paxoskv.environment.access import Access
-from paxoskv.environment.choices import ADMIN, CERTIFICATES, FILE_NAME, HOST, Choices
+from paxoskv.client_config import choices
+from paxoskv.client_config.access import Access
+from paxoskv.client_config.choices import ADMIN, CERTIFICATES, FILE_NAME, HOST, Choices
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, PEER_PORT_OFFSET
 from paxoskv.launcher.process import config_text
 from paxoskv.node.config import NodeConfig, given, made, settings

@@ -15,8 +15,8 @@ from paxoskv.cli.local.layout import Layout
 from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, REMOVE, Membership
-from paxoskv.environment.access import Access
-from paxoskv.environment.choices import HOST, NUMBER_MAX
+from paxoskv.client_config.access import Access
+from paxoskv.client_config.choices import HOST, NUMBER_MAX
 
 T = TypeVar("T")
 

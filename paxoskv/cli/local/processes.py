@@ -15,7 +15,7 @@ from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local.layout import Layout
 from paxoskv.client.admin import survey
 from paxoskv.client.admin.survey import Survey
-from paxoskv.environment.choices import HOST
+from paxoskv.client_config.choices import HOST
 from paxoskv.internal.starter import CLUSTER, STARTER_VARIABLE
 from paxoskv.launcher.detached import send, state_of
 from paxoskv.launcher.nodes import poll

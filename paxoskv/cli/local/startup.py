@@ -12,7 +12,7 @@ from paxoskv.cli.common.failures import CORRUPT, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local import layout as files
 from paxoskv.cli.local.layout import Layout
-from paxoskv.environment.choices import HOST
+from paxoskv.client_config.choices import HOST
 from paxoskv.launcher.ports import why_taken
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig, load, misspelt, settings
 from paxoskv.node.runtime.exits import as_failure

@@ -23,8 +23,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from paxoskv.cli.common.failures import UsageFailure, unwritable
-from paxoskv.environment import certificates
-from paxoskv.environment.certificates import Key, Pair, Validity
+from paxoskv.client_config import certificates
+from paxoskv.client_config.certificates import Key, Pair, Validity
 
 AUTHORITY = "ca"
 _CLUSTER = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")

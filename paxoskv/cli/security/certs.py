@@ -14,8 +14,8 @@ from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import print_document, table
-from paxoskv.environment.access import environment_secret
-from paxoskv.environment.secret import authority_of
+from paxoskv.client_config.access import environment_secret
+from paxoskv.client_config.secret import authority_of
 from paxoskv.net.node_names import ANY
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from paxoskv.cli.common.output import print_document, print_result, table
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client
 from paxoskv.client.admin import users
-from paxoskv.environment.access import PASSWORD_VARIABLE
-from paxoskv.environment.defaults import forget, remember
+from paxoskv.client_config.access import PASSWORD_VARIABLE
+from paxoskv.client_config.defaults import forget, remember
 from paxoskv.errors import LoginFailed
 from paxoskv.kv import rights
 from paxoskv.kv.rights import Action

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv.cli.local import layout
-from paxoskv.environment.choices import DEFAULT_DIRECTORY, FILE_NAME
+from paxoskv.client_config.choices import DEFAULT_DIRECTORY, FILE_NAME
 from tests.cli.conftest import Call
 from tests.support import PortLease
 

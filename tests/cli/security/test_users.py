@@ -12,8 +12,8 @@ import pytest
 import paxoskv.testing
 from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.local import members, processes
-from paxoskv.environment.access import Access
-from paxoskv.environment.defaults import forget, remember, remembered
+from paxoskv.client_config.access import Access
+from paxoskv.client_config.defaults import forget, remember, remembered
 from paxoskv.net import passwords
 from tests.cli.conftest import Call, Outcome
 from tests.cli.directories import born

@@ -14,7 +14,7 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import FrameStream
-from paxoskv.proof.simulator.machines.cluster import CLIENT_PORT, PEER_PORT
+from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT, PEER_PORT
 from scripts.fuzz import samples
 from scripts.fuzz.nodes import Connection, running
 from scripts.fuzz.noise import packed

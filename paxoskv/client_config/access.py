@@ -1,0 +1,137 @@
+"""The certificates and login that a client connects with."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from functools import cache
+from ssl import SSLContext
+from typing import Any, NamedTuple
+
+from paxoskv.errors import BadRequest, LoginFailed
+
+VARIABLES = {"ca": "PAXOSKV_CA", "cert": "PAXOSKV_CERT", "key": "PAXOSKV_KEY", "user": "PAXOSKV_USER"}
+"""The environment variable for each field of `Access`."""
+PASSWORD_VARIABLE = "PAXOSKV_PASSWORD"
+"""There is no password flag, because all users of a machine can see command lines."""
+SECRET_VARIABLE = "PAXOSKV_SECRET"
+"""The shared secret of `serve`, which replaces the PEM files. It has no flag either."""
+
+
+class BadEnvironment(BadRequest):
+    """The options, variables or files that name a cluster and its credentials cannot be used."""
+
+
+class Access(NamedTuple):
+    """The PEM files and the login. Without `ca`, connections use plain text. cert, key: the client's own.
+
+    user: the user name, whose password is in the environment. token: saved by `paxoskv login`, and used instead of the
+    password. uses_secret: whether TLS comes from the secret in the environment, instead of from files.
+    """
+
+    ca: str | None = None
+    cert: str | None = None
+    key: str | None = None
+    user: str | None = None
+    token: str | None = None
+    uses_secret: bool = False
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the TLS and login arguments of `connect`. Raises: BadRequest, LoginFailed."""
+        if self.user is None:
+            return self.tls()
+        password = self.password()
+        return {**self.tls(), "user": self.user, "password": password}
+
+    def password(self) -> str | None:
+        """Return the user's token or password, or None without a user. Raises: LoginFailed if there is neither."""
+        if self.user is None:
+            return None
+        password = self.token or os.environ.get(PASSWORD_VARIABLE)
+        if not password:
+            raise LoginFailed(f"{self.user} must log in: run `paxoskv login`, or set {PASSWORD_VARIABLE}")
+        return password
+
+    def tls(self) -> dict[str, Any]:
+        """Return the arguments for `node_status`, which needs no login. Raises: BadRequest."""
+        if self.ca is None and (self.cert or self.key):
+            raise BadEnvironment(
+                "--cert and --key need --ca, the CA that issued the nodes' certificates. In the environment they are"
+                " PAXOSKV_CERT, PAXOSKV_KEY and PAXOSKV_CA"
+            )
+        if self.uses_secret:
+            return {"ssl": _context_of(environment_secret())}
+        return {"ssl": None if self.ca is None else _context(self.ca, self.cert, self.key)}
+
+    def variables(self) -> dict[str, str]:
+        """Return environment variables that give a child `paxoskv` the same access."""
+        given = {VARIABLES[name]: value for name, value in self._named().items()}
+        return given | ({PASSWORD_VARIABLE: self.token} if self.token else {})
+
+    def flags(self) -> list[str]:
+        """Return command-line options that give a command the same access. It finds a saved token by itself.
+
+        With --user it would prefer a password in the environment to that token, so --user is omitted in that case.
+        """
+        named = self._named()
+        if self.token and os.environ.get(PASSWORD_VARIABLE):
+            named.pop("user", None)
+        return [part for name, value in named.items() for part in (f"--{name}", value)]
+
+    def _named(self) -> dict[str, str]:
+        return {name: value for name in VARIABLES if (value := getattr(self, name)) is not None}
+
+
+def tls_context(
+    ca: str | os.PathLike[str] | None = None,
+    cert: str | os.PathLike[str] | None = None,
+    key: str | os.PathLike[str] | None = None,
+    *,
+    secret: str | Iterable[str] | None = None,
+) -> SSLContext:
+    """Return a context for the `ssl` argument of `connect`, created from PEM files or from a secret.
+
+    ca: the authorities to trust. cert, key: the client's own certificate, if the nodes require one.
+    New connections use the new files after a renewal.
+    secret: that of replicas that use `serve(secret=...)`.
+    Raises: BadRequest, TypeError.
+    """
+    from pathlib import Path  # imported late, so that commands without TLS start faster
+
+    from paxoskv.client_config.secret import client_context, to_secrets
+    from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext
+
+    if secret is not None:
+        if ca or cert or key:
+            raise BadRequest("give either files or a secret")
+        return client_context(to_secrets(secret))
+    if ca is None:
+        raise TypeError("tls_context needs ca or secret")
+    if (cert is None) != (key is None):
+        raise BadRequest("give both a certificate and its key, or neither")
+    files = Files(Path(ca), None if cert is None else Path(cert), None if key is None else Path(key))
+    try:
+        return LiveClient(ReloadingContext(files))
+    except BadCertificates as error:
+        raise BadRequest(str(error)) from None
+
+
+_context = cache(tls_context)
+"""One context for the same files is enough, because it reloads them when they change."""
+
+
+def environment_secret() -> str:
+    """Return the shared secret in the environment. Raises: BadEnvironment."""
+    from paxoskv.client_config.secret import to_secrets
+
+    if not os.environ.get(SECRET_VARIABLE):
+        raise BadEnvironment(f"{SECRET_VARIABLE} is not set: give it the secret of the replicas")
+    try:
+        return to_secrets(os.environ[SECRET_VARIABLE], SECRET_VARIABLE)[0]
+    except BadRequest as error:
+        raise BadEnvironment(str(error)) from None
+
+
+@cache
+def _context_of(secret: str) -> SSLContext:
+    return tls_context(secret=secret)

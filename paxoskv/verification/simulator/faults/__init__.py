@@ -1,0 +1,42 @@
+"""The faults of a simulated cluster: one declaration per kind, by family.
+
+`catalogue` holds the list; each family adds to it when it is imported, which happens here.
+
+Where to start reading: `catalogue`, then by target: `links`, `bandwidth`, `partitions`, `processes`, `disks`,
+`elections`, `members`, `rival_leaders`, `slowness`, `wrong_states`, `copies` (late duplicates) and `strangers`.
+"""
+
+from __future__ import annotations
+
+from paxoskv.verification.simulator.faults import (
+    bandwidth,
+    copies,
+    disks,
+    elections,
+    links,
+    members,
+    partitions,
+    processes,
+    rival_leaders,
+    slowness,
+    strangers,
+    wrong_states,
+)
+from paxoskv.verification.simulator.faults.catalogue import CATALOGUE, Fault
+
+__all__ = [
+    "CATALOGUE",
+    "Fault",
+    "bandwidth",
+    "copies",
+    "disks",
+    "elections",
+    "links",
+    "members",
+    "partitions",
+    "processes",
+    "rival_leaders",
+    "slowness",
+    "strangers",
+    "wrong_states",
+]

@@ -1,0 +1,36 @@
+"""A saved plan names constants by their module, and still opens after they have moved."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from paxoskv.verification.simulator import Plan
+from paxoskv.verification.simulator.plans.knobs import KNOBS, current_name, turned
+from paxoskv.verification.simulator.plans.saved import read_plan
+from paxoskv.verification.simulator.world import World
+
+
+@pytest.mark.parametrize("knob", KNOBS)
+def test_every_knob_exists(knob: str) -> None:
+    """A constant that was renamed would make a run fail; here it is named."""
+    with turned({knob: KNOBS[knob][0]}, {}, World(seed=1)):
+        pass
+
+
+def test_a_plan_saved_by_the_last_release_opens_with_all_its_knobs() -> None:
+    text = (Path(__file__).parents[2] / "released/d556886b/plan.json").read_text(encoding="utf-8")
+    assert len(read_plan(text).knobs) == len(Plan.from_json(text).knobs) > 30
+
+
+@pytest.mark.parametrize("saved", ["paxoskv.scheduler.CHECKPOINT_SLICE_S", "paxoskv.node.checkpointer.BUSY_S_MIN"])
+def test_a_saved_knob_is_found_in_the_module_that_has_it_today(saved: str) -> None:
+    assert current_name(saved, ()) == "paxoskv.internal.scheduler.CHECKPOINT_SLICE_S"
+    assert current_name(saved, ()) in KNOBS
+
+
+def test_a_released_plan_with_large_values_is_read():
+    saved = {"paxoskv.node.proposals.LARGE_BYTES": 1, "paxoskv.node.proposals.LARGE_BATCH_BYTES": 2}
+    plan = read_plan(Plan(seed=1, nodes=3, safety_s=1.0, knobs=saved).to_json())
+    assert plan.knobs == {"paxoskv.node.keys.proposals.LARGE_BYTES": 1, "paxoskv.node.keys.queues.LARGE_BATCH_BYTES": 2}
