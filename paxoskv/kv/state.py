@@ -15,7 +15,7 @@ from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Members, MembersChange
 from paxoskv.kv.quota import LEASE_BYTES, OWNER_BYTES, Usage, UsersSize
-from paxoskv.kv.records import Record, unpack
+from paxoskv.kv.records import Record
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Origin
 from paxoskv.kv.sessions import Sessions
@@ -260,12 +260,6 @@ class MachineState:
     def get(self, key: bytes) -> Record | None:
         """Return the record of `key`, None if it is absent."""
         return self._store.get(key)
-
-    def get_at(self, key: bytes, revision: int) -> Record | None:
-        """Return the record that `key` had at a revision, None if it was absent. Raises: Compacted, FutureRevision."""
-        self._store.history.check(revision, self._store.revision)
-        packed = self._store.packed_at(key, revision)
-        return unpack(packed) if packed is not None else None
 
     def prepare_past(self, revision: int) -> bool:
         """Index one part of the history for reads at a revision, and return whether any was left to index."""

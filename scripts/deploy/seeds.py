@@ -9,9 +9,41 @@ from concurrent.futures import ProcessPoolExecutor
 import click
 
 from paxoskv.verification.simulator import run_plan
-from paxoskv.verification.simulator.plans.swarm import draw_deploys
+from paxoskv.verification.simulator.plans.knobs import TICK, TICKS_S
+from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
 
 REPLACEMENTS = 12
+_BESIDE_DEPLOYS = ("kill", "power loss", "isolate", "one way")
+
+
+def draw_deploys(seed: int, replacements: int) -> Plan:
+    """Return the plan of a run in which embedded replicas are deployed, while processes die and links fail.
+
+    All waits are short, so that a run with hundreds of replacements is too.
+    """
+    rng = random.Random(f"{seed}/deploys")
+    faults = [rng.choice(_BESIDE_DEPLOYS) for _ in range(replacements // 4)]
+    events = [FaultEvent(round(rng.uniform(0.0, replacements), 6), kind, rng.getrandbits(32)) for kind in faults]
+    knobs = {
+        TICK: max(TICKS_S),
+        "paxoskv.kv.members.ALPHA": rng.choice((2, 4)),
+        "paxoskv.node.process.joining.RETRY_S": 0.05,
+        "paxoskv.node.members.resizing.GONE_S": 2.0,
+        "paxoskv.node.state.schedule.GROWTH_BYTES_MIN": 2_000,
+    }
+    return Plan(
+        seed=seed,
+        nodes=3,
+        safety_s=1.0,
+        settings={"election_timeout_s": 0.4, "heartbeat_s": 0.1, "election_jitter_s": 0.2, "history_events_max": 64},
+        knobs=knobs,
+        mood={"base_s": 0.0005, "delay_s": 0.001},
+        habits={"workers": 1, "think_s": 0.2, "keys": 2, "reads": 0.4},
+        programs=1,
+        ending=rng.getrandbits(32),
+        replacements=replacements,
+        events=tuple(sorted(events)),
+    )
 
 
 def violation_of(seed: int) -> str:

@@ -10,6 +10,7 @@ from paxoskv.kv.commands import BadCommand, CommandTooLarge
 from paxoskv.kv.queries import Query, Shape
 from paxoskv.net import protocol
 from paxoskv.node.view import only_line
+from tests.kv.driver import record_at
 
 if TYPE_CHECKING:
     from tests.client.fake import FakeConnection
@@ -79,7 +80,7 @@ def _write(connection: FakeConnection, number: int, fields: list[Any]) -> None:
 def _get(connection: FakeConnection, number: int, fields: list[Any]) -> None:
     mode, key, revision, _ = _filled(fields, 4)
     machine = connection.node.store.machine
-    record = machine.get_at(key, revision) if revision else machine.get(key)
+    record = record_at(machine, key, revision) if revision else machine.get(key)
     connection.send(number, *_header(connection), record, *_age(mode))
 
 

@@ -10,7 +10,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Operation
 from paxoskv.kv.queries import Query
-from paxoskv.kv.records import Record
+from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.replies import Reply
 
 RANGE_BYTES_MAX = 1 << 20
@@ -24,6 +24,13 @@ def restored(pieces: Iterable[bytes], limits: KvLimits | None = None) -> Machine
         loading.take(piece)
     machine.loaded(loading)
     return machine
+
+
+def record_at(machine: Machine, key: bytes, revision: int) -> Record | None:
+    """Return the record that `key` had at a revision, None if it was absent. Raises: Compacted, FutureRevision."""
+    machine.store.history.check(revision, machine.revision)
+    packed = machine.store.packed_at(key, revision)
+    return unpack(packed) if packed is not None else None
 
 
 class Driver:

@@ -16,7 +16,7 @@ from paxoskv.kv.operations import EXPIRES, IF_ABSENT, IF_PRESENT, KEEP_LEASE, KE
 from paxoskv.kv.queries import Query
 from paxoskv.kv.records import DEADLINE, HAS_EXPIRED, LEASE, VALUE, VERSION, has_expired
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, record_at
 
 
 def expiring(driver: Driver, key: bytes, ttl_ms: int, value: bytes = b"v") -> None:
@@ -91,7 +91,7 @@ def test_only_expired_keys_are_marked_as_expired_in_events() -> None:
     assert gone[b"deleted"] is not None
     assert gone[b"expired"] is not None
     assert gone[b"deleted"][LEASE] < DEADLINE | HAS_EXPIRED <= gone[b"expired"][LEASE]
-    past = driver.machine.get_at(b"expired", 2)
+    past = record_at(driver.machine, b"expired", 2)
     assert past is not None
     assert past[LEASE] == DEADLINE + 500, "as it was then"
 
@@ -201,7 +201,7 @@ def overdue() -> Driver:
 
 def test_no_read_finds_an_overdue_key(overdue: Driver) -> None:
     machine = overdue.machine
-    assert (machine.get(b"h"), machine.store.packed(b"h"), machine.get_at(b"h", machine.revision)) == (None,) * 3
+    assert (machine.get(b"h"), machine.store.packed(b"h"), record_at(machine, b"h", machine.revision)) == (None,) * 3
     assert (keys(overdue), machine.store.count(b"", b""), machine.store.count(b"h", b"i")) == ([b"z"], 1, 0)
 
 
@@ -210,7 +210,7 @@ def test_a_revision_reads_the_same_before_and_after_the_removal(overdue: Driver)
     machine, revision = overdue.machine, overdue.machine.revision
     for _ in range(9):
         assert [key for key, _ in machine.query(Query(b"", b"", revision=revision)).records] == [b"z"]
-        assert machine.get_at(b"h", revision - 1) is not None
+        assert record_at(machine, b"h", revision - 1) is not None
         overdue.advance(0)
     assert machine.keys == 1
 

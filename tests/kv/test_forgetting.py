@@ -16,7 +16,7 @@ from paxoskv.kv.queries import Query
 from paxoskv.kv.snapshot import BadSnapshot
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.reference.model_history import EVERYTHING, Interval
-from tests.kv.driver import Driver, restored
+from tests.kv.driver import Driver, record_at, restored
 from tests.kv.logs import LIMITS, key, random_log
 from tests.support import seeds
 
@@ -241,7 +241,7 @@ def test_compacted_changes_leave_the_memory_and_the_index_once_no_watch_needs_th
     kv = Driver(KvLimits(history_events_max=160))
     for number in range(100):
         kv.put(b"%d" % (number % 30), b"v")
-    assert kv.machine.get_at(b"0", 1) == (b"v", 1, 1, 1, 0)
+    assert record_at(kv.machine, b"0", 1) == (b"v", 1, 1, 1, 0)
     kv.compact(100)
     assert (trim(kv, needed=50), kv.machine.compacted_revision) == (40, 100)
     assert trim(kv) == 100

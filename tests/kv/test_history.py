@@ -12,7 +12,7 @@ from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import Record, header, unpack
 from paxoskv.kv.replies import APPLIED, FUTURE_REVISION, Reply
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, record_at
 
 # Past states of a key
 
@@ -27,8 +27,8 @@ def test_a_key_is_read_as_it_was() -> None:
     d.put(b"k", b"c")
     d.delete(b"k")
     expected = [None, (b"a", 1, 1, 1, 0), (b"b", 1, 2, 2, 0), None, None, (b"c", 5, 5, 1, 0), None]
-    assert [d.machine.get_at(b"k", revision) for revision in range(7)] == expected
-    assert d.machine.get_at(b"never", 3) is None
+    assert [record_at(d.machine, b"k", revision) for revision in range(7)] == expected
+    assert record_at(d.machine, b"never", 3) is None
 
 
 def test_a_read_in_the_future_is_refused() -> None:
@@ -36,7 +36,7 @@ def test_a_read_in_the_future_is_refused() -> None:
     d = Driver()
     d.put(b"k", b"a")
     with pytest.raises(FutureRevision, match="revision 2 is in the future: the store is at 1") as caught:
-        d.machine.get_at(b"k", 2)
+        record_at(d.machine, b"k", 2)
     assert (caught.value.asked, caught.value.current) == (2, 1)
 
 
@@ -49,7 +49,7 @@ def test_past_states_go_through_transactions_and_expiry() -> None:
     d.do(ops.txn([], [ops.put(b"a", b"2", lease), ops.delete(b"t")]))
     d.advance(1001)
     d.do(ops.delete_range(b"", b""))
-    states = [[d.machine.get_at(key, revision) for key in (b"a", b"b", b"c", b"t")] for revision in range(6)]
+    states = [[record_at(d.machine, key, revision) for key in (b"a", b"b", b"c", b"t")] for revision in range(6)]
     one = [(b"1", 1, 1, 1, lease), (b"1", 1, 1, 1, 0), (b"1", 1, 1, 1, lease), None]
     gone: list[Record | None] = [None, one[1], None, None]
     assert states == [[None] * 4, one, one, [(b"2", 1, 3, 2, lease), *one[1:]], gone, [None] * 4]
@@ -68,10 +68,10 @@ def test_the_past_of_a_key_costs_the_same_however_often_it_changed(monkeypatch: 
 
     monkeypatch.setattr("paxoskv.kv.history.header", count)
     for revision in (1, 249, 250, 251, 1_500, 2_999, 3_000):
-        assert d.machine.get_at(b"hot", revision) == (b"%d" % revision, 1, revision, revision, 0)
+        assert record_at(d.machine, b"hot", revision) == (b"%d" % revision, 1, revision, revision, 0)
     assert len(looked_at) == 7
     d.put(b"hot", b"one more, after a read")
-    assert d.machine.get_at(b"hot", 3_000) == (b"3000", 1, 3_000, 3_000, 0)
+    assert record_at(d.machine, b"hot", 3_000) == (b"3000", 1, 3_000, 3_000, 0)
 
 
 def test_the_changes_of_a_key_are_told_backwards_across_its_deletions() -> None:
@@ -152,9 +152,9 @@ def test_reading_a_compacted_revision_fails_and_names_the_oldest_revision() -> N
     assert d.compact(3) == (APPLIED, 4, 6)
     assert d.machine.compacted_revision == 3
     with pytest.raises(Compacted, match="revision 2 is compacted: reads go back to 3, and watches") as caught:
-        d.machine.get_at(b"k", 2)
+        record_at(d.machine, b"k", 2)
     assert (caught.value.asked, caught.value.compacted_revision) == (2, 3)
-    assert d.machine.get_at(b"k", 3) == (b"3", 1, 3, 3, 0)
+    assert record_at(d.machine, b"k", 3) == (b"3", 1, 3, 3, 0)
     with pytest.raises(Compacted):
         next(d.machine.events(3, 4))
     assert d.changes(4) == [(4, ((b"k", (b"4", 1, 4, 4, 0), (b"3", 1, 3, 3, 0)),))]
@@ -171,7 +171,7 @@ def test_compaction_moves_forward_only_and_not_into_the_future() -> None:
     assert d.compact(1)[0] == APPLIED
     assert d.machine.compacted_revision == 2
     assert d.compact(3)[0] == APPLIED
-    assert d.machine.get_at(b"k", 3) == (b"3", 1, 3, 3, 0)
+    assert record_at(d.machine, b"k", 3) == (b"3", 1, 3, 3, 0)
     assert d.changes(4) == []
     d.put(b"k", b"4")
     assert d.changes(4) == [(4, ((b"k", (b"4", 1, 4, 4, 0), (b"3", 1, 3, 3, 0)),))]
@@ -185,7 +185,7 @@ def test_delete_events_survive_compaction() -> None:
     d.delete(b"k")
     d.compact(2)
     assert d.changes(3) == [(3, ((b"k", None, (b"1", 1, 1, 1, 0)),))]
-    assert d.machine.get_at(b"k", 2) == (b"1", 1, 1, 1, 0)
+    assert record_at(d.machine, b"k", 2) == (b"1", 1, 1, 1, 0)
 
 
 # Bounds
@@ -241,7 +241,7 @@ def test_events_of_a_large_transaction_count_one_by_one() -> None:
     d.put(b"k", b"v")
     d.put(b"k", b"v")
     assert d.machine.compacted_revision == 6
-    assert d.machine.get_at(b"k-99", 6) == (b"v", 6, 6, 1, 0)
+    assert record_at(d.machine, b"k-99", 6) == (b"v", 6, 6, 1, 0)
 
 
 def test_revisions_without_events_count_as_well() -> None:

@@ -6,7 +6,7 @@ from paxoskv.kv import change, commands, leases, operations as ops, replies, rig
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import COUNT_MAX, Caps, KvLimits
 from paxoskv.kv.queries import Query, select
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, record_at
 from tests.kv.snapshots import reloaded
 
 LIMITS = KvLimits(command_keys_max=4, lease_keys_max=2)
@@ -69,7 +69,7 @@ def test_a_transaction_mixes_large_deletes_with_other_writes(kv):
     kv.do(ops.txn([], steps))
     left = {b"k07": kv.machine.get(b"k07")}
     assert kv.changes(2) == [(2, tuple((key, left.get(key), record) for key, record in before))]
-    assert [(key, kv.machine.get_at(key, 1)) for key, _ in before] == list(before)
+    assert [(key, record_at(kv.machine, key, 1)) for key, _ in before] == list(before)
     *_, past = select(kv.machine.store, Query(b"k05", b"k25", limit=1, revision=1))
     assert past.total == 20
     assert [key for _, (key, _, _) in kv.machine.store.history.changes_below(b"k", 2, 3)] == KEYS[::-1]

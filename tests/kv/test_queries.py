@@ -15,7 +15,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Matches, Page, Query, Shape, select
 from paxoskv.kv.records import Record
 from paxoskv.kv.store import Store
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, record_at
 
 NOTHING = Matches([], [])
 
@@ -199,7 +199,7 @@ def test_pages_together_are_the_state_at_every_revision(seed: int) -> None:
         states[d.machine.revision] = d.items()
     for revision in range(max(1, d.machine.compacted_revision), d.machine.revision + 1):
         for key in (b"a", b"c", b"dd", b"h"):
-            assert d.machine.get_at(key, revision) == dict(states[revision]).get(key)
+            assert record_at(d.machine, key, revision) == dict(states[revision]).get(key)
         for descending in (False, True):
             whole = read_all(d, revision, Shape.RECORDS, descending, random)
             assert (whole[::-1] if descending else whole) == states[revision]

@@ -7,7 +7,7 @@ from paxoskv.kv.history import Compacted
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.verification.simulator.reference.model import Model
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, record_at
 
 
 def test_the_history_starts_again_at_the_new_revision():
@@ -25,7 +25,7 @@ def test_the_history_starts_again_at_the_new_revision():
     restarted.loaded(loading)
     for machine in kv.machine, restarted:
         assert [revision for revision, _ in machine.events(1001, 1001)] == [1001]
-        assert machine.get_at(b"k", 1000)[0] == b"1"
+        assert record_at(machine, b"k", 1000)[0] == b"1"
         with pytest.raises(Compacted):
             list(machine.events(1000, 1001))
 
@@ -43,4 +43,4 @@ def test_the_model_of_the_simulator_jumps_alike():
         value = commands.encode_batch(0, [command])
         assert machine.apply(slot, value) == model.apply(slot, value)
     assert machine.compacted_revision == model.compacted_at(len(log)) == 50
-    assert machine.get_at(b"k", 50) == model.past.record_in(b"k", 50)
+    assert record_at(machine, b"k", 50) == model.past.record_in(b"k", 50)

@@ -10,7 +10,7 @@ from paxoskv.kv import commands, snapshot
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import END, HEAD, RECORDS, BadSnapshot, Verification
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, record_at
 from tests.kv.logs import LIMITS, governed_log, random_log
 from tests.kv.snapshots import history, look, normal, restored
 from tests.support import seeds
@@ -62,8 +62,8 @@ def test_a_snapshot_keeps_the_newest_events() -> None:
     other = restored(list(d.machine.snapshot()), KvLimits())
     assert list(other.events(4, 7)) == list(d.machine.events(4, 7))
     assert other.compacted_revision == d.machine.compacted_revision == 0
-    assert [other.get_at(b"k0", revision) for revision in (0, 3, 7)] == [
-        d.machine.get_at(b"k0", revision) for revision in (0, 3, 7)
+    assert [record_at(other, b"k0", revision) for revision in (0, 3, 7)] == [
+        record_at(d.machine, b"k0", revision) for revision in (0, 3, 7)
     ]
 
 

@@ -71,6 +71,11 @@ class Oracle(Agreement):
         self.prefix_slot = self.acknowledged_slot = 0
 
     @property
+    def ballots_used(self) -> int:
+        """How many ballots were prepared."""
+        return len(self._candidates)
+
+    @property
     def known_to(self) -> Slot:
         return self.prefix_slot + self.configurations.alpha
 

@@ -8,8 +8,8 @@ import pytest
 
 from paxoskv.node.members.resizer import Resizer
 from paxoskv.verification.simulator import run_plan
-from paxoskv.verification.simulator.plans.swarm import draw_deploys
 from paxoskv.verification.simulator.workloads import deploys
+from scripts.deploy.seeds import draw_deploys
 
 
 @pytest.mark.parametrize("replacements", [6, pytest.param(300, marks=pytest.mark.long)])

@@ -17,8 +17,8 @@ from paxoskv.node.members.waits import State
 from paxoskv.node.replication.membership import ADD, ChangeRequest
 from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.machines import loop
-from paxoskv.verification.simulator.plans.swarm import draw_deploys
 from paxoskv.verification.simulator.workloads.deploys import Machine, Orchestrator
+from scripts.deploy.seeds import draw_deploys
 
 DISKS = pytest.mark.parametrize("is_fresh", [False, True], ids=["kept disks", "fresh disks"])
 

@@ -12,8 +12,8 @@ from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.machines.cluster import Cluster
 from paxoskv.verification.simulator.machines.disk import Disk
 from paxoskv.verification.simulator.machines.node import SimulatedNode, Watcher
-from paxoskv.verification.simulator.plans.swarm import draw_deploys
 from paxoskv.verification.simulator.workloads import deploys
+from scripts.deploy.seeds import draw_deploys
 
 STRAY = 80
 

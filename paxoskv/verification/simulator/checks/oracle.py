@@ -56,11 +56,6 @@ class Agreement:
         self._candidates: dict[Ballot, tuple[NodeId, int]] = {}
         self._prepares_heard: set[Ballot] = set()
 
-    @property
-    def ballots_used(self) -> int:
-        """How many ballots were prepared."""
-        return len(self._candidates)
-
     def on_said(self, node: NodeId, message: Message) -> None:
         """A core has produced a message. A crash may still keep it from leaving the node."""
         match message:
