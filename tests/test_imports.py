@@ -1,4 +1,4 @@
-"""The house's own rules on imports: downward only, and a pure core (P26)."""
+"""Packages import only the packages below them, and the core is pure (P26)."""
 
 from __future__ import annotations
 

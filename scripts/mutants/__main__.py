@@ -27,7 +27,7 @@ TERMINATED = 128 + signal.SIGTERM
 
 
 @click.command()
-@click.option("--only", multiple=True, metavar="WORD", help="A part of a name, or a pitfall like P14; repeatable.")
+@click.option("--only", multiple=True, metavar="WORD", help="A part of a name, or a rule like P14; repeatable.")
 @click.option("--recent", is_flag=True, help=f"Only those of the files that the last {RECENT_COMMITS} commits changed.")
 @click.option("--seconds", type=click.FloatRange(1), default=math.inf, help="Begin no mutant after this time.")
 @click.option("--list", "listed", is_flag=True, help="Name the mutants and judge none.")
@@ -55,7 +55,7 @@ def main(
         mutants = of_files(mutants, _changed_last())
     if listed:
         for one in mutants:
-            click.echo(f"{one.name:<46} {one.pitfall:<5} {one.rule}")
+            click.echo(f"{one.name:<46} {one.rule_code:<5} {one.rule}")
         return
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(TERMINATED))  # so that nothing is left of the copies
     began_s = time.monotonic()

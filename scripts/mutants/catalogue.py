@@ -24,7 +24,7 @@ from pathlib import Path
 
 from scripts.mutants.mutant import Edit, Mutant
 
-HEAD = re.compile(r"(?P<name>[a-z0-9-]+) (?P<pitfall>[PSRH]\d+)(?P<outside>\*?): (?P<rule>.*[^.\s])")
+HEAD = re.compile(r"(?P<name>[a-z0-9-]+) (?P<rule_code>[PSRH]\d+)(?P<outside>\*?): (?P<rule>.*[^.\s])")
 TESTS = re.compile(r"by (?P<tests>\S+(?: \S+)*)")
 FILE = "in "
 
@@ -41,9 +41,9 @@ def catalogue() -> tuple[Mutant, ...]:
 
 
 def matching(words: tuple[str, ...]) -> tuple[Mutant, ...]:
-    """Return the mutants whose name holds one of `words` or whose pitfall is one; all of them for no words."""
+    """Return the mutants whose name holds one of `words` or whose rule code is one; all for no words."""
     every = catalogue()
-    return tuple(one for one in every if not words or any(word in one.name or word == one.pitfall for word in words))
+    return tuple(one for one in every if not words or any(word in one.name or word == one.rule_code for word in words))
 
 
 def of_files(mutants: Sequence[Mutant], files: Iterable[str]) -> tuple[Mutant, ...]:
@@ -72,7 +72,7 @@ def _mutant(lines: list[str]) -> Mutant:
         for start, end in pairwise((*starts, len(lines)))
     )
     return Mutant(
-        head["name"], head["pitfall"], head["rule"], edits, tuple(tests["tests"].split()), not head["outside"]
+        head["name"], head["rule_code"], head["rule"], edits, tuple(tests["tests"].split()), not head["outside"]
     )
 
 

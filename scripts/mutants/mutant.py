@@ -37,7 +37,7 @@ class Edit:
 class Mutant:
     """One rule broken, and the tests that should see it first.
 
-    pitfall: the code of the rule in docs/rules.md: P*, S*, R*, H*.
+    rule_code: as in docs/rules.md: P*, S*, R*, H*.
     rule:    what the code does right and the mutant does wrong, in one line.
     edits:   usually one; more where a second line of defence would hide the loss of the first.
     tests:   paths of tests, the likeliest first. Whatever survives them meets all the others.
@@ -45,7 +45,7 @@ class Mutant:
     """
 
     name: str
-    pitfall: str
+    rule_code: str
     rule: str
     edits: tuple[Edit, ...]
     tests: tuple[str, ...]

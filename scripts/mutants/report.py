@@ -22,7 +22,7 @@ def row(verdict: Verdict) -> str:
     by = verdict.test or (f"seed {verdict.seeds.failed}" if verdict.status == KILLED and verdict.seeds else "")
     if verdict.status != KILLED:
         by = verdict.message or verdict.mutant.rule
-    shown = (verdict.mutant.name, verdict.mutant.pitfall, verdict.status, _seeds(verdict.seeds))
+    shown = (verdict.mutant.name, verdict.mutant.rule_code, verdict.status, _seeds(verdict.seeds))
     return _COLUMNS.format(*shown, f"{verdict.wall_s:.1f}", by)
 
 
@@ -59,7 +59,7 @@ def _entry(verdict: Verdict) -> dict[str, Any]:
     seeds = verdict.seeds
     return {
         "name": verdict.mutant.name,
-        "pitfall": verdict.mutant.pitfall,
+        "rule_code": verdict.mutant.rule_code,
         "rule": verdict.mutant.rule,
         "status": verdict.status,
         "test": verdict.test or None,

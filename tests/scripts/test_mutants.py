@@ -79,12 +79,12 @@ def test_every_mutant_has_a_name_and_tests_of_its_own() -> None:
 
 
 def test_the_catalogue_is_short_and_covers_exactly_the_rules_of_safety() -> None:
-    assert {mutant.pitfall for mutant in catalogue()} == SAFETY_RULES
+    assert {mutant.rule_code for mutant in catalogue()} == SAFETY_RULES
     assert len(catalogue()) <= MUTANTS_MAX
 
 
-def test_mutants_are_found_by_a_part_of_their_name_or_by_their_pitfall() -> None:
-    assert {mutant.pitfall for mutant in matching(("P14",))} == {"P14"}
+def test_mutants_are_found_by_a_part_of_their_name_or_by_their_rule_code() -> None:
+    assert {mutant.rule_code for mutant in matching(("P14",))} == {"P14"}
     assert [mutant.name for mutant in matching(("vote-not-sav",))] == ["vote-not-saved"]
     assert matching(()) == catalogue()
 
@@ -120,7 +120,7 @@ def test_mutants_are_read() -> None:
     edit = Edit("adder.py", ("def add(a, b):", "    return a + b"), ("def add(a, b):", "    return a - b"))
     tests = ("tests/test_add.py", "tests/test_more.py")
     assert first == Mutant("sum-is-a-difference", "P1", "a sum is a sum", (edit,), tests)
-    assert (second.pitfall, second.simulated) == ("P2", False)
+    assert (second.rule_code, second.simulated) == ("P2", False)
     assert second.edits == (
         Edit("adder.py", ("return a + a",), ()),
         Edit("total.py", ("total = 0",), ("total = 1", "total += 1")),
@@ -130,7 +130,7 @@ def test_mutants_are_read() -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "no-pitfall: a rule\nby tests/x.py\nin a.py\n- a\n+ b",
+        "no-rule-code: a rule\nby tests/x.py\nin a.py\n- a\n+ b",
         "full-stop P1: a rule.\nby tests/x.py\nin a.py\n- a\n+ b",
         "no-tests P1: a rule\n- a\n+ b",
         "only-a-head P1: a rule",

@@ -213,11 +213,11 @@ def _chosen(names: str) -> list[Fault]:
 
 def _show_faults(as_json: bool) -> int:
     if as_json:
-        listed = [{"name": fault.name, "ids": fault.pitfall, "text": fault.description} for fault in FAULTS.values()]
+        listed = [{"name": fault.name, "ids": fault.rule_codes, "text": fault.description} for fault in FAULTS.values()]
         print_document({"faults": listed})
         return DONE
     rows = [["FAULT", "CATALOGUE", "DESCRIPTION"]]
-    rows += [[fault.name, fault.pitfall, fault.description] for fault in FAULTS.values()]
+    rows += [[fault.name, fault.rule_codes, fault.description] for fault in FAULTS.values()]
     click.echo(table(rows))
     return DONE
 

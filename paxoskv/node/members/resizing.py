@@ -96,7 +96,7 @@ class Presence(NamedTuple):
 
     @property
     def intent(self) -> int:
-        """Whether it is about to stop."""
+        """STAYS, WANTS_TO_STOP or STOPS. A member that has not reported stays."""
         return STAYS if self.report is None else self.report.intent
 
     @property

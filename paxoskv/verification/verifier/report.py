@@ -85,7 +85,7 @@ class Cost(NamedTuple):
 
     fault: str
     description: str
-    pitfall: str
+    rule_codes: str
     times: int
     gap_s_max: float
 
@@ -201,7 +201,7 @@ def _costs(bands: Sequence[Band]) -> Iterator[Cost]:
     for name, fault in FAULTS.items():
         gaps = [band.gap_s for band in bands if band.fault == name]
         if gaps:
-            yield Cost(name, fault.description, fault.pitfall, len(gaps), max(gaps))
+            yield Cost(name, fault.description, fault.rule_codes, len(gaps), max(gaps))
 
 
 # The report of a run for a terminal
@@ -368,7 +368,7 @@ def _chart(figures: Figures) -> Chart:
 
 def _cost_table(figures: Figures) -> Table:
     rows = [
-        (one.fault, str(one.times), f"{one.gap_s_max:.2f} s", one.description, one.pitfall) for one in figures.costs
+        (one.fault, str(one.times), f"{one.gap_s_max:.2f} s", one.description, one.rule_codes) for one in figures.costs
     ]
     return Table(("Fault", "Times", "Longest gap", "Description", "Rules"), rows, ("Times", "Longest gap"))
 

@@ -59,7 +59,7 @@ def test_a_declaration_is_complete(name: str) -> None:
     fault = FAULTS[name]
     assert fault.name == name
     assert fault.description
-    assert fault.pitfall
+    assert fault.rule_codes
     assert 0 <= fault.hold_s[0] <= fault.hold_s[1] <= 10
 
 

@@ -36,13 +36,13 @@ class Need(Enum):
 class Fault:
     """One kind of fault.
 
-    pitfall: its own code, and those of the rules in docs/rules.md that it tests. hold_s: the range of its duration.
+    rule_codes: its own code, and those of the rules in docs/rules.md that it tests. hold_s: the range of its duration.
     is_long: it takes so long that it runs only when requested by name.
     """
 
     name: str
     description: str
-    pitfall: str
+    rule_codes: str
     lane: Lane
     inject: Inject
     needs: tuple[Need, ...]
@@ -57,7 +57,7 @@ DECLARED: dict[str, Fault] = {}
 def fault(
     name: str,
     description: str,
-    pitfall: str,
+    rule_codes: str,
     lane: Lane,
     *,
     needs: tuple[Need, ...] = (),
@@ -69,7 +69,7 @@ def fault(
     def declare(function: _Injector) -> Inject:
         assert name not in DECLARED, f"two faults are called {name}"
         inject = asynccontextmanager(function)
-        DECLARED[name] = Fault(name, description, pitfall, lane, inject, needs, hold_s, is_long)
+        DECLARED[name] = Fault(name, description, rule_codes, lane, inject, needs, hold_s, is_long)
         return inject
 
     return declare

@@ -42,7 +42,7 @@ def tracked() -> list[Path]:
     return [Path(name) for name in names if name and (ROOT / name).is_file()]
 
 
-def test_the_top_level_holds_only_what_was_agreed(tracked: list[Path]) -> None:
+def test_the_top_level_holds_only_the_listed_files_and_folders(tracked: list[Path]) -> None:
     assert {path.parts[0] for path in tracked if not path.parts[0].startswith(".")} <= TOP_LEVEL
 
 
