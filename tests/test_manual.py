@@ -68,6 +68,19 @@ def test_files_that_a_page_names_exist(page: str) -> None:
     assert [path for path in named if not (ROOT / path).exists()] == []
 
 
+def test_the_map_of_the_source_has_every_package_with_its_rough_size() -> None:
+    drawing = read("docs/how-it-works.md").partition("\npaxoskv/ ")[2].partition("```")[0]
+    parents, stated = [ROOT], {}
+    for indent, name, size in re.findall(r"^( *)([\w./]+) +(\d[\d,]*)  ", f"paxoskv/ {drawing}", re.MULTILINE):
+        depth = len(indent) // 2
+        parents[depth + 1 :] = [parents[depth] / name]
+        stated[parents[-1]] = int(size.replace(",", ""))
+    assert {path.parent for path in ROOT.glob("paxoskv/*/__init__.py")} <= stated.keys()
+    for path, size in stated.items():
+        lines = sum(file.read_bytes().count(b"\n") for file in (path.rglob("*.py") if path.is_dir() else [path]))
+        assert size == pytest.approx(lines, rel=0.25), f"{path.relative_to(ROOT)} has {lines} lines"
+
+
 def test_the_kill_tests_that_the_readme_names_exist() -> None:
     named = set(re.findall(r"`(test_\w+)`", read("README.md")))
     assert set() < named <= set(re.findall(r"def (test_\w+)", read("tests/cluster/test_kills.py")))
