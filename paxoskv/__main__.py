@@ -10,27 +10,30 @@ from paxoskv.internal.garbage import collect_seldom
 
 
 def main() -> None:
-    """Run the command line of this process, and exit with its code."""
+    """Prepare the process, run its command line, and exit with the command's exit code."""
     _open_missing_streams()
-    # A parent may leave SIGCHLD ignored. The system would then discard the exit codes of this process's children.
+    # A process inherits ignored signals from its parent. If SIGCHLD stayed ignored, the system would discard the exit
+    # codes of the programs that a command starts.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     if os.getpid() == 1:
-        # The first process of a container ignores signals that have no handler. Commands that need to clean up
-        # replace this handler.
+        # As the first process of a container, this one would ignore SIGTERM unless it has a handler. This handler exits
+        # with the code that a shell reports for the signal. Commands that need to clean up install their own.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
-    # Importing creates many objects and little garbage, so the collector is slowed down before the imports below.
+    # Importing creates many objects and little garbage. The imports are therefore done here, after the garbage
+    # collector has been told to run less often.
     collect_seldom()
     from paxoskv import cli
     from paxoskv.cli.common.options import make_input_wait
 
+    # The parent may have left standard input non-blocking. Reading it must wait for data all the same.
     make_input_wait()
-    # The modules live until the process ends. Freezing them keeps the collector from scanning them again.
+    # The imported modules live until the process ends. `gc.freeze` keeps the garbage collector from scanning them.
     gc.freeze()
     try:
         cli.main()
     finally:
         # The interpreter collects garbage several times as it exits, which would take a seventh of the time of a short
-        # command. It skips frozen objects.
+        # command. Freezing all objects first leaves it nothing to scan.
         gc.freeze()
 
 

@@ -148,7 +148,7 @@ class PeerLink:
             self._stream.flush()
 
     def send_at_once(self, framed: bytes) -> None:
-        """Send a whole frame without waiting for the end of this turn of the loop, or drop it if disconnected."""
+        """Write a frame now, not at the end of this iteration of the event loop. Drop it if the link is down."""
         if self._stream is not None:
             self._stream.send_at_once(framed)
 
@@ -180,9 +180,13 @@ class PeerLink:
         return self._lane is not None and self._lane.carries(key)
 
     def send_bulk(self, parcel: Sequence[bytes], key: Hashable = None, at_once: bool = False) -> None:
-        """Send the frames of one payload, or drop them if disconnected. Urgent messages overtake them (P46).
+        """Send a message that may be large, such as one with values. Drop it if the link is down.
 
-        at_once: do not wait for the end of this turn of the loop.
+        Such messages are called bulk. They queue in `_lane`, which sends only as fast as the peer reads. That keeps the
+        socket's buffer short, so that votes and heartbeats, which skip the queue, are not delayed (P46).
+
+        parcel: the frames of the message. key: a name for it, by which `carries` tells whether it is still on its way.
+        at_once: write the frames that may leave now immediately, not at the end of this iteration of the event loop.
         """
         if self._lane is not None and self._stream is not None:
             self._lane.send(parcel, key, self._stream.send_at_once if at_once else None)

@@ -8,19 +8,29 @@ The path of `paxoskv put`, by file below paxoskv/:
 
 1. cli/data/keys.py: `put_command` connects a client, and calls `KeyCalls.put` in client/calls/keys.py.
 2. client/transport/session.py: `Writer.write` gives the write a session and a sequence number, so that a retry cannot
-   run twice. `Channel.perform` in channel.py sends it, and sends it again after a failure.
-3. node/client_port/clients.py: `ClientStream.on_payload` decodes the frame. `NodeApi.prepare_write` in node/api.py
+   run twice. Opening and closing the session are writes too, which take steps 3 to 12 like the put. One `paxoskv put`
+   is therefore three replicated writes. A program that keeps its client open reuses the session.
+3. client/transport/channel.py: `Channel.perform` sends the request, and sends it again after a failure. `FrameStream`
+   in net/stream.py writes and reads the frames at both ends of this connection, and of those between nodes.
+4. node/client_port/clients.py: `ClientStream.on_payload` decodes the frame. `NodeApi.prepare_write` in node/api.py
    validates the command and checks its permissions.
-4. node/keys/routing.py: `Router.route` passes it to the leader, which is usually this node.
-5. node/keys/proposals.py: `Proposals.submit` queues it, and `Proposals._flush` makes a batch for the next slot.
-6. node/replication/engine.py: `Engine.propose` calls the core, where `Leader.propose` in paxos/leader.py makes an
-   Accept for every node. `Engine._carry_out` sends them.
-7. paxos/acceptor.py: on every node, `Acceptor.on_accept` votes. `JournalWriter.submit` in storage/writer.py queues the
-   vote, and `Journal._save_votes` in storage/journal.py commits it to SQLite.
-8. `Engine.on_written` sends the vote, now durable, to the leader. `Leader.on_accepted` counts it. With the votes of a
-   quorum, the slot is chosen.
-9. kv/machine.py: `Machine.apply` changes the key in memory, and returns the reply.
-10. `Proposals.on_applied` sends the reply. In the client, `Channel.on_checked` wakes the call that waits for it.
+5. node/keys/routing.py: `Router.route` passes it to the leader, which is usually this node.
+6. node/keys/proposals.py: `Proposals.submit` queues it, and `Proposals._flush` makes a batch for the next slot of the
+   log.
+7. node/replication/engine.py: `Engine.propose` calls the core, which is `Replica` in paxos/replica.py.
+   `Replica.propose` has `Leader.propose` in paxos/leader.py make an Accept, the message that asks for votes. The core
+   does no I/O. It returns what to send and to save, and `Engine._carry_out` does that.
+8. node/peers/mesh.py: `Mesh.send` sends the Accept to each follower. There it passes through `Inbound.on_payload` in
+   inbound.py, `Mesh.on_payload`, `Mesh._deliver` and `Engine.on_message` to `Replica.on_message`. The leader's own copy
+   needs no network: `Replica` inherits `_vote_for_own` from `Roles` in paxos/roles.py.
+9. paxos/acceptor.py: on every node, `Acceptor.on_accept` votes. `JournalWriter.submit` in storage/writer.py queues the
+   vote, and `Journal._save_votes` in storage/journal.py commits it to SQLite. The commit syncs the disk, because
+   storage/connection.py sets `synchronous=FULL`.
+10. `Engine.on_written` sends the vote, now durable, to the leader, by the same way as in step 8. `Leader.on_accepted`
+    counts it. With the votes of a quorum, the slot is chosen.
+11. kv/machine.py: `Machine.apply`, called by `Engine._apply`, changes the key in memory and returns the reply.
+12. node/service.py: `Service.on_applied` gets the reply from the engine, and `Proposals.on_applied` sends it with
+    `ClientStream.answer`. In the client, `Channel.on_checked` wakes the call that waits for it.
 
 The path of `paxoskv get`, which never touches the disk:
 

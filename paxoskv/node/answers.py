@@ -185,7 +185,7 @@ class Waiter(Struct):
         return Waiter(Callback(refuse))
 
     def serve(self, work: Callable[[Waiter], object]) -> None:
-        """Call `work` to answer a read now, or if the client is slow, once it has read its earlier answers."""
+        """Call `work(self)`, which answers a read. If the client has too many unread answers, call it later."""
         if self.sink.is_writable:
             work(self)
         else:

@@ -109,24 +109,31 @@ class Service:
             listener()
 
     def on_chosen(self, slots: list[Slot]) -> None:
-        """Slots were chosen, so the next batch may be proposed. They are not applied yet."""
+        """Tell `Proposals` that a quorum has voted for these slots, so that it may propose its next batch of writes.
+
+        The engine calls this before it applies the slots. Their writes are answered later, in `on_applied`.
+        """
         self.proposals.on_chosen(slots)
 
     def on_applied(self, slot: Slot, replies: list[Reply]) -> None:
-        """Answer the writes of a slot that was just applied, and then wake the reads and watches that waited for it."""
+        """Answer the writes of a slot that was just applied, and then wake the reads and watches that waited for it.
+
+        replies: the state machine's reply to each command of the slot.
+        """
         self.freshness.on_applied()
         self.proposals.on_applied(slot, replies)
-        # The slot has changed users or roles. That must take effect before the watches get its events, or a watch could
-        # receive keys that its user may no longer read.
+        # `trail` lists the changes of users and roles that are not in the audit log yet. Such changes must take effect
+        # before the watches get this slot's events, or a watch could receive keys that its user may no longer read.
         if self.engine.machine.rights.trail:
             self._trail.on_applied()
-            # Connections with an outdated login are closed first. Their clients can log in again and resume their
-            # watches, whereas a watch that is denied ends for good.
+            # These listeners close the connections whose login is no longer valid. They run first, because such a
+            # client can log in again and resume its watches, whereas a watch that `end_denied` ends is over for good.
             for listener in self.on_rights:
                 listener()
             self.watches.end_denied()
         self.waits.on_applied()
         self.watches.on_applied()
+        # A leader tells the followers that the slot is chosen, unless its next proposal does so soon.
         self._notices.on_applied()
 
     def on_reads(self, ready: list[int], failed: list[int]) -> None:

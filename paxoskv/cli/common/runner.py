@@ -17,14 +17,18 @@ def perform(client: ClientOptions, work: Callable[[Client], Awaitable[Result]], 
     """Connect a client in a new event loop, run `work` with it, close it, and return the result of `work`.
 
     This is where a command passes from click's blocking code to the asyncio client.
-    wait: whether to wait for a connection before `work` begins, as in `connect`.
+    client: the options of the command line that say where and how to connect.
+    wait: whether `work` begins only once a node has answered. If False, the client connects in the background.
     Raises: PaxoskvError.
     """
     return asyncio.run(connected(client, work, wait=wait))
 
 
 async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Result]], *, wait: bool = True) -> Result:
-    """Run `work` with a connected client in the running loop. Raises: PaxoskvError."""
+    """Connect a client, run `work` with it, close it, and return the result of `work`.
+
+    This is `perform` for callers that already run in an event loop. Raises: PaxoskvError.
+    """
     async with connect(client.endpoints, timeout_s=client.timeout_s, wait=wait, **client.access.arguments()) as kv:
         return await work(kv)
 

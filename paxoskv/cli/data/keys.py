@@ -86,6 +86,7 @@ def put_command(
     check_raw(is_raw, client.as_json, has_value=previous)
     name, data = to_bytes(key, is_base64), read_value(value, is_base64)
     conditions = {"if_absent": if_absent, "if_present": if_present, "previous": previous}
+    # `perform` connects to the cluster, calls the function with the connected client `kv`, and disconnects.
     result = perform(
         client, lambda kv: kv.put(name, data, lease=lease, keep_lease=keep_lease, ttl_s=ttl_s, **conditions)
     )
@@ -341,7 +342,10 @@ def _put_document(result: PutResult, is_detailed: bool) -> dict[str, Any]:
 
 
 def _print_put(result: PutResult, previous: bool, is_raw: bool) -> None:
-    """Print the revision of a put, or with --previous only the old value, so that a script can capture it."""
+    """Print the revision of a put that has succeeded.
+
+    With --previous, print only the old value, so that a script can capture it, or nothing if the key was new.
+    """
     if not previous:
         click.echo(f"ok, revision {result.revision}")
     elif result.previous is not None:

@@ -82,15 +82,18 @@ class KeyCalls(Calls):
         """
         name = self._prefix + to_key(key)
         content = value if type(value) is bytes else to_bytes("value", value)
+        # `attached` is the number of the lease, or 0 for none. With a TTL, `expiry` is the option bit that says so, and
+        # `attached` is the TTL in milliseconds instead.
         attached, expiry = (0, 0) if lease is None and ttl_s is None else attachment(lease, ttl_s)
-        # The usual put has no condition and returns no old entry. It goes straight to `Writer.write`, which numbers it
-        # and sends it. Any other put needs the general command, and so does a lease whose number is too large for the
-        # simple one.
+        # The usual put has no condition and returns no old entry, so it is sent as a short command. `_put_with` sends
+        # the general command for all others. These include a put through a view from `guarded`, whose `_guards` are
+        # conditions on every write, and a put with a lease whose number is too large for the short command.
         if not (keep_lease or if_absent or if_present or previous or self._guards or attached > NUMBER_MAX):
             deadline_s, writer = self._state.now_s() + self._timeout_s, self._state.writer
             parse, encode = _EXPIRING_PUT if expiry else _PLAIN_PUT
             ballot, reply = await writer.write(deadline_s, parse, encode, (name, content, attached))
             code, revision, slot = reply[0], reply[1], reply[2]
+            # The last two fields are `written` and `previous`.
             return _new(PutResult, (revision, slot, ballot, code == replies.APPLIED, None))
         options = expiry | put_options(keep_lease, if_absent, if_present, previous)
         return await self._put_with(name, content, attached, options)
@@ -260,7 +263,8 @@ class KeyCalls(Calls):
             answer = await channel.perform(request)
         else:
             answer = await self._get_with(self._prefix + name, consistency, revision, min_revision)
-        # The usual answer has no age. `answers.get_answer` checks all other answers, and always adds that field.
+        # A stale read's answer has a fifth field: how many seconds ago the node was last known to be up to date. The
+        # field may be missing from other answers.
         if len(answer) == 4:
             (ballot, at, slot, record), age_s = answer, None
         else:

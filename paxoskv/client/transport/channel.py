@@ -102,7 +102,7 @@ class Channel(Listener):
     def is_silent(self) -> bool:
         """Whether requests have waited suspiciously long for any word from the node."""
         connection = self.connection
-        if connection is None or not self._open or not self._is_owed(connection):
+        if connection is None or not self._open or not self._awaits_answer(connection):
             return False
         return self._loop.time() + _TIMER_RESOLUTION_S - connection.heard_s >= _SUSPICIOUS * self._silence_s
 
@@ -114,14 +114,14 @@ class Channel(Listener):
     # For callers
 
     def request(self, parse: Parse, deadline_s: float, is_write: bool, kind: int, *fields: Any) -> Request:
-        """Number and encode a request as `[kind, number, *fields]`. `perform` sends it.
+        """Give a request the next number, and encode it as `[kind, number, *fields]`. `perform` sends it.
 
-        parse: checks the answer, and turns it into the result. deadline_s: loop time.
+        parse: checks the answer, and turns it into the result. deadline_s: when to give up, on the event loop's clock.
         is_write: whether an attempt that gets no answer may have changed the store.
-        Raises: TooLarge if no frame can hold it.
+        Raises: TooLarge if the request exceeds the size limit of a frame.
         """
         self._number = number = self._number + 1
-        payload = pack((kind, number) + fields)  # noqa: RUF005 - unpacking builds a list first
+        payload = pack((kind, number) + fields)  # noqa: RUF005 - adding tuples is faster than `(..., *fields)`
         if len(payload) > CLIENT_FRAME_BYTES_MAX:
             raise TooLarge(f"the request has {len(payload)} bytes: {_ALLOWED}")
         return Request(number, payload, parse, deadline_s, is_write, self._loop.create_future())
@@ -133,9 +133,10 @@ class Channel(Listener):
             request.payload = payload
 
     def perform(self, request: Request) -> asyncio.Future[Any]:
-        """Send a request, and return the future of its result. The caller awaits it at once.
+        """Send a request, or queue it if it cannot be sent yet. Return the future of its result, to be awaited at once.
 
-        Raises: PaxoskvError, here or from the future. A request whose caller is cancelled is not sent again (P39).
+        The channel repeats the request after failures until its deadline. Cancelling the future stops that (P39).
+        Raises: PaxoskvError, here or from the future; RuntimeError if the client is closed.
         """
         if self.closed_because:
             raise RuntimeError(self.closed_because)
@@ -143,7 +144,7 @@ class Channel(Listener):
             raise request.give_up(self._why_overdue(request))
         self._open[request.number] = request
         self._send_or_wait(request)
-        # Under load the timer is already set for an earlier request, and this one needs no timer of its own.
+        # All requests share one timer. It is reset only if it would fire too late for this request's deadline.
         if self._timer is None or request.deadline_s < self._timer_s:
             self._set_timer()
         return request.outcome
@@ -208,7 +209,7 @@ class Channel(Listener):
             if status == protocol.OVERLOADED:
                 self._note_failure()
             self.streams.on_answer(connection, number, status, answer)
-            self._go_on()
+            self._send_waiting()
             return
         if connection is not self.connection or request is None or not request.in_flight:
             return
@@ -222,13 +223,14 @@ class Channel(Listener):
             self._finish(request, outcome)
         else:
             self._on_refusal(request, answers.refusal(answer))
-        self._go_on()
+        self._send_waiting()
 
     def on_checked(self, connection: Connection, parse: Parse, checked: Messages) -> None:
-        """Finish the requests for plain gets and puts that have succeeded. Most answers take this way.
+        """Give a frame of successful answers to the callers that wait for them. Most gets and puts end here.
 
-        The connection has already checked these answers while it decoded them, as `parse` would. A request that expects
-        that parser therefore gets the fields after number and status as they are. Everything else goes to `on_answer`.
+        checked: the answers, each `(request number, status, *result)`. The connection has validated them already.
+        parse: the parser whose checks these answers have passed. If a request expects this parser, its result is taken
+        from the answer without running it. `on_answer` handles the other cases, such as a request that has ended.
         """
         if connection is not self.connection:
             return
@@ -238,6 +240,7 @@ class Channel(Listener):
             if request is None or request.parse is not parse or not request.in_flight or request.outcome.done():
                 self.on_answer(connection, number, protocol.OK, answer)
                 continue
+            # Record that this connection works, and that an outage may be over.
             connection.proven = True
             if self.outage.since_s is not None:
                 self.outage.on_served(request.payload)
@@ -245,7 +248,7 @@ class Channel(Listener):
             request.in_flight = False
             del self._open[number]
             request.outcome.set_result(answer[2:])
-        self._go_on()
+        self._send_waiting()
 
     def on_news(self, connection: Connection) -> None:
         """Perhaps another node leads now."""
@@ -295,27 +298,33 @@ class Channel(Listener):
         """
         connection = self.connection
         if connection is not None and self._has_room(connection, beyond_limit):
-            # The node had no reason to speak until now, so its silence is counted from this request.
-            if not self._in_flight and not self._is_owed(connection):
+            # A node is given up if it stays silent too long after `heard_s`. This node had nothing to answer until now,
+            # so its silence is counted from this request.
+            if not self._in_flight and not self._awaits_answer(connection):
                 connection.heard_s = self._loop.time()
             self._in_flight += 1
             request.in_flight = True
             connection.send(request.payload)
             return
+        # The request has to wait. It is dropped if its caller is cancelled meanwhile.
         self._watch_caller(request)
         if request.is_urgent:
             self._waiting.appendleft(request)
         else:
             self._waiting.append(request)
         if connection is None:
+            # This wakes the navigator, the background task that makes connections.
             self.attention.set()
 
     def _has_room(self, connection: Connection, beyond_limit: bool = False) -> bool:
-        """Whether another request may be sent. A watch that the node has not confirmed yet counts as a request."""
+        """Whether the connection is open, has space in its buffer, and has fewer unanswered requests than the limit.
+
+        A request to start a watch counts as unanswered until the node confirms it. beyond_limit: ignore the limit.
+        """
         in_flight = 0 if beyond_limit else self._in_flight + len(self.streams.unanswered)
         return in_flight < self._in_flight_max and connection.is_writable and connection.closed_because is None
 
-    def _is_owed(self, connection: Connection) -> bool:
+    def _awaits_answer(self, connection: Connection) -> bool:
         """Whether the node owes this client an answer, so that its silence is a sign of trouble.
 
         A request that has timed out still counts until the node sends something. Otherwise a client with short timeouts
@@ -323,8 +332,11 @@ class Channel(Listener):
         """
         return self._in_flight > 0 or connection.heard_s < connection.owing_s
 
-    def _go_on(self) -> None:
-        """Use the room that an answer has freed. Watches go first, because they rarely come in a steady stream."""
+    def _send_waiting(self) -> None:
+        """Send what was held back by the limit on unanswered requests, now that an answer has made room.
+
+        Requests to start watches go first. They are rare, so they cannot hold up the other requests for long.
+        """
         if self.streams.asking:
             self.streams.pump()
         if self._waiting:
@@ -427,19 +439,21 @@ class Channel(Listener):
     # The one timer
 
     def _set_timer(self) -> None:
-        """Wake up for the nearest deadline, or when the connection has been silent for too long."""
+        """Schedule `_on_timer` for the earliest deadline of a request, or sooner to check for a silent node."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         if not self._open:
             return
         connection = self.connection
-        since_s = connection.heard_s if connection is not None and self._is_owed(connection) else self._loop.time()
-        nearest_s = min(request.deadline_s for request in self._open.values())
-        # The timer also fires part of the way through a silence. The navigator then looks for another leader, and
-        # `check_progress` takes the first of the two readings that it compares.
-        early_s = since_s + _SUSPICIOUS * self._silence_s
-        self._timer_s = min(nearest_s, early_s if early_s > self._loop.time() else since_s + self._silence_s)
+        heard_s = (
+            connection.heard_s if connection is not None and self._awaits_answer(connection) else self._loop.time()
+        )
+        deadline_s = min(request.deadline_s for request in self._open.values())
+        # A silent node is checked twice. At `suspect_s`, the client starts to ask another node who leads. When the
+        # silence has lasted for all of `_silence_s`, the client drops the connection.
+        suspect_s = heard_s + _SUSPICIOUS * self._silence_s
+        self._timer_s = min(deadline_s, suspect_s if suspect_s > self._loop.time() else heard_s + self._silence_s)
         self._timer = self._loop.call_at(self._timer_s, self._on_timer)
 
     def _on_timer(self) -> None:
@@ -448,7 +462,7 @@ class Channel(Listener):
         now_s = self._loop.time() + _TIMER_RESOLUTION_S
         self._look_for_outage(now_s)
         connection = self.connection
-        if connection is not None and self._is_owed(connection):
+        if connection is not None and self._awaits_answer(connection):
             connection.check_progress()
             if now_s - connection.heard_s >= self._silence_s:
                 self.leave(f"silent for {self._silence_s:g} s while requests waited")

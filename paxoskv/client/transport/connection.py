@@ -148,8 +148,10 @@ class Connection(FrameStream):
     def on_payload(self, payload: bytes) -> None:
         """Decode one frame from the node, and pass its answers to the listener, which is usually the `Channel`.
 
-        Most frames hold only successful answers to gets, or only to puts. Each of `shapes` decodes and checks such a
-        frame in one call, and returns nothing for any other. The last branch handles all that remains.
+        The first frame is the welcome, in which the node introduces itself. Most later frames hold only successful
+        answers of one kind: to gets, to puts or to range reads. For speed, `shapes` has a decoder for each kind, which
+        also validates the answers, and returns nothing if the frame holds anything else. Errors, notifications and
+        mixed frames go through the general decoder in the last branch.
         """
         if not self._welcomed:
             self._on_welcome(protocol.decode(payload))
@@ -236,6 +238,7 @@ class Connection(FrameStream):
         super().connection_lost(error)
 
     def data_received(self, data: bytes) -> None:
+        """Note when the node was last heard, which shows that it is alive, and then decode the data."""
         self.heard_s = self._loop.time()
         super().data_received(data)
 
@@ -314,14 +317,17 @@ async def dial(
     dialler: Dialler | None = None,
     cluster: str | None = None,
 ) -> Connection:
-    """Connect to `endpoint` and exchange greetings, within `timeout_s` for both.
+    """Connect to a node, wait for its welcome message, log in if required, and return the connection.
 
-    security: the TLS context and the login. The login may take longer than `timeout_s`, since checking a password is
-    slow.
-    dialler: this endpoint's dialler, which has adapted to earlier attempts.
+    timeout_s: the limit for connecting and the welcome together. The login has its own limit, because checking a
+    password is slow.
+    listener: receives the connection's events. Its `on_lost` may be called even before this function returns.
+    security: the TLS context and the login.
+    dialler: opens the socket. Pass the same one for each attempt at an endpoint, because it learns from failures which
+    timeouts and addresses to use.
     cluster: the cluster that the node must belong to, or None for any.
-    The listener's `on_lost` may be called before this function has returned the connection.
-    Raises: Unavailable, if the connection or the hello is refused; its subclass Silence; ProtocolMismatch; LoginFailed.
+    Raises: Unavailable if the node cannot be reached or refuses the client; its subclass Silence after the timeout;
+    ProtocolMismatch; LoginFailed.
     """
     connection, loop = Connection(endpoint, listener), asyncio.get_running_loop()
     dialler = dialler or Dialler(*security.routes.dialled(endpoint), security.context, endpoint.host)

@@ -227,7 +227,7 @@ class LeaseKeeper:
         for kept in list(self._kept):
             self._lose(kept)
 
-    def give_back(self) -> None:
+    def revoke_all(self) -> None:
         """Close, and revoke the remaining leases, so that other clients need not wait for them to expire."""
         left = [*self._kept, *self._ending]
         self.close()  # first, because holders must stop before their successors start

@@ -67,22 +67,22 @@ class Navigator:
         self._problems: dict[Endpoint, PaxoskvError] = {}
         self._connections: dict[Connection, None] = {}
         self._diallers: dict[Endpoint, Dialler] = {}
-        self._trying: dict[asyncio.Task[Connection | None], Endpoint] = {}
-        self._refusals: list[LoginFailed] = []
+        self._attempts: dict[asyncio.Task[Connection | None], Endpoint] = {}
+        self._failed_logins: list[LoginFailed] = []
         """Failed logins that every other node would refuse too."""
 
     async def enter(self, timeout_s: float) -> None:
-        """Make the first connection, to the leader if it is known.
+        """Make the first connection. Try until any node answers, and then move to the leader if that node names one.
 
-        Raises: LoginFailed; ProtocolMismatch, if that is what all endpoints have to offer; Unavailable, after
-        `timeout_s`.
+        Raises: LoginFailed; ProtocolMismatch if every endpoint is incompatible, for example because it is no paxoskv
+        node; Unavailable if no node has answered within `timeout_s`.
         """
         try:
             async with asyncio.timeout(timeout_s):
                 failures = 0
                 while not await self._connect_to_any():
-                    if (final := self._final()) is not None:
-                        raise final
+                    if (error := self._fatal_error()) is not None:
+                        raise error
                     failures += 1
                     await asyncio.sleep(backoff_s(failures, self._random))
         except TimeoutError:
@@ -112,7 +112,7 @@ class Navigator:
 
     async def wait_closed(self) -> None:
         """Wait until no connection made here is left in the event loop. All of them must have been given up."""
-        await self._give_up()
+        await self._cancel_attempts()
         for connection in list(self._connections):
             await connection.wait_gone()
 
@@ -120,9 +120,9 @@ class Navigator:
         """Try until a node answers, or until it is clear that none will accept this client. Calls then say why."""
         channel, failures = self._channel, 0
         while not await self._connect_to_any():
-            if (final := self._final()) is not None:
-                log.warning("the client cannot connect: %s", final)
-                channel.refuse(final)
+            if (error := self._fatal_error()) is not None:
+                log.warning("the client cannot connect: %s", error)
+                channel.refuse(error)
                 return
             failures += 1
             if channel.is_busy:
@@ -147,47 +147,52 @@ class Navigator:
             if failures:
                 await asyncio.sleep(backoff_s(failures, self._random))
             failures += 1
-            if not await self._connect_to_any() and (final := self._final()) is not None:
-                self._channel.refuse(final)
-        await self._give_up()
+            if not await self._connect_to_any() and (error := self._fatal_error()) is not None:
+                self._channel.refuse(error)
+        await self._cancel_attempts()
 
     async def _connect_to_any(self) -> bool:
-        """Try every candidate once more; return whether one accepted the connection.
+        """Dial the known nodes in turn, and give the channel the first connection made. Return whether there is one.
 
-        A silent candidate delays the next one by the initial dial timeout at most. Its attempt stays open, also
-        during the next round: a crowded node answers in order of arrival, so a new attempt would wait even longer.
+        A node that does not answer holds up the next one only for a short pause. Its attempt then goes on in
+        `_attempts`, beside the later ones. It even stays open when this method returns False and is called again: a
+        busy node accepts connections in order of arrival, so a new attempt would wait longer than the old one.
         """
-        waiting = self._candidates()
+        untried = self._candidates()
         login_s = LOGIN_S if self._security.login else 0.0
-        self._refusals.clear()
+        self._failed_logins.clear()
         try:
-            while waiting or self._trying:
-                if waiting:
-                    endpoint = waiting.pop(0)
-                    self._trying[asyncio.create_task(self._dial(endpoint, self._answer_s))] = endpoint
-                pause_s = login_s + (self._dial_timeout_s_min if waiting else self._dial_timeout_s)
+            while untried or self._attempts:
+                if untried:
+                    endpoint = untried.pop(0)
+                    self._attempts[asyncio.create_task(self._dial(endpoint, self._answer_s))] = endpoint
+                pause_s = login_s + (self._dial_timeout_s_min if untried else self._dial_timeout_s)
+                # `Patience` is a timeout that does not count the delays of this process's own event loop.
                 with suppress(TimeoutError):
                     async with Patience(pause_s):
-                        await asyncio.wait(self._trying, return_when=asyncio.FIRST_COMPLETED)
-                done = [task for task in self._trying if task.done()]
+                        await asyncio.wait(self._attempts, return_when=asyncio.FIRST_COMPLETED)
+                done = [task for task in self._attempts if task.done()]
                 for task in done:
-                    del self._trying[task]
-                    if self._take(task.result()):
-                        await self._give_up()
+                    del self._attempts[task]
+                    if self._adopt(task.result()):
+                        await self._cancel_attempts()
                         return True
-                if self._refusals:
-                    await self._give_up()
+                # The other nodes would refuse the same login, so they are not tried.
+                if self._failed_logins:
+                    await self._cancel_attempts()
                     return False
-                if not done and not waiting:
+                if not done and not untried:
                     break
         except BaseException:
-            await self._give_up()
+            await self._cancel_attempts()
             raise
-        for endpoint in self._trying.values():
+        # No node has accepted the client. Record the reasons for the error message. If some node was merely silent, the
+        # network may be slow, so the next call waits longer.
+        for endpoint in self._attempts.values():
             self._note_unfinished(endpoint)
         self._channel.trouble = "; ".join(map(str, self._problems.values()))
-        if self._trying or any(isinstance(problem, Silence) for problem in self._problems.values()):
-            self._allow_s(_MORE_PATIENCE * self._dial_timeout_s)
+        if self._attempts or any(isinstance(problem, Silence) for problem in self._problems.values()):
+            self._set_dial_timeout(_MORE_PATIENCE * self._dial_timeout_s)
         return False
 
     def _note_unfinished(self, endpoint: Endpoint) -> None:
@@ -197,10 +202,10 @@ class Navigator:
         elif endpoint not in self._problems or SLOW_LOOKUP in str(self._problems[endpoint]):
             self._note(endpoint, Silence(f"{endpoint}: no welcome within {self._dial_timeout_s:.2g} s"))
 
-    async def _give_up(self) -> None:
+    async def _cancel_attempts(self) -> None:
         """Cancel all open attempts and wait for them, so that a closed client leaves no task behind."""
-        trying = list(self._trying)
-        self._trying.clear()
+        trying = list(self._attempts)
+        self._attempts.clear()
         for task in trying:
             task.add_done_callback(_abort_unused)
             task.cancel()
@@ -226,7 +231,7 @@ class Navigator:
             raise
         if _names_successor(other, failing) or (self._channel.connection is None and other.node != failing.node):
             self._note(failing.endpoint, Unavailable(f"{failing.endpoint}: requests keep failing"))
-            self._take(other)
+            self._adopt(other)
         else:
             other.abort("the client stays with its node")
             self._note(endpoint, Unavailable(f"{endpoint}: knows no other leader"))  # the next check asks another one
@@ -234,23 +239,27 @@ class Navigator:
     async def _dial_beside(self, present: Connection, endpoint: Endpoint) -> Connection | None:
         """Dial another node, but stop if the present connection is lost: a slow node must not delay a failover."""
         dialling = asyncio.create_task(self._dial(endpoint, self._dial_timeout_s))
-        self._trying[dialling] = endpoint
+        self._attempts[dialling] = endpoint
         try:
             await asyncio.wait([dialling, present.gone], return_when=asyncio.FIRST_COMPLETED)
             if dialling.done():
-                del self._trying[dialling]
+                del self._attempts[dialling]
                 return dialling.result()
             self._note(endpoint, Unavailable(f"{endpoint}: no answer yet"))  # the other nodes are tried first
             return None
         finally:
-            await self._give_up()
+            await self._cancel_attempts()
 
     async def _go_to_leader(self) -> bool:
-        """Move to the leader, if the present node names another. Return False if the move has to be tried again."""
+        """Connect to the leader instead, if the connected node says that another node leads.
+
+        Return False if the caller should try again later, because that node could not be reached or names yet another
+        leader. Return True otherwise, also if no leader is known.
+        """
         endpoint = self._leader_elsewhere()
         if endpoint is None:
             return True
-        return self._take(await self._dial(endpoint, self._dial_timeout_s)) and self._leader_elsewhere() is None
+        return self._adopt(await self._dial(endpoint, self._dial_timeout_s)) and self._leader_elsewhere() is None
 
     def _leader_elsewhere(self) -> Endpoint | None:
         """Return where the leader is, as the present node says, None if this is it or nothing is known."""
@@ -270,12 +279,12 @@ class Navigator:
         except PaxoskvError as problem:
             self._note(endpoint, self._security.routes.explained(endpoint, problem))
             if isinstance(problem, LoginFailed) and not isinstance(problem, LoginDoubted):
-                self._refusals.append(problem)
+                self._failed_logins.append(problem)
             return None
         self._connections = dict.fromkeys([*(old for old in self._connections if not old.is_gone), connection])
         return connection
 
-    def _take(self, connection: Connection | None) -> bool:
+    def _adopt(self, connection: Connection | None) -> bool:
         """Hand a connection to the channel, if there is one and it is usable; return whether that happened."""
         if connection is None:
             return False
@@ -284,13 +293,13 @@ class Navigator:
         except PaxoskvError as problem:
             self._note(connection.endpoint, problem)
             return False
-        self._allow_s(_SPARE * connection.greeting_s)
+        self._set_dial_timeout(_SPARE * connection.greeting_s)
         self._problems.pop(connection.endpoint, None)
         self._last = connection
         self._channel.adopt(connection)
         return True
 
-    def _allow_s(self, timeout_s: float) -> None:
+    def _set_dial_timeout(self, timeout_s: float) -> None:
         """Set the dial timeout, within its bounds."""
         self._dial_timeout_s = min(max(timeout_s, self._dial_timeout_s_min), self._dial_timeout_s_max)
 
@@ -302,10 +311,10 @@ class Navigator:
             self.cluster = connection.cluster
         check_cluster(connection, self.cluster)
 
-    def _final(self) -> PaxoskvError | None:
+    def _fatal_error(self) -> PaxoskvError | None:
         """Return why it makes no sense to try again, None if it does."""
-        if self._refusals:
-            return self._refusals[0]
+        if self._failed_logins:
+            return self._failed_logins[0]
         problems = [self._problems.get(endpoint) for endpoint in self._endpoints]
         if all(isinstance(problem, ProtocolMismatch | LoginFailed) for problem in problems):
             return problems[0]

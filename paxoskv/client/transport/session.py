@@ -82,19 +82,22 @@ class Session:
         self._finished: set[int] = set()
 
     def begin(self) -> int:
-        """Return the number of a new write, from 1."""
+        """Return the sequence number for a new write. The first write of a session gets 1."""
         self._begun += 1
         return self._begun
 
     def command(self, seq: int, encode: Callable[..., bytes], args: tuple[object, ...]) -> bytes:
-        """Return the write `seq`, encoded with the current `acked`."""
-        return encode(*(self.id, seq, self.acked) + args)  # noqa: RUF005 - unpacking builds a list first
+        """Return the encoded command for write number `seq`: `encode(session id, seq, acked, *args)`.
+
+        Each command carries `acked`, which tells the nodes that they may forget the replies up to that number.
+        """
+        return encode(*(self.id, seq, self.acked) + args)  # noqa: RUF005 - adding tuples is faster than `(..., *args)`
 
     def finish(self, seq: int) -> None:
-        """Record that the write `seq` will never be sent again. Call this once for each write.
+        """Record that write number `seq` will never be sent again. Call this once for each write.
 
-        Writes may finish in any order, but `acked` cannot pass one that is still open. So a number that finishes early
-        waits in `_finished` until all lower ones have finished too.
+        `acked` is the number up to which all writes have finished. Writes may finish in any order, so a number that
+        finishes early waits in `_finished`. `acked` moves past it once all lower numbers have finished too.
         """
         assert self.acked < seq <= self._begun, f"finished {seq}, outside {self.acked + 1}..{self._begun}"
         if seq != self.acked + 1:
@@ -135,7 +138,10 @@ class WriteLimit:
         self._waiting: deque[asyncio.Future[None]] = deque()
 
     def try_acquire(self) -> bool:
-        """Count a write if there is room for it. No other write is waiting in that case."""
+        """Take one of the free places for a write and return True, or return False if none is free.
+
+        This cannot overtake a write that waits in `acquire`, because no place is free while any write waits.
+        """
         if not self._free:
             return False
         self._free -= 1
@@ -157,7 +163,7 @@ class WriteLimit:
             raise
 
     def release(self) -> None:
-        """End a write. Its room goes to the write that has waited longest, or is free again if none waits."""
+        """Give up the place of a finished write. The write that has waited longest gets it, or else it becomes free."""
         while self._waiting:
             turn = self._waiting.popleft()
             if not turn.done():
@@ -205,26 +211,26 @@ class Writer:
     async def write(
         self, deadline_s: float, parse: Parse, encode: Callable[..., bytes], args: tuple[object, ...]
     ) -> WriteAnswer:
-        """Number a write, send it, and return the ballot and the reply once the cluster has executed it.
+        """Send a write under the client's session, and return the answer once the cluster has executed the write.
 
-        The reply says that the write was applied, or that its condition failed. Anything else is raised. The channel
-        retries after lost connections and changes of leader, so the loop here usually runs once. It runs again only if
-        the session has expired and the write was certainly not executed. The write then gets a new session.
+        The answer is the leader's ballot and the state machine's reply, `(code, revision, slot, ...)`. The code says
+        that the write was applied or that its condition failed. Any other outcome is raised as a PaxoskvError.
+        The channel does the retries after lost connections, so the loop here usually runs once. It runs again, with a
+        new session, only if the session has expired and the write was certainly not executed.
 
         encode: makes the command, as `encode(session, seq, acked, *args)`. parse: checks the answer.
-        deadline_s: loop time.
-        Raises: PaxoskvError.
+        deadline_s: when to give up, on the event loop's clock.
         """
         if not self._limit.try_acquire():
             await self._limit.acquire(deadline_s)
         try:
-            # After a long silence, as on a suspended machine, the connection may be dead and the session expired. If
-            # the write were lost on that connection, and its retry found no session, nobody could tell whether it had
-            # run. So a harmless request tests the connection first (P25).
+            # After a long pause, as on a suspended machine, the connection may be dead and the session expired. If the
+            # write were lost on that connection, and its retry found no session, nobody could tell whether it had run.
+            # So a harmless request tests the connection first (P25).
             if self._session is not None and self._clock() - self._heard_s > SILENT_S_MAX:
                 await self._prove_connection(deadline_s)
             while True:
-                session = self._session or await self._opened(deadline_s)
+                session = self._session or await self._ensure_session(deadline_s)
                 seq = session.begin()
                 try:
                     command = session.command(seq, encode, args)
@@ -232,16 +238,16 @@ class Writer:
                     try:
                         ballot, reply = await self._channel.perform(request)
                     except PaxoskvError:
-                        # The request holds the error, whose traceback holds this frame. That cycle would keep a large
-                        # value in memory until the next garbage collection.
+                        # The request refers to the error, whose traceback refers to this variable. That cycle would
+                        # keep the request's value, which may be large, in memory until the next garbage collection.
                         del request
                         raise
-                    # The session has no room for another reply, so the write has not run, and is sent again.
+                    # These codes mean that the nodes cannot store another reply yet. The write has not run.
                     if reply[0] in CROWDED:
                         encode_anew = partial(session.command, seq, encode, args)
                         ballot, reply = await self._wait_for_room(request, reply, encode_anew)
                 except (OutcomeUnknown, asyncio.CancelledError):
-                    # The write may still be applied later. `settle` needs its number to rule that out.
+                    # The write may still be applied later. Its number is kept, so that `settle` can prevent that.
                     session.in_doubt = max(session.in_doubt, seq)
                     raise
                 finally:
@@ -249,7 +255,8 @@ class Writer:
                 self._heard_s = self._clock()
                 code, session.slot = reply[0], reply[2]
                 if code == replies.APPLIED or code == replies.COMPARE_FAILED:
-                    # Only a reply that ends in a tuple can hold values, and so be large: see CONFIRM_S.
+                    # The nodes keep a reply in memory until the next write confirms it. If this reply is large, a task
+                    # confirms it in case no write follows. Only a reply that ends in a tuple can hold values.
                     if type(reply[-1]) is tuple and not self._is_confirming and len(pack(reply)) >= LARGE_REPLY_BYTES:
                         self._is_confirming = True
                         self._background.begin(self._confirm_when_idle(), "confirmation of replies")
@@ -261,13 +268,14 @@ class Writer:
     async def write_freely(self, deadline_s: float, parse: Parse, command: bytes) -> WriteAnswer:
         """Send a command that needs no session because it is harmless to run twice, and return its answer.
 
-        Such commands open a session or renew leases. They overtake queued requests: a lease could expire behind
-        thousands of reads, and all writes wait for the session.
-        deadline_s: loop time. Raises: PaxoskvError.
+        Such commands open a session or renew leases. They are sent ahead of all queued requests, because a lease could
+        expire behind thousands of reads, and because no write can be sent until the session is open.
+        deadline_s: when to give up, on the event loop's clock. Raises: PaxoskvError.
         """
         request = self._channel.request(parse, deadline_s, False, protocol.WRITE, command)
         request.is_urgent = True
         ballot, reply = await self._channel.perform(request)
+        # The cluster has reached its limit on sessions. The command is repeated until there is room.
         if reply[0] in CROWDED:
             ballot, reply = await self._wait_for_room(request, reply, lambda: command)
         if reply[0] in REFUSALS:
@@ -302,7 +310,11 @@ class Writer:
         self._leftovers = []
 
     async def close(self, deadline_s: float) -> None:
-        """Close the session if a node can be asked to. Otherwise it expires, unless the next writer ends it first."""
+        """Ask the cluster to close the client's session, if it has one. Errors are ignored.
+
+        A session that could not be closed expires by itself. If some of its writes may still be applied, it also stays
+        in `_leftovers`, so that the client closes it when it is opened again.
+        """
         session = self._session or self._unused
         if session is None or self.is_closed:
             return
@@ -312,6 +324,7 @@ class Writer:
         request = self._channel.request(answers.write_answer, deadline_s, True, protocol.WRITE, command)
         with contextlib.suppress(PaxoskvError):
             _, reply = await self._channel.perform(request)
+            # CROWDED means that the command has not run. After any other reply, the session is gone.
             if reply[0] not in CROWDED:
                 self._leftovers = [one for one in self._leftovers if one.id != session.id]
 
@@ -333,10 +346,11 @@ class Writer:
             request = self._channel.request(answers.sync_answer, deadline_s, False, protocol.SYNC, protocol.STALE)
         await self._channel.perform(request)
 
-    async def _opened(self, deadline_s: float) -> Session:
-        """Return the session. The first caller opens it. If that one fails or is cancelled, the next one does.
+    async def _ensure_session(self, deadline_s: float) -> Session:
+        """Return the client's session, and open one first if there is none.
 
-        Raises: Unavailable, if other callers are still opening it at the deadline; PaxoskvError.
+        Concurrent callers take turns, so only the first opens it. If that caller fails, the next one tries.
+        Raises: Unavailable, if another caller is still opening it at the deadline; PaxoskvError.
         """
         try:
             async with asyncio.timeout_at(deadline_s):
@@ -344,11 +358,13 @@ class Writer:
         except TimeoutError:
             raise Unavailable("not sent in time: the session of this client is still being opened") from None
         try:
-            # A new session is not used until the leftovers have ended. Otherwise an old write with an unknown outcome
-            # could be applied after a new one. Usually there are none.
+            # Usually this opens a session and then starts to use it. But a client that was open before may have left
+            # old sessions with unanswered writes, the leftovers. The new session waits in `_unused` until they are
+            # ended, or an old write could be applied after a new one. A leftover is skipped if ending it would close a
+            # session that the parent of this forked process still uses.
             while self._session is None:
                 if self._unused is None:
-                    await self._open(deadline_s)
+                    await self._open_session(deadline_s)
                 elif due := [one for one in self._leftovers if not one.disturbs_parent]:
                     await self._end(due[0], deadline_s)
                 else:
@@ -358,12 +374,13 @@ class Writer:
         finally:
             self._opening.release()
 
-    async def _open(self, deadline_s: float) -> None:
-        """Open a session with a write of its own. Raises: PaxoskvError.
+    async def _open_session(self, deadline_s: float) -> None:
+        """Ask the cluster for a new session, and keep it in `_unused`. Raises: PaxoskvError.
 
-        The new session may show that some leftovers belong to another cluster. Those are dropped, because their numbers
-        could be those of other clients here.
+        `_leftovers` are the client's old sessions that it still has to end. If the cluster was replaced meanwhile,
+        their ids may now belong to other clients. So only those that `precedes` finds to be of this cluster are kept.
         """
+        # The answer is `(ballot, (code, revision, slot, session id, ...))`.
         _, (_, _, slot, id, *_) = await self.write_freely(
             deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
         )

@@ -81,32 +81,32 @@ class ClientStream(FrameStream):
     def on_payload(self, payload: bytes) -> Act | None:
         """Decode one frame from the client, and return the action that carries out its requests.
 
-        A frame holds one request, or a bundle of those that the client made in one turn of its event loop. Most frames
-        hold only gets or only writes, and `shapes` decodes and checks those in one call. A write takes one of four
-        ways, which differ in speed and not in their result:
+        The first frame is the client's hello. A later one holds one request, or a bundle of several. Most frames hold
+        only gets or only writes. For speed, `shapes` has a decoder for each of these two cases, which returns nothing
+        if the frame holds anything else. All other frames go through `protocol.decode`. The result is the same.
 
-        1. A single write, as from `paxoskv put`, goes straight to `NodeApi.prepare_write`. This is the usual way.
-        2. A bundle of writes, from a busy client, goes to `_on_same_shape`, which admits plain puts together. So does a
-           single write beyond the connection's limit, which is refused further on.
-        3. A bundle of mixed requests is taken apart by `_on_each`.
-        4. A single write from a client that did not announce bundles goes to `_on_request`, like any other request.
+        None is returned if nothing remains to be done, as after the hello or a request that was refused.
         """
+        # The client is not reading its answers. Only a limited amount of further requests is read from it.
         if self._is_paused:
             self._read_ahead(len(payload))
-        # `_bundled_bytes` is 0 until a hello has announced bundles, so the shortcuts cannot bypass the handshake.
+        # `_bundled_bytes` is 0 until the client's hello has said that it supports bundles. Testing it keeps the two
+        # fast decoders from accepting a request before the hello.
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
             return self._on_same_shape(gets, self._clients.bundles.parse_gets)
         if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
+            # `_on_same_shape` handles several writes together, and enforces the limit on a connection's open requests.
             if len(writes) > 1 or self._in_flight >= self._clients.requests_max:
                 return self._on_same_shape(writes, self._clients.bundles.parse_writes)
+            # A single write, as from `paxoskv put`, takes this way. The `Waiter` says where its answer goes.
             self._in_flight += 1
-            [(_, number, command)] = writes  # `shapes.WRITES` has checked the types of these fields.
+            [(_, number, command)] = writes
             return self._clients.api.prepare_write(self.caller, command, Waiter(self, number))
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
             self._on_hello(fields)
             return None
-        if type(fields[0]) is tuple and self._bundled_bytes:
+        if type(fields[0]) is tuple and self._bundled_bytes:  # A bundle is an array of requests.
             return self._on_each(fields)
         return self._on_request(fields)
 
@@ -116,8 +116,12 @@ class ClientStream(FrameStream):
         return not self._is_paused and self._turn_bytes < PAUSE_BYTES and self.closed_because is None
 
     def answer(self, *answer: Any) -> None:
-        """Send and count the answer to one request. answer: the request's number, a status, and the other fields."""
-        # The counters need the kind of the request. To keep writes cheap, `_kinds` records only the other kinds.
+        """Send the answer to one request, and count it for the node's metrics.
+
+        answer: the request's number, a status, and the other fields.
+        """
+        # The metrics are kept by kind of request. `_kinds` maps the number of each open request to its kind. Writes are
+        # left out of it to save time, so a number that is missing belongs to a write.
         kind = self._kinds.pop(answer[0], protocol.WRITE) if self._kinds else protocol.WRITE
         if answer[1] == protocol.OK:
             self._counts.served[kind] += 1

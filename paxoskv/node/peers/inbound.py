@@ -84,6 +84,13 @@ class Inbound(FrameStream):
         self.close(str(refused))
 
     def on_payload(self, payload: bytes) -> Act | None:
+        """Decode one frame from another node, and return the action that handles it.
+
+        After the handshake, `peer` is set and every frame goes to the mesh. The rest of this method handles the first
+        frame. That is usually the hello of a member. It can also come from a node that is no member: a question whether
+        a cluster exists, an embedded replica's offer to be added, a question whether the two nodes belong together
+        (`Standing`), or a request to join. Each decoder returns None if the frame is not of its kind.
+        """
         if self.peer is not None:
             return self._mesh.on_payload(self.peer, payload, self._pieces)
         if self._introduced:
@@ -102,8 +109,8 @@ class Inbound(FrameStream):
             hello = decode_hello(payload)
         except Refused as refused:
             raise ProtocolError(f"a hello was expected, not a refusal: {refused}") from None
-        if stranger := self.is_not(hello.node):
-            return partial(self.refuse_peer, stranger)
+        if wrong_certificate := self.is_not(hello.node):
+            return partial(self.refuse_peer, wrong_certificate)
         return partial(self._mesh.welcome, self, hello)
 
     def is_not(self, node: int) -> Refused | None:
