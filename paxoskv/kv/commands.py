@@ -101,7 +101,11 @@ NO_COMMANDS = Batch(0, ())
 
 
 def put(session: int, seq: int, acked: int, key: bytes, value: bytes, lease: int = 0) -> bytes:
-    """Set `key` to `value`, attached to a lease or, with 0, to none."""
+    """Encode the command that sets `key` to `value`.
+
+    session, seq, acked: identify the write, so that a retry does not run twice (see the top of this module).
+    lease: the lease whose end deletes the key, or 0 for none.
+    """
     return pack((PUT, session, seq, acked, key, value, lease))
 
 
@@ -208,7 +212,12 @@ def govern(session: int, seq: int, acked: int, action: Action) -> bytes:
 
 
 def encode_batch(elapsed_ms: int, commands: Sequence[bytes], features: Sequence[str] = ()) -> bytes:
-    """Return the value of a slot. Without commands it only advances log time, by `elapsed_ms`."""
+    """Pack encoded commands into a batch, which is the value that Paxos chooses for one slot.
+
+    elapsed_ms: how far the batch advances log time, the replicated clock by which leases and TTLs expire. A batch
+    without commands does only that.
+    features: the names of what a node must support to apply the batch, beyond what every version does.
+    """
     assert elapsed_ms >= 0, f"log time never goes back: {elapsed_ms} ms"
     if features:
         return pack((NEWER_FORMAT, elapsed_ms, commands, features))

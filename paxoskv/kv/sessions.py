@@ -39,8 +39,8 @@ class Session:
         """Forget the replies up to the sequence number `acked`."""
         if acked <= self.acked:
             return
-        # Usually `acked` grows by a few, and the numbers in between are visited. But it may jump by 2**62, and then the
-        # replies are searched instead.
+        # Usually `acked` grows by a few, so the loop visits each number up to it. But a client may raise it by any
+        # amount. If that is more than there are replies, the loop visits the stored replies instead.
         is_near = acked - self.acked <= len(self.replies)
         for seq in range(self.acked + 1, acked + 1) if is_near else [seq for seq in self.replies if seq <= acked]:
             kept = self.replies.pop(seq, None)

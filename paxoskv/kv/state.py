@@ -41,11 +41,12 @@ class MachineState:
     set_quota_bytes: the quota that an operator has set, or 0. It replaces that of the members.
     quota_bytes: the members' quota, as this node knows it. safe_quota_bytes: the most that every voter's memory holds.
     is_short_of_memory: whether a voter has no memory for more data. These three are not part of the state.
+    _applied_digest: a running hash of all applied batches and their reply codes. It is a part of `digest`.
     unsaved_operations: about how many operations a start would replay. The node lowers it after each checkpoint.
     """
 
     __slots__ = (
-        "_history",
+        "_applied_digest",
         "_leases",
         "_limits",
         "_members",
@@ -92,7 +93,7 @@ class MachineState:
         self._leases = Leases(self._store, partial(self.rights.end, Rights.LEASE))
         self._sessions = Sessions(limits, partial(self.rights.end, Rights.SESSION))
         self._members = Members()
-        self._history = digest_of_rules(limits)
+        self._applied_digest = digest_of_rules(limits)
         self.founding = Founding(0, self.digest(), is_first=True)
 
     @property
@@ -191,7 +192,7 @@ class MachineState:
         """Return the current state, which can be read in pieces while the machine keeps applying."""
         head: dict[str, Any] = {name: getattr(self, name) for name in _COUNTED}
         store = self._store
-        head |= {"history": self._history, "digest": self.digest(), "rules": digest_of_rules(self._limits)}
+        head |= {"history": self._applied_digest, "digest": self.digest(), "rules": digest_of_rules(self._limits)}
         head |= {"revision": store.revision, "granted": self._leases.granted, "opened": self._sessions.opened}
         head |= {"beginning": self._beginning(), "founding": self.founding, "features": sorted(self.features)}
         head |= {"milestones": tuple(self.milestones.items()), "cluster": self.cluster}
@@ -225,7 +226,7 @@ class MachineState:
             self.check_head(head)
             for name in _COUNTED:
                 setattr(self, name, head[name])
-            self._history = head["history"]
+            self._applied_digest = head["history"]
             self.features = frozenset(head.get("features", ()))
             if self.digest() != head["digest"]:
                 raise BadSnapshot(f"its digest is {shown(head['digest'])}, that of its contents {self.digest()}")
@@ -323,7 +324,7 @@ class MachineState:
 
     def _beginning(self) -> int:
         """Return the digest of all that was applied, and of users and roles."""
-        return self.rights.mixed_into(self._history)
+        return self.rights.mixed_into(self._applied_digest)
 
 
 class _DroppedStore(Store):

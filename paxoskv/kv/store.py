@@ -178,7 +178,10 @@ class Store:
     # One change at one revision
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Set `key` to `value` without a lease, as a new revision. `history` keeps the change for watches."""
+        """Set `key` to `value` without a lease, and advance the store's revision by one.
+
+        The new and the previous record are added to `history`, from which watches get their events.
+        """
         prior = self.write(key, value, 0)
         self.revision += 1
         self.history.add(key, self._packed[key], prior)
@@ -244,31 +247,37 @@ class Store:
     # Many changes at one revision
 
     def write(self, key: bytes, value: bytes, lease: int) -> bytes | None:
-        """Set `key` to `value` at the next revision, and return the previous packed record.
+        """Set `key` to `value`, and return the key's previous record as it was stored, or None if the key is new.
 
-        A key that was absent starts again at version 1. Two writes at one revision raise the version only once.
+        The record gets the revision `self.revision + 1`. The caller advances `self.revision` afterwards, so that
+        several writes of one transaction can share a revision.
+
+        A key's version counts the revisions that have written it since it was created, starting at 1.
+        lease: the lease to attach the key to, or the key's encoded deadline if it has a TTL, or 0 for neither.
         """
         modified = self.revision + 1
         prior = self._packed.get(key)
-        # A checkpoint is being written from the store in small steps, and must see this key as it was at its start.
+        # `_walk` is set while a snapshot of the store is being written in small steps. The snapshot must show the store
+        # as it was when it began, so give it the old record before that is overwritten.
         if self._walk is not None:
             self._walk.keep(key, prior)
         if prior is None:
-            created, version, replaced, prior_lease = modified, 1, 0, 0
+            created, version, prior_digest, prior_lease = modified, 1, 0, 0
             self._order.add(key)
-            # The keys of periodic jobs have an index of their own. The test for a dot rules out most keys quickly.
+            # Keys that contain FOLDER belong to periodic jobs, and are also listed in `job_keys`. FOLDER contains a
+            # dot, and looking for that one byte first is a faster way to rule out most keys.
             if _DOT in key and key.find(FOLDER, 1) > 0:
                 self.job_keys.add(key)
             self.size_bytes += len(key)
         else:
             self.size_bytes -= len(prior)
-            replaced, created, prior_modified, version, prior_lease = header(prior)
+            prior_digest, created, prior_modified, version, prior_lease = header(prior)
             if prior_modified != modified:
                 version += 1
-        # `contents` is the sum of the digests of all records, by which nodes compare their states. A sum can be updated
-        # for one key without reading the others. `replaced` is the digest of the old record.
+        # Each record has a digest, which is a hash of it. `contents` is the sum of all of them, and nodes compare it to
+        # check that their stores are equal. A write adds the new record's digest and subtracts the old one's.
         digest = of_record(key, value, created, modified, version, lease)
-        self.contents = (self.contents + digest - replaced) & MASK
+        self.contents = (self.contents + digest - prior_digest) & MASK
         self._packed[key] = packed = pack(digest, created, modified, version, lease, value)
         self.size_bytes += len(packed)
         if lease != prior_lease:

@@ -55,7 +55,7 @@ class Acceptor:
         """Proposals for chosen slots whose records have left memory, with their senders. They wait for the journal."""
         self._read: dict[Slot, Vote] = {}
         """The records that were read back for those proposals, until they have been compared."""
-        self._opened: tuple[Ballot, Slot] = NO_BALLOT, 0
+        self._first_noop: tuple[Ballot, Slot] = NO_BALLOT, 0
         """The latest ballot that has proposed a no-op here, and the slot of its first one."""
         self.promised = promised
         self.log_conflict: str | None = None
@@ -86,10 +86,13 @@ class Acceptor:
         return True
 
     def on_accept(self, sender: NodeId, msg: Accept, out: Effects) -> bool:
-        """Phase 2b: vote for `msg.value` in `msg.slot` unless a higher ballot was promised (P1a).
+        """Phase 2b: vote for `msg.value` in `msg.slot`, unless a higher ballot was promised (P1a).
 
-        Returns whether the sender's ballot is valid here, even if the vote was dropped for lack of room.
-        Raises: Implausible, if the ballot has already proposed another value in this slot.
+        If memory or disk has no room for the vote, nothing is answered, and the leader repeats its proposal later. A
+        proposal for a slot that is already known to be chosen is handled by `_on_chosen`.
+
+        Returns False if the proposal is rejected. Otherwise it returns True, even if there was no room to vote.
+        Raises: Implausible, if the same ballot has already proposed another value in this slot.
         """
         if msg.ballot < self.promised:
             out.send_now.append(Envelope(sender, Rejected(msg.ballot, self.promised)))
@@ -109,8 +112,8 @@ class Acceptor:
         if msg.ballot > self.promised:
             self.keep_promise(msg.ballot, out)
         if self._has_room(sender, msg):
-            # This is the usual case. The answer waits until the vote is durable. If it left earlier, a crash could
-            # erase a vote that the leader has counted, and an acknowledged write could be lost.
+            # This is the usual case. `send_synced` holds the answer back until the vote is on the disk. If it were sent
+            # earlier, a crash could erase a vote that the leader has counted, and an acknowledged write could be lost.
             self._vote(msg.slot, Vote(msg.ballot, msg.value), out)
             out.send_synced.append(Envelope(sender, Accepted(msg.ballot, msg.slot)))
         else:
@@ -118,20 +121,22 @@ class Acceptor:
         return True
 
     def _has_room(self, sender: NodeId, msg: Accept) -> bool:
-        """Whether memory and disk have room for this vote. If not, the leader repeats its proposal later.
+        """Whether memory and disk have room for a vote on this proposal.
 
-        A full disk refuses new writes, but keeps a little room for the slots that a new leader must get chosen before
-        it can serve reads (P23). Those are the values that it recovered in phase 1, and the no-op that follows them. So
-        the first no-op of a ballot marks where new writes begin. If this node is the leader, it has checked that
-        already.
+        A full disk takes no votes for new writes. It has a small reserve for the slots that a new leader must get
+        chosen before it can serve reads (P23): the values that it found in phase 1, and one no-op after them. This
+        method therefore remembers the slot of each leader's first no-op. Proposals up to that slot may use the reserve,
+        and later ones are new writes.
         """
-        if msg.value == NOOP and self._opened[0] != msg.ballot:
-            self._opened = msg.ballot, msg.slot
+        if msg.value == NOOP and self._first_noop[0] != msg.ballot:
+            self._first_noop = msg.ballot, msg.slot
         if not self._log.is_full:
             return self._log.has_room(msg.slot)
-        ballot, slot = self._opened
-        is_needed = sender == self._node or ballot != msg.ballot or msg.slot <= slot
-        return is_needed and self._log.has_spare(msg.value)
+        noop_ballot, noop_slot = self._first_noop
+        # If this node is the leader, `Leader` has made this check before proposing. If the ballots differ, the sender's
+        # first no-op has not arrived yet.
+        may_use_reserve = sender == self._node or noop_ballot != msg.ballot or msg.slot <= noop_slot
+        return may_use_reserve and self._log.has_spare(msg.value)
 
     def _on_chosen(self, sender: NodeId, msg: Accept, prior: Vote | None, out: Effects) -> bool:
         """Answer a proposal for a slot that is known to be chosen, so that a leader that knows less can get past it.
@@ -242,7 +247,11 @@ class Acceptor:
         out.persist.append(SavePromise(ballot))
 
     def _vote(self, slot: Slot, vote: Vote, out: Effects) -> None:
-        """Record a vote in memory and ask for it to be stored, unless the same Accept has arrived before."""
+        """Keep a vote in memory, and add it to the records that the runtime writes to the disk.
+
+        It replaces a vote of a lower ballot in the same slot. A repeated vote changes nothing. The notes only explain
+        to operators what happened.
+        """
         prior = self._log.votes.get(slot)
         if prior is None or prior.ballot < vote.ballot:
             self._log.record(slot, vote)

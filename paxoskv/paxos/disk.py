@@ -38,22 +38,23 @@ class DiskProgress:
     def issue(self, now: float, writes: Iterable[Write] = ()) -> int:
         """Return a new ticket for records handed to the journal now."""
         self._last += 1
-        # Each vote records the commit slot of its time. `on_written` reports the highest one, once it is durable.
-        told_slot = 0
+        # A stored vote also says up to which slot the log was chosen when it was cast. Keep the highest such slot with
+        # the ticket, so that `on_written` can report it when these records are durable.
+        commit_slot = 0
         for write in writes:
             if isinstance(write, SaveVote):
-                told_slot = max(told_slot, write.commit_slot)
-        self._pending.append((self._last, now, told_slot))
+                commit_slot = max(commit_slot, write.commit_slot)
+        self._pending.append((self._last, now, commit_slot))
         return self._last
 
     def on_written(self, ticket: int, now: float) -> Slot:
         """All records up to `ticket` are durable. Return the highest commit slot that they record."""
         self._took_before_s, self._took_s = self._took_s, self.waited_s(now)
         self._progress_s = now
-        told_slot = 0
+        commit_slot = 0
         while self._pending and self._pending[0][0] <= ticket:
-            told_slot = max(told_slot, self._pending.popleft()[2])
-        return told_slot
+            commit_slot = max(commit_slot, self._pending.popleft()[2])
+        return commit_slot
 
     def is_stalled(self, now: float, allowance_s: float = 0.0) -> bool:
         """Whether the disk is full, or records wait and nothing has become durable for the timeout and allowance."""

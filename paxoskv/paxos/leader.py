@@ -1,4 +1,10 @@
-"""The leader: phase 2, pipelined over a window of slots."""
+"""The leader: phase 2 of Paxos, for several slots at a time.
+
+A slot is "in flight", or "open", from its proposal until it is chosen. The window is the number of slots that may be in
+flight at once. The commit slot is the slot up to which all slots are chosen. A new leader first proposes the
+"recovered" values, which phase 1 found in the votes for earlier leaders, and then a no-op. Codes such as P23 name rules
+in `docs/rules.md`.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +81,11 @@ class Leader:
         )
 
     def has_room(self) -> bool:
-        """Whether a new value may be proposed: all recovered ones are sent, and disks and the window have room."""
+        """Whether a new value may be proposed now.
+
+        It may not while recovered values still wait to be proposed, while this node's disk is full, while full disks of
+        other members leave no quorum (`starved_by`), or while the window is closed.
+        """
         return not (self.recovered or self.starved_by or self._log.is_full) and self._window_is_open()
 
     def is_idle(self) -> bool:
@@ -104,11 +114,14 @@ class Leader:
         return newest.proposed_s + max(slot_s - round_trip_s, slot_s / self._window) - now
 
     def propose(self, value: Value, now: float, out: Effects, of: Ballot = NO_BALLOT) -> Accept:
-        """Phase 2a: propose `value` to all peers for the next slot, and return the Accept for our own acceptor.
+        """Phase 2a: send `value` to all peers as the proposal for the next slot.
 
-        The Accepts need not wait for our disk, because the ballot became durable in phase 1. So all nodes sync their
-        votes at the same time.
-        of: for a value that a new leader has recovered, the ballot under which it was proposed before.
+        Returns the same proposal, which the caller passes to this node's own acceptor. The messages leave before this
+        node's own vote is on its disk, so all nodes sync at the same time. That is safe because the ballot was stored
+        in phase 1, so this node cannot use it for another value after a crash.
+
+        of: for a recovered value, the ballot under which it was proposed before. Peers may still have such a value, so
+        a large one is only referred to by that ballot.
         """
         slot = self.next_slot
         assert slot > self._log.commit_slot, f"slot {slot} is already chosen: {self._log.commit_slot}"
@@ -137,30 +150,36 @@ class Leader:
             yield self.propose(vote.value, now, out, of=vote.ballot)
 
     def _window_is_open(self) -> bool:
-        """Whether the next slot may be proposed. The window is the number of slots that may be in flight at once.
+        """Whether the next slot may be proposed.
 
-        The members that decide the slot must also be known (`open_to`), and our own acceptor must have room to vote.
+        That needs three things: fewer slots than the window allows are in flight, this node knows which members vote on
+        the slot (it does up to `log.open_to`), and it has room to store its own vote.
         """
         slot, log = self.next_slot, self._log
         if len(self._in_flight) >= self._window or slot > log.open_to:
             return False
-        # A full disk keeps a little room for the slots up to the barrier. No read is answered until those are chosen,
-        # so without it a new leader could not even serve reads.
+        # Even a full disk has a small reserve for the recovered values and the no-op after them, which is in
+        # `barrier_slot`. A new leader answers no read until those are chosen, so without the reserve a full disk would
+        # stop reads as well as writes.
         if log.is_full:
             return slot <= self.barrier_slot and log.has_spare(self.recovered[0].value)
         return log.has_room(slot)
 
     def on_accepted(self, sender: NodeId, msg: Accepted) -> bool:
-        """Count a durable vote; return whether the slot after the commit slot may now be chosen (P11)."""
+        """Count the vote of `sender`. Return whether it is for the first open slot, and that now has a quorum (P11)."""
         flight = self._in_flight.get(msg.slot) if msg.ballot == self.ballot else None
-        if flight is None:  # The vote is for another ballot, or the slot was chosen without it.
+        if flight is None:  # The vote is for another ballot, or it is late and its slot is already chosen.
             return False
         flight.voters.add(sender)
-        # A later slot may get its quorum first. It then waits, because slots are handed out as chosen in order.
+        # Slots are reported as chosen in order. If a later slot gets its quorum first, it stays in flight until the
+        # slots before it are chosen.
         return msg.slot == self._log.commit_slot + 1 and self._quorums.is_phase2(flight.voters)
 
     def take_chosen(self, now: float) -> bool:
-        """Return whether a quorum has voted for the first open slot. If so, it is no longer in flight."""
+        """If a quorum has voted for the first open slot, remove it from the slots in flight and return True.
+
+        The caller then advances the commit slot. The time that the slot took is kept for `slot_s`.
+        """
         slot = self._log.commit_slot + 1
         flight = self._in_flight.get(slot)
         if flight is None or not self._quorums.is_phase2(flight.voters):

@@ -1,4 +1,7 @@
-"""The learner: finds out what was chosen, in order, and asks for what it missed."""
+"""The learner: finds out what was chosen, in order, and asks for what it missed.
+
+The commit slot of a node is the slot up to which it knows all slots to be chosen and has their values.
+"""
 
 from __future__ import annotations
 
@@ -35,24 +38,28 @@ class Learner:
         self._teacher = node  # the peer that was asked last, and `_taught_s`: when it last showed that it answers
 
     def choose_next(self, out: Effects) -> None:
-        """Advance the commit slot by one, and hand out our vote there as chosen. The caller knows that it is."""
+        """Mark the slot after the commit slot as chosen, and add it to `out.chosen`, so that it gets applied.
+
+        The value is taken from this node's own vote in that slot. The caller must know that this is the chosen value.
+        """
         out.chosen.append(self._log.choose())
 
     def on_commit(self, sender: NodeId, ballot: Ballot, commit_slot: Slot, now: float, out: Effects) -> None:
-        """The leader of `ballot` says that all slots up to `commit_slot` are chosen.
+        """Handle the announcement by the leader of `ballot` that all slots up to `commit_slot` are chosen.
 
-        This is how a follower learns that it may apply a put. The message carries no values. Usually we have voted for
-        that leader's proposals, so we have them already. Otherwise we ask for them.
-
-        What a leader has said stays true under later leaders. It is kept for several ballots, because the highest one
-        may belong to a leader of former members, while the current members continue under a lower one (P17).
+        This is how a follower learns that it may apply a put. The announcement carries no values. If we voted for this
+        leader's proposals, as is usual, our votes hold the chosen values, and `_follow` marks those slots as chosen. If
+        slots are still missing after that, we ask the sender for them.
         """
         self.note(sender, commit_slot)
+        # `_told` keeps the highest announced commit slot of each recent ballot. Keeping only the highest ballot would
+        # not do: after a change of members, the current leader may have a lower ballot than a former one (P17).
         if commit_slot > self._told.get(ballot, 0):
             self._told[ballot] = commit_slot
             if len(self._told) > TOLD_MAX:
                 del self._told[next(iter(self._told))]
         self._follow(out)
+        # `known_slot` is ahead of our commit slot only if chosen slots in our own journal were found damaged.
         if self._log.commit_slot < max(commit_slot, self._log.known_slot):
             self.ask(sender, now, out)
             slot = self._log.commit_slot + 1

@@ -81,9 +81,10 @@ class Log:
         return self.commit_slot < self.known_slot
 
     def has_room(self, slot: Slot) -> bool:
-        """Whether a vote in `slot` may be kept: the slot is near enough, and open votes have memory left.
+        """Whether a vote in `slot` may be kept: the slot is not too far ahead, and unchosen votes have memory left.
 
-        The slot after the known ones always has room, unless the disk is full. Choosing it frees the others.
+        Unless the disk is full, the first slot that is not known to be chosen always has room. Later slots wait for it,
+        so refusing it would keep their memory from ever being freed.
         """
         if self.is_full:
             return False
@@ -107,12 +108,16 @@ class Log:
         return f"slot {self.known_slot + 1} has to be chosen first"
 
     def record(self, slot: Slot, vote: Vote) -> None:
-        """Keep `vote` as the node's vote in `slot`, which is not known to be chosen: such a slot never changes."""
+        """Keep `vote` in memory as this node's vote in `slot`, replacing any earlier vote there.
+
+        `slot` must be above the commit slot, because the vote in a chosen slot must never change. If the journal's
+        record of the slot was damaged, the new vote counts as its repair.
+        """
         assert slot > self.commit_slot, f"vote of {vote.ballot} in slot {slot}, chosen: commit {self.commit_slot}"
         prior = self.votes.get(slot)
         self._open_bytes += len(vote.value) - (len(prior.value) if prior else 0)
         self.votes[slot] = vote
-        if self.is_full:
+        if self.is_full:  # The vote uses up a part of the full disk's reserve.
             self._spare_bytes -= len(vote.value) + _VOTE_BYTES
         if self.faulty and slot in self.faulty:
             self.faulty.remove(slot)
@@ -140,9 +145,10 @@ class Log:
         return slot
 
     def choose(self) -> tuple[Slot, Value]:
-        """Advance the commit slot by one, and return that slot with the value of our vote there.
+        """Mark the slot after the commit slot as chosen, and return it with the value of this node's vote there.
 
-        The vote stays in memory for a while, in the tail, so that a peer that missed it can get it without a disk read.
+        The vote then belongs to the "tail": the latest chosen slots, which stay in memory so that a peer that missed
+        them can be served without a disk read. The oldest are dropped when the tail grows too long.
         """
         slot = self.commit_slot + 1
         ballot, value = self.votes[slot]

@@ -104,7 +104,7 @@ class LeaderReads:
     def on_round(self, number: int, commit_slot: Slot, now: float) -> None:
         """The round `number` has just begun: it serves every read that has arrived by now."""
         # A new leader's commit slot may lag behind writes that its predecessor acknowledged. All of those lie before
-        # the barrier slot, so reads wait at least for that.
+        # the barrier slot, which holds the new leader's first no-op, so reads wait at least until that slot is chosen.
         read_slot = max(commit_slot, self._barrier_slot)
         self._rounds.append(_Round(number, now, self._waiting, read_slot, {self._node}))
         self._waiting = Group()

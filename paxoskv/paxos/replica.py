@@ -1,4 +1,12 @@
-"""One node's part in Multi-Paxos: the steps that the runtime calls, and the handlers for the messages of peers."""
+"""One node's part in Multi-Paxos: the steps that the runtime calls, and the handlers for the messages of peers.
+
+The runtime is the code that does the I/O (`node/replication/engine.py`). A step only changes memory, and collects in
+`out`, an `Effects`, what the runtime has to send, store and apply. The commit slot is the slot up to which this node
+knows all slots to be chosen. Codes such as P17 name rules in `docs/rules.md`.
+
+`Replica` inherits its changes of role, and helpers such as `_vote_for_own`, from `roles.py`, and its fields from
+`state.py`. `_leader` holds the state of this node's own leadership, and is None unless this node leads.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +49,7 @@ from paxoskv.paxos.transfer import Transfer
 
 __all__ = ["Replica", "Role", "Settings"]
 
-_COUNTED = frozenset({Ability, Accepted, Full, PreVoteReply, Recalled})
+_COUNTED_FOR_QUORUM = frozenset({Ability, Accepted, Full, PreVoteReply, Recalled})
 """Messages that count towards a quorum. They are ignored if they come from a learner or a former member (P17).
 
 Promises count too, but may come from the next members. A `Candidate` filters them itself.
@@ -85,14 +93,17 @@ class Replica(Roles):
     # Steps
 
     def on_message(self, sender: NodeId, message: Message, now: float) -> Effects:
-        """Take one message; late, repeated and reordered ones are harmless (P31).
+        """Pass a message to the handler for its type, and return the effects.
 
-        Raises: Implausible, before anything is changed.
+        Late, repeated and reordered messages are harmless (P31). A node whose log conflicts with that of the others
+        (`log_conflict`) ignores all messages.
+        Raises: Implausible, if no correct peer would send this message. Nothing has been changed then.
         """
         out = Effects()
         if self.log_conflict:
             return out
-        if type(message) not in _COUNTED or sender in self._quorums.members:
+        # A message that counts towards a quorum is ignored unless its sender is a voting member.
+        if type(message) not in _COUNTED_FOR_QUORUM or sender in self._quorums.members:
             self._handlers[type(message)](sender, message, now, out)
         return self._finish(now, out)
 
@@ -126,9 +137,10 @@ class Replica(Roles):
         self._learner.on_arriving(sender, now)
 
     def on_written(self, ticket: int, now: float) -> None:
-        """All records up to `ticket` are durable. The runtime itself sends the messages that waited for them.
+        """Note that all records up to `ticket`, the number that `_finish` gave them, are now durable.
 
-        The core only notes how long the disk took, and which chosen slots the journal can now supply to peers.
+        This updates how long the disk takes, and up to which slot the journal can supply chosen values to peers.
+        Nothing is returned, because the runtime itself holds and sends the messages that waited for the records.
         """
         self.log.settle(self._disk.on_written(ticket, now))
 
@@ -178,17 +190,21 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def on_applied(self, slot: Slot, now: float, changed: Configurations | None = None) -> Effects | None:
-        """The state machine has applied all slots up to `slot`. We may now propose further, perhaps to other members.
+        """Note that the state machine has applied all slots up to `slot`, and continue what had to wait for that.
 
-        changed: the configurations, if they have changed since the last call.
+        Commands in the log change the members, so this node knows the voters only up to `log.open_to`, a limited
+        distance beyond the applied slot. That limit now moves forward. A candidate or a leader that was blocked
+        continues, and if other members decide the next slot, this node switches to them (P17).
+
+        changed: which members decide which slots, if that has changed since the last call.
         Returns None if there is nothing to do, which is the usual case.
         """
         leader, log = self._leader, self.log
-        was_shut = self._candidate is not None or (leader is not None and leader.next_slot > log.open_to)
+        was_blocked = self._candidate is not None or (leader is not None and leader.next_slot > log.open_to)
         if changed is not None:
             self._configurations = changed
         configuration, log.open_to = self._configurations.at(slot)
-        if not was_shut and changed is None and configuration is self._configuration:
+        if not was_blocked and changed is None and configuration is self._configuration:
             return None
         out = Effects()
         former, self._configuration = self._configuration, configuration
@@ -218,17 +234,18 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def propose(self, value: Value, now: float) -> tuple[Slot, Effects]:
-        """Issue `value` in the next slot, and return that slot. Only while `can_propose()`.
+        """Propose `value` for the next slot, and return that slot and the effects. Requires `can_propose()`.
 
-        It is chosen when the slot comes back in `Effects.chosen` with this very ballot still leading.
+        The value is chosen if the slot later appears in `Effects.chosen` while this node still leads under the same
+        ballot. After a change of leader, the slot may hold another value.
         """
         assert self._leader is not None, "propose without leading"
         assert self._leader.has_room(), f"propose with a full window before slot {self._leader.next_slot}"
         out = Effects()
         accept = self._leader.propose(value, now, out)
         self._vote_for_own(accept, now, out)
-        # A change of members is waiting for the remaining slots of the present ones. No-ops follow this write to use
-        # them up sooner (P17).
+        # A change of members takes effect a fixed number of slots after it was chosen. If one is pending, propose a few
+        # no-ops after this write, so that the log reaches that slot sooner (P17).
         if self._configurations.end(self._configuration.first_slot) is not None:
             self._go_on(self._leader, now, out, has_proposed=True)
         return accept.slot, self._finish(now, out)
@@ -463,7 +480,10 @@ class Replica(Roles):
     # Phase 2
 
     def _on_accept(self, sender: NodeId, msg: Accept, now: float, out: Effects) -> None:
-        """Let the acceptor vote on a proposal. If its ballot is valid, it is also a sign of life from the leader."""
+        """Handle a leader's proposal: the acceptor votes on it, and `_on_proposal` follows unless it was rejected.
+
+        If the proposal reveals that the leader's log conflicts with ours, this node stops taking part in the cluster.
+        """
         self._plausibility.check_owner(sender, msg.ballot)
         if self._acceptor.on_accept(sender, msg, out):
             self._on_proposal(sender, msg, now, out)
@@ -476,7 +496,11 @@ class Replica(Roles):
             self._on_proposal(sender, msg, now, out)
 
     def _on_proposal(self, sender: NodeId, msg: Accept | AcceptAgain, now: float, out: Effects) -> None:
-        """Our acceptor recognizes the proposer's ballot. Follow it if it is our leader, and learn its commit slot."""
+        """Use what a proposal says besides its value, after the acceptor has found its ballot valid.
+
+        If the sender is the leader that we should follow, the proposal shows that it is alive, as a heartbeat does. The
+        proposal also carries the sender's commit slot, from which we learn which earlier slots are chosen.
+        """
         if self._leads_us(msg.ballot, msg.commit_slot):
             self._hear_leader(sender, msg.ballot, now, out)
         self._on_commit(sender, msg, now, out)
@@ -486,14 +510,19 @@ class Replica(Roles):
             self._leader.on_lacks(sender, msg, out)
 
     def _on_accepted(self, sender: NodeId, msg: Accepted, now: float, out: Effects) -> None:
-        """Count a vote, and hand out the slots that are now chosen. This is the moment at which a put is decided."""
+        """On the leader, count a node's vote, and add the slots that are now chosen to `out.chosen`.
+
+        This is the moment at which a put is decided.
+        """
         leader = self._leader
         if leader is None or not leader.on_accepted(sender, msg):
             return
-        # Later slots may have had their quorum already, and have only waited for this one.
+        # Slots are reported as chosen in order. Later slots may already have a quorum of votes and have waited only for
+        # this one, so this is a loop.
         while leader.take_chosen(now):
             self._learner.choose_next(out)
-        # The window has room again for the values that a new leader still has to propose from phase 1.
+        # Only a limited number of slots may be in flight. Now that some are chosen, propose more of the values that
+        # waited for room: those that a new leader found in phase 1, and no-ops.
         if leader.recovered:
             self._pump(leader, now, out)
 
@@ -506,7 +535,11 @@ class Replica(Roles):
         now: float,
         out: Effects,
     ) -> None:
-        """A leader has announced its commit slot. If we lead too, we only note it: a leader counts votes itself."""
+        """Learn from the commit slot in a leader's message which slots are chosen.
+
+        If this node is a leader itself, it only remembers how far the sender is. A leader advances its own commit slot
+        only by counting votes.
+        """
         if self._leader:
             self._learner.note(sender, msg.commit_slot)
         else:
@@ -561,21 +594,23 @@ class Replica(Roles):
         self._ask_for_reads(now, out)
 
     def _serve_reads(self, now: float, out: Effects) -> None:
-        """Finish the rounds that are confirmed, and begin the next one if reads wait for it."""
+        """Pass on the reads that a quorum has confirmed, and send a new round of heartbeats if others wait for one."""
         reads = self._leader_reads
         assert reads is not None, "only a leader serves reads"
         reads.finish_rounds(self.log.commit_slot, self.log.open_to, out)
         if reads.wants_round(self._connectivity.round_trip_s, now):
             self._begin_round(now, out, for_reads=True)
-            if self._quorums.phase2 == 1:  # no answer is needed
+            if self._quorums.phase2 == 1:  # This node alone is a quorum, so the new round is confirmed already.
                 reads.finish_rounds(self.log.commit_slot, self.log.open_to, out)
 
     # Every step
 
     def _finish(self, now: float, out: Effects) -> Effects:
-        """End a step: give its records a ticket, and release the reads whose slot is now chosen.
+        """Do the work that ends every step, and return `out`.
 
-        This is done here and not in the handlers, because many kinds of step can advance the commit slot.
+        1. If this leader is handing its leadership to a peer, tell the peer when it is time, or give up if it is late.
+        2. If the step has records to store, give them a ticket: the number by which `on_written` reports them durable.
+        3. Add to `out.reads_ready` the confirmed reads that were waiting for a slot that is now chosen.
         """
         if self._transfer and self._leader:
             self._go_on_with(self._transfer, self._leader, now, out)

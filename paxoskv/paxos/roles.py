@@ -201,9 +201,13 @@ class Roles(State):
         return "a node of an earlier release probably" if is_likely else None
 
     def _vote_for_own(self, accept: Accept, now: float, out: Effects) -> None:
-        """Our own acceptor votes like any other; its Accepted comes back once the vote is durable (P64)."""
-        held = self._acceptor.on_accept(self.node, accept, out)
-        assert held, f"our own ballot {accept.ballot} is below our promise {self.promised}"
+        """Let this node's acceptor vote for the proposal that this node has just made as the leader.
+
+        The acceptor answers with `Accepted`, as a peer would. The runtime delivers that message to this node only when
+        the vote is durable, so the leader never counts a vote that a crash could erase (P64).
+        """
+        is_valid = self._acceptor.on_accept(self.node, accept, out)
+        assert is_valid, f"our own ballot {accept.ballot} is below our promise {self.promised}"
 
     def _go_on(self, leader: Leader, now: float, out: Effects, *, has_proposed: bool = False) -> None:
         """Propose what waits. If a change of members is known, fill the slots before it, even without writes.

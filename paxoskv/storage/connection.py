@@ -95,9 +95,11 @@ class Connection:
         return isinstance(self._failure, JournalFailed)
 
     async def query(self, sql: str, parameters: Iterable[Any] = ()) -> Sequence[Row]:
-        """Run one statement, in a transaction of its own, and return its rows; durable when this returns.
+        """Run one SQL statement as a transaction of its own, and return its rows.
 
-        Raises: DiskFull (nothing was changed); any other StorageError (the connection is unusable from then on).
+        What it writes is durable on return: with `synchronous = FULL` (see SETTINGS), SQLite syncs at every commit.
+        Raises: DiskFull, after which nothing has changed and the statement may be retried. After any other
+        StorageError, every later call raises that same error.
         """
         if self._failure is not None:
             raise self._failure

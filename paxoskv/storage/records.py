@@ -101,7 +101,10 @@ VOTE_COLUMNS = f"{HEADER_COLUMNS}, checksum, value"
 
 
 def encode_vote(seal: Seal, record: VoteRecord) -> Row:
-    """Return the columns VOTE_COLUMNS of a vote."""
+    """Return the row that stores a vote, with its checksum, in the order of VOTE_COLUMNS.
+
+    The slot is stored twice, as the row's key and as `slot_copy`, so that damage to the key can be recognized.
+    """
     slot, (ballot, value), commit_slot, seq = record
     header = _VOTE_HEADER.pack(slot, ballot.round, ballot.node, commit_slot, seq)
     checksum = seal.checksum(b"vote", header, value)
@@ -189,6 +192,9 @@ def checked_payload(seal: Seal, kind: bytes, row: Row) -> bytes | None:
 
 @lru_cache(maxsize=64)
 def insert_rows(table: str, columns: str, rows: int) -> str:
-    """Return the statement that writes `rows` rows. Reusing the string lets SQLite reuse the prepared statement."""
+    """Return the SQL statement that inserts or replaces `rows` rows in `table`, with a placeholder for each value.
+
+    columns: the names of the columns, separated by commas. The result is cached, because every write needs one.
+    """
     placeholders = f"({', '.join('?' for _ in columns.split(','))})"
     return f"INSERT OR REPLACE INTO {table}({columns}) VALUES {', '.join([placeholders] * rows)}"

@@ -2,6 +2,7 @@
 
 The engine submits records and goes on. All that it submits during one commit becomes the next transaction, so many
 votes share one sync (group commit). After each commit, `on_written` tells the engine which records are durable.
+The engine numbers each submission with a rising "ticket", and the queue holds each as one `_Unit`.
 
 In this module, "WAL" is SQLite's write-ahead log and not the log of Paxos. A commit appends to the WAL and syncs it.
 From time to time the WAL is moved into the database file. SQLite and `Journal.checkpoint` call that a checkpoint, but
@@ -109,10 +110,11 @@ class JournalWriter:
             self._on_full(reason)
 
     def submit(self, ticket: int, writes: list[Write]) -> None:
-        """Queue the records of one step of the core, and return at once. They become durable in the order of the calls.
+        """Queue records for the journal, and return without waiting. They become durable in the order of the calls.
 
-        ticket: higher than all earlier ones. `on_written` reports it, or a later one, when the records are durable.
-        After a failure or `close` they are dropped, and so never reported.
+        ticket: the caller's number for these records, higher than all earlier ones. When they are durable, `on_written`
+        is called with this ticket or a later one.
+        If the disk has failed or `close` was called, the records are dropped, and `on_written` never reports them.
         """
         if self._has_failed or self._closing:
             return
@@ -156,19 +158,24 @@ class JournalWriter:
         return self._work
 
     async def _write_all(self) -> None:
-        """Write what is queued, one transaction after another, and sleep when there is nothing. Ends after `close`."""
+        """The loop of the writing task: write what is queued, one transaction after another, and sleep in between.
+
+        It ends when `close` was called and the queue is empty, or when the disk fails.
+        """
         try:
-            # The ballast is a file that reserves space, which is given up when the disk is full (P9).
+            # The ballast is a file that reserves disk space. It is given up when the disk is full, so that the queued
+            # records still fit (P9). If there was no room for it at startup, try to create it now.
             if self._journal.ballast.is_missing:
                 await self._refill()
             while self._queue or not self._closing:
                 if self._queue:
                     await self._write(self._take())
-                elif self.stalled is not None:
+                elif self.stalled is not None:  # The disk is full.
                     await self._wait_for_space()
                 else:
                     await self._idle()
-                    # If the idle timer ended the sleep, this is a good moment to move the WAL: no vote waits for it.
+                    # `_is_quiet` means that nothing was submitted for a while. Move the WAL into the database file now,
+                    # when that delays no vote, unless the last transaction showed the disk to be slow.
                     if self._is_quiet and not self._queue and self._took_s <= SLOW_S:
                         await self._checkpoint()
                     self._is_quiet = False
@@ -176,9 +183,12 @@ class JournalWriter:
             self._fail(error)
 
     async def _write(self, unit: _Unit) -> None:
-        """Make a unit durable and report it, unless the writer closes while the disk is still full."""
-        # The first attempt usually succeeds. Only a full disk is retried, because SQLite has then changed nothing.
-        # After any other error it is unknown what the disk holds, and the writer stops (P6).
+        """Write the records of `unit` to the journal, and call `on_written` when they are durable.
+
+        While the disk is full, the write is retried. If `close` is called during that time, the records are dropped.
+        """
+        # Only a full disk is retried, because SQLite has then rolled the transaction back. After any other error it is
+        # unknown what the disk holds, so the error is passed on and ends the writer (P6).
         while True:
             began_s = self._clock()
             try:
@@ -189,22 +199,23 @@ class JournalWriter:
             if self._closing:
                 records = len(unit.writes)
                 log.warning("closing with unwritten records, because the disk is full", extra={"records": records})
-                # Nothing later may be written either, because its ticket would report these records as durable too.
+                # Drop the queued records too. Reporting a later ticket would imply that this unit is durable as well.
                 self._queue.clear()
                 return
             await asyncio.sleep(RETRY_S)
-        if self.stalled is not None:
+        if self.stalled is not None:  # The disk was full. Check whether it has enough space again.
             await self._refill()
         self._took_s = self._clock() - began_s
         self.times.record_s(self._took_s)
-        if self._journal.value_bytes >= self._awaited_bytes:
+        if self._journal.value_bytes >= self._awaited_bytes:  # A caller of `grown` waits for this.
             self._has_grown.set()
         self.backlog_bytes -= unit.size_bytes
         self.backlog_records -= len(unit.writes)
         self._on_written(unit.ticket)
-        # Under steady load there is no idle moment, so a full WAL is moved now, although votes may wait. All nodes
-        # write the same votes, and would pause for that together. On slow disks each therefore lets its WAL grow to a
-        # different size, so that the others go on voting.
+        # Under steady load the writer is never idle, so a WAL that has grown too large (`unsettled_bytes`) is moved
+        # into the database file here, although that delays the next votes. All nodes write the same votes, so they
+        # would all pause at the same moment. On a slow disk, each node therefore adds a margin that depends on its
+        # number.
         if self._journal.unsettled_bytes > WAL_BYTES_MAX:
             extra_bytes = self._journal.identity.node % 8 * WAL_BYTES_MAX // 16 if self._took_s > SLOW_S else 0
             if self._journal.unsettled_bytes > WAL_BYTES_MAX + extra_bytes:
@@ -243,9 +254,10 @@ class JournalWriter:
             self._on_full(self.held_back)
 
     def _take(self) -> _Unit:
-        """Remove as many queued units as fit into one transaction, at least one, and return them merged.
+        """Remove as many units from the queue as fit into one transaction, at least one, and merge them into one.
 
-        The result has the ticket of the last of them, which stands for all earlier ones too.
+        The merged unit gets the ticket of the last one. Reporting that ticket tells the engine that the records of all
+        earlier tickets are durable too.
         """
         merged = self._queue.popleft()
         while self._queue:
@@ -258,7 +270,10 @@ class JournalWriter:
         return merged
 
     def _idle(self) -> asyncio.Future[None]:
-        """Return a future that is done when there is work. If the WAL is long, an idle period also counts (P8)."""
+        """Return the future on which the writing task sleeps until `_wake` is called.
+
+        If the WAL is large, the idle timer is started too. It wakes the task after a quiet period to move the WAL (P8).
+        """
         if self._journal.unsettled_bytes >= IDLE_CHECKPOINT_BYTES:
             self._idle_timer.expect()
         self._sleep = self._loop.create_future()
@@ -274,7 +289,10 @@ class JournalWriter:
             await self._refill()
 
     def _wake(self) -> None:
-        """Wake the writing task if it sleeps. Each write needs this, and a future costs half as much as an Event."""
+        """Wake the writing task if it is waiting for work.
+
+        The task waits on a plain future and not on an asyncio.Event, which would cost twice as much for every write.
+        """
         sleep, self._sleep = self._sleep, None
         if sleep is not None and not sleep.done():
             sleep.set_result(None)

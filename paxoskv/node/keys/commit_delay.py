@@ -56,13 +56,13 @@ class CommitDelay:
         if self._skip and active >= COMMANDS_MIN:
             self._skip -= 1
         elif active >= COMMANDS_MIN:
-            # Not every client comes back, so seven eighths of them are enough.
+            # Not every client writes again, so the delay ends when seven eighths of the expected commands are queued.
             self._active, self._wanted = active, active - active // 8
             wait_s = self._clock() - self._proposed_s + active * COMMAND_S + TIMER_S
             self._timer = self._call_later(min(wait_s, DELAY_S_MAX), self._give_up)
 
     def wants_more(self, queued: int) -> bool:
-        """Whether to hold back the `queued` commands."""
+        """Whether the next batch should wait, because fewer commands are `queued` than the current delay expects."""
         return self._wanted > queued
 
     def on_proposed(self) -> None:

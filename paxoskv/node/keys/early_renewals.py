@@ -1,6 +1,9 @@
 """Lets locks be taken and leases be renewed while earlier slots are open, which saves a round trip on long links.
 
-Such a batch carries no time (see `replication.log_time`), so its leases count from a log time that is too early. They
+Leases expire by log time, which advances only when a batch "carries time": it states how many milliseconds have passed.
+A batch may do so only if no earlier slot is open, that is, proposed and not yet chosen (see `replication.log_time`).
+
+A batch that is proposed beside open slots carries no time, so its leases count from a log time that is too early. They
 are therefore renewed once more, by the batch that carries the missing time. That time enters the log in no other way:
 either both are chosen, or neither is. So no lease ends early (I8, P26), and one may end late by up to RECORD_MS.
 """
@@ -38,7 +41,10 @@ class BatchTime:
         self._has_time = False
 
     def begin_flush(self) -> None:
-        """Queued commands are about to be proposed. If the first batch carries time, it does so for all of them."""
+        """Note whether the next batch can carry time. Called before the queued commands are proposed.
+
+        If it can, log time is then up to date for all of those commands, even if they fill several batches.
+        """
         self._has_time = self._clock.may_advance
 
     def must_wait(self, queued: Iterable[Submitted], is_distant: bool) -> bool:
@@ -49,10 +55,16 @@ class BatchTime:
         return not self._has_time and (self._clock.is_late() or self._renewals.must_wait(queued, is_distant))
 
     def stamp(self, slot: Slot, batch: Sequence[Submitted]) -> tuple[int, list[Entry]]:
-        """Return the milliseconds that the batch for `slot` carries, and the renewals that must begin it."""
+        """Return the milliseconds by which the batch for `slot` advances log time, and the renewals to put first in it.
+
+        If log time is not up to date for this batch, its leases are noted for a second renewal. The next batch that can
+        carry time gets those renewals.
+        """
         if not self._has_time:
             self._renewals.add(batch)
-        if not self._clock.is_running or GOVERN in map(_OP, batch):  # recovered slots may hold anything
+        # Note the last slot that may change permissions. GOVERN does, and so may the slots that a new leader has taken
+        # over from its predecessor. The clock is not running until the new leader's first batch.
+        if not self._clock.is_running or GOVERN in map(_OP, batch):
             self._renewals.rights_slot = slot
         owed = self._renewals.take() if self._renewals.owed and self._clock.may_advance else []
         return self._clock.advance(), owed

@@ -264,7 +264,7 @@ async def test_a_wrong_state_is_replaced_and_the_log_after_the_right_one_applied
         if lab.engine.machine.applied_slot == 30:
             await peer.checkpoints.save(Head(30, HIGH), in_pieces(lab.engine.machine))
     right = lab.engine.machine.digest()
-    lab.engine.machine._history ^= 1
+    lab.engine.machine._applied_digest ^= 1
     for slot in (35, 38):
         await checkpoints.save(Head(slot, HIGH), state_at(slot))
     await checkpoints.condemn("wrong")

@@ -27,7 +27,7 @@ def wrong_state(scene: Scene, rng: Random) -> None:
     if node.machine is None or node.disk.foreign or wrong > (len(nodes) - 1) // 2:
         return
     node.disk.has_wrong_state = True
-    node.machine._history ^= 1 << rng.randrange(64)
+    node.machine._applied_digest ^= 1 << rng.randrange(64)
     scene.later(LOOK_S, lambda: _spoil_once_noticed(scene, node))
     if rng.random() < 0.3:
         _restart_once_noticed(scene, node)
