@@ -8,6 +8,7 @@ import sys
 from collections import Counter
 from pathlib import Path
 
+from scripts.mutants.catalogue import catalogue
 from tests.manual import ROOT, read
 
 CODE = re.compile(r"\b[HIPRS]\d{1,2}[a-z]?\b")
@@ -40,3 +41,10 @@ def test_each_rule_names_a_test_file() -> None:
 
 def test_a_rule_is_cited_by_the_test_file_that_it_names() -> None:
     assert [(code, place) for code, place in RULES if code not in codes_in(ROOT / place)] == []
+
+
+def test_a_rule_with_mutants_names_the_file_that_kills_one_of_them() -> None:
+    """Only a mutant's first file counts. The later ones are fallbacks, which need not fail."""
+    killers = {(mutant.rule_code, mutant.tests[0]) for mutant in catalogue()}
+    mutated = {code for code, _ in killers}
+    assert [(code, place) for code, place in RULES if code in mutated and (code, place) not in killers] == []

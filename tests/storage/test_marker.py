@@ -91,7 +91,7 @@ async def assert_refused(directory, match=NO_COPY):
     """A start refuses the directory every time, and `recover` warns of it."""
     for _ in range(2):
         with pytest.raises(JournalCorrupt, match=match):
-            await Journal.open(directory, CLUSTER, NODE)
+            await (await Journal.open(directory, CLUSTER, NODE)).close()  # an open one would keep pytest from ending
     assert salvaged(directory)[1].startswith(WAL_NAME)
 
 

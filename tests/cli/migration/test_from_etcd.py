@@ -58,6 +58,7 @@ async def test_a_write_that_overtakes_another_is_noticed():
 
 @pytest.mark.parametrize(("passed_s", "renewals"), [(9, 0), (11, 1)])
 async def test_a_copied_lease_is_renewed_after_a_third_of_its_time(monkeypatch, passed_s, renewals):
+    """P30: the wall clock is far ahead, and must not matter."""
     clocks = SimpleNamespace(monotonic=lambda: 0, time=lambda: 1e9)
     monkeypatch.setattr(mirroring, "time", clocks)
     monkeypatch.setattr(mirroring, "RENEWAL_CHECK_S", 0)

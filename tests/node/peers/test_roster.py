@@ -11,6 +11,7 @@ def members(*nodes):
 
 
 def test_the_highest_number_stays_used_after_its_member_was_removed():
+    """P62."""
     roster = Roster({1: "host:1", 2: "host:2", 3: "host:3"})
     roster.follow([MembersChange(5, 9, 0, 3, members(1, 2))])
     assert roster.logged == RosterSnapshot(5, 3, members(1, 2))

@@ -49,6 +49,14 @@ def test_a_second_value_in_a_slot_is_seen() -> None:
     assert bench.verdict == "P2b", "proposed above the choice, before it was known"
 
 
+def test_a_slot_that_a_lower_ballot_chooses_again_with_another_value_is_seen() -> None:
+    """I1. Both nodes cast their older votes late, and have never announced a promise that would forbid them."""
+    bench = Bench()
+    bench.choose(B2, 1, b"y")
+    bench.choose(B1, 1, b"x")
+    assert bench.verdict == "I1"
+
+
 def test_another_value_above_the_choice_is_seen_when_it_is_proposed() -> None:
     bench = Bench()
     bench.choose(B1, 1, b"x")
@@ -193,6 +201,20 @@ def test_two_leaders_of_one_ballot_are_seen(monkeypatch: pytest.MonkeyPatch) -> 
         bench.replicas[node].role = Role.LEADER
         bench.oracle.on_step(bench.replicas[node], Effects(role_changed=True))
     assert bench.verdict == "I12"
+
+
+@pytest.mark.parametrize(("second_ms", "verdict"), [(1, ""), (2, "I5")])
+def test_two_states_after_the_same_slot_are_seen(second_ms: int, verdict: str) -> None:
+    """I5. The replies are the same, so only the digests can tell."""
+    bench = Bench()
+    bench.world.now += 1.0
+    chosen = commands.encode_batch(1, [])
+    bench.choose(B1, 1, chosen)
+    for node, elapsed_ms in ((1, 1), (2, second_ms)):
+        machine = Machine(KvLimits())
+        replies = machine.apply(1, commands.encode_batch(elapsed_ms, []))
+        bench.oracle.on_applied(node, 1, chosen, replies, machine)
+    assert bench.verdict == verdict
 
 
 class LeaseOwner(Bench):
