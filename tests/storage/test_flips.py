@@ -16,7 +16,7 @@ import pytest
 from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage.records import PeerRecord
 from paxoskv.verification.verifier.exhaustive.crash import Files, read_files
-from paxoskv.verification.verifier.exhaustive.flip import Memory, Outcome, compare, open_files
+from paxoskv.verification.verifier.exhaustive.flip import Flip, Memory, Outcome, compare, open_files
 from tests.storage.journals import B1, B2, CLUSTER, NODE, opened, vote
 
 EVERY = 101
@@ -36,13 +36,6 @@ async def left_by(how: str, root: Path) -> Files:
         if how == "killed":
             shutil.copytree(live, root / "killed")
     return read_files(root / "killed" if how == "killed" else live)
-
-
-def flipped(files: Files, name: str, offset: int) -> Files:
-    """The files with one bit changed."""
-    content = bytearray(files[name])
-    content[offset] ^= 1 << (offset % 8)
-    return {**files, name: bytes(content)}
 
 
 @pytest.fixture
@@ -65,7 +58,7 @@ async def test_no_flipped_byte_goes_unnoticed(root: Path, how: str) -> None:
     outcomes: Counter[Outcome] = Counter()
     for name, content in files.items():
         for offset in range(0, len(content), EVERY):
-            after = await open_files(root / "after", flipped(files, name, offset), CLUSTER, NODE)
+            after = await open_files(root / "after", Flip(how, name, offset).apply(files), CLUSTER, NODE)
             outcome = compare(before, after)
             assert outcome.is_right, f"{name}, byte {offset}: {outcome.value}: {after!r}"
             outcomes[outcome] += 1

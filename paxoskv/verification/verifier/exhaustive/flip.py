@@ -19,6 +19,7 @@ from paxoskv.storage.errors import StorageError
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import DirectoryLock
+from paxoskv.storage.precheck import MARK_NAME, WAL_NAME
 from paxoskv.verification.verifier.exhaustive.crash import Files, write_files
 from paxoskv.verification.workers import serve
 
@@ -38,10 +39,11 @@ class Flip(NamedTuple):
         return 1 << (self.offset + self.offset // 8) % 8
 
     def apply(self, files: Files) -> dict[str, bytes]:
-        """Return the files with the bit flipped."""
+        """Return the files with the bit flipped. A marker that is a link to the log shares its damage."""
         content = bytearray(files[self.file])
         content[self.offset] ^= self.bit
-        return {**files, self.file: bytes(content)}
+        is_linked = self.file == WAL_NAME and files.get(MARK_NAME) == files[WAL_NAME]
+        return {**files, **dict.fromkeys((WAL_NAME, MARK_NAME) if is_linked else (self.file,), bytes(content))}
 
     def __str__(self) -> str:
         return f"{self.file} of a node that was {self.how}, byte {self.offset} ^ {self.bit:#04x}"
