@@ -117,8 +117,9 @@ class Leader:
         """Phase 2a: send `value` to all peers as the proposal for the next slot.
 
         Returns the same proposal, which the caller passes to this node's own acceptor. The messages leave before this
-        node's own vote is on its disk, so all nodes sync at the same time. That is safe because the ballot was stored
-        in phase 1, so this node cannot use it for another value after a crash.
+        node's own vote is on its disk, so all nodes sync at the same time. That is safe even if a crash erases this
+        node's vote. Its promise of the ballot has been on disk since phase 1, so after a restart it picks a higher one,
+        and never proposes a second value under this ballot.
 
         of: for a recovered value, the ballot under which it was proposed before. Peers may still have such a value, so
         a large one is only referred to by that ballot.

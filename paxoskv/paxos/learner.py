@@ -52,8 +52,9 @@ class Learner:
         slots are still missing after that, we ask the sender for them.
         """
         self.note(sender, commit_slot)
-        # `_told` keeps the highest announced commit slot of each recent ballot. Keeping only the highest ballot would
-        # not do: after a change of members, the current leader may have a lower ballot than a former one (P17).
+        # `_told` remembers up to which slot the leader of each ballot has announced choices. `_follow` trusts a vote if
+        # the leader of that vote's ballot has announced its slot. Several ballots are kept, because after a change of
+        # members the current leader may have a lower ballot than a former one (P17).
         if commit_slot > self._told.get(ballot, 0):
             self._told[ballot] = commit_slot
             if len(self._told) > TOLD_MAX:

@@ -256,12 +256,13 @@ class Writer:
                 code, session.slot = reply[0], reply[2]
                 if code == replies.APPLIED or code == replies.COMPARE_FAILED:
                     # The nodes keep a reply in memory until the next write confirms it. If this reply is large, a task
-                    # confirms it in case no write follows. Only a reply that ends in a tuple can hold values.
+                    # confirms it in case no write follows. Stored values come in a tuple at the reply's end, so only
+                    # such replies are measured.
                     if type(reply[-1]) is tuple and not self._is_confirming and len(pack(reply)) >= LARGE_REPLY_BYTES:
                         self._is_confirming = True
                         self._background.begin(self._confirm_when_idle(), "confirmation of replies")
                     return ballot, reply
-                self._on_rejected(reply, session, request)
+                self._on_rejected(reply, session, request)  # This raises, unless a new session allows a retry.
         finally:
             self._limit.release()
 

@@ -87,9 +87,13 @@ class Inbound(FrameStream):
         """Decode one frame from another node, and return the action that handles it.
 
         After the handshake, `peer` is set and every frame goes to the mesh. The rest of this method handles the first
-        frame. That is usually the hello of a member. It can also come from a node that is no member: a question whether
-        a cluster exists, an embedded replica's offer to be added, a question whether the two nodes belong together
-        (`Standing`), or a request to join. Each decoder returns None if the frame is not of its kind.
+        frame. That is usually the hello of a member. Each decoder returns None if the frame is not of its kind.
+        A node that is no member may begin with one of these instead:
+
+        - a question whether a cluster exists (net/founding.py);
+        - an offer to become a member, from a node that runs inside an application (net/offers.py);
+        - a question about this node's cluster and directory (net/standing.py);
+        - a request to join.
         """
         if self.peer is not None:
             return self._mesh.on_payload(self.peer, payload, self._pieces)
