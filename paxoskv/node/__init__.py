@@ -24,14 +24,15 @@ The path of `paxoskv put`, by file below paxoskv/:
    inbound.py, `Mesh.on_payload`, `Mesh._deliver` and `Engine.on_message` to `Replica.on_message`. The leader's own copy
    needs no network: `Replica` inherits `_vote_for_own` from `Roles` in paxos/roles.py.
 9. paxos/acceptor.py: on every node, `Acceptor.on_accept` votes. `JournalWriter.submit` in storage/writer.py queues the
-   vote, and `Journal._save_votes` in storage/journal.py commits it to SQLite. The commit syncs the disk, because
-   storage/connection.py sets `synchronous=FULL`.
+   vote. The writer's own task, `_write_all`, passes it to `Journal.write` in storage/journal.py, whose `_save_votes`
+   commits it to SQLite. The commit syncs the disk, because storage/connection.py sets `synchronous=FULL`.
 10. The writer then calls `Engine.on_written`, which node/server.py has given it. That sends the vote, now durable, to
     the leader, by the same way as in step 8. `Leader.on_accepted` counts it. With the votes of a quorum, the slot is
     chosen.
 11. kv/machine.py: `Machine.apply`, called by `Engine._apply`, changes the key in memory and returns the reply.
 12. node/service.py: `Service.on_applied` gets the reply from the engine, and `Proposals.on_applied` sends it with
-    `ClientStream.answer`. In the client, `Channel.on_checked` wakes the call that waits for it.
+    `ClientStream.answer`. In the client, `Connection.on_payload` decodes the answer, and `Channel.on_checked` wakes the
+    call that waits for it. A `Connection` is a `FrameStream`.
 
 The path of `paxoskv get`, which never touches the disk:
 

@@ -93,7 +93,7 @@ class KeyCalls(Calls):
             parse, encode = _EXPIRING_PUT if expiry else _PLAIN_PUT
             ballot, reply = await writer.write(deadline_s, parse, encode, (name, content, attached))
             code, revision, slot = reply[0], reply[1], reply[2]
-            # The last two fields are `written` and `previous`.
+            # This is `PutResult(revision, slot, ballot, written, previous=None)`, built faster by `tuple.__new__`.
             return _new(PutResult, (revision, slot, ballot, code == replies.APPLIED, None))
         options = expiry | put_options(keep_lease, if_absent, if_present, previous)
         return await self._put_with(name, content, attached, options)

@@ -445,6 +445,7 @@ class Channel(Listener):
             self._timer = None
         if not self._open:
             return
+        # Silence counts from the node's last message. If no node owes an answer, it can begin no earlier than now.
         connection = self.connection
         heard_s = (
             connection.heard_s if connection is not None and self._awaits_answer(connection) else self._loop.time()
@@ -453,7 +454,8 @@ class Channel(Listener):
         # A silent node is checked twice. At `suspect_s`, the client starts to ask another node who leads. When the
         # silence has lasted for all of `_silence_s`, the client drops the connection.
         suspect_s = heard_s + _SUSPICIOUS * self._silence_s
-        self._timer_s = min(deadline_s, suspect_s if suspect_s > self._loop.time() else heard_s + self._silence_s)
+        next_check_s = suspect_s if suspect_s > self._loop.time() else heard_s + self._silence_s
+        self._timer_s = min(deadline_s, next_check_s)
         self._timer = self._loop.call_at(self._timer_s, self._on_timer)
 
     def _on_timer(self) -> None:

@@ -63,7 +63,8 @@ class SmallQueue(deque[Submitted]):
         """Remove and return the oldest commands that fit in one batch, and always at least one.
 
         A batch is limited by its bytes, its number of commands, and its weight: the estimated time to apply it.
-        pending: the batches that are proposed and not applied yet. The values that they write can add to the weight.
+        pending: the batches that are proposed and not applied yet. A command that reads a large value is
+        heavy, and these batches may write such a value first.
         """
         limits = self._limits
         if (
