@@ -20,19 +20,25 @@ The path of `paxoskv put`, by file below paxoskv/:
 7. node/replication/engine.py: `Engine.propose` calls the core, which is `Replica` in paxos/replica.py.
    `Replica.propose` has `Leader.propose` in paxos/leader.py make an Accept, the message that asks for votes. The core
    does no I/O. It returns what to send and to save, and `Engine._carry_out` does that.
-8. node/peers/mesh.py: `Mesh.send` sends the Accept to each follower. There it passes through `Inbound.on_payload` in
-   inbound.py, `Mesh.on_payload`, `Mesh._deliver` and `Engine.on_message` to `Replica.on_message`. The leader's own copy
-   needs no network: `Replica` inherits `_vote_for_own` from `Roles` in paxos/roles.py.
+8. node/peers/mesh.py: `Mesh.send` gives the Accept to the link to each follower. `PeerLink.send_bulk` in net/link.py
+   passes it to `Lane.send` in net/flow.py, which sends only as fast as the follower reads. On the follower, it passes
+   through `Inbound.on_payload` in node/peers/inbound.py, `Mesh.on_payload`, `Mesh._deliver` and `Engine.on_message` to
+   `Replica.on_message`. The leader's own copy needs no network: `Replica` inherits `_vote_for_own` from `Roles` in
+   paxos/roles.py.
 9. paxos/acceptor.py: on every node, `Acceptor.on_accept` votes. `JournalWriter.submit` in storage/writer.py queues the
    vote. The writer's own task, `_write_all`, passes it to `Journal.write` in storage/journal.py, whose `_save_votes`
    commits it to SQLite. The commit syncs the disk, because storage/connection.py sets `synchronous=FULL`.
 10. The writer then calls `Engine.on_written`, which node/server.py has given it. That sends the vote, now durable, to
-    the leader, by the same way as in step 8. `Leader.on_accepted` counts it. With the votes of a quorum, the slot is
-    chosen.
-11. kv/machine.py: `Machine.apply`, called by `Engine._apply`, changes the key in memory and returns the reply.
+    the leader, as in step 8 but without waiting in the `Lane`. `Replica._on_accepted` has `Leader.on_accepted` count
+    it. With the votes of a quorum, the slot is chosen, and `Learner.choose_next` in paxos/learner.py adds it to what
+    the core returns.
+11. `Engine._carry_out` finds the chosen slot there, and calls `Engine._apply`. `Machine.apply` in kv/machine.py then
+    changes the key in memory and returns the reply.
 12. node/service.py: `Service.on_applied` gets the reply from the engine, and `Proposals.on_applied` sends it with
     `ClientStream.answer`. In the client, `Connection.on_payload` decodes the answer, and `Channel.on_checked` wakes the
     call that waits for it. A `Connection` is a `FrameStream`.
+13. The client does not wait for the followers to apply the put. The leader's next Accept or heartbeat tells them up to
+    which slot the log is chosen. `Learner.on_commit` takes that in, and each follower then runs step 11 too.
 
 The path of `paxoskv get`, which never touches the disk:
 

@@ -120,18 +120,18 @@ class Service:
 
         replies: the state machine's reply to each command of the slot.
         """
-        self.freshness.on_applied()
+        self.freshness.on_applied()  # This only notes when the state last advanced.
         self.proposals.on_applied(slot, replies)
-        # `trail` lists the changes of users and roles that are not in the audit log yet. Such changes must take effect
-        # before the watches get this slot's events, or a watch could receive keys that its user may no longer read.
+        # `trail` is not empty if this slot has tried to change users or roles. Watches that have lost their permission
+        # must then end before they get the slot's events, or they could receive keys that their user may not read.
         if self.engine.machine.rights.trail:
-            self._trail.on_applied()
-            # These listeners close the connections whose login is no longer valid. They run first, because such a
-            # client can log in again and resume its watches, whereas a watch that `end_denied` ends is over for good.
+            self._trail.on_applied()  # This empties `trail` into the audit log.
+            # These listeners close the connections whose login is no longer valid. Their clients can log in again and
+            # resume their watches. The listeners therefore run before `end_denied`, which ends a watch for good.
             for listener in self.on_rights:
                 listener()
             self.watches.end_denied()
-        self.waits.on_applied()
+        self.waits.on_applied()  # These are the reads that wait until the state has reached a certain revision.
         self.watches.on_applied()
         # A leader tells the followers that the slot is chosen, unless its next proposal does so soon.
         self._notices.on_applied()

@@ -90,23 +90,26 @@ class ClientStream(FrameStream):
         # The client is not reading its answers. Only a limited amount of further requests is read from it.
         if self._is_paused:
             self._read_ahead(len(payload))
-        # `_bundled_bytes` is 0 until the client's hello has said that it supports bundles. Testing it keeps the two
-        # fast decoders from accepting a request before the hello.
+        # `_bundled_bytes`, from `FrameStream`, limits the size of a bundle. It is 0 unless the client's hello has said
+        # that it supports bundles, so the two fast decoders accept no request before the hello.
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
             return self._on_same_shape(gets, self._clients.bundles.parse_gets)
         if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
-            # `_on_same_shape` handles several writes together, and enforces the limit on a connection's open requests.
+            # `_in_flight` counts this connection's unanswered requests. `_on_same_shape` handles several writes
+            # together, and also the refusal of a write when that count is at its limit.
             if len(writes) > 1 or self._in_flight >= self._clients.requests_max:
                 return self._on_same_shape(writes, self._clients.bundles.parse_writes)
-            # A single write, as from `paxoskv put`, takes this way. The `Waiter` says where its answer goes.
+            # A single write, as from `paxoskv put`, takes this way. The `Waiter` sends the answer to this connection,
+            # with the number that the client has given the request.
             self._in_flight += 1
-            [(_, number, command)] = writes
+            _kind, number, command = writes[0]
             return self._clients.api.prepare_write(self.caller, command, Waiter(self, number))
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
             self._on_hello(fields)
             return None
-        if type(fields[0]) is tuple and self._bundled_bytes:  # A bundle is an array of requests.
+        # A request is a tuple of fields, and a bundle is a tuple of requests, so the first item tells them apart.
+        if type(fields[0]) is tuple and self._bundled_bytes:
             return self._on_each(fields)
         return self._on_request(fields)
 
@@ -120,15 +123,16 @@ class ClientStream(FrameStream):
 
         answer: the request's number, a status, and the other fields.
         """
+        number, status = answer[0], answer[1]
         # The metrics are kept by kind of request. `_kinds` maps the number of each open request to its kind. Writes are
-        # left out of it to save time, so a number that is missing belongs to a write.
-        kind = self._kinds.pop(answer[0], protocol.WRITE) if self._kinds else protocol.WRITE
-        if answer[1] == protocol.OK:
+        # left out of it to save time, so a number that is missing belongs to a write. An empty dict is not even asked.
+        kind = self._kinds.pop(number, protocol.WRITE) if self._kinds else protocol.WRITE
+        if status == protocol.OK:
             self._counts.served[kind] += 1
         else:
-            self._counts.count(kind, answer[1])
+            self._counts.count(kind, status)
         self._in_flight -= 1
-        self._has_answered = True
+        self._has_answered = True  # The client needs no other sign of life for now: see `reassure`.
         self.send(pack(answer))
 
     def answer_all(self, kind: int, answers: Sequence[Sequence[object]]) -> None:

@@ -63,15 +63,13 @@ class SmallQueue(deque[Submitted]):
         """Remove and return the oldest commands that fit in one batch, and always at least one.
 
         A batch is limited by its bytes, its number of commands, and its weight: the estimated time to apply it.
-        pending: the batches that are proposed and not applied yet. A command that reads a large value is
-        heavy, and these batches may write such a value first.
+        pending: the batches that are proposed and not applied yet. The estimate needs them, because a command takes
+        longer if it reads a large value, and one of these batches may be about to write that value.
         """
         limits = self._limits
-        if (
-            not self.may_be_heavy
-            and self.size_bytes <= limits.batch_bytes_max
-            and len(self) <= limits.batch_commands_max
-        ):  # Usually all queued commands are light and fit in one batch, so none has to be weighed.
+        all_fit = self.size_bytes <= limits.batch_bytes_max and len(self) <= limits.batch_commands_max
+        # In the usual case, all queued commands fit and none can take long to apply, so none has to be weighed.
+        if all_fit and not self.may_be_heavy:
             commands = [*self]
             self.clear()
             self.size_bytes, self.was_full = 0, False
@@ -87,8 +85,10 @@ class SmallQueue(deque[Submitted]):
                 break
             commands.append(self.popleft())
             self.size_bytes -= len(commands[-1].command)
-        self.may_be_heavy = self.was_full = bool(self)
-        return Batch(commands, weight_ms > BATCH_WEIGHT_MS_MAX)
+        self.was_full = bool(self)
+        self.may_be_heavy = self.was_full  # Any command that is left may be a heavy one.
+        # If the loop ended because of the weight, `weight_ms` includes the command that did not fit.
+        return Batch(commands, is_heavy=weight_ms > BATCH_WEIGHT_MS_MAX)
 
     def take_older(self, before_s: float, renewals_before_s: float) -> list[Submitted]:
         """Take the commands that arrived before the first time. Renewals must also precede the second one."""

@@ -113,8 +113,10 @@ class Inbound(FrameStream):
             hello = decode_hello(payload)
         except Refused as refused:
             raise ProtocolError(f"a hello was expected, not a refusal: {refused}") from None
-        if wrong_certificate := self.is_not(hello.node):
-            return partial(self.refuse_peer, wrong_certificate)
+        # With TLS, the certificate must belong to the node that the hello names.
+        certificate_refusal = self.is_not(hello.node)
+        if certificate_refusal:
+            return partial(self.refuse_peer, certificate_refusal)
         return partial(self._mesh.welcome, self, hello)
 
     def is_not(self, node: int) -> Refused | None:
