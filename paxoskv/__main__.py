@@ -16,8 +16,8 @@ def main() -> None:
     # codes of the programs that a command starts.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     if os.getpid() == 1:
-        # As the first process of a container, this one would ignore SIGTERM unless it has a handler. This handler exits
-        # with the code that a shell reports for the signal. Commands that need to clean up install their own.
+        # The first process of a container ignores SIGTERM unless it has a handler. This handler exits with the code
+        # that a shell reports for a signal: 128 plus its number. Commands that must clean up install their own handler.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     # Importing creates many objects and little garbage. The imports are therefore done here, after the garbage
     # collector has been told to run less often.

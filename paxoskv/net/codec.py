@@ -109,7 +109,10 @@ _BY_TAG = {bytes((tag,)): (cls, _reader_of(cls), cls in ANNOUNCING) for cls, tag
 
 
 def encode(message: Message, *more: int) -> bytes:
-    """Return the payload of `message`, with `more` appended to its fields."""
+    """Return `message` as the bytes of `[tag, field, ..., *more]`.
+
+    more: the sequence number of this node's journal if the message's class is in ANNOUNCING, and otherwise nothing.
+    """
     return pack((TAGS[type(message)], *astuple(message), *more))
 
 
@@ -119,13 +122,19 @@ def is_message(payload: bytes) -> bool:
 
 
 def decode(payload: bytes) -> tuple[Message, int]:
-    """Return the message and its announced sequence number, or 0. Raises: ProtocolError, naming the fault."""
-    known = _BY_TAG.get(payload[1:2])
+    """Return the message in `payload`, and the sequence number of its sender's journal.
+
+    Only the classes in ANNOUNCING carry that number. For the others it is 0.
+    Raises: ProtocolError if the tag is unknown or a field is invalid.
+    """
+    known = _BY_TAG.get(payload[1:2])  # The tag is the second byte, after msgpack's one-byte header of an array.
     if known is None:
         raise ProtocolError("it begins with an unknown message tag")
     cls, read, is_announcing = known
     try:
-        _, *values = read(payload)
+        _tag, *values = read(payload)
     except ValueError as error:
         raise ProtocolError(f"no {cls.__name__}: {error}") from None
-    return (cls(*values[:-1]), values[-1]) if is_announcing else (cls(*values), 0)
+    if is_announcing:
+        return cls(*values[:-1]), values[-1]
+    return cls(*values), 0

@@ -1,4 +1,9 @@
-"""The outgoing connection to one peer. The peer sends its own messages on a connection that it opens itself."""
+"""The outgoing connection to one peer. The peer sends its own messages on a connection that it opens itself.
+
+Messages that may be large, such as those with values, are called bulk. They queue in the link's `Lane`, which sends
+only as fast as the peer reads. That keeps the socket's buffer short, so that votes and heartbeats, which skip the
+queue, are not delayed (rule P46 in docs/rules.md). A parcel is the frames of one bulk message.
+"""
 
 from __future__ import annotations
 
@@ -168,11 +173,11 @@ class PeerLink:
         return self._lane is not None and self._lane.is_free
 
     def takes(self, key: Hashable) -> bool:
-        """Whether bulk would be sent soon, and no parcel with this key is in flight."""
+        """Whether the link is up, has room in its queue, and has no message with this key queued or in flight."""
         return self._lane is not None and self._lane.has_room() and not self._lane.carries(key)
 
     def has_room(self, share: float = 1.0) -> bool:
-        """Whether bulk would be sent soon."""
+        """Whether the link is up and has room in its queue. share: the fraction of the queue that may be in use."""
         return self._lane is not None and self._lane.has_room(share)
 
     def carries(self, key: Hashable) -> bool:
@@ -180,16 +185,14 @@ class PeerLink:
         return self._lane is not None and self._lane.carries(key)
 
     def send_bulk(self, parcel: Sequence[bytes], key: Hashable = None, at_once: bool = False) -> None:
-        """Send a message that may be large, such as one with values. Drop it if the link is down.
-
-        Such messages are called bulk. They queue in `_lane`, which sends only as fast as the peer reads. That keeps the
-        socket's buffer short, so that votes and heartbeats, which skip the queue, are not delayed (P46).
+        """Queue a message that may be large, to be sent as fast as the peer reads. Drop it if the link is down.
 
         parcel: the frames of the message. key: a name for it, by which `carries` tells whether it is still on its way.
-        at_once: write the frames that may leave now immediately, not at the end of this iteration of the event loop.
+        at_once: frames that need not wait for the peer are written now, not at the end of this turn of the event loop.
         """
         if self._lane is not None and self._stream is not None:
-            self._lane.send(parcel, key, self._stream.send_at_once if at_once else None)
+            write = self._stream.send_at_once if at_once else None  # None selects the lane's usual way to write.
+            self._lane.send(parcel, key, write)
 
     def offer(self, payload: bytes) -> bool:
         """Send a message of the node as bulk if there is room; return whether there was."""

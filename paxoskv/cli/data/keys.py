@@ -79,22 +79,20 @@ def put_command(
       paxoskv put owner me --if-absent           the first writer wins
       paxoskv put config/color red --previous    get and set in one step
     """
-    if (lease is not None) + keep_lease + (ttl_s is not None) > 1:
+    if [lease is not None, keep_lease, ttl_s is not None].count(True) > 1:
         raise click.UsageError("Give one of --lease, --keep-lease and --ttl.")
     if if_absent and if_present:
         raise click.UsageError("Give --if-absent or --if-present, not both.")
     check_raw(is_raw, client.as_json, has_value=previous)
     name, data = to_bytes(key, is_base64), read_value(value, is_base64)
-    conditions = {"if_absent": if_absent, "if_present": if_present, "previous": previous}
-    # `perform` connects to the cluster, calls the function with the connected client `kv`, and disconnects.
-    result = perform(
-        client, lambda kv: kv.put(name, data, lease=lease, keep_lease=keep_lease, ttl_s=ttl_s, **conditions)
-    )
+    flags = {"keep_lease": keep_lease, "if_absent": if_absent, "if_present": if_present, "previous": previous}
+    # `perform` connects with the options in `client`, calls the lambda with the connected client `kv`, and disconnects.
+    result = perform(client, lambda kv: kv.put(name, data, lease=lease, ttl_s=ttl_s, **flags))
     if client.as_json:
-        print_document(_put_document(result, previous or if_absent or if_present))
+        print_document(_put_document(result, is_detailed=previous or if_absent or if_present))
     elif result.written:
         _print_put(result, previous, is_raw)
-    if not result.written:
+    if not result.written:  # --if-absent or --if-present was not met.
         found = "does not exist" if result.previous is None else "exists"
         print_message(f"key {shown(name)} {found}; nothing was changed")
         return NOT_MET

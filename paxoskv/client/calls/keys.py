@@ -82,13 +82,16 @@ class KeyCalls(Calls):
         """
         name = self._prefix + to_key(key)
         content = value if type(value) is bytes else to_bytes("value", value)
-        # `attached` is the number of the lease, or 0 for none. With a TTL, `expiry` is the option bit that says so, and
-        # `attached` is the TTL in milliseconds instead.
-        attached, expiry = (0, 0) if lease is None and ttl_s is None else attachment(lease, ttl_s)
-        # The usual put has no condition and returns no old entry, so it is sent as a short command. `_put_with` sends
-        # the general command for all others. These include a put through a view from `guarded`, whose `_guards` are
-        # conditions on every write, and a put with a lease whose number is too large for the short command.
-        if not (keep_lease or if_absent or if_present or previous or self._guards or attached > NUMBER_MAX):
+        # One field of the command, `attached`, holds either the number of a lease or a TTL in milliseconds. `expiry` is
+        # the option EXPIRES if it holds a TTL, and otherwise 0.
+        attached = expiry = 0
+        if lease is not None or ttl_s is not None:
+            attached, expiry = attachment(lease, ttl_s)
+        # `_guards` are the conditions that `guarded` adds to every write.
+        has_options = keep_lease or if_absent or if_present or previous or self._guards
+        # The usual put is sent as a short command, which has no room for these options or for a lease number above
+        # NUMBER_MAX. Any other put is sent by `_put_with`, below.
+        if not has_options and attached <= NUMBER_MAX:
             deadline_s, writer = self._state.now_s() + self._timeout_s, self._state.writer
             parse, encode = _EXPIRING_PUT if expiry else _PLAIN_PUT
             ballot, reply = await writer.write(deadline_s, parse, encode, (name, content, attached))

@@ -133,9 +133,10 @@ class Channel(Listener):
             request.payload = payload
 
     def perform(self, request: Request) -> asyncio.Future[Any]:
-        """Send a request, or queue it if it cannot be sent yet. Return the future of its result, to be awaited at once.
+        """Send a request, or queue it if it cannot be sent yet. Return the future of its result.
 
-        The channel repeats the request after failures until its deadline. Cancelling the future stops that (P39).
+        The channel repeats the request after failures, until its deadline or until the future is cancelled (rule P39 in
+        docs/rules.md). Await the future at once, so that cancelling the caller also cancels the future.
         Raises: PaxoskvError, here or from the future; RuntimeError if the client is closed.
         """
         if self.closed_because:
@@ -228,9 +229,10 @@ class Channel(Listener):
     def on_checked(self, connection: Connection, parse: Parse, checked: Messages) -> None:
         """Give a frame of successful answers to the callers that wait for them. Most gets and puts end here.
 
-        checked: the answers, each `(request number, status, *result)`. The connection has validated them already.
-        parse: the parser whose checks these answers have passed. If a request expects this parser, its result is taken
-        from the answer without running it. `on_answer` handles the other cases, such as a request that has ended.
+        checked: the answers, each `(request number, status, *result)`.
+        parse: the parser for this kind of answer. It is not run, because the connection has already made its checks.
+        An answer takes the slower way through `on_answer` if its request has another parser, has ended, or is waiting
+        to be sent again.
         """
         if connection is not self.connection:
             return
@@ -240,9 +242,8 @@ class Channel(Listener):
             if request is None or request.parse is not parse or not request.in_flight or request.outcome.done():
                 self.on_answer(connection, number, protocol.OK, answer)
                 continue
-            # Record that this connection works, and that an outage may be over.
-            connection.proven = True
-            if self.outage.since_s is not None:
+            connection.proven = True  # If a connection that has worked is lost, the client reconnects without a pause.
+            if self.outage.since_s is not None:  # The client has noted an outage, which this answer may end.
                 self.outage.on_served(request.payload)
             self._in_flight -= 1
             request.in_flight = False
@@ -298,16 +299,15 @@ class Channel(Listener):
         """
         connection = self.connection
         if connection is not None and self._has_room(connection, beyond_limit):
-            # A node is given up if it stays silent too long after `heard_s`. This node had nothing to answer until now,
-            # so its silence is counted from this request.
+            # The client leaves a node that owes an answer and stays silent for too long, counted from `heard_s`. If the
+            # node owed nothing until now, its silence so far was no fault, so the count starts again.
             if not self._in_flight and not self._awaits_answer(connection):
                 connection.heard_s = self._loop.time()
             self._in_flight += 1
             request.in_flight = True
             connection.send(request.payload)
             return
-        # The request has to wait. It is dropped if its caller is cancelled meanwhile.
-        self._watch_caller(request)
+        self._drop_if_cancelled(request)
         if request.is_urgent:
             self._waiting.appendleft(request)
         else:
@@ -321,8 +321,8 @@ class Channel(Listener):
 
         A request to start a watch counts as unanswered until the node confirms it. beyond_limit: ignore the limit.
         """
-        in_flight = 0 if beyond_limit else self._in_flight + len(self.streams.unanswered)
-        return in_flight < self._in_flight_max and connection.is_writable and connection.closed_because is None
+        is_allowed = beyond_limit or self._in_flight + len(self.streams.unanswered) < self._in_flight_max
+        return is_allowed and connection.is_writable and connection.closed_because is None
 
     def _awaits_answer(self, connection: Connection) -> bool:
         """Whether the node owes this client an answer, so that its silence is a sign of trouble.
@@ -337,7 +337,7 @@ class Channel(Listener):
 
         Requests to start watches go first. They are rare, so they cannot hold up the other requests for long.
         """
-        if self.streams.asking:
+        if self.streams.asking:  # These are the watches whose requests have not been sent yet.
             self.streams.pump()
         if self._waiting:
             self._pump()
@@ -363,7 +363,7 @@ class Channel(Listener):
             if request.outcome.done():
                 del self._open[request.number]
             else:
-                self._watch_caller(request)
+                self._drop_if_cancelled(request)
                 self._waiting.appendleft(request)
 
     # Ending and retrying
@@ -381,7 +381,7 @@ class Channel(Listener):
         else:
             request.outcome.set_result(outcome)
 
-    def _watch_caller(self, request: Request) -> None:
+    def _drop_if_cancelled(self, request: Request) -> None:
         """Drop a request that has to wait if its caller is cancelled. Most never wait, and need no callback."""
         if request.watched is not request.outcome:
             request.watched = request.outcome
@@ -409,7 +409,7 @@ class Channel(Listener):
             return
         self.outage.on_failure(self._loop.time(), self._loop.time())
         pause_s = max(backoff_s(request.retries, self._random), refusal.retry_after_s)
-        self._watch_caller(request)
+        self._drop_if_cancelled(request)
         request.timer = self._loop.call_later(pause_s, self._retry, request)
         helpless = refusal.status in _HELPLESS and request.retries % _REFUSALS_BEFORE_LEAVING == 0
         if helpless or refusal.status == protocol.SHUTTING_DOWN:
@@ -445,16 +445,17 @@ class Channel(Listener):
             self._timer = None
         if not self._open:
             return
-        # Silence counts from the node's last message. If no node owes an answer, it can begin no earlier than now.
-        connection = self.connection
-        heard_s = (
-            connection.heard_s if connection is not None and self._awaits_answer(connection) else self._loop.time()
-        )
         deadline_s = min(request.deadline_s for request in self._open.values())
-        # A silent node is checked twice. At `suspect_s`, the client starts to ask another node who leads. When the
-        # silence has lasted for all of `_silence_s`, the client drops the connection.
-        suspect_s = heard_s + _SUSPICIOUS * self._silence_s
-        next_check_s = suspect_s if suspect_s > self._loop.time() else heard_s + self._silence_s
+        connection = self.connection
+        if connection is not None and self._awaits_answer(connection):
+            silent_since_s = connection.heard_s
+        else:
+            silent_since_s = self._loop.time()  # No answer is owed, so a silence can begin no earlier than now.
+        # A silent node is checked twice. At `suspect_s`, the client starts to ask another node who leads. At `leave_s`,
+        # it drops the connection.
+        suspect_s = silent_since_s + _SUSPICIOUS * self._silence_s
+        leave_s = silent_since_s + self._silence_s
+        next_check_s = suspect_s if suspect_s > self._loop.time() else leave_s
         self._timer_s = min(deadline_s, next_check_s)
         self._timer = self._loop.call_at(self._timer_s, self._on_timer)
 

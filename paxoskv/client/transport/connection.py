@@ -149,20 +149,24 @@ class Connection(FrameStream):
         """Decode one frame from the node, and pass its answers to the listener, which is usually the `Channel`.
 
         The first frame is the welcome, in which the node introduces itself. Most later frames hold only successful
-        answers of one kind: to gets, to puts or to range reads. For speed, `shapes` has a decoder for each kind, which
-        also validates the answers, and returns nothing if the frame holds anything else. Errors, notifications and
-        mixed frames go through the general decoder in the last branch.
+        answers of one kind. For speed, `shapes` has a decoder for each common kind. Its `read` validates and returns
+        the answers, or returns an empty tuple if the frame holds anything else.
         """
         if not self._welcomed:
             self._on_welcome(protocol.decode(payload))
+        # The fields of an answer to a get or a put are already its result, so `on_checked` need not run a parser.
         elif checked := shapes.GET_ANSWERS.read(payload):
             self._listener.on_checked(self, answers.get_answer, checked)
         elif checked := shapes.PUT_ANSWERS.read(payload):
             self._listener.on_checked(self, answers.write_answer, checked)
+        # PUT_WITH is a put with options, such as a TTL. Its answer has one more field, for the key's old entry.
         elif checked := shapes.PUT_WITH_ANSWERS.read(payload):
             self._listener.on_checked(self, answers.put_with_answer, checked)
+        # The answer to a range read still needs its parser, which builds a result object, so it skips `on_checked`.
+        # An "aged" answer has one more field, which says how old the data of a stale read may be.
         elif pages := shapes.RANGE_ANSWERS.read(payload) or shapes.AGED_RANGE_ANSWERS.read(payload):
             self._on_messages(pages)
+        # All other answers, errors, notifications and frames of mixed kinds go through the general decoder.
         else:
             self._on_messages(protocol.decode(payload))
 
@@ -330,13 +334,17 @@ async def dial(
     ProtocolMismatch; LoginFailed.
     """
     connection, loop = Connection(endpoint, listener), asyncio.get_running_loop()
-    dialler = dialler or Dialler(*security.routes.dialled(endpoint), security.context, endpoint.host)
+    if dialler is None:
+        # `routes` may give another address at which to reach the endpoint. TLS still verifies the endpoint's own name.
+        host, port = security.routes.dialled(endpoint)
+        dialler = Dialler(host, port, security.context, endpoint.host)
     begun_s = loop.time()
     try:
+        # `Patience` is a timeout that does not count the delays of this process's own event loop.
         async with Patience(timeout_s):
             await dialler.connect(lambda: connection, timeout_s)
             await connection.welcome()
-        dialler.on_answer()
+        dialler.on_answer()  # The dialler may now forget its earlier failures.
         connection.greeting_s = loop.time() - begun_s
         if cluster is not None:
             check_cluster(connection, cluster)

@@ -1,4 +1,4 @@
-"""Makes each write run at most once, however often it is sent (P25).
+"""Makes each write run at most once, however often it is sent (rule P25 in docs/rules.md).
 
 A client that gets no answer cannot know whether its write was applied, so it sends it again. To make that safe, it
 opens a session in the cluster, and numbers its writes. A retry keeps its session and sequence number. The state machine
@@ -39,6 +39,9 @@ that is idle for this long confirms it with an empty write, so that the nodes ca
 _CONFIRM_TIMEOUT_S = 30.0
 
 _NOTHING = operations.txn((), ())
+
+_IN_DOUBT_IF_LOST, _HARMLESS_IF_LOST = True, False
+"""The values of `is_write` in `Channel.request`. Only with the first can a lost answer raise OutcomeUnknown."""
 
 
 class Leftover(NamedTuple):
@@ -91,7 +94,8 @@ class Session:
 
         Each command carries `acked`, which tells the nodes that they may forget the replies up to that number.
         """
-        return encode(*(self.id, seq, self.acked) + args)  # noqa: RUF005 - adding tuples is faster than `(..., *args)`
+        fields = (self.id, seq, self.acked) + args  # noqa: RUF005 - adding tuples is faster than `(..., *args)`
+        return encode(*fields)
 
     def finish(self, seq: int) -> None:
         """Record that write number `seq` will never be sent again. Call this once for each write.
@@ -224,9 +228,9 @@ class Writer:
         if not self._limit.try_acquire():
             await self._limit.acquire(deadline_s)
         try:
-            # After a long pause, as on a suspended machine, the connection may be dead and the session expired. If the
-            # write were lost on that connection, and its retry found no session, nobody could tell whether it had run.
-            # So a harmless request tests the connection first (P25).
+            # `_heard_s` is when a write was last answered. After a long pause, the connection may be dead and the
+            # session expired. A write that was lost on that connection could then not be repeated, and its outcome
+            # would stay unknown. So a harmless request tests the connection first (P25).
             if self._session is not None and self._clock() - self._heard_s > SILENT_S_MAX:
                 await self._prove_connection(deadline_s)
             while True:
@@ -234,7 +238,7 @@ class Writer:
                 seq = session.begin()
                 try:
                     command = session.command(seq, encode, args)
-                    request = self._channel.request(parse, deadline_s, True, protocol.WRITE, command)
+                    request = self._channel.request(parse, deadline_s, _IN_DOUBT_IF_LOST, protocol.WRITE, command)
                     try:
                         ballot, reply = await self._channel.perform(request)
                     except PaxoskvError:
@@ -242,12 +246,11 @@ class Writer:
                         # keep the request's value, which may be large, in memory until the next garbage collection.
                         del request
                         raise
-                    # These codes mean that the nodes cannot store another reply yet. The write has not run.
-                    if reply[0] in CROWDED:
+                    if reply[0] in CROWDED:  # The write has not run, because the nodes have no room for its reply yet.
                         encode_anew = partial(session.command, seq, encode, args)
                         ballot, reply = await self._wait_for_room(request, reply, encode_anew)
                 except (OutcomeUnknown, asyncio.CancelledError):
-                    # The write may still be applied later. Its number is kept, so that `settle` can prevent that.
+                    # The write may still be applied later. `settle` uses this number to make its outcome final.
                     session.in_doubt = max(session.in_doubt, seq)
                     raise
                 finally:
@@ -255,9 +258,9 @@ class Writer:
                 self._heard_s = self._clock()
                 code, session.slot = reply[0], reply[2]
                 if code == replies.APPLIED or code == replies.COMPARE_FAILED:
-                    # The nodes keep a reply in memory until the next write confirms it. If this reply is large, a task
-                    # confirms it in case no write follows. Stored values come in a tuple at the reply's end, so only
-                    # such replies are measured.
+                    # The nodes keep a reply in memory until the next write confirms it. After a large reply, a task
+                    # confirms it in case no write follows. Measuring takes time, so it is skipped unless the reply ends
+                    # in a tuple, which is where a reply carries keys and values.
                     if type(reply[-1]) is tuple and not self._is_confirming and len(pack(reply)) >= LARGE_REPLY_BYTES:
                         self._is_confirming = True
                         self._background.begin(self._confirm_when_idle(), "confirmation of replies")
@@ -273,10 +276,10 @@ class Writer:
         expire behind thousands of reads, and because no write can be sent until the session is open.
         deadline_s: when to give up, on the event loop's clock. Raises: PaxoskvError.
         """
-        request = self._channel.request(parse, deadline_s, False, protocol.WRITE, command)
+        request = self._channel.request(parse, deadline_s, _HARMLESS_IF_LOST, protocol.WRITE, command)
         request.is_urgent = True
         ballot, reply = await self._channel.perform(request)
-        # The cluster has reached its limit on sessions. The command is repeated until there is room.
+        # A code in CROWDED means that the cluster has no room for another session. The command then waits for room.
         if reply[0] in CROWDED:
             ballot, reply = await self._wait_for_room(request, reply, lambda: command)
         if reply[0] in REFUSALS:
@@ -313,16 +316,17 @@ class Writer:
     async def close(self, deadline_s: float) -> None:
         """Ask the cluster to close the client's session, if it has one. Errors are ignored.
 
-        A session that could not be closed expires by itself. If some of its writes may still be applied, it also stays
-        in `_leftovers`, so that the client closes it when it is opened again.
+        A session that could not be closed expires by itself. But if some of its writes may still be applied, it is kept
+        in `_leftovers`, the sessions that the client must end before it writes again after being reopened.
         """
-        session = self._session or self._unused
+        session = self._session or self._unused  # `_unused` is a session that is open but has not been used yet.
         if session is None or self.is_closed:
             return
         self._session = self._unused = None
+        # The session counts as a leftover until the cluster replies. This adds nothing if all outcomes are known.
         self._leftovers += session.left_closed()
         command = commands.close_session(session.id, session.begin(), session.acked)
-        request = self._channel.request(answers.write_answer, deadline_s, True, protocol.WRITE, command)
+        request = self._channel.request(answers.write_answer, deadline_s, _IN_DOUBT_IF_LOST, protocol.WRITE, command)
         with contextlib.suppress(PaxoskvError):
             _, reply = await self._channel.perform(request)
             # CROWDED means that the command has not run. After any other reply, the session is gone.
@@ -342,9 +346,11 @@ class Writer:
         """Test the connection with an empty request, which is safe to retry. Raises: PaxoskvError."""
         if len(self._channel.streams):
             # A sync would wait until the watches have caught up. Cancelling watch 0, which never exists, does not.
-            request = self._channel.request(tuple, deadline_s, False, protocol.CANCEL, 0)
+            request = self._channel.request(tuple, deadline_s, _HARMLESS_IF_LOST, protocol.CANCEL, 0)
         else:
-            request = self._channel.request(answers.sync_answer, deadline_s, False, protocol.SYNC, protocol.STALE)
+            request = self._channel.request(
+                answers.sync_answer, deadline_s, _HARMLESS_IF_LOST, protocol.SYNC, protocol.STALE
+            )
         await self._channel.perform(request)
 
     async def _ensure_session(self, deadline_s: float) -> Session:
@@ -359,18 +365,20 @@ class Writer:
         except TimeoutError:
             raise Unavailable("not sent in time: the session of this client is still being opened") from None
         try:
-            # Usually this opens a session and then starts to use it. But a client that was open before may have left
-            # old sessions with unanswered writes, the leftovers. The new session waits in `_unused` until they are
-            # ended, or an old write could be applied after a new one. A leftover is skipped if ending it would close a
-            # session that the parent of this forked process still uses.
+            # Each round takes one step: open a session, end one leftover, or start to use the new session. Leftovers
+            # are old sessions of this client with unanswered writes, and usually there are none. They are ended first,
+            # so that an old write cannot be applied after a new one. The new session waits in `_unused` meanwhile.
             while self._session is None:
+                # After a fork, a session that the parent process may still use is left alone.
+                to_end = [one for one in self._leftovers if not one.disturbs_parent]
                 if self._unused is None:
                     await self._open_session(deadline_s)
-                elif due := [one for one in self._leftovers if not one.disturbs_parent]:
-                    await self._end(due[0], deadline_s)
+                elif to_end:
+                    await self._end(to_end[0], deadline_s)
                 else:
                     self._session, self._unused = self._unused, None
-                    self.first_opened_s = self.first_opened_s or self._clock()
+                    if not self.first_opened_s:
+                        self.first_opened_s = self._clock()
             return self._session
         finally:
             self._opening.release()
@@ -381,10 +389,9 @@ class Writer:
         `_leftovers` are the client's old sessions that it still has to end. If the cluster was replaced meanwhile,
         their ids may now belong to other clients. So only those that `precedes` finds to be of this cluster are kept.
         """
-        # The answer is `(ballot, (code, revision, slot, session id, ...))`.
-        _, (_, _, slot, id, *_) = await self.write_freely(
-            deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
-        )
+        parse = answers.reply_to(commands.OPEN_SESSION)
+        _ballot, reply = await self.write_freely(deadline_s, parse, commands.open_session())
+        _code, _revision, slot, id, *_ = reply
         self._unused = session = Session(id, self._channel.cluster, slot)
         self._leftovers = [one for one in self._leftovers if one.precedes(session)]
 
@@ -394,7 +401,9 @@ class Writer:
         Any reply will do. The command has run, or its number was used or acknowledged, or the session is gone. A
         session always has room for the write that follows `acked`.
         """
-        request = self._channel.request(answers.any_reply, deadline_s, False, protocol.WRITE, leftover.command)
+        request = self._channel.request(
+            answers.any_reply, deadline_s, _HARMLESS_IF_LOST, protocol.WRITE, leftover.command
+        )
         request.is_urgent = True
         await self._channel.perform(request)
         self._leftovers = [one for one in self._leftovers if one is not leftover]
