@@ -216,7 +216,8 @@ def encode_batch(elapsed_ms: int, commands: Sequence[bytes], features: Sequence[
 
     elapsed_ms: how far the batch advances log time, the replicated clock by which leases and TTLs expire. A batch
     without commands does only that.
-    features: the names of what a node must support to apply the batch, beyond what every version does.
+    features: the names of the newer features that the batch uses. A node that does not know one of them stops instead
+    of applying the batch wrongly. A batch without features has the older format, which every version reads.
     """
     assert elapsed_ms >= 0, f"log time never goes back: {elapsed_ms} ms"
     if features:

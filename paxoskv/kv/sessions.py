@@ -23,7 +23,7 @@ class Session:
     acked: the client has received, or will not ask for, every reply up to this sequence number. It only grows.
     active_ms: the log time of the last command. replies: by sequence number, all above `acked`; see `reply`.
     reply_bytes: the size of the keys and values in `replies`, from failed compares and from writes that return data.
-    tally: the totals of all sessions.
+    tally: the memory that the replies of all sessions take. Its `bare` counts those that are stored as plain tuples.
     """
 
     __slots__ = ("acked", "active_ms", "replies", "reply_bytes", "tally")
@@ -53,10 +53,12 @@ class Session:
 
     def keep(self, seq: int, reply: Reply) -> None:
         """Remember the reply of the write `seq` until it is acknowledged."""
-        # Only a reply that ends in a tuple can hold keys and values, whose memory has to be counted. The reply to a
-        # plain put is three numbers, and is kept as it is.
-        if len(reply) > BARE_ITEMS and type(reply[-1]) is tuple and any(reply[-1]):
-            self.replies[seq] = kept = KeptReply(reply)
+        # A reply begins with BARE_ITEMS numbers: code, revision and slot. That is all for a plain put. If it returns
+        # keys or values, they are in a tuple at its end. It is then packed as a `KeptReply`, and its size is counted.
+        may_hold_data = len(reply) > BARE_ITEMS and type(reply[-1]) is tuple and any(reply[-1])
+        if may_hold_data:
+            kept = KeptReply(reply)
+            self.replies[seq] = kept
             self.reply_bytes += kept.held_bytes
             self.tally.count(kept, 1)
         else:
@@ -144,7 +146,7 @@ class Sessions:
         session = self._by_activity.get(session_id)
         if session is not None and session.active_ms != now_ms:
             session.active_ms = now_ms
-            self._by_activity.move_to_end(session_id)
+            self._by_activity.move_to_end(session_id)  # `expire` relies on finding the idlest sessions first.
         return session
 
     def has_room(self, session: Session) -> bool:

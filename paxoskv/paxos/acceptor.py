@@ -1,4 +1,9 @@
-"""The acceptor: keeps its promises, votes, and rejects lower ballots at once."""
+"""The acceptor: keeps its promises, votes, and rejects lower ballots at once.
+
+The commit slot is the slot up to which this node knows all slots to be chosen. The journal holds the votes on disk.
+`out` collects what the runtime, which does the I/O, has to send and store. `out.note` records a reason for operators,
+and has no other effect. Codes such as P1a name rules in `docs/rules.md`.
+"""
 
 from __future__ import annotations
 
@@ -133,8 +138,8 @@ class Acceptor:
         if not self._log.is_full:
             return self._log.has_room(msg.slot)
         noop_ballot, noop_slot = self._first_noop
-        # If this node is the leader, `Leader` has made this check before proposing. If the ballots differ, the sender's
-        # first no-op has not arrived yet.
+        # A proposal may use the reserve in three cases: it is our own, which `Leader` has checked already; this leader
+        # has sent no no-op yet, so the proposal is taken to come before it; or its slot is not after that of the no-op.
         may_use_reserve = sender == self._node or noop_ballot != msg.ballot or msg.slot <= noop_slot
         return may_use_reserve and self._log.has_spare(msg.value)
 
@@ -212,7 +217,11 @@ class Acceptor:
                         self.on_accept_again(sender, msg, out)
 
     def _record(self, slot: Slot) -> Vote | None:
-        """Return our vote in `slot`, if it is in memory or was just read back from the journal."""
+        """Return our vote in `slot`, or None if memory holds none.
+
+        The log drops the votes of old chosen slots from memory. If a leader proposes in one of those slots again, our
+        vote is read back from the journal into `_read`, so that the two values can be compared.
+        """
         return self._log.votes.get(slot) or self._read.get(slot)
 
     def _is_unread(self, slot: Slot) -> bool:
@@ -249,8 +258,7 @@ class Acceptor:
     def _vote(self, slot: Slot, vote: Vote, out: Effects) -> None:
         """Keep a vote in memory, and add it to the records that the runtime writes to the disk.
 
-        It replaces a vote of a lower ballot in the same slot. A repeated vote changes nothing. The notes only explain
-        to operators what happened.
+        It replaces a vote of a lower ballot in the same slot. A repeated vote changes nothing.
         """
         prior = self._log.votes.get(slot)
         if prior is None or prior.ballot < vote.ballot:

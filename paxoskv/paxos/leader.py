@@ -83,8 +83,8 @@ class Leader:
     def has_room(self) -> bool:
         """Whether a new value may be proposed now.
 
-        It may not while recovered values still wait to be proposed, while this node's disk is full, while full disks of
-        other members leave no quorum (`starved_by`), or while the window is closed.
+        The answer is no while recovered values still wait to be proposed, while full disks of other members leave no
+        quorum (`starved_by`), or while this node's disk is full. Otherwise `_window_is_open` decides.
         """
         return not (self.recovered or self.starved_by or self._log.is_full) and self._window_is_open()
 
@@ -121,8 +121,8 @@ class Leader:
         node's vote. Its promise of the ballot has been on disk since phase 1, so after a restart it picks a higher one,
         and never proposes a second value under this ballot.
 
-        of: for a recovered value, the ballot under which it was proposed before. Peers may still have such a value, so
-        a large one is only referred to by that ballot.
+        of: NO_BALLOT for a new value. For a recovered value, the ballot under which an earlier leader proposed it. The
+        peers probably have that value already, so if it is large, `_offer_again` sends them only this ballot.
         """
         slot = self.next_slot
         assert slot > self._log.commit_slot, f"slot {slot} is already chosen: {self._log.commit_slot}"
@@ -159,15 +159,15 @@ class Leader:
         slot, log = self.next_slot, self._log
         if len(self._in_flight) >= self._window or slot > log.open_to:
             return False
-        # Even a full disk has a small reserve for the recovered values and the no-op after them, which is in
-        # `barrier_slot`. A new leader answers no read until those are chosen, so without the reserve a full disk would
-        # stop reads as well as writes.
+        # A new leader answers no read until the recovered values and the no-op after them are chosen. These are the
+        # slots up to `barrier_slot`. They may use a small reserve of a full disk (`has_spare`), so that it stops only
+        # writes and not reads. On a full disk only `propose_recovered` gets here, so `recovered[0]` is the next value.
         if log.is_full:
             return slot <= self.barrier_slot and log.has_spare(self.recovered[0].value)
         return log.has_room(slot)
 
     def on_accepted(self, sender: NodeId, msg: Accepted) -> bool:
-        """Count the vote of `sender`. Return whether it is for the first open slot, and that now has a quorum (P11)."""
+        """Count the vote of `sender` (P11). Return True if it is for the first open slot and that slot has a quorum."""
         flight = self._in_flight.get(msg.slot) if msg.ballot == self.ballot else None
         if flight is None:  # The vote is for another ballot, or it is late and its slot is already chosen.
             return False

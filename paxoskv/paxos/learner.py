@@ -52,15 +52,16 @@ class Learner:
         slots are still missing after that, we ask the sender for them.
         """
         self.note(sender, commit_slot)
-        # `_told` remembers up to which slot the leader of each ballot has announced choices. `_follow` trusts a vote if
-        # the leader of that vote's ballot has announced its slot. Several ballots are kept, because after a change of
-        # members the current leader may have a lower ballot than a former one (P17).
+        # `_told` holds the highest commit slot that the leader of each ballot has announced, for `_follow`. One entry
+        # would not do: after a change of members, the current leader may have a lower ballot than a former one (P17).
+        # When there are too many entries, the oldest is dropped.
         if commit_slot > self._told.get(ballot, 0):
             self._told[ballot] = commit_slot
             if len(self._told) > TOLD_MAX:
                 del self._told[next(iter(self._told))]
         self._follow(out)
-        # `known_slot` is ahead of our commit slot only if chosen slots in our own journal were found damaged.
+        # Fetch the chosen values that we still lack: those that the sender has announced, and those up to `known_slot`.
+        # That is above our commit slot only if the records of chosen slots in our own journal were found damaged.
         if self._log.commit_slot < max(commit_slot, self._log.known_slot):
             self.ask(sender, now, out)
             slot = self._log.commit_slot + 1
@@ -221,15 +222,15 @@ class Learner:
     def _follow(self, out: Effects) -> None:
         """Mark the next slots as chosen, for as long as our votes there are certain to hold the chosen values.
 
-        It is not enough that a slot is chosen, because our vote may be for an older proposal that lost. The second loop
-        is the usual proof: the leader of the very ballot that we voted in has announced the slot as chosen (P14).
-
-        The first loop matters only after damage to the journal. The slot was known to be chosen before a restart, but
-        its record was lost. We then started with a promise not below the ballot of the choice, so any vote since is for
-        the chosen value (P2b).
+        It is not enough that a slot is chosen, because our vote may be for an older proposal that lost.
         """
         log = self._log
+        # This loop runs only after damage to the journal. The slots up to `known_slot` were chosen before this node
+        # restarted, and its promise at the restart was at least the ballot that chose them. So any vote that it has
+        # cast in them since then is for the chosen value (P2b).
         while log.commit_slot < log.known_slot and log.commit_slot + 1 in log.votes:
             self.choose_next(out)
+        # This is the usual case: we have a vote in the next slot, and the leader of that vote's ballot has announced
+        # the slot as chosen (`_told`). A leader proposes only one value in a slot, so our vote holds that value (P14).
         while (vote := log.votes.get(log.commit_slot + 1)) and log.commit_slot < self._told.get(vote.ballot, 0):
             self.choose_next(out)

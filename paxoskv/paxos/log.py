@@ -40,6 +40,9 @@ class Log:
     open_to:        the last slot that is known to have the current members. This node proposes no further (P17).
     is_full:        the disk takes no more votes, except those that `has_spare` allows (P9).
     repaired:       how many records were rewritten because the old one was damaged.
+    _open_bytes:    the size of the values in `votes` above `commit_slot`. _tail_bytes: the size of the other ones.
+    _tail_from:     the oldest chosen slot whose vote is still in memory.
+    _spare_bytes:   what is left of the space that votes may use while the disk is full (see FULL_BYTES_MAX).
     Invariant: compacted_slot <= commit_slot <= known_slot.
     """
 
@@ -117,7 +120,7 @@ class Log:
         prior = self.votes.get(slot)
         self._open_bytes += len(vote.value) - (len(prior.value) if prior else 0)
         self.votes[slot] = vote
-        if self.is_full:  # The vote uses up a part of the full disk's reserve.
+        if self.is_full:  # A little space is reserved for votes on a full disk, and this vote uses some of it.
             self._spare_bytes -= len(vote.value) + _VOTE_BYTES
         if self.faulty and slot in self.faulty:
             self.faulty.remove(slot)

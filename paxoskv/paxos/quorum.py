@@ -66,5 +66,5 @@ class Quorums:
         return len(nodes) + self.phase2 > len(self.members)
 
     def is_phase2(self, nodes: Collection[NodeId]) -> bool:
-        """Whether these distinct members are enough to choose a value. Confirming a read needs as many."""
+        """Whether the votes of `nodes` are enough to choose a value. The caller excludes non-members and duplicates."""
         return len(nodes) >= self.phase2

@@ -139,9 +139,10 @@ class Replica(Roles):
     def on_written(self, ticket: int, now: float) -> None:
         """Note that all records up to `ticket`, the number that `_finish` gave them, are now durable.
 
-        This updates how long the disk takes, and up to which slot the journal can supply chosen values to peers.
         Nothing is returned, because the runtime itself holds and sends the messages that waited for the records.
         """
+        # A stored vote also records the commit slot of its time. `_disk` measures how long the write took, and returns
+        # the highest commit slot in these records. Up to that slot, the journal can now supply chosen values to peers.
         self.log.settle(self._disk.on_written(ticket, now))
 
     def on_disk_full(self, is_full: bool, now: float) -> Effects:
@@ -192,22 +193,25 @@ class Replica(Roles):
     def on_applied(self, slot: Slot, now: float, changed: Configurations | None = None) -> Effects | None:
         """Note that the state machine has applied all slots up to `slot`, and continue what had to wait for that.
 
-        Commands in the log change the members, so this node knows the voters only up to `log.open_to`, a limited
-        distance beyond the applied slot. That limit now moves forward. A candidate or a leader that was blocked
-        continues, and if other members decide the next slot, this node switches to them (P17).
+        The members are changed by commands in the log, and a change takes effect a fixed number of slots later. So this
+        node knows who votes only up to `log.open_to`, and must not propose beyond it (P17). Applying moves that limit
+        forward. A "configuration" is a set of members, with the first slot that they decide.
 
-        changed: which members decide which slots, if that has changed since the last call.
+        changed: all known configurations, if a command has changed them since the last call.
         Returns None if there is nothing to do, which is the usual case.
         """
         leader, log = self._leader, self.log
+        # A leader is blocked if its next slot is beyond the limit. A candidate may be waiting for the limit too.
         was_blocked = self._candidate is not None or (leader is not None and leader.next_slot > log.open_to)
         if changed is not None:
             self._configurations = changed
+        # Look up the members that decide the slot after `slot`, and the new limit.
         configuration, log.open_to = self._configurations.at(slot)
         if not was_blocked and changed is None and configuration is self._configuration:
             return None
         out = Effects()
         former, self._configuration = self._configuration, configuration
+        # Switch to the new members if there are any. Otherwise let a candidate or a leader continue its work.
         if configuration != former:
             self._become_one_of(configuration, now, out)
         elif self._candidate:
@@ -244,8 +248,8 @@ class Replica(Roles):
         out = Effects()
         accept = self._leader.propose(value, now, out)
         self._vote_for_own(accept, now, out)
-        # A change of members takes effect a fixed number of slots after it was chosen. If one is pending, propose a few
-        # no-ops after this write, so that the log reaches that slot sooner (P17).
+        # The current members have a last slot (`end`) only if a change of members is pending. The change takes effect
+        # after that slot, so `_go_on` proposes a few no-ops after this write to get there sooner (P17).
         if self._configurations.end(self._configuration.first_slot) is not None:
             self._go_on(self._leader, now, out, has_proposed=True)
         return accept.slot, self._finish(now, out)
@@ -480,9 +484,11 @@ class Replica(Roles):
     # Phase 2
 
     def _on_accept(self, sender: NodeId, msg: Accept, now: float, out: Effects) -> None:
-        """Handle a leader's proposal: the acceptor votes on it, and `_on_proposal` follows unless it was rejected.
+        """Pass a leader's proposal to the acceptor, which votes for it or rejects it.
 
-        If the proposal reveals that the leader's log conflicts with ours, this node stops taking part in the cluster.
+        A rejection may reveal that the leader's log conflicts with ours. This node then stops taking part in the
+        cluster (`_stand_apart`).
+        Raises: Implausible, for example if the ballot belongs to another node than `sender`.
         """
         self._plausibility.check_owner(sender, msg.ballot)
         if self._acceptor.on_accept(sender, msg, out):
@@ -521,8 +527,8 @@ class Replica(Roles):
         # this one, so this is a loop.
         while leader.take_chosen(now):
             self._learner.choose_next(out)
-        # Only a limited number of slots may be in flight. Now that some are chosen, propose more of the values that
-        # waited for room: those that a new leader found in phase 1, and no-ops.
+        # Only a limited number of slots may be proposed and not yet chosen, so there is now room for more. `recovered`
+        # holds what waits for that room: values that a new leader found in phase 1, and no-ops. `_pump` proposes them.
         if leader.recovered:
             self._pump(leader, now, out)
 
@@ -608,9 +614,10 @@ class Replica(Roles):
     def _finish(self, now: float, out: Effects) -> Effects:
         """Do the work that ends every step, and return `out`.
 
-        1. If this leader is handing its leadership to a peer, tell the peer when it is time, or give up if it is late.
+        1. If this leader is handing its leadership to a peer (`_transfer`), take the next step of that handover.
         2. If the step has records to store, give them a ticket: the number by which `on_written` reports them durable.
-        3. Add to `out.reads_ready` the confirmed reads that were waiting for a slot that is now chosen.
+        3. A read must not be answered before the slots that it has to see are chosen. Add the reads whose wait is now
+           over to `out.reads_ready`.
         """
         if self._transfer and self._leader:
             self._go_on_with(self._transfer, self._leader, now, out)

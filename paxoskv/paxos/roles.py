@@ -1,4 +1,9 @@
-"""The roles of a node (follower, candidate, leader), the transitions between them, and their timer work."""
+"""The roles of a node (follower, candidate, leader), the transitions between them, and their timer work.
+
+A configuration is a set of members, with the first slot that they decide. The commit slot of a node is the slot up to
+which it knows all slots to be chosen. `out` collects what the runtime, which does the I/O, has to send and store. The
+fields are described in `state.py`, and codes such as P17 name rules in `docs/rules.md`.
+"""
 
 from __future__ import annotations
 
@@ -307,18 +312,20 @@ class Roles(State):
             self._election.stand_back(now)
 
     def _leads_us(self, ballot: Ballot, commit_slot: Slot) -> bool:
-        """Whether the leader of `ballot`, which has this commit slot, is the one to follow (P17).
-
-        A higher ballot is not enough, because former members may have elected it. A leader of the current members has
-        learned all that the former ones chose. A promise only restricts votes, so a node without a vote follows the
-        voters' leader, whatever it has promised before.
-        """
+        """Whether this node should follow the leader of `ballot`, whose commit slot is `commit_slot` (P17)."""
+        # A leader of the current members knows all slots before their first one to be chosen. A leader that knows less
+        # was elected by former members, and is not followed, however high its ballot is.
         if commit_slot < self._configuration.first_slot - 1:
             return False
+        # A voter follows no leader below its promise. A node without a vote may, because promises only restrict votes.
         return ballot >= self.promised or self.node not in self._quorums.members
 
     def _hear_leader(self, leader: NodeId, ballot: Ballot, now: float, out: Effects) -> None:
-        """Become a follower of the leader of a ballot, from any role."""
+        """Note that `leader` is alive and leads under `ballot`. If this node is a candidate or a leader, it gives up.
+
+        If the leader or its ballot is new to us, the reads that wait for the previous leader fail, and the runtime is
+        told of the change.
+        """
         if self._leader:
             out.note("deposed leader hears its successor", f"node {leader} leads under {ballot}")
         if self.role is not Role.FOLLOWER:

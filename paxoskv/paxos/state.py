@@ -200,7 +200,7 @@ class State:
         return self._disk.sync_s(now) if is_writing else self._disk.lasting_sync_s(now)
 
     def can_propose(self) -> bool:
-        """Whether `propose` may be called now."""
+        """Whether this node leads, is not handing its leadership to a peer, and has room for another proposal."""
         return self._leader is not None and self._transfer is None and self._leader.has_room()
 
     @property

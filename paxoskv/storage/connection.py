@@ -107,7 +107,7 @@ class Connection:
             fetched: Any = await self._connection.execute_fetchall(sql, parameters)
         except (sqlite3.Error, UnicodeDecodeError) as error:
             raise await self._on_error(error) from error
-        rows: Sequence[Row] = fetched
+        rows: Sequence[Row] = fetched  # This only corrects the type: aiosqlite declares another kind of row.
         return rows
 
     async def pragma(self, name: str) -> Any:

@@ -103,7 +103,8 @@ VOTE_COLUMNS = f"{HEADER_COLUMNS}, checksum, value"
 def encode_vote(seal: Seal, record: VoteRecord) -> Row:
     """Return the row that stores a vote, with its checksum, in the order of VOTE_COLUMNS.
 
-    The slot is stored twice, as the row's key and as `slot_copy`, so that damage to the key can be recognized.
+    The slot is stored twice, as the primary key and as `slot_copy`. If a row fails its checksum but the two agree, it
+    is still known which slot has lost its vote (see `damaged_slot`).
     """
     slot, (ballot, value), commit_slot, seq = record
     header = _VOTE_HEADER.pack(slot, ballot.round, ballot.node, commit_slot, seq)
@@ -194,7 +195,9 @@ def checked_payload(seal: Seal, kind: bytes, row: Row) -> bytes | None:
 def insert_rows(table: str, columns: str, rows: int) -> str:
     """Return the SQL statement that inserts or replaces `rows` rows in `table`, with a placeholder for each value.
 
-    columns: the names of the columns, separated by commas. The result is cached, because every write needs one.
+    columns: the names of the columns, separated by commas. Two rows of "a, b" end in `VALUES (?, ?), (?, ?)`.
+    The result is cached, because every write needs a statement.
     """
-    placeholders = f"({', '.join('?' for _ in columns.split(','))})"
+    marks = ["?"] * len(columns.split(","))
+    placeholders = "(" + ", ".join(marks) + ")"
     return f"INSERT OR REPLACE INTO {table}({columns}) VALUES {', '.join([placeholders] * rows)}"

@@ -43,12 +43,13 @@ CLOSE_SYNCS = 8
 """Closing gets the time for this many syncs, if that is longer."""
 
 _RECORD_BYTES = 100
+"""The estimated size of a record without its value."""
 
 log = logging.getLogger(__name__)
 
 
 class _Unit(Struct):
-    """The writes of one step of the core, which become durable together."""
+    """The records of one call of `submit`, or of several calls that `_take` has merged."""
 
     ticket: int
     writes: list[Write]
@@ -123,8 +124,8 @@ class JournalWriter:
         for write in writes:
             if isinstance(write, SaveVote):
                 size_bytes += len(write.vote.value)
-        self._queue.append(_Unit(ticket, [*writes], size_bytes))
-        self._idle_timer.note()
+        self._queue.append(_Unit(ticket, [*writes], size_bytes))  # The list is copied, because `_take` extends it.
+        self._idle_timer.note()  # This postpones the work that waits for a quiet period.
         self.backlog_bytes += size_bytes
         self.backlog_records += len(writes)
         if self._sleep is not None:
@@ -163,8 +164,8 @@ class JournalWriter:
         It ends when `close` was called and the queue is empty, or when the disk fails.
         """
         try:
-            # The ballast is a file that reserves disk space. It is given up when the disk is full, so that the queued
-            # records still fit (P9). If there was no room for it at startup, try to create it now.
+            # The ballast is a file that reserves disk space. The space is freed when the disk is full, so that queued
+            # records still fit (P9). If there was no room for the ballast at startup, `_refill` tries again now.
             if self._journal.ballast.is_missing:
                 await self._refill()
             while self._queue or not self._closing:
@@ -207,19 +208,26 @@ class JournalWriter:
             await self._refill()
         self._took_s = self._clock() - began_s
         self.times.record_s(self._took_s)
-        if self._journal.value_bytes >= self._awaited_bytes:  # A caller of `grown` waits for this.
+        if self._journal.value_bytes >= self._awaited_bytes:  # Wake the task that waits in `grown` for this many bytes.
             self._has_grown.set()
         self.backlog_bytes -= unit.size_bytes
         self.backlog_records -= len(unit.writes)
         self._on_written(unit.ticket)
-        # Under steady load the writer is never idle, so a WAL that has grown too large (`unsettled_bytes`) is moved
-        # into the database file here, although that delays the next votes. All nodes write the same votes, so they
-        # would all pause at the same moment. On a slow disk, each node therefore adds a margin that depends on its
-        # number.
-        if self._journal.unsettled_bytes > WAL_BYTES_MAX:
-            extra_bytes = self._journal.identity.node % 8 * WAL_BYTES_MAX // 16 if self._took_s > SLOW_S else 0
-            if self._journal.unsettled_bytes > WAL_BYTES_MAX + extra_bytes:
-                await self._checkpoint()
+        # Under steady load no quiet period comes, so a full WAL is moved now, although that delays the next votes.
+        if self._is_wal_full():
+            await self._checkpoint()
+
+    def _is_wal_full(self) -> bool:
+        """Whether the part of the WAL that is not in the database file yet (`unsettled_bytes`) exceeds its limit.
+
+        All nodes write the same votes, so with equal limits they would all pause to move their WAL at the same moment.
+        On a slow disk, a node therefore raises its limit by 0 to 7 sixteenths, depending on its id.
+        """
+        limit_bytes = WAL_BYTES_MAX
+        if self._took_s > SLOW_S:
+            sixteenths = self._journal.identity.node % 8
+            limit_bytes += sixteenths * WAL_BYTES_MAX // 16
+        return self._journal.unsettled_bytes > limit_bytes
 
     async def _on_disk_full(self, error: DiskFull) -> None:
         """Tell the engine to stop voting, and free the reserved space, so that the queued records still fit (P9)."""
@@ -272,7 +280,8 @@ class JournalWriter:
     def _idle(self) -> asyncio.Future[None]:
         """Return the future on which the writing task sleeps until `_wake` is called.
 
-        If the WAL is large, the idle timer is started too. It wakes the task after a quiet period to move the WAL (P8).
+        If enough of the WAL waits to be moved into the database file (`unsettled_bytes`), the idle timer is started
+        too. After a quiet period it sets `_is_quiet` and wakes the task, which then moves the WAL (P8).
         """
         if self._journal.unsettled_bytes >= IDLE_CHECKPOINT_BYTES:
             self._idle_timer.expect()
