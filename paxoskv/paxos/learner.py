@@ -53,8 +53,8 @@ class Learner:
         """
         self.note(sender, commit_slot)
         # `_told` holds the highest commit slot that the leader of each ballot has announced, for `_follow`. One entry
-        # would not do: after a change of members, the current leader may have a lower ballot than a former one (P17).
-        # When there are too many entries, the oldest is dropped.
+        # would not do: former members may elect a leader with a high ballot, while the current members continue under a
+        # lower one (P17). When there are too many entries, the oldest is dropped.
         if commit_slot > self._told.get(ballot, 0):
             self._told[ballot] = commit_slot
             if len(self._told) > TOLD_MAX:
@@ -225,9 +225,10 @@ class Learner:
         It is not enough that a slot is chosen, because our vote may be for an older proposal that lost.
         """
         log = self._log
-        # This loop runs only after damage to the journal. The slots up to `known_slot` were chosen before this node
-        # restarted, and its promise at the restart was at least the ballot that chose them. So any vote that it has
-        # cast in them since then is for the chosen value (P2b).
+        # Usually `known_slot` equals the commit slot, and this loop does nothing. It is higher if this node started
+        # with a damaged record of a chosen slot. The slots up to it are then chosen, but some values cannot be read.
+        # The node had already promised a ballot at least as high as those under which they were chosen. Any new vote
+        # there has such a ballot, and every proposal with such a ballot carries the chosen value (P2b).
         while log.commit_slot < log.known_slot and log.commit_slot + 1 in log.votes:
             self.choose_next(out)
         # This is the usual case: we have a vote in the next slot, and the leader of that vote's ballot has announced

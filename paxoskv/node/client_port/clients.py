@@ -87,7 +87,8 @@ class ClientStream(FrameStream):
 
         None is returned if nothing remains to be done, as after the hello or a request that was refused.
         """
-        # The client is not reading its answers. Only a limited amount of further requests is read from it.
+        # `_is_paused` means that too many answers wait for the client to read them. This frame is still handled, but
+        # `_read_ahead` counts its bytes, and stops reading from the connection at a limit.
         if self._is_paused:
             self._read_ahead(len(payload))
         # `_bundled_bytes`, from `FrameStream`, limits the size of a bundle. It is 0 unless the client's hello has said
