@@ -142,6 +142,7 @@ class BorrowedLoop(thread.LoopThread):
         self._loop = loop
         self._submitting = threading.RLock()
         self._is_stopped = False
+        self._exit = None
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         assert threading.current_thread() is not threading.main_thread(), (

@@ -52,7 +52,8 @@ def set_option(transport: BaseTransport, level: int, option: int, value: int | b
     an option, and the connection works without it.
     """
     with suppress(OSError):
-        if (sock := transport.get_extra_info("socket")) is not None and sock.fileno() >= 0:
+        sock = transport.get_extra_info("socket")
+        if sock is not None and sock.family in (socket.AF_INET, socket.AF_INET6) and sock.fileno() >= 0:
             sock.setsockopt(level, option, value)
 
 
