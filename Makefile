@@ -39,8 +39,6 @@ CORE := tests/paper tests/paxos tests/verification/simulator/test_short_run.py t
 SLOW := $(addprefix kv/test_,against_model commands determinism forgetting operations quota snapshot) \
 	storage/test_damage storage/test_flips client/test_types cli/data/test_jobs cli/data/test_job_endings cli/data/test_locks
 CORE := $(filter-out $(SLOW:%=tests/%.py),$(CORE))
-# The part of CORE that `make test-rest` leaves out, as patterns of make.
-LEAVE_OUT ?= %
 # Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
@@ -61,7 +59,7 @@ test: $(INSTALLED)  ## the core tests: Paxos, storage, the node, the client, com
 	@exec $(PYTEST) $(CORE)
 
 test-rest: $(INSTALLED)  ## the tests that `make test` leaves out
-	@exec $(PYTEST) $(addprefix --ignore=,$(filter $(LEAVE_OUT),$(CORE)))
+	@exec $(PYTEST) $(addprefix --ignore=,$(CORE))
 
 test-all: $(INSTALLED)  ## all tests; 10 minutes
 	@exec $(PYTEST)
