@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
 
-from paxoskv.kv.commands import CLOSE_SESSION, GOVERN, keep_alive
+from paxoskv.kv.commands import CLOSE_SESSION, GOVERN, GRANT_WITH, keep_alive
 from paxoskv.kv.gate import Entry, admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
@@ -64,8 +64,11 @@ class BatchTime:
             self._renewals.add(batch)
         # Note the last slot that may change permissions. GOVERN does, and so may the slots that a new leader has taken
         # over from its predecessor. The clock is not running until the new leader's first batch.
-        if not self._clock.is_running or GOVERN in map(_OP, batch):
+        ops = set(map(_OP, batch))
+        if not self._clock.is_running or GOVERN in ops:
             self._renewals.rights_slot = slot
+        if GRANT_WITH in ops:
+            self._renewals.shared_slot = slot
         owed = self._renewals.take() if self._renewals.owed and self._clock.may_advance else []
         return self._clock.advance(), owed
 
@@ -79,6 +82,7 @@ class EarlyRenewals:
     """The renewals that a leader owes to the log.
 
     rights_slot: the last slot that may change permissions. A second renewal must be permitted if the first one was.
+    shared_slot: the last slot that may grant a shared lease, possibly with the number of a lease that had an owner.
     """
 
     def __init__(self, machine: Machine, limits: KvLimits) -> None:
@@ -87,6 +91,7 @@ class EarlyRenewals:
         self.owed: list[Entry] = []
         self._owed_bytes = 0
         self.rights_slot: Slot = 0
+        self.shared_slot: Slot = 0
 
     def must_wait(self, commands: Iterable[Submitted], is_distant: bool) -> bool:
         """Whether one of these commands needs a batch that may carry time. Waiting is cheap on a short link."""
@@ -106,10 +111,21 @@ class EarlyRenewals:
         """Whether all that a command starts is a lease with a known number, which its user can still renew later."""
         if self._machine.applied_slot < self.rights_slot:
             return False
-        if isinstance(command, KeepAlive):  # the right to a shared lease depends on its keys, which may change
-            rights, user = self._machine.rights, command.user
-            return rights.is_admin(user) or all(rights.owns(user, Rights.LEASE, lease) for lease in command.leases)
+        if isinstance(command, KeepAlive):
+            return self._stays_permitted(command)
         return isinstance(command, Acquire) and not Txn.starts_a_ttl(command)
+
+    def _stays_permitted(self, renewal: KeepAlive) -> bool:
+        """Whether it is certain that the user may renew these leases in a later slot too.
+
+        The right to a shared lease depends on its keys, which may change. So the user must own the leases. The applied
+        state does not show that while an open slot may give one of their numbers to a shared lease.
+        """
+        rights, user = self._machine.rights, renewal.user
+        if not rights.is_enforced or rights.is_admin(user):
+            return True
+        are_owners_known = self._machine.applied_slot >= self.shared_slot
+        return are_owners_known and all(rights.owns(user, Rights.LEASE, lease) for lease in renewal.leases)
 
     def add(self, commands: Iterable[Submitted]) -> None:
         """These commands are proposed without the time that has passed before them."""

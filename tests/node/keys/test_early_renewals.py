@@ -109,6 +109,24 @@ def test_a_user_renews_early_only_a_lease_that_is_not_shared(busy, owner, waits)
     assert [fields.user for _, fields in renewals.take()] == ["ana"]
 
 
+@pytest.mark.parametrize("is_enforced", [True, False])
+def test_an_owner_waits_while_an_open_slot_may_give_the_number_to_a_shared_lease(busy, is_enforced):
+    """The user could renew that lease while it has no keys, but not again after another user has attached one."""
+    engine = busy.lab.engine
+    engine.machine.rights.is_enforced = is_enforced
+    engine.machine.rights.own("ana", engine.machine.rights.LEASE, LEASE)
+    clock = LogClock(engine, busy.lab.clock, IDLE_MS, 1.0)
+    clock.is_running = True
+    renewals = early_renewals.EarlyRenewals(engine.machine, KvLimits())
+    grant = commands.write(1, 3, 0, (commands.GRANT_WITH, TTL_MS, LEASE, commands.SHARED))
+    open_slot = engine.machine.applied_slot + 1
+    early_renewals.BatchTime(clock, renewals).stamp(open_slot, [Submitted(*admit(grant, KvLimits()), None, 0.0)])
+    queued = [Submitted(*admit(RENEWAL, KvLimits(), "ana"), None, 0.0)]
+    assert renewals.must_wait(queued, is_distant=True) == is_enforced
+    engine.machine.applied_slot = open_slot
+    assert not renewals.must_wait(queued, is_distant=True)
+
+
 def test_a_grant_waits_even_behind_a_put(busy):
     queued = [Submitted(*admit(one, KvLimits()), None, 0.0) for one in (PUT, commands.grant(1, 3, 0, TTL_MS))]
     assert early_renewals.EarlyRenewals(busy.lab.engine.machine, KvLimits()).must_wait(queued, is_distant=True)
