@@ -23,7 +23,8 @@ PROGRESS_S = 30.0
 """Every program must complete some operations within this time after the healing and after copying a state."""
 
 STRANDED_S = 10.0
-"""A program that has not heard of any healed node by then gets the current addresses."""
+"""A program that has not heard of any healed node by then gets the current addresses. If any program is late by
+then, the nodes also get their real limit on the backlog."""
 
 QUIET_S = 20.0
 """Healed nodes must have no open requests this long after the last operation."""
@@ -80,7 +81,7 @@ class Ending:
             return
         for link in scene.network.links(scene.ids):
             link.set_bandwidth(0)
-        engine.BACKLOG_BYTES_MAX = BACKLOG_BYTES_MAX  # with a tiny one, a learner may be slower than the writers
+        _restore_backlog()
         self._heal(list(scene.cluster.nodes.values()))
         if not self._wait(REJOIN_S, lambda: not unready):
             roles = _roles(list(scene.cluster.nodes.values()))
@@ -97,6 +98,7 @@ class Ending:
         def has_progressed() -> bool:
             self._calm_leader(core)
             if self._world.now >= stranded_s:
+                _restore_backlog()
                 for program in (one for one, goal in goals.items() if one.completed < goal):
                     program.restart_if_stranded(node.node for node in core)
             return all(one.completed >= goal for one, goal in goals.items())
@@ -290,6 +292,15 @@ def _can_tell(nodes: list[SimulatedNode]) -> bool:
     right = [node for node in nodes if node.node in voters and not node.disk.has_wrong_state]
     right = [node for node in right if WRONG not in node.disk.files]
     return len(right) > len(voters) // 2
+
+
+def _restore_backlog() -> None:
+    """Give the nodes their real limit on the bytes that wait for the disk.
+
+    A seed may set it to 300 bytes. A follower then drops most of a burst of proposals, and takes only a few more each
+    time that the leader repeats them. It still advances, but it may be slower than the writers.
+    """
+    engine.BACKLOG_BYTES_MAX = BACKLOG_BYTES_MAX
 
 
 def _roles(nodes: list[SimulatedNode]) -> dict[int, str]:
