@@ -26,7 +26,8 @@ from paxoskv.verification.simulator.tracing import trace
 from paxoskv.verification.simulator.world import World
 
 HASHES = """
-from paxoskv.verification.simulator import run_seed, swarm
+from paxoskv.verification.simulator import run_seed
+from paxoskv.verification.simulator.plans import swarm
 swarm.SAFETY_S = (1.0,)
 print([run_seed(seed).trace_hash for seed in (3, 4, 5)])
 """
