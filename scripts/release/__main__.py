@@ -28,6 +28,8 @@ SLOW_SYNCS = "paxoskv verify --seconds 30 --faults slow-fsync-kill"
 HUNG_DISKS = "paxoskv verify --seconds 60 --faults hung-disks"
 PROGRESS = "nice -n 19 python -m tests.paxos.progress"
 MEMORY = "paxoskv verify --seconds 10 --faults memory"
+CROWD = "tests/cluster/test_crowd.py"
+"""Its TLS handshakes need all cores. Beside other long tests, a slow machine cannot finish them in time."""
 
 SIMULATED = {
     "deploys": "nice -n 19 python -m scripts.deploy.seeds 100",
@@ -49,7 +51,8 @@ WAITING = {
 }
 """These leave processors idle. They run one at a time, because they have real deadlines and some use fixed ports."""
 BUSY = {
-    "long": f"{AS_USER} python {PYTEST} --ignore=tests/hosts -m 'long and not root'",
+    "crowd": f"{AS_USER} python {PYTEST} {CROWD}",
+    "long": f"{AS_USER} python {PYTEST} --ignore=tests/hosts --ignore={CROWD} -m 'long and not root'",
     "tests": f"{AS_USER} .ci/other-sqlite --or-fail python {PYTEST} --ignore=tests/hosts -m 'not long and not root'",
     "root": f"{AS_ROOT} python {PYTEST} -m root",
     "memory": f"{MEMORY} && {MEMORY} --tls",
