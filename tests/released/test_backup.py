@@ -31,6 +31,7 @@ HERE = Path(__file__).parent
         "6f916c1b/backup",
         "8d3ec490/backup",
         "a68cde65/backup",
+        "2edfd3ec/backup",
     ],
 )
 async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name: str, tmp_path: Path) -> None:

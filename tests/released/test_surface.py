@@ -18,7 +18,7 @@ Surfaces = tuple[dict[str, Any], dict[str, Any]]
 
 @pytest.fixture(
     scope="module",
-    params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3", "2d90bef5", "6f916c1b", "8d3ec490", "a68cde65"],
+    params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3", "2d90bef5", "6f916c1b", "8d3ec490", "a68cde65", "2edfd3ec"],
 )
 def surfaces(request: pytest.FixtureRequest) -> Surfaces:
     """What a released commit offered, and what today's code does."""
