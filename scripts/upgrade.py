@@ -31,7 +31,7 @@ from paxoskv.verification.testbed.cluster import Cluster
 from paxoskv.verification.testbed.links.disturbance import Disturbance
 from paxoskv.verification.testbed.shim.library import Shim
 
-PREVIOUS_RELEASE = "a68cde65"
+PREVIOUS_RELEASE = "2edfd3ec"
 UNFINISHED_RELEASE = "95817bd3"
 """The newest release whose upgrade to this one has something to finish."""
 ROOT = Path(__file__).parents[1]
