@@ -11,8 +11,9 @@ SHELL := /bin/bash
 unexport PYTHONDONTWRITEBYTECODE
 
 BIN := .venv/bin
-# Stamps: .venv has what a node needs, or the tools for development as well.
+# Stamps: .venv has what a node needs, what `make test` needs, or all tools for development.
 RUNNABLE := .venv/.runnable
+TESTABLE := .venv/.testable
 INSTALLED := .venv/.installed
 # The programs in .venv hold its absolute path, so it is made anew after the clone was moved or copied.
 MADE_IN := .venv/.made-in
@@ -29,16 +30,9 @@ JOBS := $(or $(WORKERS),2)
 PARALLEL := -n $(or $(WORKERS),4) --dist worksteal
 # Further arguments for pytest: `make test ARGS='-k leader'`.
 ARGS ?=
-PYTEST := $(BIN)/python -m pytest $(PARALLEL) $(ARGS)
-# `make test` runs these folders and files, except for those that try thousands of inputs or start many processes.
-CORE := tests/paper tests/paxos tests/verification/simulator/test_short_run.py tests/cluster/test_kills.py \
-	$(wildcard tests/kv/test_*.py tests/storage/test_*.py tests/node/test_*.py tests/client/test_*.py tests/cli/data/test_*.py) \
-	$(addprefix tests/node/,access client_port keys members peers replication) \
-	$(addprefix tests/client/,transport recipes/test_election.py recipes/test_holding.py recipes/test_waiting.py) \
-	$(addprefix tests/cli/,local test_usage.py) tests/sync/test_face.py tests/etcd/test_api.py
-SLOW := $(addprefix kv/test_,against_model commands determinism forgetting operations quota snapshot) \
-	storage/test_damage storage/test_flips client/test_types cli/data/test_jobs cli/data/test_job_endings cli/data/test_locks
-CORE := $(filter-out $(SLOW:%=tests/%.py),$(CORE))
+PYTEST := $(BIN)/python -m pytest $(PARALLEL)
+# pytest imports a file before it looks at its marks. The other files need packages that `make test` does not install.
+FILES_WITH_CORE_TESTS = $(sort $(shell grep -rlF --include='test_*.py' mark.core tests))
 # Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
@@ -55,14 +49,14 @@ setup: $(INSTALLED)  ## create .venv with paxoskv and the tools for development
 run: $(RUNNABLE)  ## install what a node needs, and run 3 nodes in the foreground, data in ./.paxoskv; Ctrl-C stops them
 	@exec $(BIN)/paxoskv cluster up --dir .paxoskv $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
-test: $(INSTALLED)  ## the core tests: Paxos, storage, the node, the client, commands, killed nodes; under 3 minutes
-	@exec $(PYTEST) $(CORE)
+test: $(TESTABLE)  ## the tests marked `core`: Paxos, storage, the node, the client, commands, killed nodes
+	@exec $(PYTEST) -m core $(ARGS) $(FILES_WITH_CORE_TESTS)
 
-test-rest: $(INSTALLED)  ## the tests that `make test` leaves out
-	@exec $(PYTEST) $(addprefix --ignore=,$(CORE))
+test-rest: $(INSTALLED)  ## the tests that `make test` leaves out, except the long ones
+	@exec $(PYTEST) -m 'not core' $(ARGS)
 
-test-all: $(INSTALLED)  ## all tests; 10 minutes
-	@exec $(PYTEST)
+test-all: $(INSTALLED)  ## all tests except the long ones
+	@exec $(PYTEST) $(ARGS)
 
 test-deploy: $(INSTALLED)  ## run the unit under systemd in qemu, and the alerts in Prometheus; needs root, and Linux
 	@exec $(BIN)/python -m scripts.deploy
@@ -104,7 +98,7 @@ network: $(INSTALLED)  ## try a deployment with TLS and users in network namespa
 seeds: $(INSTALLED)  ## run the release's simulations with fresh seeds; logs in build/release
 	@exec $(BIN)/python -m scripts.release --only seeds slowness deploys progress
 
-release: $(INSTALLED)  ## every check that a release needs, about an hour; a second run repeats only what has not passed
+release: $(INSTALLED)  ## every check that a release needs; a second run repeats only what has not passed
 	@exec $(BIN)/python -m scripts.release
 
 prove: $(INSTALLED)  ## long runs of all verification tools, hours: simulations, real clusters with faults, exhaustive runs, mutants, fuzzing
@@ -147,7 +141,12 @@ $(RUNNABLE): pyproject.toml .ci/constraints.txt $(MOVED)
 	$(call install,.,paxoskv and the packages that a node needs)
 	@touch $@
 
+$(TESTABLE): pyproject.toml .ci/constraints.txt $(MOVED)
+	@rm -f $@
+	$(call install,.[core-tests],paxoskv and the packages that the core tests need)
+	@touch $@ $(RUNNABLE)
+
 $(INSTALLED): pyproject.toml .ci/constraints.txt $(MOVED)
 	@rm -f $@
 	$(call install,.[dev],paxoskv and the tools for development)
-	@touch $@ $(RUNNABLE)
+	@touch $@ $(TESTABLE) $(RUNNABLE)

@@ -19,6 +19,8 @@ from paxoskv.cli.common.output import asks_for_json, blob_field, table
 from paxoskv.storage.precheck import JOURNAL_NAME
 from tests.cli.conftest import Call, Shell
 
+pytestmark = pytest.mark.core
+
 WRONG = [
     ["put"],
     ["put", "k"],

@@ -20,6 +20,8 @@ from paxoskv.client.arguments import (
 from paxoskv.errors import BadRequest
 from paxoskv.net.protocol import prefix_end
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize(
     ("text", "endpoint"),

@@ -13,7 +13,7 @@ from paxoskv.errors import BadRequest, DiskFull, TooLarge
 from paxoskv.net import protocol
 from tests.client.fake import BALLOT, FakeNode, raw, refuse
 
-pytestmark = pytest.mark.usefixtures("each_client")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 
 async def test_put_and_get_carry_revision_slot_and_ballot(node: FakeNode) -> None:

@@ -11,6 +11,8 @@ from paxoskv.errors import Unavailable
 from tests.client.fake import hold, serve
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 KEY = "e/.election/a"
 """The key of a candidate, so that every kind of iterator can follow it."""
 

@@ -13,6 +13,8 @@ from paxoskv.errors import Unavailable, WrongLoop
 from tests.client.fake import FakeNode, hold
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 PATIENCE_S = 30.0
 
 

@@ -14,6 +14,8 @@ from tests.cluster.wire import plain_client, wire
 from tests.node.client_port.ports import fill, port as port
 from tests.security import security as security
 
+pytestmark = pytest.mark.core
+
 ENTRIES = (Entry(b"s/a", b"", 1, NUMBER_MAX, 3, 0), Entry(b"s/b", b"value", 4, 5, 6, 2**64 - 1))
 KEYS, VALUES = [entry.key for entry in ENTRIES], [entry.value for entry in ENTRIES]
 PAGE = {"keys": KEYS, "values": VALUES, "numbers": struct.pack("<8Q", *ENTRIES[0][2:], *ENTRIES[1][2:])}

@@ -9,6 +9,8 @@ from paxoskv import BadRequest, LoginFailed, client, sync
 from paxoskv.cli.local import layout
 from paxoskv.client_config.defaults import remember
 
+pytestmark = pytest.mark.core
+
 
 @pytest.fixture(autouse=True)
 def empty_environment(tmp_path, monkeypatch):

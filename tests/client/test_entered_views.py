@@ -7,6 +7,8 @@ import pytest
 from paxoskv import Unavailable, client
 from paxoskv.client.access import why_closed
 
+pytestmark = pytest.mark.core
+
 
 async def test_the_last_block_closes_the_client_that_a_view_has_opened(node, kv):
     view = client.connect(node.endpoint).scoped("shop/").with_timeout(9)

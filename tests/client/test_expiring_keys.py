@@ -10,7 +10,7 @@ import paxoskv
 from paxoskv import ops, testing
 from paxoskv.errors import BadRequest
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.core, pytest.mark.real_time]
 
 
 @pytest.fixture(scope="module")

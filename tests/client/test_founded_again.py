@@ -14,6 +14,8 @@ from tests.client.fake import FakeNode, refuse
 from tests.client.mishaps import PATIENCE_S, found_again, put_and_see
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize("refused_reads", [0, 100])
 async def test_the_watch_ends_and_other_calls_go_on_in_a_new_session(node: FakeNode, refused_reads: int) -> None:

@@ -26,6 +26,8 @@ from paxoskv.net import protocol
 from tests.client.fake import FakeNode, FakeStore, apply_and_drop, drop, hold, refuse, reply
 from tests.support import Clock, eventually
 
+pytestmark = pytest.mark.core
+
 PATIENCE_S = 30.0
 LONG_S = 600.0
 """A lease of such a length is not due for renewal during a test."""

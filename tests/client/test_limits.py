@@ -12,7 +12,7 @@ from paxoskv.errors import OutcomeUnknown, Unavailable
 from tests.client.fake import FakeNode, fake_cluster, hold, serve
 from tests.support import eventually
 
-pytestmark = pytest.mark.usefixtures("each_client")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 
 async def test_no_more_than_max_in_flight_are_sent(node: FakeNode) -> None:

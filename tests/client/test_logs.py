@@ -7,6 +7,8 @@ import pytest
 
 from paxoskv.client.logs import Log
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize("method", ["warning", "error", "exception"])
 def test_a_message_passes_a_replaced_method_and_otherwise_names_its_caller(caplog, method):

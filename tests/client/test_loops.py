@@ -13,6 +13,8 @@ from paxoskv import client, ops
 from paxoskv.errors import WrongLoop
 from tests.client.fake import FakeNode
 
+pytestmark = pytest.mark.core
+
 CALLS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]] = {
     "append": lambda kv: kv.append("k", "v"),
     "incr": lambda kv: kv.incr("k"),

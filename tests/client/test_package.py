@@ -12,6 +12,8 @@ import pytest
 
 import paxoskv
 
+pytestmark = pytest.mark.core
+
 PROJECT = tomllib.loads(Path(__file__).parents[2].joinpath("pyproject.toml").read_text(encoding="utf-8"))
 
 

@@ -14,6 +14,8 @@ from paxoskv.node.runtime.exits import NodeFailure, Quarantined
 from tests.client.fake import FakeNode
 from tests.virtual_time import in_thread
 
+pytestmark = pytest.mark.core
+
 MORE_ARGUMENTS: dict[str, tuple[Any, ...]] = {"Compacted": (17,), "Overloaded": (0.5,)}
 ERRORS = [kind for _, kind in inspect.getmembers(errors, inspect.isclass) if issubclass(kind, errors.PaxoskvError)]
 

@@ -23,7 +23,7 @@ from paxoskv.kv import replies
 from paxoskv.net import protocol
 from tests.client.fake import BALLOT, FakeNode, hold, raw, reply
 
-pytestmark = pytest.mark.usefixtures("each_client")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 
 def keys(entries: tuple[client.Entry, ...]) -> list[bytes]:

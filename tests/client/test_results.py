@@ -18,6 +18,8 @@ from paxoskv.errors import BadRequest, NotANumber, TooLarge
 from tests.client.fake import FakeNode, refuse
 from tests.virtual_time import in_thread
 
+pytestmark = pytest.mark.core
+
 PATIENCE_S = 30.0
 
 is_coroutine_function = (inspect if hasattr(inspect, "markcoroutinefunction") else asyncio).iscoroutinefunction

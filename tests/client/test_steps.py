@@ -9,6 +9,8 @@ import pytest
 from paxoskv.client import ops
 from paxoskv.client.steps import scoped
 
+pytestmark = pytest.mark.core
+
 SCOPED: list[tuple[ops.Operation[Any], ops.Operation[Any]]] = [
     (ops.put("k", "v"), ops.put("s/k", "v")),
     (ops.put("k", "v", lease=7, previous=True), ops.put("s/k", "v", lease=7, previous=True)),

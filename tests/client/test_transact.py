@@ -11,6 +11,8 @@ from paxoskv.errors import Compacted, TooLarge
 from tests.client.fake import FakeNode
 from tests.client.threaded import Threaded
 
+pytestmark = pytest.mark.core
+
 ACCOUNTS = ("a", "b", "c")
 TOTAL = 300
 

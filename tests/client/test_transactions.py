@@ -14,7 +14,7 @@ from paxoskv.kv import replies
 from paxoskv.net import protocol
 from tests.client.fake import BALLOT, FakeNode, apply_and_drop, raw, reply
 
-pytestmark = pytest.mark.usefixtures("each_client")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 
 async def test_the_branch_that_the_compares_choose_is_carried_out_at_one_revision(node: FakeNode) -> None:

@@ -13,6 +13,8 @@ from paxoskv import JSON, BadRequest, InvalidValue
 from paxoskv.client.codecs import to_codec
 from paxoskv.client.typed import TypedStore, is_data
 
+pytestmark = pytest.mark.core
+
 WRITING = {"lease": 7, "ttl_s": 9}
 WATCHING = {"revision": 7, "after": "event", "previous": True}
 CALLS = [

@@ -15,6 +15,8 @@ from paxoskv.net import protocol
 from tests.client import serving
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold
 
+pytestmark = pytest.mark.core
+
 PATIENCE_S = 30.0
 
 

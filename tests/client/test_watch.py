@@ -18,6 +18,8 @@ from tests.client.fake import FakeNode, FakeStore, drop, hold, raw, refuse
 from tests.support import eventually
 from tests.virtual_time import suspend
 
+pytestmark = pytest.mark.core
+
 PATIENCE_S = 30.0
 
 

@@ -21,6 +21,8 @@ from tests.cluster.clusters import Cluster, environment
 from tests.cluster.workload import WRITES, Account, Workload, check
 from tests.support import PortLease, eventually
 
+pytestmark = pytest.mark.core
+
 WARM = 200
 """Acknowledged changes before the first blow: sessions are open, counters exist, logs have grown."""
 STEP = 30

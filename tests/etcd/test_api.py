@@ -19,6 +19,8 @@ from tests.etcd.direct import Direct, create, get, put, ready
 from tests.node.live import idle
 from tests.virtual_time import on_virtual_time
 
+pytestmark = pytest.mark.core
+
 NO_LEADER = "UNAVAILABLE no leader"
 
 

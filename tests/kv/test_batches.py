@@ -10,6 +10,8 @@ from hypothesis import example, given, settings, strategies as st
 
 from paxoskv.kv.commands import BATCH_FORMAT, NEWER_FORMAT, NUMBER_MAX, BadBatch, Batch, decode_batch, encode_batch
 
+pytestmark = pytest.mark.core
+
 
 @settings(deadline=None)
 @given(st.integers(0, NUMBER_MAX), st.lists(st.binary(max_size=40), max_size=20))

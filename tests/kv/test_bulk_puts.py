@@ -13,6 +13,8 @@ from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED
 from tests.kv.logs import FOUNDING, KEYS, new_permissions
 from tests.support import seeds
 
+pytestmark = pytest.mark.core
+
 LIMITS = KvLimits(session_replies_max=5, session_reply_bytes_max=8, history_events_max=160)
 
 

@@ -14,6 +14,8 @@ from tests.backup.making import sent, write
 from tests.kv.driver import Driver
 from tests.kv.snapshots import reloaded
 
+pytestmark = pytest.mark.core
+
 LARGE = (1 << 64) - 2
 
 

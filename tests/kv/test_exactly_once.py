@@ -21,6 +21,8 @@ from paxoskv.kv.replies import (
 )
 from tests.kv.driver import Driver
 
+pytestmark = pytest.mark.core
+
 
 def put(seq: int, value: bytes, acked: int = 0, session: int = 1) -> bytes:
     """A put to the one key that matters here."""

@@ -18,6 +18,8 @@ from paxoskv.kv.records import DEADLINE, HAS_EXPIRED, LEASE, VALUE, VERSION, has
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED
 from tests.kv.driver import Driver, record_at
 
+pytestmark = pytest.mark.core
+
 
 def expiring(driver: Driver, key: bytes, ttl_ms: int, value: bytes = b"v") -> None:
     assert driver.do(ops.put_with(key, value, ttl_ms, EXPIRES))[0] == 0

@@ -14,6 +14,8 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
 
+pytestmark = pytest.mark.core
+
 FIRST_KINDS = {*range(1, 20), 40, 41}
 FIRST_OPTIONS = {7: 1, 10: 15, 17: 7}
 """Of d7ebf96: the numbers of commands and operations, and all options of those that have any."""

@@ -20,6 +20,8 @@ from paxoskv.kv.operations import NUMBER_MAX, TXN
 from paxoskv.kv.rights import NAME_CHARS_MAX, SECRET_BYTES_MAX
 from paxoskv.kv.schema import OPERATIONS
 
+pytestmark = pytest.mark.core
+
 LIMITS = KvLimits(
     key_bytes_max=40,
     value_bytes_max=60,

@@ -14,6 +14,8 @@ from paxoskv.kv.records import Record, header, unpack
 from paxoskv.kv.replies import APPLIED, FUTURE_REVISION, Reply
 from tests.kv.driver import Driver, record_at
 
+pytestmark = pytest.mark.core
+
 # Past states of a key
 
 

@@ -11,6 +11,8 @@ from paxoskv.kv.snapshot import Form
 from tests.kv.driver import Driver
 from tests.kv.snapshots import restored
 
+pytestmark = pytest.mark.core
+
 LONG = b"v" * SHARED_BYTES_MIN
 
 

@@ -9,6 +9,8 @@ from paxoskv.kv.queries import Query, select
 from tests.kv.driver import Driver, record_at
 from tests.kv.snapshots import reloaded
 
+pytestmark = pytest.mark.core
+
 LIMITS = KvLimits(command_keys_max=4, lease_keys_max=2)
 KEYS = [b"k%02d" % number for number in range(30)]
 

@@ -17,6 +17,8 @@ from paxoskv.kv.schema import Origin
 from paxoskv.kv.snapshot import Form, Verification
 from tests.kv.driver import Driver, restored
 
+pytestmark = pytest.mark.core
+
 LINE = b"name/.lock/"
 ORIGIN = (b"host7", 4711, 1_700_000_000_000)
 

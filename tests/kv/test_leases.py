@@ -16,6 +16,8 @@ from paxoskv.kv.replies import APPLIED, LEASE_NOT_FOUND, SESSION_EXPIRED, TOO_MA
 from paxoskv.kv.schema import Origin
 from tests.kv.driver import Driver
 
+pytestmark = pytest.mark.core
+
 
 def alive(d: Driver, lease: int) -> bool:
     """Whether the lease exists."""

@@ -11,6 +11,8 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, read
 from paxoskv.kv.store import Store
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize(
     ("key", "lease", "name"),

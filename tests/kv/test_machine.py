@@ -13,6 +13,8 @@ from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED, TOO_MANY_SESSIONS
 from tests.kv.driver import Driver
 
+pytestmark = pytest.mark.core
+
 # Put and delete
 
 

@@ -13,6 +13,8 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import ALPHA, FORMER, LEARNER, VOTER, Member, MembersChange
 from paxoskv.kv.replies import APPLIED, MEMBERS_CHANGED
 
+pytestmark = pytest.mark.core
+
 LIMITS = KvLimits()
 
 

@@ -17,6 +17,8 @@ from paxoskv.kv.records import Record
 from paxoskv.kv.store import Store
 from tests.kv.driver import Driver, record_at
 
+pytestmark = pytest.mark.core
+
 NOTHING = Matches([], [])
 
 

@@ -9,6 +9,8 @@ from paxoskv.kv.machine import Machine
 from paxoskv.verification.simulator.reference.model import Model
 from tests.kv.driver import Driver, record_at
 
+pytestmark = pytest.mark.core
+
 
 def test_the_history_starts_again_at_the_new_revision():
     kv = Driver(sessions=2)

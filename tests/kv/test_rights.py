@@ -25,6 +25,8 @@ from paxoskv.kv.rights import (
 from paxoskv.kv.snapshot import Form
 from tests.kv.users import LIMITS, Client
 
+pytestmark = pytest.mark.core
+
 
 def reloaded(machine: Machine) -> Machine:
     """Return a machine that begins with the state of another one."""

@@ -11,6 +11,8 @@ from paxoskv.kv.operations import BadCommand
 from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
 from paxoskv.kv.rights import ADD_ROLE, ADD_USER, ADMIN, ALLOW, COPY, GIVE, READ, SET_PASSWORD, SET_USER, Rights
 
+pytestmark = pytest.mark.core
+
 START = [
     (SET_USER, "root", b"v", b"secret"),
     (GIVE, "root", ADMIN),

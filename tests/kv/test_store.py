@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
@@ -10,6 +11,8 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, Shape, read as read_page
 from paxoskv.kv.records import Record
 from paxoskv.kv.store import Store
+
+pytestmark = pytest.mark.core
 
 keys = st.binary(min_size=1, max_size=3)
 values = st.binary(max_size=4)

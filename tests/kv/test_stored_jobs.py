@@ -7,6 +7,8 @@ from paxoskv.kv.job_reports import NotPossible, Report, StoredJob
 from paxoskv.kv.job_runs import FOLDER, JobRun
 from paxoskv.kv.jobs import Attempt, JobRecord
 
+pytestmark = pytest.mark.core
+
 RUN = JobRun(1000, 0, "web1", 7, "", "60.0", 960)
 FAILURE = RUN._replace(error="full")
 ATTEMPT = Attempt(5, RUN, 1020)

@@ -35,6 +35,8 @@ from paxoskv.kv.replies import (
 )
 from tests.kv.driver import Driver
 
+pytestmark = pytest.mark.core
+
 YES, NO = ops.put(b"answer", b"yes"), ops.put(b"answer", b"no")
 
 

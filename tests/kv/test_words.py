@@ -6,6 +6,8 @@ from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.words import value_in_words
 
+pytestmark = pytest.mark.core
+
 HEAD = (7, 2, 1)
 
 

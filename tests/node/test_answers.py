@@ -8,6 +8,8 @@ from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import protocol
 from paxoskv.node.answers import Callback, Refusal, Waiter
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize(
     ("lack", "text"),

@@ -11,6 +11,8 @@ from tests.node.lab import Answers
 from tests.node.live import LiveNode
 from tests.virtual_time import on_virtual_time
 
+pytestmark = pytest.mark.core
+
 
 class Client(Answers):
     def __init__(self, node, user=None):

@@ -18,6 +18,8 @@ from paxoskv.client.recipes.listing import lines_below, lines_of
 from tests.nodes import config_in, running
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 PATIENCE_S = 60.0
 TTL_S = 600.0
 

@@ -20,6 +20,8 @@ from tests.node.lab import Answers, Lab, serve
 from tests.node.watching import WatchHarness
 from tests.nodes import config_in, running
 
+pytestmark = pytest.mark.core
+
 
 @pytest.fixture
 def config(tmp_path, ports):

@@ -14,6 +14,8 @@ from paxoskv.node.view import View
 from tests.node.live import LiveNode
 from tests.virtual_time import on_virtual_time
 
+pytestmark = pytest.mark.core
+
 
 def seen_by(node, user="root"):
     return HolderLookup(Listing(node.view(user), b"", b""))

@@ -15,6 +15,8 @@ from paxoskv.node.reader import LARGE_KEYS, READINGS_MAX, WINDOW_BYTES, Reading
 from paxoskv.node.view import Unchanged
 from tests.node.lab import OPEN, Answers, Lab, do, serve
 
+pytestmark = pytest.mark.core
+
 MIB = 1 << 20
 BUDGET_BYTES = 8 * MIB
 

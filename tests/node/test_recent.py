@@ -10,6 +10,8 @@ from paxoskv.internal.histogram import Histogram
 from paxoskv.node.status.recent import SAMPLES, SYNC_SAMPLES, SYNCS_MIN, Recent, Times, footprint
 from tests.support import Clock
 
+pytestmark = pytest.mark.core
+
 
 class Node:
     def __init__(self, directory):

@@ -3,6 +3,8 @@
 from dataclasses import replace
 from functools import partial
 
+import pytest
+
 import paxoskv
 from paxoskv.kv.machine import Machine
 from paxoskv.node.server import recover
@@ -10,6 +12,8 @@ from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
 from tests.nodes import config_in, running
+
+pytestmark = pytest.mark.core
 
 
 async def test_deleted_values_give_way_to_the_keys_that_follow_them(tmp_path, ports):

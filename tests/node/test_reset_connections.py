@@ -23,7 +23,7 @@ from tests.security import (
 )
 from tests.support import LOOPBACK, eventually
 
-pytestmark = pytest.mark.linux
+pytestmark = [pytest.mark.core, pytest.mark.linux]
 
 REQUEST = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n"
 

@@ -32,6 +32,8 @@ from tests.cluster.wire import plain_client, wire
 from tests.nodes import Running, config_in, failure_of, running
 from tests.support import LOOPBACK, PortLease, eventually
 
+pytestmark = pytest.mark.core
+
 
 def port_of(config: NodeConfig) -> int:
     """The client port."""

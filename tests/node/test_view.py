@@ -23,6 +23,8 @@ from tests.node.lab import Answers
 from tests.node.live import BUDGET_BYTES, LiveNode, idle
 from tests.virtual_time import on_virtual_time
 
+pytestmark = pytest.mark.core
+
 KEY = b"jobs/name/.lock/1"
 
 

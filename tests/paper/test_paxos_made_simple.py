@@ -19,6 +19,8 @@ from paxoskv.paxos.messages import Accept, Accepted, Envelope, Heartbeat, Prepar
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 LOW, MID, HIGH = Ballot(1, 2), Ballot(2, 1), Ballot(3, 3)
 
 

@@ -16,6 +16,8 @@ from paxoskv.paxos.quorum import QuorumError, Quorums
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 
 def test_ballots_are_totally_ordered() -> None:
     """Of any two ballots, one is higher: the round decides first, and then the number of the node."""

@@ -10,6 +10,8 @@ from paxoskv.paxos.messages import Ability, DiskState, Heartbeat, HeartbeatAck
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.timing import Timing
 
+pytestmark = pytest.mark.core
+
 NOW = 1000.0
 DISKS = {
     "good": READY,

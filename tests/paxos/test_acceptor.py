@@ -23,6 +23,8 @@ from paxoskv.paxos.messages import (
 )
 from paxoskv.paxos.plausibility import Implausible
 
+pytestmark = pytest.mark.core
+
 LOW, MID, HIGH = Ballot(1, 2), Ballot(2, 1), Ballot(2, 3)
 
 

@@ -9,6 +9,8 @@ from paxoskv.paxos.candidate import Candidate, safe_vote
 from paxoskv.paxos.messages import Promise
 from paxoskv.paxos.quorum import Quorums
 
+pytestmark = pytest.mark.core
+
 MINE = Ballot(5, 1)
 B2, B3 = Ballot(2, 2), Ballot(3, 3)
 

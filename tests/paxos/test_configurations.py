@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.paxos.configurations import Configuration, Configurations
 from paxoskv.paxos.quorum import Quorums
 from tests.paxos.members import after, change
+
+pytestmark = pytest.mark.core
 
 FOUNDING = Quorums.of([1, 2, 3])
 

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot
 from paxoskv.paxos.connectivity import Connectivity
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.messages import Envelope, Heartbeat, HeartbeatAck
 from paxoskv.paxos.timing import Timing
+
+pytestmark = pytest.mark.core
 
 TIMING = Timing()
 MINE = Ballot(3, 1)

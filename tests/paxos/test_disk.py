@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.disk import DiskProgress
 from paxoskv.paxos.effects import SavePromise, SaveVote
+
+pytestmark = pytest.mark.core
 
 TIMEOUT_S = 0.4
 

@@ -11,6 +11,8 @@ from paxoskv.paxos.election import Election
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.timing import Timing
 
+pytestmark = pytest.mark.core
+
 TIMING = Timing()
 T0 = 100.0
 B1, B2 = Ballot(1, 2), Ballot(2, 3)

@@ -22,6 +22,8 @@ from paxoskv.paxos.replica import Replica, Role, Settings
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 MINE = Ballot(5, 1)
 NOW = 100.0
 SIZES = [(4, 2), (2, 4)]

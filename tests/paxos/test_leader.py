@@ -13,6 +13,8 @@ from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Envelope, Lacks
 from paxoskv.paxos.quorum import Quorums
 
+pytestmark = pytest.mark.core
+
 MINE, OTHER = Ballot(5, 1), Ballot(4, 2)
 
 

@@ -12,6 +12,8 @@ from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import CatchUp, Envelope, Learn
 from paxoskv.paxos.timing import Timing
 
+pytestmark = pytest.mark.core
+
 OLD, NOW = Ballot(1, 2), Ballot(2, 3)
 NODE, LEADER, PEER = 1, 3, 2
 REPEAT_S = Timing().repeat_s

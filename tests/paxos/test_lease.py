@@ -9,6 +9,8 @@ from paxoskv.paxos.lease import NO_LEASES, Hold, LeaderLease, LeaseTerms
 from paxoskv.paxos.messages import HeartbeatAck
 from paxoskv.paxos.quorum import Quorums
 
+pytestmark = pytest.mark.core
+
 MINE = Ballot(3, 1)
 BARRIER = 5
 TERMS = LeaseTerms(length_s=0.4, drift_max=0.25)

@@ -8,6 +8,8 @@ from paxoskv.paxos import log as log_module
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.log import SLOT_AHEAD_MAX, Log
 
+pytestmark = pytest.mark.core
+
 BALLOT = Ballot(1, 1)
 
 

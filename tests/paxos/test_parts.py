@@ -15,6 +15,8 @@ from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import Prepare, Promise
 from paxoskv.paxos.quorum import Quorums
 
+pytestmark = pytest.mark.core
+
 MINE, OLD = Ballot(5, 1), Ballot(4, 2)
 COMMIT, KNOWN = 2, 6
 

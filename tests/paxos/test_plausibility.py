@@ -9,6 +9,8 @@ from paxoskv.paxos.log import SLOT_AHEAD_MAX, Log
 from paxoskv.paxos.messages import Promise
 from paxoskv.paxos.plausibility import ROUND_JUMP_MAX, Implausible, Plausibility
 
+pytestmark = pytest.mark.core
+
 MINE, OLD = Ballot(5, 1), Ballot(4, 2)
 
 

@@ -8,6 +8,8 @@ import pytest
 
 from paxoskv.paxos.quorum import QuorumError, Quorums
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize(("count", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (7, 4)])
 def test_majorities_by_default(count: int, majority: int) -> None:

@@ -10,6 +10,8 @@ from paxoskv.paxos.messages import Envelope, HeartbeatAck, ReadIndex, ReadIndexR
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, LeaderReads
 
+pytestmark = pytest.mark.core
+
 MINE = Ballot(3, 1)
 BARRIER = 5
 

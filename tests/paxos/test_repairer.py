@@ -14,6 +14,8 @@ from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.repairer import Repairer
 from paxoskv.paxos.timing import Timing
 
+pytestmark = pytest.mark.core
+
 B1 = Ballot(1, 2)
 REPEAT_S = Timing().repeat_s
 

@@ -40,6 +40,8 @@ from tests.paxos.members import change
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 
+pytestmark = pytest.mark.core
+
 NOW = 100.0
 B1, B2, B3 = Ballot(1, 2), Ballot(2, 2), Ballot(3, 3)
 

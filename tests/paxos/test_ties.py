@@ -42,6 +42,8 @@ from paxoskv.paxos.reads import LeaderReads
 from paxoskv.paxos.replica import Replica, Settings
 from paxoskv.paxos.timing import Timing
 
+pytestmark = pytest.mark.core
+
 LOW, MID, HIGH = Ballot(7, 1), Ballot(7, 2), Ballot(7, 3)
 OTHERS = [LOW, HIGH, Ballot(6, 2), Ballot(8, 2)]
 """What MID is compared with."""

@@ -1,7 +1,11 @@
 """The times of a transfer of leadership (P37)."""
 
+import pytest
+
 from paxoskv.paxos.timing import Timing
 from paxoskv.paxos.transfer import Transfer
+
+pytestmark = pytest.mark.core
 
 TIMING = Timing()
 

@@ -3,8 +3,12 @@
 import asyncio
 import threading
 
+import pytest
+
 from paxoskv.storage.connection import Connection
 from tests.support import eventually
+
+pytestmark = pytest.mark.core
 
 
 async def test_statements_run_to_their_end_although_their_callers_are_cancelled(tmp_path):

@@ -39,6 +39,8 @@ from paxoskv.storage.records import PeerRecord
 from paxoskv.storage.scan import Recovered
 from tests.storage.journals import B1, B2, CLUSTER, NODE, Disk, Reports, opened, sqlite_error, tamper, vote, written
 
+pytestmark = pytest.mark.core
+
 IO_ERROR = (sqlite3.SQLITE_IOERR, "SQLITE_IOERR")
 
 

@@ -11,6 +11,8 @@ from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.journal import Journal
 from tests.storage.journals import CLUSTER, NODE, opened, vote, written
 
+pytestmark = pytest.mark.core
+
 
 async def test_a_directory_in_quarantine_says_why_and_what_to_do(tmp_path: Path) -> None:
     await written(tmp_path, vote(1))

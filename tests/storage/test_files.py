@@ -34,6 +34,8 @@ from tests.storage.journals import (
 )
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 DISK_BYTES = 4 << 20
 BALLAST_BYTES = 1 << 20
 

@@ -2,7 +2,11 @@
 
 import os
 
+import pytest
+
 from paxoskv.storage import directory, folder
+
+pytestmark = pytest.mark.core
 
 
 async def test_a_file_is_flushed_before_it_is_renamed_and_its_directory_afterwards(tmp_path, monkeypatch):

@@ -9,6 +9,8 @@ import pytest
 from paxoskv.kv.digest import crc32
 from paxoskv.storage.hashing import SODIUM_BYTES_MIN, hasher
 
+pytestmark = pytest.mark.core
+
 SIZES = [0, 1, 63, 127, 128, 129, SODIUM_BYTES_MIN - 1, SODIUM_BYTES_MIN, SODIUM_BYTES_MIN + 1, 1_000_003]
 
 

@@ -15,6 +15,8 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import PeerRecord
 from tests.storage.journals import B1, B2, B3, CLUSTER, NODE, Disk, opened, vote, written
 
+pytestmark = pytest.mark.core
+
 PEERS = {2: PeerRecord("aa", 5), 3: PeerRecord("bb", 6)}
 
 

@@ -31,6 +31,8 @@ from tests.storage.journals import (
     written,
 )
 
+pytestmark = pytest.mark.core
+
 
 async def test_a_promise_survives_a_restart(tmp_path: Path) -> None:
     """P1a across a crash."""

@@ -17,6 +17,8 @@ from paxoskv.storage.directory import usable
 from paxoskv.storage.errors import DirectoryInUse, DirectoryUnusable, DiskFull
 from paxoskv.storage.lockfile import DirectoryLock, holder
 
+pytestmark = pytest.mark.core
+
 HOLD = """
 import sys
 from pathlib import Path

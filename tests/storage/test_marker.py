@@ -18,6 +18,8 @@ from paxoskv.storage.salvage import SalvagedJournal
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES
 from tests.storage.journals import CLUSTER, NODE, opened, slots_in, vote, written
 
+pytestmark = pytest.mark.core
+
 FRAME_BYTES = FRAME_HEADER_BYTES + PAGE_BYTES
 SLOTS = set(range(1, 13))
 RESTART = "PRAGMA wal_checkpoint(TRUNCATE); "

@@ -6,6 +6,8 @@ import pytest
 
 from paxoskv.storage.pieces import PIECE_BYTES_MAX, Framer, PiecesDamaged, Unframer
 
+pytestmark = pytest.mark.core
+
 MAGIC = b"paxoskv-state-1\n"
 
 

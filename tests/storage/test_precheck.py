@@ -16,6 +16,8 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 from tests.storage.journals import CLUSTER, NODE, opened, vote
 
+pytestmark = pytest.mark.core
+
 FRAME_BYTES = FRAME_HEADER_BYTES + 4096
 
 

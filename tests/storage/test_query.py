@@ -3,8 +3,12 @@
 import sqlite3
 from contextlib import closing
 
+import pytest
+
 from tests.manual import blocks
 from tests.storage.journals import slots_in, vote, written
+
+pytestmark = pytest.mark.core
 
 
 async def test_the_query_of_the_manual_shows_the_latest_votes_and_does_no_harm(tmp_path):

@@ -17,6 +17,8 @@ from paxoskv.storage.directory import has_room
 from paxoskv.verification.testbed.shim.library import Page, Shim, prepare
 from tests.storage.journals import opened, vote
 
+pytestmark = pytest.mark.core
+
 
 async def write_when_told(directory: Path) -> None:
     """Write a vote for each line that is read; say what became of it."""

@@ -24,6 +24,8 @@ from paxoskv.storage.records import (
     encode_vote,
 )
 
+pytestmark = pytest.mark.core
+
 SEAL = Seal("a")
 NUMBERS = st.integers(0, (1 << 63) - 1)
 RECORD = VoteRecord(7, Vote(Ballot(3, 2), b"some value"), 5, 99)

@@ -16,6 +16,8 @@ from paxoskv.storage.salvage import SalvagedJournal
 from paxoskv.storage.sectors import READ_BYTES, SECTOR_BYTES, copy_readable
 from tests.storage.journals import CLUSTER, opened, vote, written
 
+pytestmark = pytest.mark.core
+
 
 def test_a_copy_has_zeros_for_what_the_disk_cannot_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     content, bad = os.urandom(2 * READ_BYTES + 5000), (READ_BYTES + 2 * SECTOR_BYTES, 2 * READ_BYTES + SECTOR_BYTES)

@@ -8,6 +8,8 @@ import pytest
 
 from paxoskv.storage import sectors
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize(
     ("read", "result"),

@@ -17,6 +17,8 @@ from paxoskv.storage.folder import Folder
 from tests.storage.journals import Disk, slots_in, sqlite_error, vote, writing
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 @contextmanager
 def no_descriptors() -> Iterator[None]:

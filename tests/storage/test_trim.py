@@ -19,6 +19,8 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import WAL_NAME
 from tests.storage.journals import B1, B2, B3, opened, replayed, tamper, vote, written
 
+pytestmark = pytest.mark.core
+
 
 class PowerCut(Exception):
     """Nothing is written from here on."""

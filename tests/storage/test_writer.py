@@ -15,6 +15,8 @@ from paxoskv.storage.writer import IdleTimer
 from tests.storage.journals import FULL, IO_ERROR, Disk, Reports, opened, slots_in, sqlite_error, vote, writing
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 LULL_S = 0.02
 
 

@@ -16,6 +16,8 @@ from paxoskv.sync.facade import Attribute, without_asyncio
 from tests.client.fake import FakeNode
 from tests.support import PortLease
 
+pytestmark = pytest.mark.core
+
 PARTS = ["Lease", "Store", "Transaction", "TypedStore", "TypedWatch", "Watch"]
 RECIPES = [
     "Barrier",

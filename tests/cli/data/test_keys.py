@@ -13,6 +13,8 @@ from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 from tests.cli.conftest import Shell, feed
 from tests.client.fake import refuse
 
+pytestmark = pytest.mark.core
+
 
 async def test_put_then_get_as_text(shell: Shell) -> None:
     put = await shell("put", "k", "v")

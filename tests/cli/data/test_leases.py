@@ -8,6 +8,8 @@ import pytest
 
 from tests.cli.conftest import Shell, Spawn, ending, line
 
+pytestmark = pytest.mark.core
+
 
 async def test_a_lease_is_granted_and_looked_at(shell: Shell) -> None:
     granted = (await shell("lease", "grant", "30", "-o", "json")).document

@@ -19,6 +19,8 @@ from paxoskv.cli.data.ancestors import is_ancestor
 from paxoskv.kv.schema import Origin
 from tests.cli.conftest import PATIENCE_S, ending
 
+pytestmark = pytest.mark.core
+
 JOB = """
 import subprocess, sys, paxoskv
 def work():

@@ -11,6 +11,8 @@ from paxoskv import Client, Unavailable
 from paxoskv.client.calls.ranges import RangeCalls
 from tests.cli.conftest import Outcome, Shell, feed
 
+pytestmark = pytest.mark.core
+
 
 def keys(outcome: Outcome) -> list[str]:
     """Return the keys of a range in JSON."""

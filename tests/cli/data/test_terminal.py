@@ -10,6 +10,8 @@ from paxoskv import testing
 from paxoskv.cli.app import run
 from paxoskv.cli.common.output import escape, guarded, print_message, table
 
+pytestmark = pytest.mark.core
+
 KEY, VALUE = "k\x1b[2J\n\u202e", b"a\x07\xff\r\n\tb\rc"
 SHOWN_KEY, SHOWN_VALUE = rb"k\x1b[2J\n\u202e", b"a\\x07\\xff\n\t\tb\\rc"
 

@@ -15,6 +15,8 @@ from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.kv import operations
 
+pytestmark = pytest.mark.core
+
 
 def sent(plan: Plan) -> list[list[Any]]:
     """Return compares and both branches as they travel."""

@@ -13,6 +13,8 @@ from tests.cli.conftest import Outcome, Shell
 from tests.client.fake import hold, refuse, serve
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 async def waiting(shell: Shell, *arguments: str, watches: int = 1) -> asyncio.Task[Outcome]:
     """Start a `get`, and return once it has asked for its watches."""

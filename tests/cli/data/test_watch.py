@@ -12,6 +12,8 @@ import pytest
 from tests.cli.conftest import Outcome, Shell, Spawn, ending, line
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 async def watching(shell: Shell, *arguments: str) -> asyncio.Task[Outcome]:
     """Begin to watch, in JSON if asked for; return when the watch stands."""

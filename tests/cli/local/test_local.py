@@ -27,6 +27,8 @@ from tests.cli.conftest import Call
 from tests.cli.directories import born
 from tests.support import PortLease
 
+pytestmark = pytest.mark.core
+
 PATIENCE_S = 0.1
 
 

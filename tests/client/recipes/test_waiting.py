@@ -19,7 +19,7 @@ from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold, refuse
 from tests.support import Clock, eventually
 
-pytestmark = pytest.mark.usefixtures("unwatched")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("unwatched")]
 
 PATIENCE_S = 30.0
 TTL_S = 10.0

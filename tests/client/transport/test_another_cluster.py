@@ -12,6 +12,8 @@ from paxoskv import Cache, Election, Lock, client, errors
 from paxoskv.client.transport import navigator
 from tests.client.fake import FakeNode, fake_cluster
 
+pytestmark = pytest.mark.core
+
 
 async def _watch(kv: Any, begun: asyncio.Event) -> None:
     async with kv.watch("a/") as events:

@@ -8,7 +8,7 @@ from paxoskv import client
 from paxoskv.errors import ProtocolMismatch, Unavailable
 from tests.support import eventually
 
-pytestmark = pytest.mark.usefixtures("each_client")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 
 async def test_a_client_opens_without_a_node_and_connects_in_the_background(node):

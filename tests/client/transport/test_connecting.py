@@ -19,7 +19,7 @@ from paxoskv.net.frames import frame
 from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse, serve
 from tests.support import PortLease, eventually
 
-pytestmark = pytest.mark.usefixtures("each_client")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 PATIENCE_S = 30.0
 

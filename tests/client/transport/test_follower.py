@@ -11,6 +11,8 @@ from paxoskv.client.transport.follower import DELAY_S, QUIET_S
 from paxoskv.net import protocol
 from tests.client.fake import hold, refuse
 
+pytestmark = pytest.mark.core
+
 
 @pytest.fixture
 async def counts(kv):

@@ -14,6 +14,8 @@ from paxoskv.net import protocol
 from tests.client.fake import hold, refuse
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 def over_quota(connection, request, status=protocol.NOT_CHANGED):
     connection.send(request[1], status, "the store is full", 0, protocol.OVER_QUOTA)

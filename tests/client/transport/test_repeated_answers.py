@@ -11,7 +11,7 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from tests.client.fake import BALLOT, FakeConnection, FakeNode, Request, hold, serve
 
-pytestmark = pytest.mark.usefixtures("each_client")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 
 def refuse_twice(connection: FakeConnection, request: Request) -> None:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.client.transport.session import Session
+
+pytestmark = pytest.mark.core
 
 
 def test_acked_waits_for_the_oldest_open_write() -> None:

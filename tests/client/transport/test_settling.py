@@ -10,6 +10,8 @@ from tests.client.fake import hold
 from tests.client.mishaps import left_open
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 async def test_a_read_does_not_settle_a_write(node, kv):
     apply_late = await left_open(node, kv.put("k", "late"))

@@ -15,6 +15,8 @@ from tests.client.fake import FakeStore, apply_and_drop, hold, reply
 from tests.client.mishaps import found_again, left_open, put_and_see
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 async def closed_in_doubt(node, writes_before=0):
     """Return a client that could not close its session, and a function that applies its last write."""

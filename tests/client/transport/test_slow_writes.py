@@ -8,6 +8,8 @@ import paxoskv
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode
 
+pytestmark = pytest.mark.core
+
 
 def slow_down(node: FakeNode, write_s: float) -> None:
     """Delay all writes, and send signs of life meanwhile, as a real node does."""

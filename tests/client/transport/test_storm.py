@@ -23,7 +23,7 @@ from tests.client.fake import (
     serve,
 )
 
-pytestmark = pytest.mark.usefixtures("each_client")
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 UNSURE = refuse(protocol.OUTCOME_UNKNOWN)
 

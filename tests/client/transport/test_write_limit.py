@@ -9,6 +9,8 @@ import pytest
 from paxoskv.client.transport.session import WriteLimit
 from paxoskv.errors import Unavailable
 
+pytestmark = pytest.mark.core
+
 LATE_S = 3600.0
 
 

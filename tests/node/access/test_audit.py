@@ -17,6 +17,8 @@ from paxoskv.node.runtime.logs import fields_of, render_json, render_text
 from tests.kv.users import LIMITS, Client as Admin
 from tests.node.lab import Answers
 
+pytestmark = pytest.mark.core
+
 DONE = (protocol.OK, (1, 1), (0, 1, 1))
 
 

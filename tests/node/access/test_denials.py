@@ -12,6 +12,8 @@ from paxoskv.node.reader import Reading
 from tests.node.access.harness import RightsHarness, Somebody
 from tests.node.lab import do
 
+pytestmark = pytest.mark.core
+
 REVOCATION = rights.TAKE, "ana", "team"
 COUNTER = ops.incr(b"jobs/n", 1, 60_000)
 """It needs a feature that the log does not require yet."""

@@ -13,6 +13,8 @@ from paxoskv.node.access.logins import sign, verified
 from tests.node.live import LiveNode
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize(("password", "is_accepted"), [("the new one", True), ("a wrong one", False)])
 async def test_a_login_gets_one_answer_by_the_password_that_the_node_learns_meanwhile(

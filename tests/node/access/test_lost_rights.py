@@ -11,6 +11,8 @@ from paxoskv.kv.rights import READ, WRITE, Action
 from paxoskv.net import protocol
 from tests.node.access.harness import TTL_MS, RightsHarness
 
+pytestmark = pytest.mark.core
+
 
 def test_a_certificate_user_keeps_its_leases_when_permissions_are_enabled() -> None:
     harness = RightsHarness()

@@ -16,6 +16,8 @@ from paxoskv.net import passwords
 from paxoskv.node.access import logins
 from tests.node.access.secured import Place, place as place
 
+pytestmark = pytest.mark.core
+
 
 @pytest.fixture(autouse=True)
 def cheap(monkeypatch: pytest.MonkeyPatch) -> None:

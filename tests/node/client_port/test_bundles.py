@@ -19,6 +19,8 @@ from tests.cluster.wire import plain_client, wire
 from tests.node.client_port.ports import REQUESTS_MAX, fill, port as port
 from tests.support import LOOPBACK
 
+pytestmark = pytest.mark.core
+
 
 def get(number, key=b"absent", mode=protocol.LINEARIZABLE):
     return (protocol.GET, number, mode, key)

@@ -18,6 +18,8 @@ from tests.node.lab import OPEN, Answers, do
 from tests.security import PLAIN
 from tests.support import eventually, seeds
 
+pytestmark = pytest.mark.core
+
 SESSIONS = {"root": 1, "ana": 2, "bob": 3}
 
 

@@ -16,6 +16,8 @@ from paxoskv.paxos.lease import LeaseTerms
 from tests.node.client_port.harness import G, R, RequestsHarness, S, W
 from tests.node.lab import OPEN, do
 
+pytestmark = pytest.mark.core
+
 LIN, LEASE, STALE = protocol.LINEARIZABLE, protocol.LEASE_READ, protocol.STALE
 
 

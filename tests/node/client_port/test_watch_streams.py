@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from paxoskv.kv import commands, operations
 from paxoskv.net import protocol
 from paxoskv.node.client_port.clients import PAUSE_BYTES
@@ -11,6 +13,8 @@ from tests.cluster.wire import PlainClient, plain_client
 from tests.node.client_port.ports import Port, port as port
 from tests.security import also_with_tls
 from tests.support import eventually
+
+pytestmark = pytest.mark.core
 
 VALUE = b"v" * 100_000
 

@@ -9,6 +9,8 @@ import pytest
 from paxoskv.node.keys.commit_delay import COMMAND_S, DELAY_S_MAX, SKIPPED_MAX, TIMER_S, CommitDelay
 from tests.node.lab import Lab
 
+pytestmark = pytest.mark.core
+
 
 class DelayHarness:
     """A commit delay on virtual time. timeouts: how many delays have timed out."""

@@ -9,6 +9,8 @@ from paxoskv.node.keys.forwards import QUIET_S, CommitNotices
 from paxoskv.node.peers.messages import Forwarded
 from tests.node.lab import Lab
 
+pytestmark = pytest.mark.core
+
 
 def chosen(lab, leader):
     """Have a slot chosen; only the leader knows that it is. Return the slot."""

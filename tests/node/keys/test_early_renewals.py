@@ -11,6 +11,8 @@ from paxoskv.node.replication.log_time import LogClock
 from paxoskv.paxos.replica import Replica
 from tests.node.keys.proposing import IDLE_MS, ProposalsHarness, lease_of, proposed, submit_after
 
+pytestmark = pytest.mark.core
+
 LEASE, TTL_MS, PAUSE_S = 1, 5_000, 1 / 32
 RENEWAL = commands.keep_alive([LEASE])
 PUT = commands.put(1, 2, 0, b"k", b"v")

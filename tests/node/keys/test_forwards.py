@@ -13,6 +13,8 @@ from paxoskv.node.peers.mesh import Disconnected
 from paxoskv.node.peers.messages import Forwarded
 from tests.node.lab import Answers, FakeMesh, configured
 
+pytestmark = pytest.mark.core
+
 
 class ForwardsHarness:
     """Forwards of a follower.

@@ -7,6 +7,8 @@ from paxoskv.node.peers.messages import ShortOfMemory
 from paxoskv.node.runtime.memory import GROWTH_BYTES_PER_S
 from tests.node.lab import Lab
 
+pytestmark = pytest.mark.core
+
 PLENTY = 1 << 50
 
 

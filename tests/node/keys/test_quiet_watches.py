@@ -10,6 +10,8 @@ from paxoskv.node.keys.watches import RECENT_S, STALLED_S
 from tests.kv.driver import restored
 from tests.node.watching import Watcher, WatchHarness, one_key
 
+pytestmark = pytest.mark.core
+
 SHORT = KvLimits(history_events_max=32)
 PREFIX = (b"p/", b"p0")
 

@@ -22,6 +22,8 @@ from paxoskv.node.replication.upgrade import Upgrade
 from tests.kv.snapshots import reloaded
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 
+pytestmark = pytest.mark.core
+
 QUOTA_BYTES = 1_000_000
 VALUE = bytes(10_000)
 

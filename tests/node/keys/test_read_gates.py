@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.node.keys.read_gates import ReadGate
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.messages import Accepted, Heartbeat, ReadIndex
 from tests.node.lab import Answers, Lab
+
+pytestmark = pytest.mark.core
 
 
 class ReadGateHarness:

@@ -16,6 +16,8 @@ from paxoskv.node.keys.retries import Retries, Write, WriteResult
 from tests.node.lab import Lab
 from tests.node.live import LiveNode
 
+pytestmark = pytest.mark.core
+
 EXPIRY_MS = KvLimits().session_idle_ms + 1
 
 

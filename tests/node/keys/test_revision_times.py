@@ -8,6 +8,8 @@ import pytest
 
 from paxoskv.node.keys.revision_times import PRECISE_S, PRECISION, SAMPLE_S, THIN_EVERY, Times
 
+pytestmark = pytest.mark.core
+
 NEW_S = 0.0
 
 

@@ -9,6 +9,8 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Caller
 from tests.node.lab import OPEN, Answers, Lab, do, serve
 
+pytestmark = pytest.mark.core
+
 GIVE, TAKE = (rights.GIVE, "ana", "team"), (rights.TAKE, "ana", "team")
 
 

@@ -1,5 +1,7 @@
 """A leader with slow disks still renews leases, and its memory stays bounded (P26, P33)."""
 
+import pytest
+
 from paxoskv.kv import commands
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
@@ -7,6 +9,8 @@ from paxoskv.node.keys.proposals import RENEWAL_WAIT_S_MAX, WAIT_S_MAX
 from paxoskv.node.replication.engine import BACKLOG_BYTES_MAX
 from tests.node.keys.proposing import ProposalsHarness, lease_of
 from tests.node.lab import OPEN
+
+pytestmark = pytest.mark.core
 
 
 def sync_slowly(harness):

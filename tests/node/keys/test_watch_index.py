@@ -10,6 +10,8 @@ from paxoskv.net.protocol import prefix_end
 from paxoskv.node.keys.watch_groups import Group
 from paxoskv.node.keys.watch_index import PREFIX_LENGTHS_MAX, Intervals, WatchIndex
 
+pytestmark = pytest.mark.core
+
 
 def holds(group: Group, key: bytes) -> bool:
     """The definition."""

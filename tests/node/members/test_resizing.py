@@ -28,6 +28,8 @@ from paxoskv.node.members.resizing import (
 )
 from paxoskv.node.replication.membership import ADD, MOVE, PROMOTE, REMOVE, ChangeRequest, Membership, plan
 
+pytestmark = pytest.mark.core
+
 THREE, FIVE = (1, 2, 3), (1, 2, 3, 4, 5)
 GONE = Presence(None, runs=False, is_able=False, silent_s=GONE_S)
 AWAY = GONE._replace(silent_s=2.0)

@@ -14,6 +14,8 @@ from paxoskv.node.replication.membership import REMOVE, ChangeRequest
 from paxoskv.node.runtime.exits import NodeFailure, Quarantined, Removed
 from tests.node.lab import FakeMesh, configured
 
+pytestmark = pytest.mark.core
+
 FIRST_SLOT = 70
 LAST = FIRST_SLOT - 1
 """The last slot of the former members."""

@@ -13,6 +13,8 @@ from paxoskv.node.members.tolerance import REPEAT_EVERY, Reachability, Views, fa
 from paxoskv.paxos.quorum import Quorums
 from tests.node.lab import FakeMesh
 
+pytestmark = pytest.mark.core
+
 
 def sight(nodes: Iterable[int], *apart: tuple[int, int]) -> Reachability:
     """Return what these nodes see, all of each other but for pairs that are apart."""

@@ -16,6 +16,8 @@ from tests.node.announced import NEW, OLD, FakeJournal, heard, hello, started
 from tests.storage.journals import opened
 from tests.support import eventually
 
+pytestmark = pytest.mark.core
+
 
 async def test_features_and_addresses_of_a_dead_member_survive_a_restart(tmp_path):
     async with opened(tmp_path) as journal:

@@ -19,6 +19,8 @@ from tests.node.altered import reloaded
 from tests.node.lab import configured
 from tests.node.peers.handshakes import TWO, HandshakeHarness
 
+pytestmark = pytest.mark.core
+
 EMPTY = Founding(0, "e" * 16, is_first=True)
 MONDAY = Founding(544, "a" * 16, is_first=True)
 LATER = Founding(802, "b" * 16, is_first=True)

@@ -15,6 +15,8 @@ from tests.nodes import Running, config_in
 from tests.support import LOOPBACK, eventually
 from tests.virtual_time import on_virtual_time
 
+pytestmark = pytest.mark.core
+
 OWN, FAR = "192.0.2.1", "192.0.2.2"
 HOSTS = {"kv1": LOOPBACK, "alias": "127.0.1.1", "kv2": FAR, "lan": OWN, "localhost": LOOPBACK}
 

@@ -15,6 +15,8 @@ from paxoskv.storage.creation import next_incarnation, reserve_incarnation
 from paxoskv.storage.journal import Journal
 from tests.node.peers.handshakes import TWO, HandshakeHarness
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize(
     ("part", "logged", "met", "asking", "has_leader", "step"),

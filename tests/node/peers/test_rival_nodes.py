@@ -10,6 +10,8 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.standing import Standing, decode_standing
 from paxoskv.node.peers.rival_nodes import are_rivals, is_stranded, loser
 
+pytestmark = pytest.mark.core
+
 MEMBER = Standing("real", 2, "p1", "a:2", 3, 3, 9, True, holds_list=True, has_leader=True, is_serving=True)
 RESTARTING = replace(MEMBER, has_leader=False, is_serving=False)
 STRAY = Standing("stray", 1, "p2", "a:3", 1, 1, 99, has_leader=True, is_serving=True)

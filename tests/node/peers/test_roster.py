@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from paxoskv.kv.members import VOTER, Member, MembersChange
 from paxoskv.node.peers.roster import Roster, RosterSnapshot
+
+pytestmark = pytest.mark.core
 
 
 def members(*nodes):

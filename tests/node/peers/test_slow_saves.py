@@ -8,6 +8,8 @@ import pytest
 from paxoskv.node.peers import announcements
 from paxoskv.node.peers.announcements import Announcements, PeerRecord
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.parametrize(("peer", "pauses"), [(2, True), (3, False)], ids=["routine", "first meeting"])
 async def test_only_a_routine_save_pauses_after_a_slow_sync(monkeypatch, peer, pauses):

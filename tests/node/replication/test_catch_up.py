@@ -15,6 +15,8 @@ from paxoskv.paxos.messages import Learn
 from paxoskv.storage.errors import VoteDamaged
 from tests.node.lab import FakeMesh
 
+pytestmark = pytest.mark.core
+
 VOTE = Vote(Ballot(1, 1), bytes(10))
 
 

@@ -8,6 +8,8 @@ from paxoskv.node.replication.log_time import ALLOWANCE_S, ALLOWANCE_SHARE, LogC
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, TIMEOUT_S
 
+pytestmark = pytest.mark.core
+
 
 def leading(clock):
     """Return the engine of an idle leader that is in touch with a quorum."""

@@ -22,6 +22,8 @@ from paxoskv.node.replication.membership import (
     why_not_able,
 )
 
+pytestmark = pytest.mark.core
+
 
 def member(node: int, part: int = VOTER) -> Member:
     return Member(node, part, f"host{node}:7400", "")

@@ -9,6 +9,8 @@ import pytest
 from paxoskv.node.replication.reasons import Reasons
 from paxoskv.paxos.effects import RESIGNED, Note
 
+pytestmark = pytest.mark.core
+
 
 def test_the_latest_case_of_each_reason_is_told_the_latest_first(caplog: pytest.LogCaptureFixture) -> None:
     now = 10.0

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
+
 from paxoskv.node.replication.redial import SILENCE_S, Redial
 from tests.node.lab import configured
+
+pytestmark = pytest.mark.core
 
 
 class Links:

@@ -13,6 +13,8 @@ from paxoskv.node.runtime.watchdog import Watchdog
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from tests.node.lab import TICK_S, TIMING, Lab
 
+pytestmark = pytest.mark.core
+
 STEP_S = 0.001
 PHASES_S = [0.0, 0.03, 0.07, 0.11, 0.15, 0.19]
 """Moments within the longest sleep."""

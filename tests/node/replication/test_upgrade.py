@@ -20,6 +20,8 @@ from tests.node.announced import FakeJournal, heard, hello, started
 from tests.node.lab import Answers, Lab, do, serve
 from tests.nodes import config_in, running
 
+pytestmark = pytest.mark.core
+
 
 @pytest.fixture
 async def upgraded(tmp_path, ports):

@@ -24,6 +24,8 @@ from paxoskv.paxos.timing import Timing
 from paxoskv.storage.scan import Recovered
 from tests.paxos.exhaustive.search import visit_all
 
+pytestmark = pytest.mark.core
+
 NODES = (1, 2, 3)
 NOW = 1.0
 CAMPAIGN, CRASH = "campaigns", "crashes"

@@ -18,6 +18,8 @@ from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, LeaderReads
 from tests.paxos.exhaustive.search import visit_all
 
+pytestmark = pytest.mark.core
+
 LEADER, FOLLOWER, THIRD = 1, 2, 3
 OLD, NEW = Ballot(1, LEADER), Ballot(2, THIRD)
 FIRST_SLOT, NEXT_SLOT, RIVALS_SLOT = 1, 2, 3

@@ -11,6 +11,8 @@ from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Heartbeat, Learn, 
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 
 def damage(c: Cluster, node: int, *slots: int) -> None:
     """The records of `slots` turn out to be damaged at the node's next start."""

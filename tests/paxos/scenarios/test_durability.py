@@ -9,6 +9,8 @@ from paxoskv.paxos.messages import Accept, Accepted, Prepare, Promise
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 
 def promise_then_restart(c: Cluster) -> None:
     """Node 2 promises node 3, crashes, and gets a late Accept of the former leader."""

@@ -11,6 +11,8 @@ from paxoskv.paxos.plausibility import Implausible
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import TIMEOUT_S, Cluster, Packet
 
+pytestmark = pytest.mark.core
+
 SEEDS = range(1, 9)
 
 

@@ -17,6 +17,8 @@ from paxoskv.paxos.replica import Role
 from tests.paxos.members import change
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster, Packet
 
+pytestmark = pytest.mark.core
+
 FORMER = (2, 3)
 LEASE = LeaseTerms(0.2, 0.01)
 

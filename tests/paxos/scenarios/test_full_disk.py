@@ -11,6 +11,8 @@ from paxoskv.paxos.replica import Role
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, Cluster
 
+pytestmark = pytest.mark.core
+
 
 def fill(c: Cluster, *nodes: int, full: bool = True) -> None:
     """The disks of `nodes` are full, or have space again."""

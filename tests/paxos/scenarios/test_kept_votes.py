@@ -4,7 +4,11 @@ from collections import Counter
 from itertools import product
 from random import Random
 
+import pytest
+
 from tests.paxos.world import TIMEOUT_S, Cluster
+
+pytestmark = pytest.mark.core
 
 
 def checkpoint_of(world, node):

@@ -10,6 +10,8 @@ from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Lacks, Prepare
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import TIMEOUT_S, Cluster, Packet
 
+pytestmark = pytest.mark.core
+
 LARGE, OTHER = b"x" * NAMED_BYTES_MIN, b"y" * NAMED_BYTES_MIN
 
 

@@ -9,6 +9,8 @@ from paxoskv.paxos.ballot import NOOP
 from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Learn
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 
 def stale_vote(c: Cluster) -> int:
     """Among five, node 2 alone votes for "stale" of leader 1; nodes 3, 4, 5 elect 3 and choose a no-op there."""

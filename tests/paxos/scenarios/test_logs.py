@@ -14,6 +14,8 @@ from paxoskv.paxos.replica import Role
 from tests.paxos.journal import FakeJournal
 from tests.paxos.world import TIMEOUT_S, Cluster, Packet
 
+pytestmark = pytest.mark.core
+
 
 def odd_one_out() -> Cluster:
     """Node 3 knows "acknowledged" to be chosen in slot 2; then the other two lose what they had, and lead."""

@@ -12,6 +12,8 @@ from paxoskv.paxos.replica import Role
 from tests.paxos.members import change
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster, Packet
 
+pytestmark = pytest.mark.core
+
 ALPHA = 4
 
 

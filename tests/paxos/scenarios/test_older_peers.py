@@ -7,6 +7,8 @@ from paxoskv.paxos.timing import Timing
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TIMEOUT_S, Packet
 
+pytestmark = pytest.mark.core
+
 
 class MixedCluster(SlowCluster):
     """No report gets through, and each node takes all others for older ones."""

@@ -8,6 +8,8 @@ from paxoskv.paxos.timing import Timing
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, TIMEOUT_S
 
+pytestmark = pytest.mark.core
+
 PATIENCE_S_MAX = Timing().patience_s_max
 FAILOVER_S = TIMEOUT_S + Timing().election_jitter_s + 2 * TICK_S
 

@@ -10,6 +10,8 @@ from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Heartbeat, Learn, 
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 
 def test_a_stale_promise_elects_nobody() -> None:
     """P11. Node 2's promise is of node 3's first ballot; since then node 2 may have voted for anybody."""

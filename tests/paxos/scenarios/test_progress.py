@@ -14,6 +14,8 @@ from tests.paxos.progress import DEAD, FULL, GOOD, HUNG, Case, Run, problem, ran
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, TIMEOUT_S, Packet
 
+pytestmark = pytest.mark.core
+
 
 def both_ways(*links):
     return tuple(direction for link in links for direction in (link, link[::-1]))

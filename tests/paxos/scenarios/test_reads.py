@@ -22,6 +22,8 @@ from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, Cluster, Packet
 
+pytestmark = pytest.mark.core
+
 
 def test_no_read_before_the_new_leader_has_finished_what_it_recovered() -> None:
     """P23 (1). Slot 2 was acknowledged by the dead leader; its successor has the value, and does not know yet."""

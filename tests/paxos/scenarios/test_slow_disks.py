@@ -6,6 +6,8 @@ from paxoskv.paxos.messages import Prepare, Promise
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 
+pytestmark = pytest.mark.core
+
 
 def led(nodes=3, seed=1):
     c = Cluster(nodes, seed=seed)

@@ -11,6 +11,8 @@ from paxoskv.paxos.stalls import ALLOWED_TIMEOUTS_MAX, REMEMBERED_TIMEOUTS, Stal
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 
+pytestmark = pytest.mark.core
+
 FAILOVER_S = TIMEOUT_S + Timing().election_jitter_s + 2 * TICK_S
 
 

@@ -15,6 +15,8 @@ from paxoskv.paxos.replica import Replica, Role, Settings
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 
 @pytest.fixture
 def c(monkeypatch: pytest.MonkeyPatch) -> Cluster:

@@ -13,6 +13,8 @@ from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, Cluster, Packet
 
+pytestmark = pytest.mark.core
+
 TERMS = LeaseTerms(length_s=0.3, drift_max=0.0)
 TIMING = Timing()
 

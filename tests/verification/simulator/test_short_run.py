@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from paxoskv.verification.simulator import CATALOGUE, MARKS, run_seeds
+
+pytestmark = pytest.mark.core
 
 
 def test_nothing_is_broken_by_any_fault_and_faults_happen() -> None:
