@@ -60,8 +60,10 @@ class Acceptor:
         """Proposals for chosen slots whose records have left memory, with their senders. They wait for the journal."""
         self._read: dict[Slot, Vote] = {}
         """The records that were read back for those proposals, until they have been compared."""
-        self._first_noop: tuple[Ballot, Slot] = NO_BALLOT, 0
-        """The latest ballot that has proposed a no-op here, and the slot of its first one."""
+        self._barrier: tuple[Ballot, Slot] = NO_BALLOT, 0
+        """The latest ballot that has proposed a no-op here, and the last slot that its reads are known to wait for."""
+        self._too_large = NO_BALLOT
+        """The latest ballot that has proposed a value for which the reserve of a full disk was too small."""
         self.promised = promised
         self.log_conflict: str | None = None
 
@@ -129,19 +131,21 @@ class Acceptor:
         """Whether memory and disk have room for a vote on this proposal.
 
         A full disk takes no votes for new writes. It has a small reserve for the slots that a new leader must get
-        chosen before it can serve reads (P23): the values that it found in phase 1, and one no-op after them. This
-        method therefore remembers the slot of each leader's first no-op. Proposals up to that slot may use the reserve,
-        and later ones are new writes.
+        chosen before it can serve reads (P23): the values that it found in phase 1, and one no-op after them. That is
+        usually the leader's first no-op. If phase 1 has found no-ops too, the leader marks the later slots as urgent
+        when it repeats them (see `on_accept_again`).
         """
-        if msg.value == NOOP and self._first_noop[0] != msg.ballot:
-            self._first_noop = msg.ballot, msg.slot
+        if msg.value == NOOP and self._barrier[0] != msg.ballot:
+            self._barrier = msg.ballot, msg.slot
         if not self._log.is_full:
             return self._log.has_room(msg.slot)
-        noop_ballot, noop_slot = self._first_noop
-        # A proposal may use the reserve in three cases: it is our own, which `Leader` has checked already; this leader
-        # has sent no no-op yet, so the proposal is taken to come before it; or its slot is not after that of the no-op.
-        may_use_reserve = sender == self._node or noop_ballot != msg.ballot or msg.slot <= noop_slot
-        return may_use_reserve and self._log.has_spare(msg.value)
+        ballot, barrier_slot = self._barrier
+        if msg.ballot == ballot and msg.slot > barrier_slot and sender != self._node:  # `Leader` checks our own.
+            return False
+        fits = self._log.has_spare(msg.value)
+        if not fits:
+            self._too_large = msg.ballot
+        return fits
 
     def _on_chosen(self, sender: NodeId, msg: Accept, prior: Vote | None, out: Effects) -> bool:
         """Answer a proposal for a slot that is known to be chosen, so that a leader that knows less can get past it.
@@ -179,6 +183,7 @@ class Acceptor:
         """Phase 2b for a value that is named instead of sent. Ask for the value if we need it and do not have it.
 
         The value is not requested if there is no room for a vote, because it would be sent again with every repetition.
+        For an urgent slot, the reserve of a full disk counts as room, until a value has not fitted into it.
         Returns the same as `on_accept`.
         """
         vote = self._record(msg.slot)
@@ -186,9 +191,13 @@ class Acceptor:
             if vote is None and self._is_unread(msg.slot):
                 self._read_back(sender, msg, out)
                 return True
+            has_room = self._log.has_room(msg.slot)
+            if msg.is_urgent and self._log.is_full:
+                self._barrier = max(self._barrier, (msg.ballot, msg.slot))
+                has_room = msg.ballot != self._too_large
             has_value = vote is not None and vote.ballot in (msg.of, msg.ballot)
             is_chosen = msg.slot <= self._log.commit_slot
-            is_needed = vote is not None if is_chosen else self._log.has_room(msg.slot)
+            is_needed = vote is not None if is_chosen else has_room
             if is_needed and not has_value:
                 out.send_now.append(Envelope(sender, Lacks(msg.ballot, msg.slot)))
                 out.note("named value is lacking", f"slot {msg.slot}")

@@ -9,7 +9,7 @@ in `docs/rules.md`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec import Struct
 
@@ -191,15 +191,25 @@ class Leader:
         self._slot_s = now - flight.proposed_s
         return True
 
-    def repeat(self, reachable: Iterable[NodeId], before_s: float, now: float, out: Effects) -> None:
-        """Send again what was sent before `before_s` to those of `reachable` that have not voted for it."""
+    def repeat(
+        self, reachable: Iterable[NodeId], before_s: float, now: float, out: Effects, full: Container[NodeId] = ()
+    ) -> None:
+        """Send again what was sent before `before_s` to those of `reachable` that have not voted for it.
+
+        full: the nodes with full disks. They are told which slots are urgent, and use their reserve for those (P9).
+        They get the usual proposal too, because a node of 0.8.0 knows no urgent slots.
+        """
         peers = list(reachable)
         for slot, flight in self._in_flight.items():
             if flight.sent_s > before_s:
                 continue
             flight.sent_s = now
             offer = self._offer_again(slot, flight)
-            out.send_now += [Envelope(peer, offer) for peer in peers if peer not in flight.voters]
+            missing = [peer for peer in peers if peer not in flight.voters]
+            if slot <= self.barrier_slot:
+                urgent = AcceptAgain(self.ballot, slot, of=self.ballot, commit_slot=self._log.commit_slot)
+                out.send_now += [Envelope(peer, urgent) for peer in missing if peer in full]
+            out.send_now += [Envelope(peer, offer) for peer in missing]
 
     def on_lacks(self, sender: NodeId, msg: Lacks, out: Effects) -> None:
         """`sender` does not have the value that we named: send it."""

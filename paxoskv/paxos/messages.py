@@ -113,6 +113,11 @@ class AcceptAgain(Struct, frozen=True):
     of: Ballot
     commit_slot: Slot
 
+    @property
+    def is_urgent(self) -> bool:
+        """Whether reads wait for this slot (P9, P23). A leader says so by giving its own ballot as `of`."""
+        return self.of == self.ballot
+
 
 class Lacks(Struct, frozen=True):
     """Answer to AcceptAgain: the sender has no such vote in `slot` and needs the value."""

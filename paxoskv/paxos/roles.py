@@ -142,7 +142,8 @@ class Roles(State):
             self._resign(f"{why}, and {successor} can lead", now, out)
         else:
             reachable = [peer for peer in self._peers if self._connectivity.hears(peer, now)]
-            leader.repeat(reachable, now - self._timing.repeat_s, now, out)
+            full = self._abilities.full() if self.log.commit_slot < leader.barrier_slot else ()
+            leader.repeat(reachable, now - self._timing.repeat_s, now, out, full)
             self._go_on(leader, now, out)
 
     def _look_at_disks(self, leader: Leader, now: float) -> None:

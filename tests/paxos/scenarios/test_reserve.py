@@ -1,0 +1,103 @@
+"""Full disks use their reserve for every slot that the reads of a new leader wait for, and for no other (P9)."""
+
+import pytest
+
+from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
+from paxoskv.paxos.ballot import NOOP
+from paxoskv.paxos.log import FULL_BYTES_MAX
+from paxoskv.paxos.messages import AcceptAgain, Lacks
+from tests.paxos.world import TICK_S, Cluster
+
+WINDOW = 4
+
+
+def serves_reads(cluster):
+    (leader,) = cluster.leaders()
+    token = cluster.read(leader)
+    cluster.settle()
+    return cluster.reads_done.get(token) == "ready"
+
+
+def leader_that_recovers(values, full):
+    """Return a cluster whose new leader, node 1, has found `values` in its own votes and in no others."""
+    cluster = Cluster(window=WINDOW)
+    cluster.elect(1)
+
+    # Node 1 votes for the values, but its proposals are lost.
+    for value in values:
+        cluster.propose(1, value)
+    cluster.wire.clear()
+
+    # All nodes restart, and node 1 is elected again.
+    for node in cluster.nodes:
+        cluster.restart(node)
+        cluster.fill_disk(node, is_full=node in full)
+    cluster.campaign(1)
+    cluster.tick(2.0)
+    assert cluster.leaders() == [1]
+    return cluster
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_reads_go_on_after_many_restarts_with_full_disks(seed):
+    cluster = Cluster(window=WINDOW, seed=seed)
+    cluster.elect(1)
+    cluster.write(1, b"a")
+
+    # Each new leader recovers the no-ops of the earlier ones, because no journal records that they were chosen.
+    for _ in range(2 * WINDOW):
+        for node in cluster.nodes:
+            cluster.restart(node)
+            cluster.fill_disk(node)
+        cluster.tick(4.0)
+        assert serves_reads(cluster)
+
+
+@pytest.mark.parametrize("full", [(2, 3), (1, 2, 3)])
+@pytest.mark.parametrize(
+    "values",
+    [[NOOP, b"a"], [NOOP, b"a", NOOP, b"b"], [b"a" * NAMED_BYTES_MIN], [NOOP, b"a" * NAMED_BYTES_MIN]],
+    ids=["behind a no-op", "a whole window", "large", "large and behind a no-op"],
+)
+def test_full_disks_vote_for_every_recovered_value(values, full):
+    cluster = leader_that_recovers(values, full)
+    assert cluster.chosen == dict(enumerate([NOOP, *values, NOOP], start=1))
+    assert serves_reads(cluster)
+
+
+def test_a_value_that_is_larger_than_the_reserve_is_not_fetched_again_and_again():
+    cluster = leader_that_recovers([b"a" * FULL_BYTES_MAX], full=(2, 3))
+
+    # The leader keeps naming the value, and nobody asks for it.
+    sent = set()
+    for _ in range(100):
+        cluster.now += TICK_S
+        cluster.run_timers()
+        while cluster.wire:
+            sent.add(type(cluster.wire[0].message))
+            cluster.hand(cluster.wire.pop(0))
+    assert sent & {AcceptAgain, Lacks} == {AcceptAgain}
+
+    # One more disk with room makes a quorum.
+    cluster.fill_disk(2, is_full=False)
+    cluster.tick(1.0)
+    assert serves_reads(cluster)
+
+
+def test_a_new_write_gets_none_of_the_reserve_although_it_is_repeated_with_urgent_slots():
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 1 is elected again, and proposes a write right after its no-op. Both proposals are lost.
+    cluster.campaign(1)
+    while not cluster.leaders():
+        cluster.hand(cluster.wire.pop(0))
+    cluster.propose(1, b"new")
+    cluster.wire.clear()
+
+    # The disks of its followers fill up before it repeats them.
+    cluster.fill_disk(2)
+    cluster.fill_disk(3)
+    cluster.tick(2.0)
+    assert serves_reads(cluster)
+    assert b"new" not in cluster.chosen.values()
