@@ -25,7 +25,7 @@ READY = DiskState()
 class Abilities:
     """The recent reports of the other voters, and what follows from them for this node.
 
-    disks: the state of this node's disk, and of each disk with a recent report.
+    disks: the state of this node's disk, and of each voter's disk with a recent report.
     """
 
     def __init__(self, node: NodeId, quorums: Quorums, connectivity: Connectivity) -> None:
@@ -33,6 +33,7 @@ class Abilities:
         self._quorums = quorums
         self._connectivity = connectivity
         self._reports: dict[NodeId, tuple[Ability, float]] = {}
+        self._learners: dict[NodeId, tuple[DiskState, float]] = {}
         self.disks = {node: READY}
 
     def on_members(self, quorums: Quorums) -> None:
@@ -40,9 +41,18 @@ class Abilities:
         self._quorums = quorums
 
     def on_report(self, sender: NodeId, report: Ability, now: float) -> None:
-        """Record the report of another voter."""
-        self._reports[sender] = report, now
-        self.disks[sender] = report.disk
+        """Record a report. That of a learner matters only for its promotion, so elections never see it (P17)."""
+        if sender in self._quorums.members:
+            self._reports[sender] = report, now
+            self.disks[sender] = report.disk
+        else:
+            self._learners[sender] = report.disk, now
+
+    def disk_of(self, node: NodeId, due_s: float) -> DiskState:
+        """Return the disk of a voter or a learner. It is good without a recent report. due_s: see `update`."""
+        disk, said_s = self._learners.get(node, (READY, due_s))
+        is_recent = due_s - said_s <= self._connectivity.patience_with(node)
+        return self.disks.get(node, disk if is_recent else READY)
 
     def forget(self, peer: NodeId) -> None:
         """Drop the report of `peer`, if there is one."""

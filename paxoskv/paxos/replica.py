@@ -49,10 +49,11 @@ from paxoskv.paxos.transfer import Transfer
 
 __all__ = ["Replica", "Role", "Settings"]
 
-_COUNTED_FOR_QUORUM = frozenset({Ability, Accepted, Full, PreVoteReply, Recalled})
+_COUNTED_FOR_QUORUM = frozenset({Accepted, Full, PreVoteReply, Recalled})
 """Messages that count towards a quorum. They are ignored if they come from a learner or a former member (P17).
 
-Promises count too, but may come from the next members. A `Candidate` filters them itself.
+Promises count too, but may come from the next members. A `Candidate` filters them itself, as `Abilities` does with
+reports.
 """
 
 

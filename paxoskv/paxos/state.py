@@ -16,7 +16,7 @@ from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.lease import Hold, LeaderLease
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import Ability
+from paxoskv.paxos.messages import Ability, DiskState
 from paxoskv.paxos.older_peers import OlderPeers
 from paxoskv.paxos.plausibility import Plausibility
 from paxoskv.paxos.quorum import Quorums
@@ -96,6 +96,10 @@ class State:
     def first_slot(self) -> Slot:
         """The first slot that the current members decide."""
         return self._configuration.first_slot
+
+    def disk_of(self, node: NodeId, now: float) -> DiskState:
+        """Return what is known to be wrong with the disk of a member, which may be this node or a learner (P68)."""
+        return self._abilities.disk_of(node, now - self._timing.idle_leader_s)
 
     def behind(self, peer: NodeId) -> int | None:
         """How many chosen slots a peer lacks, by its last report; None if it has never reported."""

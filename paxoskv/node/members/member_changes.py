@@ -23,7 +23,7 @@ from paxoskv.node import features
 from paxoskv.node.answers import Callback, Done, Refusal, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import Proposals
-from paxoskv.node.members.tolerance import is_able, is_heard
+from paxoskv.node.members.tolerance import disk_of, is_heard, keeps_up
 from paxoskv.node.peers import newcomers
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Mesh, Newcomer
@@ -38,6 +38,7 @@ from paxoskv.node.replication.membership import (
     Membership,
     PlannedChange,
     Refused,
+    describe_bad_disk,
     plan,
     tidying,
     why_not_able,
@@ -135,7 +136,7 @@ class MemberChanges:
             else:
                 self._supervisor.fail(Removed(f"node {own.node} {REMOVED}"))
         elif self._engine.leads and not self._is_asking:
-            able = {member.node for member in last.members if is_able(self._engine, member.node)}
+            able = {member.node for member in last.members if keeps_up(self._engine, member.node)}
             if request := tidying(last.members, able):
                 former = self._why_refused
                 self._ask(request)
@@ -342,7 +343,11 @@ class MemberChanges:
         if request.kind == ADD and at_its_place and is_heard(self._engine, request.other):
             return f"node {request.other} is itself running at {request.address}: stop it first, or use another address"
         parts = {member.node: member.part for member in known.members}
-        if request.kind != PROMOTE or parts[request.node] != LEARNER or is_able(self._engine, request.node):
+        if request.kind != PROMOTE or parts[request.node] != LEARNER:
+            return None
+        if (disk := disk_of(self._engine, request.node)).is_bad:
+            return f"{describe_bad_disk(request.node, disk)}: the node can become a voter once its disk takes writes"
+        if keeps_up(self._engine, request.node):
             return None
         behind = self._engine.replica.behind(request.node)
         how = "has not joined yet, or cannot be reached" if behind is None else f"is {behind} slots behind"
@@ -355,8 +360,8 @@ class MemberChanges:
                 f"node {node} has not yet announced support for membership changes: start it with this version, or"
                 " replace it"
             )
-        able = {member.node for member in planned.members if is_able(self._engine, member.node)}
-        return why_not_able(planned, able)
+        present = [member.node for member in planned.members if keeps_up(self._engine, member.node)]
+        return why_not_able(planned, {node: disk_of(self._engine, node) for node in present})
 
     def _who_may_not_follow(self, known: Membership, request: ChangeRequest) -> NodeId | None:
         """Return a member that may not support membership changes, or None if the first change is safe (P35).

@@ -24,7 +24,7 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.node.members import resizing
 from paxoskv.node.members.member_changes import MemberChanges, MemberList
 from paxoskv.node.members.resizing import STAYS, STOPS, WANTS_TO_STOP, Picture, Presence, Record, Records, Report, Step
-from paxoskv.node.members.tolerance import is_able, is_heard
+from paxoskv.node.members.tolerance import disk_of, is_heard, keeps_up
 from paxoskv.node.members.waits import LOOK_S, Reminder, State, Unready
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Disconnected, Mesh, Volunteer
@@ -178,12 +178,13 @@ class Resizer:
     def _presence(self, member: Member) -> Presence:
         node = member.node
         was_listed = resizing.was_listed(self._records, member)
+        disk = disk_of(self._engine, node)
         if node == self._node:
-            return Presence(self._own, runs=True, is_able=True, silent_s=0.0, was_listed=was_listed)
+            return Presence(self._own, runs=True, is_able=True, silent_s=0.0, was_listed=was_listed, disk=disk)
         report = self._reports[node][0] if node in self._reports else None
         is_older = not self._mesh.handshake.supports(node, features.MEMBER_LISTS)
-        can_vote = is_able(self._engine, node) and (report is not None or (is_older and node in self._mesh.connected))
-        return Presence(report, self._runs(node), can_vote, self._silent_s.get(node, 0.0), was_listed)
+        is_able = keeps_up(self._engine, node) and (report is not None or (is_older and node in self._mesh.connected))
+        return Presence(report, self._runs(node), is_able, self._silent_s.get(node, 0.0), was_listed, disk)
 
     # Records
 

@@ -31,6 +31,8 @@ from paxoskv.node.replication.membership import (
     plan,
     why_not_able,
 )
+from paxoskv.paxos.ability import READY
+from paxoskv.paxos.messages import DiskState
 
 GONE_S = 10.0
 """A member is gone after this much silence."""
@@ -84,8 +86,9 @@ class Report(NamedTuple):
 class Presence(NamedTuple):
     """A member as one node sees it. report: None if it is not connected, or runs an older version.
 
-    silent_s: for how long the cluster has worked without a sign of it. is_able: it could vote at once, and has
-    reported if its version does that. was_listed: some list has once named it.
+    silent_s: for how long the cluster has worked without a sign of it. is_able: it is heard, has caught up, and has
+    reported if its version does that. Even with a bad disk, such a member may lead and serve reads.
+    was_listed: some list has once named it.
     """
 
     report: Report | None
@@ -93,6 +96,12 @@ class Presence(NamedTuple):
     is_able: bool
     silent_s: float
     was_listed: bool = True
+    disk: DiskState = READY
+
+    @property
+    def can_vote(self) -> bool:
+        """Whether it could vote for a write at once."""
+        return self.is_able and not self.disk.is_bad
 
     @property
     def intent(self) -> int:
@@ -254,7 +263,7 @@ def _steps(picture: Picture, address: str) -> Iterator[Step]:
         yield Step(ChangeRequest(REMOVE, member.node), {member.address: Record(member.node, UNLISTED)})
     addresses = [member.address for member in members]
     for member in _arriving(picture):
-        if seen[member.node].is_able and addresses.count(member.address) == 1:  # or else `tidying` promotes it
+        if seen[member.node].can_vote and addresses.count(member.address) == 1:  # or else `tidying` promotes it
             yield Step(ChangeRequest(PROMOTE, member.node), {})
 
 
@@ -263,7 +272,7 @@ def _is_possible(picture: Picture, request: ChangeRequest) -> bool:
         planned = plan(picture.known, request)
     except Refused:  # a fixed phase-2 quorum limits the number of voters
         return False
-    return why_not_able(planned, [node for node, one in picture.seen.items() if one.is_able]) is None
+    return why_not_able(planned, {node: one.disk for node, one in picture.seen.items() if one.is_able}) is None
 
 
 # Shrinking
@@ -299,7 +308,7 @@ def _in_the_way(picture: Picture) -> list[Member]:
     A silent voter stays if its removal saves no quorum. It may only be cut off, and could bring the quorum back.
     """
     seen, voters = picture.seen, picture.voters
-    staying = [node for node in voters if seen[node].is_able and seen[node].intent == STAYS]
+    staying = [node for node in voters if seen[node].can_vote and seen[node].intent == STAYS]
     if len(staying) >= picture.needed or all(seen[node].intent == STAYS for node in voters):
         return []
     unlisted = [member for member in _unlisted(picture) if member.part == VOTER]
@@ -307,7 +316,7 @@ def _in_the_way(picture: Picture) -> list[Member]:
     removable = sorted(unlisted or replaced, key=lambda member: seen[member.node].runs)
     going = {member.node for member in (*unlisted, *replaced)}  # The replaced ones go after the unlisted ones.
     rest = [seen[node] for node in voters if node not in going]
-    able = [one for one in rest if one.is_able]
+    able = [one for one in rest if one.can_vote]
     stopping = any(one.intent != STAYS for one in able)  # They stop one at a time.
     return [member for member in removable if seen[member.node].runs or len(able) - stopping > len(rest) // 2]
 
@@ -360,6 +369,8 @@ def why_not_stop(picture: Picture) -> Wait | None:
     if not picture.has_settled:
         return Wait("a change of members is under way", ARRIVAL_WAIT_S)
     left = [other for other in able if seen[other].intent == STAYS or (seen[other].intent < STOPS and other > node)]
+    if sum(seen[voter].can_vote for voter in picture.voters) >= needed:  # Otherwise only reads are left to protect.
+        left = [other for other in left if seen[other].can_vote]
     if len(left) >= needed:
         reports = [report for other in able if (report := seen[other].report) is not None]
         is_known = all(node in report.leavers for report in reports)  # or else two could each count on the other

@@ -16,6 +16,7 @@ from paxoskv.node.peers.messages import View
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.state.health import Health
 from paxoskv.paxos.ballot import NodeId
+from paxoskv.paxos.messages import DiskState
 from paxoskv.paxos.quorum import Quorums
 
 Reachability = Mapping[NodeId, Set[NodeId]]
@@ -58,10 +59,15 @@ def is_heard(engine: Engine, node: NodeId) -> bool:
     return node == engine.replica.node or engine.replica.hears(node, engine.clock())
 
 
-def is_able(engine: Engine, node: NodeId) -> bool:
-    """Return whether a member could take part in a quorum at once."""
+def keeps_up(engine: Engine, node: NodeId) -> bool:
+    """Return whether a member is heard and has caught up. Its disk may still be bad."""
     behind = 0 if node == engine.replica.node else engine.replica.behind(node)
     return behind is not None and behind <= BEHIND_MAX and is_heard(engine, node)
+
+
+def disk_of(engine: Engine, node: NodeId) -> DiskState:
+    """Return what is known to be wrong with the disk of a member."""
+    return engine.replica.disk_of(node, engine.clock())
 
 
 class Views:
@@ -84,7 +90,7 @@ class Views:
         if not self._health.is_reliable:
             return _NOBODY
         return frozenset(
-            node for node in self._replica.quorums.members if node != self._node and is_able(self._engine, node)
+            node for node in self._replica.quorums.members if node != self._node and keeps_up(self._engine, node)
         )
 
     def send(self) -> None:

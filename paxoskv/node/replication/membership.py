@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from paxoskv.kv import members
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, NODE_MAX, VOTER, Member, MembersChange
 from paxoskv.paxos.configurations import Configuration, Configurations
+from paxoskv.paxos.messages import DiskState
 from paxoskv.paxos.quorum import QuorumError, Quorums
 
 ADD: Final = 1
@@ -176,7 +177,7 @@ def tidying(named: Iterable[Member], able: Collection[int]) -> ChangeRequest | N
 
     After a directory was lost, two members share an address for a while. The one that is alive and has caught up stays
     and gets the vote. That can be the old member, if its disk was only mounted late.
-    able: the members that could take part in a quorum at once.
+    able: the members that are heard and have caught up.
     """
     places: dict[str, list[Member]] = {}
     for member in named:
@@ -193,20 +194,31 @@ def tidying(named: Iterable[Member], able: Collection[int]) -> ChangeRequest | N
     return None
 
 
-def why_not_able(planned: PlannedChange, able: Collection[int]) -> str | None:
-    """Return why the cluster would stop if only the nodes in `able` took part, or None if it would keep working.
+def why_not_able(planned: PlannedChange, disks: Mapping[int, DiskState]) -> str | None:
+    """Return why the cluster would stop after a change, or None if it would keep working.
 
-    After the change, the new members must provide one quorum to elect a leader and one to choose a value.
+    The new members must provide one quorum to elect a leader and one to choose a value. A full disk counts only for the
+    first, because it takes promises but no votes (P9). A disk that hangs counts for neither.
+    disks: those of the members that are heard and have caught up. The other members do not count.
     """
     quorums = planned.quorums
-    missing = [node for node in quorums.members if node not in able]
-    needed = quorums.larger
-    if len(quorums.members) - len(missing) >= needed:
+    present = {node: disks[node] for node in quorums.members if node in disks}
+    can_elect = quorums.is_phase1([node for node, disk in present.items() if not disk.is_hung])
+    if can_elect and quorums.is_phase2([node for node, disk in present.items() if not disk.is_bad]):
         return None
+    faults = [describe_bad_disk(node, disk) for node, disk in present.items() if disk.is_bad]
+    remedy = "Repair those nodes" if faults else "Start them"
+    if missing := [node for node in quorums.members if node not in present]:
+        faults.append(f"{_listed(missing)} cannot be reached or are far behind")
     return (
-        f"the cluster would stop: it would have {len(quorums.members)} voters and need {needed}, but"
-        f" {_listed(missing)} cannot be reached or are far behind. Start them first, or remove or replace one of them"
+        f"the cluster would stop: it would have {len(quorums.members)} voters and need {quorums.larger}, but"
+        f" {', and '.join(faults)}. {remedy} first, or remove or replace one of them"
     )
+
+
+def describe_bad_disk(node: int, disk: DiskState) -> str:
+    """Say why a disk takes no votes."""
+    return f"the disk of node {node} {'is full' if disk.is_full else 'hangs'}"
 
 
 def _listed(nodes: Iterable[int]) -> str:

@@ -27,6 +27,7 @@ from paxoskv.node.members.resizing import (
     Report,
 )
 from paxoskv.node.replication.membership import ADD, MOVE, PROMOTE, REMOVE, ChangeRequest, Membership, plan
+from paxoskv.paxos.messages import DiskState
 
 pytestmark = pytest.mark.core
 
@@ -299,3 +300,44 @@ def test_a_token_fits_the_cluster_that_was_founded_or_restored_with_it(token) ->
     tokens = [token, f"{token[:60]}-{nonce}", f"prod-us-{nonce}", "prod-us", f"paxoskv-{nonce}"]
     assert [is_other_token(digest, one) for one in tokens] == [False, False, True, True, True]
     assert not is_other_token(digest_token(""), token)
+
+
+# Bad disks
+
+
+def full(presence: Presence) -> Presence:
+    return presence._replace(disk=DiskState(is_full=True))
+
+
+def test_a_replica_is_not_removed_if_writes_would_then_need_a_full_disk() -> None:
+    staying, leaving = lists(1, 2), lists(*THREE, intent=WANTS_TO_STOP)
+    assert due(cluster(staying, full(staying), leaving)) is None
+    assert due(cluster(full(lists(1)), leaving, leaving)) is None
+    assert due(cluster(staying, staying, full(GONE))) == ChangeRequest(REMOVE, 3)
+
+
+def test_leaving_replicas_are_removed_at_once_if_a_full_disk_makes_them_necessary() -> None:
+    staying, leaving = lists(*THREE), lists(*FIVE, intent=WANTS_TO_STOP)
+    assert due(cluster(staying, staying, staying, leaving, leaving)) is None
+    assert due(cluster(staying, staying, full(staying), leaving, leaving)) == ChangeRequest(REMOVE, 5)
+
+
+def test_a_new_replica_with_a_full_disk_gets_no_vote() -> None:
+    seen = *3 * [lists(*THREE)], full(lists(*FIVE))
+    assert due(cluster(*seen, learners=[4], records={"a:4": Record(4, INVITED)})) is None
+
+
+def test_a_stop_waits_for_a_full_disk_only_if_it_would_end_the_writes() -> None:
+    staying, leaving = lists(*THREE), lists(*THREE, intent=WANTS_TO_STOP)
+    assert "still counts on node 3" in resizing.why_not_stop(cluster(leaving, staying, full(staying))).reason
+    assert resizing.why_not_stop(cluster(full(leaving), staying, staying)) is None
+    assert resizing.why_not_stop(cluster(leaving, full(staying), full(staying))) is None
+
+
+@given(st.lists(presences, min_size=1, max_size=4), st.sets(st.sampled_from(FIVE), min_size=1))
+def test_a_bad_disk_never_lets_a_stop_or_a_change_go_ahead_sooner(others, bad) -> None:
+    step = resizing.Step(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
+    good = cluster(lists(*THREE, intent=WANTS_TO_STOP, records=step.records), *others)
+    worse = cluster(*(full(one) if node in bad else one for node, one in good.seen.items()))
+    assert resizing.why_not_stop(worse) or not resizing.why_not_stop(good)
+    assert resizing.is_prepared(worse, step) == resizing.is_prepared(good, step)

@@ -21,6 +21,7 @@ from paxoskv.node.replication.membership import (
     tidying,
     why_not_able,
 )
+from paxoskv.paxos.ability import READY
 
 pytestmark = pytest.mark.core
 
@@ -106,10 +107,10 @@ def test_the_last_voter_cannot_be_removed() -> None:
 
 def test_a_change_after_which_the_cluster_would_stand_still_is_recognised() -> None:
     two_left = plan(THREE, ChangeRequest(REMOVE, 1))
-    assert why_not_able(two_left, {2, 3}) is None
-    assert "node 3 cannot be reached" in (why_not_able(two_left, {2}) or "")
-    assert why_not_able(plan(THREE, ChangeRequest(REMOVE, 3)), {1, 2}) is None, "the dead one may go"
-    assert why_not_able(plan(THREE, ChangeRequest(QUORUM, 3)), {1, 2}), "it takes all three then"
+    assert why_not_able(two_left, {2: READY, 3: READY}) is None
+    assert "node 3 cannot be reached" in (why_not_able(two_left, {2: READY}) or "")
+    assert why_not_able(plan(THREE, ChangeRequest(REMOVE, 3)), {1: READY, 2: READY}) is None, "the dead one may go"
+    assert why_not_able(plan(THREE, ChangeRequest(QUORUM, 3)), {1: READY, 2: READY}), "it takes all three then"
 
 
 def alive(known: Membership, *able: int) -> list[dict[int, int]]:
