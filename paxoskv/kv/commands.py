@@ -21,35 +21,34 @@ from msgspec.msgpack import Decoder
 from paxoskv.internal.packing import pack
 from paxoskv.kv.members import Member
 from paxoskv.kv.operations import (
+    ACQUIRE as ACQUIRE,
+    CAS as CAS,
+    CLOSE_SESSION as CLOSE_SESSION,
+    COMPACT as COMPACT,
     DELETE as DELETE,
     EXPIRES,
+    EXTEND as EXTEND,
+    FIRST_REVISION as FIRST_REVISION,
+    GOVERN as GOVERN,
+    GRANT as GRANT,
+    GRANT_WITH as GRANT_WITH,
+    KEEP_ALIVE as KEEP_ALIVE,
+    MEMBERS as MEMBERS,
     NUMBER_MAX as NUMBER_MAX,
+    ON_BEHALF as ON_BEHALF,
+    OPEN_SESSION as OPEN_SESSION,
     PUT as PUT,
     PUT_WITH,
+    RAISE_REVISION as RAISE_REVISION,
+    RELEASE as RELEASE,
+    RESUME as RESUME,
+    REVOKE as REVOKE,
+    SET_LIMIT as SET_LIMIT,
     BadCommand as BadCommand,
     CommandTooLarge as CommandTooLarge,
     Operation,
 )
 from paxoskv.kv.rights import Action
-
-CAS: Final = 3
-OPEN_SESSION: Final = 4
-CLOSE_SESSION: Final = 5
-GRANT: Final = 11
-KEEP_ALIVE: Final = 12
-REVOKE: Final = 13
-EXTEND: Final = 14
-COMPACT: Final = 15
-RESUME: Final = 18
-MEMBERS: Final = 19
-GRANT_WITH: Final = 21
-FIRST_REVISION: Final = 22
-RAISE_REVISION: Final = 24
-SET_LIMIT: Final = 25
-ACQUIRE: Final = 26
-RELEASE: Final = 27
-GOVERN: Final = 40
-ON_BEHALF: Final = 41
 
 FIRST_RELEASE_OP_MAX: Final = CLOSE_SESSION
 """The commands up to this number are those of the first release, so every node understands them."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import ChainMap
 from itertools import islice
+from typing import Any
 
 from paxoskv.kv import lines, schema
 from paxoskv.kv.execution import holds_for, is_met
@@ -46,12 +47,13 @@ def is_essential(command: schema.Command) -> bool:
             return True
         case schema.GrantLease():
             return not isinstance(command, schema.GrantLeaseWith)
-        case schema.Put() | schema.PutWith() | schema.Cas() | schema.Incr():
-            return any(directory in command.key for directory in _ESSENTIAL_DIRECTORIES)
+        case schema.Operation(effect="set" | "count"):
+            write: Any = command
+            return any(directory in write.key for directory in _ESSENTIAL_DIRECTORIES)
         case schema.Txn():
             return all(map(is_essential, command.then + command.otherwise))
         case _:
-            return isinstance(command, schema.Delete | schema.DeleteRange | schema.Get | schema.Range)
+            return isinstance(command, schema.Operation) and command.effect in ("delete", "read")
 
 
 def is_long_grant(command: schema.Command) -> bool:
@@ -60,10 +62,14 @@ def is_long_grant(command: schema.Command) -> bool:
 
 
 def is_small_change(command: schema.Command, size_bytes: int) -> bool:
-    """Whether a command that adds so many bytes only edits keys, as switching a flag off does. Appends never stop."""
+    """Whether a command that adds so many bytes only edits keys, as switching a flag off does.
+
+    Extending a value does not count, because each repetition would use more of the reserve.
+    """
     if isinstance(command, schema.Txn):
         return all(is_small_change(one, size_bytes) for one in command.then + command.otherwise)
-    return size_bytes <= SMALL_CHANGE_BYTES and not isinstance(command, schema.Append)
+    extends = isinstance(command, schema.Operation) and command.effect == "extend"
+    return size_bytes <= SMALL_CHANGE_BYTES and not extends
 
 
 class Growth:
@@ -147,17 +153,18 @@ class Growth:
 
     def _change(self, operation: schema.Command, sizes: _Sizes) -> int:
         """Return the most that an operation adds. It is negative if the operation is sure to free memory."""
+        write: Any = operation  # its effect says which fields it has
         match operation:
             case schema.Put():
                 return self._resize(operation.key, _size(operation.key, len(operation.value), operation.lease), sizes)
             case schema.PutWith():
                 return self._put_with(operation, sizes)
-            case schema.Cas():
-                return self._resize(operation.key, _size(operation.key, len(operation.value), 0), sizes)
-            case schema.Append():
-                return len(operation.value) + self._create(operation.key, 0, sizes)
-            case schema.Incr():  # a counter has at most twenty digits, so only a new one counts
-                return self._create(operation.key, isinstance(operation, schema.IncrWith), sizes)
+            case schema.Operation(effect="set"):
+                return self._resize(write.key, _size(write.key, len(write.value), _is_leased(write)), sizes)
+            case schema.Operation(effect="extend"):
+                return len(write.value) + self._create(write.key, _is_leased(write), sizes)
+            case schema.Operation(effect="count"):  # a counter has at most twenty digits, so only a new one counts
+                return self._create(write.key, _is_leased(write), sizes)
             case schema.Delete():
                 return self._resize(operation.key, 0, sizes)
             case schema.DeleteRange() if not operation.limit:
@@ -202,6 +209,11 @@ class Growth:
             return sizes[key]
         packed = self._store.packed(key)
         return 0 if packed is None else _size(key, len(packed) - HEADER_BYTES, header(packed)[LEASE])
+
+
+def _is_leased(operation: schema.Operation) -> bool:
+    """Whether an operation may give its key a lease or a TTL."""
+    return operation.starts_a_ttl() or any(operation.attaches_to())
 
 
 def _lease_size(command: schema.Command) -> int:

@@ -1,4 +1,4 @@
-"""The numbers and options of operations on keys, and functions that build them as tuples for sending.
+"""The numbers of all commands, the options of operations on keys, and functions that build operations for sending.
 
 An operation is `(op, field, ...)`. `paxoskv.kv.schema` describes the fields and the result of each.
 
@@ -17,17 +17,36 @@ Operation = tuple[Any, ...]
 """`(op, argument, ...)`, as a client encodes it. A node decodes it into a struct of `schema`."""
 Compare = tuple[int, int, bytes, bytes | None, Any]
 
+# Operations and the other commands share these numbers. Logs contain them, so a number is never changed or reused.
 PUT: Final = 1
 DELETE: Final = 2
+CAS: Final = 3
+OPEN_SESSION: Final = 4
+CLOSE_SESSION: Final = 5
 TXN: Final = 6
 DELETE_RANGE: Final = 7
 INCR: Final = 8
 APPEND: Final = 9
 PUT_WITH: Final = 10
+GRANT: Final = 11
+KEEP_ALIVE: Final = 12
+REVOKE: Final = 13
+EXTEND: Final = 14
+COMPACT: Final = 15
 GET: Final = 16
 RANGE: Final = 17
+RESUME: Final = 18
+MEMBERS: Final = 19
 RANGE_WITH: Final = 20
+GRANT_WITH: Final = 21
+FIRST_REVISION: Final = 22
 INCR_WITH: Final = 23
+RAISE_REVISION: Final = 24
+SET_LIMIT: Final = 25
+ACQUIRE: Final = 26
+RELEASE: Final = 27
+GOVERN: Final = 40
+ON_BEHALF: Final = 41
 
 VALUE, VERSION, CREATED, MODIFIED, LEASE, ABSENT = range(6)
 EQUAL, NOT_EQUAL, LESS, GREATER = range(4)
@@ -69,7 +88,7 @@ EXPIRING_COUNTERS = "expiring counters"
 STRICT_EXPIRY = "strict-expiry"
 """The feature by which an expired key is absent before it is removed, and removal keeps up with writes.
 
-No command needs it: see `paxoskv.node.members.upgrade`.
+No command needs it: see `paxoskv.node.replication.upgrade`.
 """
 LARGE_STORE = "large-store"
 """The feature that lifts the limits on leases, on the keys of a lease, and on the keys that one write deletes."""

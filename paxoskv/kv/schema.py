@@ -1,4 +1,4 @@
-"""One class for each command and operation: its fields, its reply, the rights and the feature that it needs.
+"""One class for each command and operation: its fields, reply and effect, and the rights and the feature that it needs.
 
 Inside a transaction an operation is the array `[op, field, ...]`. As a command it is
 `[op, session, seq, acked, field, ...]`, and `gate` derives that class from the one here. Numbers and fields never
@@ -26,6 +26,13 @@ Positive = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
 Signed = Annotated[int, Meta(le=NUMBER_MAX)]
 Key = Annotated[bytes, Meta(min_length=1)]
 Lease = Annotated[int, Meta(ge=1)]
+
+Effect = Literal["read", "delete", "set", "extend", "count", "nested"]
+"""What an operation does to its keys. The right to write, the quota and the estimate of a slot's time depend on it.
+
+"set" replaces the value of `key` with the field `value`. "extend" makes it longer by that field. "count" stores a
+number in `key`. "nested" has the effects of the operations that it contains.
+"""
 
 _Target = Annotated[int, Meta(ge=ops.VALUE, le=ops.ABSENT)]
 _Relation = Annotated[int, Meta(ge=ops.EQUAL, le=ops.GREATER)]
@@ -76,13 +83,15 @@ class Command(Struct, array_like=True, forbid_unknown_fields=True):
 class Operation(Command):
     """A command on keys. It has the field `key`, or `start` and `end`.
 
-    writes: False if it only reads; then it exists only inside transactions.
+    effect: see `Effect`. It has no default, so that a new operation cannot leave it out.
+    writes: follows from `effect`. An operation that only reads exists only inside transactions.
     reads: its reply always reveals what was there, which needs the right to read. reading_options: those with which
     it does. newer_options: the feature of each option that is younger than the operation.
     changes_a_lease: it is a transaction that also grants or revokes a lease, and so cannot be part of another.
     """
 
-    writes: ClassVar[bool] = True
+    effect: ClassVar[Effect]
+    writes: ClassVar[bool]
     reads: ClassVar[bool] = True
     reading_options: ClassVar[int] = 0
     newer_options: ClassVar[dict[int, str]] = {}
@@ -124,9 +133,12 @@ def register(kind: type[C]) -> type[C]:
     op = kind.__struct_config__.tag
     assert isinstance(op, int), f"{kind.name} has no number"
     assert op not in KINDS, f"{kind.name} has the number of {KINDS[op].name}"
+    if issubclass(kind, Operation):
+        assert hasattr(kind, "effect"), f"{kind.name} must declare its `effect` in {kind.__module__}"
+        kind.writes = kind.effect != "read"
+        if not kind.changes_a_lease:
+            OPERATIONS[op] = kind
     kind.op, KINDS[op] = op, kind
-    if issubclass(kind, Operation) and not kind.changes_a_lease:
-        OPERATIONS[op] = kind
     return kind
 
 
@@ -137,7 +149,7 @@ def register(kind: type[C]) -> type[C]:
 class Put(Operation, tag=ops.PUT, kw_only=True):
     """Set a key, attached to a lease or, with 0, to none."""
 
-    name, reads = "put", False
+    name, effect, reads = "put", "set", False
     key: Key
     value: bytes
     lease: Number
@@ -150,7 +162,7 @@ class Put(Operation, tag=ops.PUT, kw_only=True):
 class PutWith(Operation, tag=ops.PUT_WITH, kw_only=True):
     """Set a key under options. Reply: the previous record, if it was asked for or failed the condition."""
 
-    name, reply, is_conditional = "put with options", (Record | None,), True
+    name, effect, reply, is_conditional = "put with options", "set", (Record | None,), True
     reads, reading_options = False, ops.PREVIOUS | ops.IF_ABSENT | ops.IF_PRESENT
     newer_options: ClassVar = {ops.EXPIRES: EXPIRING, ops.KEEP_VALUE: EXPIRING, ops.MUST_EXIST: ETCD}
     key: Key
@@ -187,10 +199,10 @@ class PutWith(Operation, tag=ops.PUT_WITH, kw_only=True):
 
 
 @register
-class Cas(Operation, tag=commands.CAS, kw_only=True):
+class Cas(Operation, tag=ops.CAS, kw_only=True):
     """Set a key if a condition holds: EXPECT_VALUE, ABSENT or REVISION. Transactions have compares instead."""
 
-    name, is_conditional = "cas", True
+    name, effect, is_conditional = "cas", "set", True
     key: Key
     value: bytes
     condition: Literal[0, 1, 2]
@@ -205,7 +217,7 @@ class Cas(Operation, tag=commands.CAS, kw_only=True):
 class Delete(Operation, tag=ops.DELETE, kw_only=True):
     """Remove a key. Reply: 1 if it existed, else 0."""
 
-    name, reply, reads = "delete", (Number,), False
+    name, effect, reply, reads = "delete", "delete", (Number,), False
     key: Key
 
 
@@ -213,7 +225,7 @@ class Delete(Operation, tag=ops.DELETE, kw_only=True):
 class DeleteRange(Operation, tag=ops.DELETE_RANGE, kw_only=True):
     """Remove the keys of an interval, or the first `limit`. Reply: how many, whether more are left, their records."""
 
-    name, reply = "delete range", (Number, Number, tuple[Found, ...])
+    name, effect, reply = "delete range", "delete", (Number, Number, tuple[Found, ...])
     reads, reading_options = False, ops.PREVIOUS
     newer_options: ClassVar = {ops.BULK: ETCD}
     start: bytes
@@ -226,7 +238,7 @@ class DeleteRange(Operation, tag=ops.DELETE_RANGE, kw_only=True):
 class Incr(Operation, tag=ops.INCR, kw_only=True):
     """Add to the number that a key holds. Reply: the sum."""
 
-    name, reply = "incr", (Signed,)
+    name, effect, reply = "incr", "count", (Signed,)
     key: Key
     delta: Signed
 
@@ -246,7 +258,7 @@ class IncrWith(Incr, tag=ops.INCR_WITH, kw_only=True):
 class Append(Operation, tag=ops.APPEND, kw_only=True):
     """Add to the end of a value. Reply: its new length."""
 
-    name, reply, reads = "append", (Number,), False
+    name, effect, reply, reads = "append", "extend", (Number,), False
     key: Key
     value: bytes
 
@@ -255,7 +267,7 @@ class Append(Operation, tag=ops.APPEND, kw_only=True):
 class Get(Operation, tag=ops.GET, kw_only=True):
     """Read a key."""
 
-    name, reply, writes = "get", (Record | None,), False
+    name, effect, reply = "get", "read", (Record | None,)
     key: Key
 
 
@@ -263,7 +275,7 @@ class Get(Operation, tag=ops.GET, kw_only=True):
 class Range(Operation, tag=ops.RANGE, kw_only=True):
     """Read as many keys of an interval as fit. Reply: how many were read, whether there are more, their records."""
 
-    name, reply, writes = "range", (Number, Number, tuple[Found, ...]), False
+    name, effect, reply = "range", "read", (Number, Number, tuple[Found, ...])
     start: bytes
     end: bytes
     limit: Number
@@ -286,7 +298,7 @@ class RangeWith(Range, tag=ops.RANGE_WITH, kw_only=True):
 class Txn(Operation, tag=ops.TXN, kw_only=True):
     """Run `then` if all compares hold, else `otherwise`. Reply: 1 for `then`, and the result of each operation."""
 
-    name, reply = "transaction", (Number, tuple)
+    name, effect, reply = "transaction", "nested", (Number, tuple)
     compares: Annotated[tuple[_Compare, ...], Meta(max_length=ITEMS_MAX)]
     then: Annotated[tuple[Step, ...], Meta(max_length=ITEMS_MAX)]
     otherwise: Annotated[tuple[Step, ...], Meta(max_length=ITEMS_MAX)]
@@ -340,21 +352,21 @@ Step = Put | PutWith | Delete | DeleteRange | Incr | IncrWith | Append | Get | R
 
 
 @register
-class OpenSession(Command, tag=commands.OPEN_SESSION):
+class OpenSession(Command, tag=ops.OPEN_SESSION):
     """Reply: the id of a new session."""
 
     name, reply, has_session = "open session", (Number,), False
 
 
 @register
-class CloseSession(Command, tag=commands.CLOSE_SESSION):
+class CloseSession(Command, tag=ops.CLOSE_SESSION):
     """Forget the session and its replies."""
 
     name = "close session"
 
 
 @register
-class GrantLease(Command, tag=commands.GRANT, kw_only=True):
+class GrantLease(Command, tag=ops.GRANT, kw_only=True):
     """Make a lease. Reply: its number and its time to live."""
 
     name, reply = "grant", (Unsigned, Number)
@@ -365,7 +377,7 @@ class GrantLease(Command, tag=commands.GRANT, kw_only=True):
 
 
 @register
-class GrantLeaseWith(GrantLease, tag=commands.GRANT_WITH, kw_only=True):
+class GrantLeaseWith(GrantLease, tag=ops.GRANT_WITH, kw_only=True):
     """Make a lease with a chosen number, or with 0 the next free one."""
 
     name, feature = "grant with options", ETCD
@@ -378,7 +390,7 @@ class GrantLeaseWith(GrantLease, tag=commands.GRANT_WITH, kw_only=True):
 
 
 @register
-class KeepAlive(Command, tag=commands.KEEP_ALIVE, kw_only=True):
+class KeepAlive(Command, tag=ops.KEEP_ALIVE, kw_only=True):
     """Renew leases. Reply: the time to live of each, 0 if it does not exist.
 
     It needs no session, because renewing twice is harmless. So one command can renew the leases of many clients.
@@ -395,7 +407,7 @@ class KeepAlive(Command, tag=commands.KEEP_ALIVE, kw_only=True):
 
 
 @register
-class Revoke(Command, tag=commands.REVOKE, kw_only=True):
+class Revoke(Command, tag=ops.REVOKE, kw_only=True):
     """End a lease. Reply: how many keys were deleted with it."""
 
     name, reply = "revoke", (Number,)
@@ -414,7 +426,7 @@ class Origin(Struct, array_like=True, frozen=True, gc=False):
 
 
 @register
-class Acquire(Txn, tag=commands.ACQUIRE, kw_only=True):
+class Acquire(Txn, tag=ops.ACQUIRE, kw_only=True):
     """Grant a lease with a chosen number, and run a transaction that may use it. If either is refused, neither happens.
 
     line: the directory of a recipe, or b"". With it, the reply has one more result: the keys that were in that line
@@ -440,7 +452,7 @@ class Acquire(Txn, tag=commands.ACQUIRE, kw_only=True):
 
 
 @register
-class Release(Txn, tag=commands.RELEASE, kw_only=True):
+class Release(Txn, tag=ops.RELEASE, kw_only=True):
     """Run a transaction. If its compares hold, also revoke a lease, provided that it exists and is the user's."""
 
     name, feature, changes_a_lease = "release", ops.LEASED_TXNS, True
@@ -455,7 +467,7 @@ def _features_of_lease(lease: Any) -> Iterable[str]:
 
 
 @register
-class Compact(Command, tag=commands.COMPACT, kw_only=True):
+class Compact(Command, tag=ops.COMPACT, kw_only=True):
     """Forget the history up to a revision."""
 
     name = "compact"
@@ -463,7 +475,7 @@ class Compact(Command, tag=commands.COMPACT, kw_only=True):
 
 
 @register
-class RaiseRevision(Command, tag=commands.RAISE_REVISION, kw_only=True):
+class RaiseRevision(Command, tag=ops.RAISE_REVISION, kw_only=True):
     """Go to a higher revision and forget the history. The bound leaves room for all later writes."""
 
     name, feature = "raise revision", "raise-revision"
@@ -471,7 +483,7 @@ class RaiseRevision(Command, tag=commands.RAISE_REVISION, kw_only=True):
 
 
 @register
-class SetLimit(Command, tag=commands.SET_LIMIT, kw_only=True):
+class SetLimit(Command, tag=ops.SET_LIMIT, kw_only=True):
     """Change a limit. Whatever is above a lowered limit stays."""
 
     name, feature = "set limit", ops.LARGE_STORE
@@ -490,14 +502,14 @@ class SetLimit(Command, tag=commands.SET_LIMIT, kw_only=True):
 
 
 @register
-class FirstRevision(Command, tag=commands.FIRST_REVISION):
+class FirstRevision(Command, tag=ops.FIRST_REVISION):
     """Move a store at revision 0 to revision 1, where etcd begins."""
 
     name, has_session, feature = "first revision", False, ETCD
 
 
 @register
-class Govern(Command, tag=commands.GOVERN, kw_only=True):
+class Govern(Command, tag=ops.GOVERN, kw_only=True):
     """Change users or roles."""
 
     name = "govern"
@@ -516,7 +528,7 @@ class Govern(Command, tag=commands.GOVERN, kw_only=True):
 
 
 @register
-class OnBehalf(Command, tag=commands.ON_BEHALF, kw_only=True):
+class OnBehalf(Command, tag=ops.ON_BEHALF, kw_only=True):
     """A client's command and its user; only nodes send this.
 
     The name may have any length, because earlier versions let such names into the log. They have no rights.
@@ -528,14 +540,14 @@ class OnBehalf(Command, tag=commands.ON_BEHALF, kw_only=True):
 
 
 @register
-class Extend(Command, tag=commands.EXTEND):
+class Extend(Command, tag=ops.EXTEND):
     """Renew all leases. Reply: how many there are."""
 
     name, reply, has_session, is_for_leaders = "extend all leases", (Number,), False, True
 
 
 @register
-class Resume(Command, tag=commands.RESUME, kw_only=True):
+class Resume(Command, tag=ops.RESUME, kw_only=True):
     """See `commands.resume`. Reply: how many leases there are."""
 
     name, reply, has_session, is_for_leaders = "resume", (Number,), False, True
@@ -544,7 +556,7 @@ class Resume(Command, tag=commands.RESUME, kw_only=True):
 
 
 @register
-class ChangeMembers(Command, tag=commands.MEMBERS, kw_only=True):
+class ChangeMembers(Command, tag=ops.MEMBERS, kw_only=True):
     """Name all members anew; see `paxoskv.kv.members`."""
 
     name, has_session, is_for_leaders = "change members", False, True

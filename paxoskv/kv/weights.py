@@ -17,7 +17,6 @@ from paxoskv.kv import schema
 from paxoskv.kv.commands import ACQUIRE, GOVERN, KEEP_ALIVE, RELEASE, REVOKE
 from paxoskv.kv.lines import AHEAD_MAX
 from paxoskv.kv.operations import (
-    APPEND,
     DELETE_RANGE,
     KEEP_VALUE,
     PUT_WITH,
@@ -39,7 +38,7 @@ RENEWALS_PER_MS = 1_000
 GOVERN_MS = 1.0
 """The time for a change to thousands of users and roles, including the recomputation of permissions."""
 
-_WITH_VALUE = (schema.Append, schema.Put, schema.PutWith, schema.Cas)
+_WITH_VALUE = frozenset(op for op, kind in schema.OPERATIONS.items() if kind.effect in ("set", "extend"))
 
 
 class Scale:
@@ -63,9 +62,9 @@ class Scale:
         self._weighed.clear()
         return len(self.store.packed(key) or b"") + self._written.get(key, 0)
 
-    def _count(self, commands: Iterable[schema.Command]) -> None:
+    def _count(self, commands: Iterable[Any]) -> None:
         for one in commands:
-            if isinstance(one, _WITH_VALUE):
+            if one.op in _WITH_VALUE:
                 self._written[one.key] = self._written.get(one.key, 0) + len(one.value)
             elif isinstance(one, schema.Txn):
                 self._count(one.then + one.otherwise)
@@ -88,7 +87,8 @@ def _intervals(command: schema.Command) -> list[tuple[bytes, bytes]]:
     return found
 
 
-def _copying(scale: Scale, operation: schema.Append | schema.PutWith) -> float:
+def _copying(scale: Scale, operation: Any) -> float:
+    """Count one copy of the value that the key of the operation holds."""
     return scale.value_bytes(operation.key) / BYTES_PER_MS
 
 
@@ -142,7 +142,7 @@ def _branch(scale: Scale, branch: Sequence[schema.Step]) -> float:
 
 
 _WEIGHTS: dict[int, Callable[[Scale, Any], float]] = {
-    APPEND: _copying,
+    **{op: _copying for op, kind in schema.OPERATIONS.items() if kind.effect == "extend"},
     PUT_WITH: _put_with,
     DELETE_RANGE: _interval,
     RANGE: _range,

@@ -1,7 +1,8 @@
-"""The door for transactions, leases and the rest: what is encoded comes back, garbage is refused (H1, H3, P43)."""
+"""Every operation is declared completely, survives encoding, and is refused if it is invalid (H1, H3, P43)."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from random import Random
 from typing import Any, get_args
 
@@ -32,12 +33,14 @@ from paxoskv.kv.operations import (
     VALUE,
     VERSION,
 )
-from paxoskv.kv.schema import OPERATIONS, Step
+from paxoskv.kv.schema import OPERATIONS, Key, Operation, Step, register
 from paxoskv.kv.weights import WEIGHTY
-from paxoskv.verification.simulator.reference import model_operations
+from paxoskv.verification.simulator.reference import model_operations, permissions
 from tests.kv import logs
 from tests.kv.driver import Driver
 from tests.kv.strategies import anything, assert_refused_or_applied, headers, keys, packed, values
+
+API_PAGE = Path(__file__).parents[2] / "docs" / "api.md"
 
 bounds = st.binary(max_size=8)
 numbers = st.integers(0, NUMBER_MAX)
@@ -65,13 +68,12 @@ def test_every_operation_is_known_to_the_schema_the_model_the_clients_and_the_cl
     lacking = {
         "Step in paxoskv/kv/schema.py": [one.name for one in steps if one not in get_args(Step)],
         "paxoskv/kv/execution.py": [one.name for one in steps if one.op not in execution._OPERATIONS],
-        "the simulator's model_operations.py": [
-            one.name for one in steps if one.op not in model_operations._OPERATIONS
-        ],
+        "the simulator's model_operations.py": [one.name for one in steps if one.op not in model_operations.OPERATIONS],
         "paxoskv/client/ops.py": [name for name in calls if not hasattr(client_ops, name)],
         "paxoskv/client/calls/": [name for name in calls if not hasattr(client.Store, name)],
         "paxoskv/sync/store.py": [name for name in calls if not hasattr(sync.Store, name)],
         "paxoskv/cli/data/txn/fields.py": [name for name in calls if "_" not in name and name not in FORMS],
+        "docs/api.md": [name for name in calls if f"{name}(" not in API_PAGE.read_text(encoding="utf-8")],
     }
     assert {path: names for path, names in lacking.items() if names} == {}
 
@@ -93,6 +95,56 @@ def test_every_operation_is_in_the_random_logs_and_counts_toward_the_quota_and_t
         "paxoskv/kv/weights.py": [one.name for one in steps if one.op not in (*WEIGHTY, *AS_QUICK_AS_A_PUT)],
     }
     assert {path: names for path, names in lacking.items() if names} == {}
+
+
+def test_an_operation_without_an_effect_cannot_be_registered() -> None:
+    class Unfinished(Operation, tag=251, kw_only=True):
+        name = "unfinished"
+        key: Key
+
+    with pytest.raises(AssertionError, match="unfinished must declare its `effect` in"):
+        register(Unfinished)
+
+
+def random_steps() -> list[tuple[ops.Operation, Any]]:
+    """Return operations of all kinds that a transaction can contain, each as it is sent and as it is decoded."""
+    random = Random(1)
+    drawn = [one for _ in range(500) if (one := logs.operation(random))[0] != TXN]
+    return [(one, decode_command(commands.write(1, 1, 0, ops.txn([], [one]))).then[0]) for one in drawn]
+
+
+def observed_effect(operation: ops.Operation, decoded: Any) -> str:
+    """Run an operation on a key that holds a number, and name what happened to that key."""
+    driver, key, before = Driver(), operation[1] or b"\0", b"1234"
+    session = driver.one(commands.open_session())[3]
+    driver.one(commands.put(session, 1, 0, key, before))
+    driver.one(commands.write(session, 2, 0, ops.txn([], [operation])))
+    record = driver.machine.store.get(key)
+    if record is None:
+        return "delete"
+    if record[0] == before:
+        return "read"
+    if not hasattr(decoded, "value"):
+        return "count" if record[0].isdigit() else "unknown"
+    return "set" if record[0] == decoded.value else "extend"
+
+
+def test_every_operation_has_the_effect_that_it_declares() -> None:
+    observed: dict[type[Operation], set[str]] = {}
+    for operation, decoded in random_steps():
+        observed.setdefault(type(decoded), set()).add(observed_effect(operation, decoded))
+    for kind, effects in observed.items():
+        # A write looks like a read if it is refused, or if its condition fails.
+        assert effects | {"read"} == {kind.effect, "read"}, f"correct `effect` of {kind.name} in paxoskv/kv/schema.py"
+
+
+def test_the_schema_and_the_model_agree_on_the_permissions_that_an_operation_needs() -> None:
+    for operation, decoded in random_steps():
+        touched = permissions._touched(operation)
+        in_model = {(access, start, start + b"\0" if end is None else end) for access, start, end in touched}
+        assert set(decoded.needs()) == in_model, (
+            f"{decoded.name} differs between paxoskv/kv/schema.py and the simulator's model_operations.py"
+        )
 
 
 def txns(inner: st.SearchStrategy[ops.Operation]) -> st.SearchStrategy[ops.Operation]:

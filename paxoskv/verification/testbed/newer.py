@@ -19,7 +19,7 @@ FEATURE: Final = "tallies of the testbed"
 class Tally(schema.Operation, tag=TALLY, kw_only=True):
     """Add 1 to the number that a key holds. Reply: the sum."""
 
-    name, reply, feature = "tally", (schema.Signed,), FEATURE
+    name, effect, reply, feature = "tally", "count", (schema.Signed,), FEATURE
     key: schema.Key
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from paxoskv.kv import commands, operations as ops, replies
 from paxoskv.kv.limits import KvLimits
@@ -121,7 +121,7 @@ class Trial:
 
     def _operate(self, operation: Operation) -> Any:
         self.index += 1
-        return _OPERATIONS[operation[0]](self, *operation[1:])
+        return OPERATIONS[operation[0]].run(self, *operation[1:])
 
     def _cas(self, key: bytes, value: bytes, condition: int, operand: Any) -> Result:
         record = self.keys.get(key)
@@ -273,21 +273,36 @@ class Trial:
         return record
 
 
-_OPERATIONS: dict[int, Callable[..., Any]] = {
-    ops.PUT: Trial._put,
-    ops.DELETE: Trial._delete,
-    ops.GET: Trial._get,
-    ops.INCR: Trial._incr,
-    ops.INCR_WITH: Trial._incr,
-    ops.APPEND: Trial._append,
-    ops.PUT_WITH: Trial._put_with,
-    ops.DELETE_RANGE: Trial._delete_range,
-    ops.RANGE: Trial._range,
-    ops.RANGE_WITH: Trial._range_with,
-}
+class Definition(NamedTuple):
+    """What the model knows of an operation. It does not read the schema, so that it can find mistakes there.
 
-SILENT = (ops.PUT, ops.DELETE, ops.APPEND)
-"""Operations whose reply never reveals the previous value; for `permissions`."""
+    reveals: its reply always shows what was stored. revealing_options: the options with which it does.
+    """
+
+    run: Callable[..., Any]
+    writes: bool
+    reveals: bool
+    revealing_options: int = 0
+    has_interval: bool = False
+
+
+OPERATIONS = {
+    ops.PUT: Definition(Trial._put, writes=True, reveals=False),
+    ops.DELETE: Definition(Trial._delete, writes=True, reveals=False),
+    ops.CAS: Definition(Trial._cas, writes=True, reveals=True),
+    ops.GET: Definition(Trial._get, writes=False, reveals=True),
+    ops.INCR: Definition(Trial._incr, writes=True, reveals=True),
+    ops.INCR_WITH: Definition(Trial._incr, writes=True, reveals=True),
+    ops.APPEND: Definition(Trial._append, writes=True, reveals=False),
+    ops.PUT_WITH: Definition(
+        Trial._put_with, writes=True, reveals=False, revealing_options=ops.PREVIOUS | ops.IF_ABSENT | ops.IF_PRESENT
+    ),
+    ops.DELETE_RANGE: Definition(
+        Trial._delete_range, writes=True, reveals=False, revealing_options=ops.PREVIOUS, has_interval=True
+    ),
+    ops.RANGE: Definition(Trial._range, writes=False, reveals=True, has_interval=True),
+    ops.RANGE_WITH: Definition(Trial._range_with, writes=False, reveals=True, has_interval=True),
+}
 
 
 def _compare(record: Record | None, target: int, relation: int, operand: Any) -> bool:

@@ -13,13 +13,12 @@ from typing import Any
 from paxoskv.kv import commands, operations as ops, replies, rights
 from paxoskv.kv.operations import Operation
 from paxoskv.kv.rights import READ, WRITE
-from paxoskv.verification.simulator.reference.model_operations import SILENT
+from paxoskv.verification.simulator.reference.model_operations import OPERATIONS
 
 Deed = Operation
 Touch = tuple[int, bytes, bytes | None]
 """READ or WRITE, with an interval, or with a key and None."""
 
-_SECRETIVE = ops.PREVIOUS | ops.IF_ABSENT | ops.IF_PRESENT
 _FOR_ADMINS = (commands.COMPACT, commands.RAISE_REVISION, commands.GOVERN, commands.SET_LIMIT)
 _TXNS = (ops.TXN, commands.ACQUIRE, commands.RELEASE)
 _OWN = (commands.CLOSE_SESSION, commands.GRANT, commands.GRANT_WITH, commands.REVOKE)
@@ -138,14 +137,11 @@ def _touched(deed: Deed) -> list[Touch]:
         return [(READ, one[2], one[3]) for one in compares] + [
             touch for branch in (then, otherwise) for one in branch for touch in _touched(one)
         ]
-    interval = tuple(arguments[:2]) if op in (ops.RANGE, ops.RANGE_WITH, ops.DELETE_RANGE) else (arguments[0], None)
-    tells: dict[int, bool] = {
-        **dict.fromkeys(SILENT, False),
-        ops.PUT_WITH: bool(arguments[3] & _SECRETIVE) if op == ops.PUT_WITH else False,
-        ops.DELETE_RANGE: bool(arguments[3] & ops.PREVIOUS) if op == ops.DELETE_RANGE else False,
-    }
-    does = [READ] if tells.get(op, True) else []
-    if op not in (ops.GET, ops.RANGE, ops.RANGE_WITH):
+    definition = OPERATIONS[op]
+    interval = tuple(arguments[:2]) if definition.has_interval else (arguments[0], None)
+    options = arguments[3] if definition.revealing_options else 0
+    does = [READ] if definition.reveals or options & definition.revealing_options else []
+    if definition.writes:
         does.append(WRITE)
     return [(access, *interval) for access in does]
 
