@@ -227,10 +227,15 @@ class LeaseKeeper:
         for kept in list(self._kept):
             self._lose(kept)
 
+    def give_up_all(self) -> None:
+        """Close, and leave the remaining leases for `revoke_all`. Their holders can stop in between."""
+        self._ending = self._kept | self._ending
+        self.close()
+
     def revoke_all(self) -> None:
         """Close, and revoke the remaining leases, so that other clients need not wait for them to expire."""
-        left = [*self._kept, *self._ending]
-        self.close()  # first, because holders must stop before their successors start
+        self.give_up_all()  # first, because holders must stop before their successors start
+        left, self._ending = self._ending, {}
         for kept in left:
             self.revoke(kept.id, kept)
 
