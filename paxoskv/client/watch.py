@@ -14,6 +14,7 @@ from paxoskv.client.arguments import Interval, to_patience_s
 from paxoskv.client.events import Batch, Event, WatchStream
 from paxoskv.client.transport.answers import SyncAnswer
 from paxoskv.client.transport.state import ClientState, WatchKeepalive
+from paxoskv.errors import Overloaded, Unavailable
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -53,7 +54,7 @@ class Watch:
         self._timeout_s = timeout_s
         self._cut = cut
         self._stream: WatchStream | None = None
-        self._current_revision: LastingRead[SyncAnswer] = LastingRead()
+        self._current_revision: LastingRead[SyncAnswer] = LastingRead(wire)
         self._dropped: weakref.finalize[..., Watch]
         self._is_closed = False
         self._is_entered = False
@@ -231,6 +232,11 @@ class Resumable(AsyncGenerator[T, None]):
         if self._loop is not None and not self._loop.is_closed():  # This may run on any thread.
             self._loop.call_soon_threadsafe(self._end)
 
+    @property
+    def ag_running(self) -> bool:
+        """Whether a step is running. There is no `ag_frame`, because aiostream would take None for a closed one."""
+        return self._loop is not None and not self._is_ready
+
     async def __anext__(self) -> T:
         if not self._is_ready:
             self._begin()
@@ -280,7 +286,7 @@ class Resumable(AsyncGenerator[T, None]):
         self._loop = asyncio.get_running_loop()
 
     def _refuse_if_running(self) -> None:
-        if self._loop is not None and not self._is_ready:
+        if self.ag_running:
             raise RuntimeError("another task is waiting for the next item of this iterator: cancel that task first")
 
     def _finish(self) -> None:
@@ -297,14 +303,23 @@ class LastingRead(Generic[T]):
     between them would be missed.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, state: ClientState) -> None:
+        self._state = state
         self._reading: asyncio.Future[T] | None = None
 
     async def result(self, begin: Callable[[], Awaitable[T]]) -> T:
         """Return the result of the read that is under way, or else of a new one."""
-        if (reading := self._reading) is None:
-            self._reading = reading = asyncio.ensure_future(begin())
-            reading.add_done_callback(lambda done: done.cancelled() or done.exception())  # nobody may ask for it
+        while self._reading is not None:
+            try:
+                return await self._result_of(self._reading)
+            except (Unavailable, Overloaded):  # That read had another caller's deadline, and the outage may be over.
+                if self._state.channel.closed_because:
+                    raise
+        self._reading = asyncio.ensure_future(begin())
+        self._reading.add_done_callback(lambda done: done.cancelled() or done.exception())  # nobody may ask for it
+        return await self._result_of(self._reading)
+
+    async def _result_of(self, reading: asyncio.Future[T]) -> T:
         if not reading.done():
             await asyncio.wait((reading,))
         if self._reading is reading:

@@ -144,7 +144,7 @@ async def test_closing_gives_up_a_read_that_is_under_way(node, kv):
     await eventually(lambda: asyncio.all_tasks() <= tasks)
 
 
-async def test_an_error_between_two_steps_is_raised_by_the_next_and_ends_the_iterator(node, kv):
+async def test_a_step_whose_own_read_fails_raises_and_ends_the_iterator(node, kv):
     node.always["get"] = hold
     items = kv.observe(KEY)
     await time_out(items)
@@ -164,3 +164,49 @@ async def test_a_second_task_can_neither_step_nor_close_while_the_first_waits(no
             await call()
     await kv.put(KEY, "v")
     assert (await waiting).value == b"v"
+
+
+@pytest.mark.parametrize("kind", ALL)
+@pytest.mark.parametrize("pause_s", [0, 60])
+async def test_a_loop_polls_through_an_outage_that_begins_before_its_first_step(node, kv, kind, pause_s):
+    make, value_of = ALL[kind]
+    node.always.update(sync=hold, get=hold, range=hold)
+    async with aclosing(make(kv.with_timeout(2.5))) as items:
+        for _ in range(10):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(items), 1)
+            await asyncio.sleep(pause_s)
+        node.always.clear()
+        with suppress(TimeoutError):
+            assert not await asyncio.wait_for(anext(items), 60)
+        await kv.put(KEY, "1", lease=await kv.grant(600))
+        assert value_of(await anext(items)) == b"1"
+
+
+@pytest.mark.parametrize("kind", ALL)
+async def test_closing_the_client_fails_a_step_that_waits_for_an_earlier_read(node, kv, kind):
+    node.always.update(sync=hold, get=hold, range=hold)
+    items = ALL[kind][0](kv)
+    await time_out(items)
+    waiting = asyncio.ensure_future(anext(items))
+    await eventually(lambda: items.ag_running)
+    await kv.close()
+    with pytest.raises(Unavailable, match="closed"):
+        await waiting
+
+
+@pytest.mark.parametrize("kind", ALL)
+async def test_ag_running_is_true_only_during_a_step(node, kv, kind):
+    async with aclosing(ALL[kind][0](kv)) as items:
+        assert items.ag_running is False
+        if kind in OBSERVERS:
+            await anext(items)
+            assert items.ag_running is False
+        waiting = asyncio.ensure_future(anext(items))
+        await eventually(lambda: watches(node))
+        assert items.ag_running is True
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        assert items.ag_running is False
+    assert items.ag_running is False
+    assert not hasattr(items, "ag_frame")

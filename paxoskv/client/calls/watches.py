@@ -101,9 +101,9 @@ class Observer(ABC, Generic[FoundT, T]):
     Its state is in attributes, and not in a generator, so that a cancelled step loses nothing.
     """
 
-    def __init__(self, read: Callable[[], Awaitable[FoundT]]) -> None:
+    def __init__(self, kv: WatchCalls, read: Callable[[], Awaitable[FoundT]]) -> None:
         self._read = read
-        self._reading: LastingRead[FoundT] = LastingRead()
+        self._reading: LastingRead[FoundT] = LastingRead(kv._state)
         self._watch: Watch | None = None
         self._has_begun = False
 
@@ -155,7 +155,7 @@ class KeyObserver(Observer[GetResult, Entry | None]):
     """Yields a key's entry, and then each new one."""
 
     def __init__(self, kv: WatchCalls, key: bytes) -> None:
-        super().__init__(partial(kv.get, key))
+        super().__init__(kv, partial(kv.get, key))
         self._kv = kv
         self._key = key
         self._entry: Entry | None = None
@@ -176,7 +176,7 @@ class _RangeObserver(Observer[tuple[list[Entry], int], Entries]):
     """Yields a range's entries, and again after every revision that changes them."""
 
     def __init__(self, kv: WatchCalls, where: Interval) -> None:
-        super().__init__(partial(read_all, kv, where))
+        super().__init__(kv, partial(read_all, kv, where))
         self._kv = kv
         self._where = where
         self._entries: dict[bytes, Entry] = {}
