@@ -5,11 +5,14 @@ An application's log filter or handler must not end a renewal, a schedule or a c
 Under gevent and eventlet, the locks of `logging` are green. If two real threads contend for a green lock, one may
 never wake. A real lock cannot simply replace it: that one is reentrant for a whole thread, so the thread's greenlets
 would enter together, and mix their records. Each lock of `logging` therefore becomes a pair of both kinds.
+
+A handler keeps its lock if a replacement would break it. Real threads then have no protection in that handler.
 """
 
 from __future__ import annotations
 
 import _thread
+import gc
 import logging
 import math
 import os
@@ -20,10 +23,14 @@ import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partialmethod
+from types import MethodType
 from typing import Any
 
 _TURN_S = 0.01
 """While another thread has a lock, the main thread alternately waits this long, and lets its other greenlets run."""
+
+_REPLACEMENT = "_paxoskv_shared"
+"""The attribute in which a green lock has the lock that handlers are to use. That may be the green lock itself."""
 
 
 @contextmanager
@@ -52,6 +59,7 @@ class Log:
     exception = partialmethod(_call, "exception")
 
 
+@printing_errors()
 def share_log_locks() -> None:
     """Make `logging` safe for this thread, if it is a real one beside greenlets. The change lasts until the exit."""
     if _library_of(threading.RLock()) is None or _is_on_main_thread():
@@ -61,9 +69,27 @@ def share_log_locks() -> None:
     module._lock = _shared(module._lock)
     # `dictConfig` empties the first list, although its handlers may stay in use. The second list lacks the handlers
     # that override `createLock`.
-    for reference in [*module._handlerList, *module._at_fork_reinit_lock_weakset.data]:
-        if _library_of(lock := getattr(reference(), "lock", None)) and (handler := reference()):
-            handler.lock = _shared(lock)
+    handlers = [reference() for reference in [*module._handlerList, *module._at_fork_reinit_lock_weakset.data]]
+    green = [handler for handler in handlers if _is_replaceable(getattr(handler, "lock", None))]
+    if new := [handler for handler in green if _REPLACEMENT not in vars(handler.lock)]:
+        _keep_locks_of_conditions(new)
+    for handler in green:
+        with printing_errors(), suppress(AttributeError):  # The attribute is read-only.
+            handler.lock = _shared(handler.lock)
+
+
+def _keep_locks_of_conditions(handlers: list[Any]) -> None:
+    """Exempt each lock that a condition uses, because the condition would not know that the replacement is held.
+
+    A condition stores the `release` of its lock. The collector finds that method unless `gc.freeze` has hidden it.
+    """
+    locks = [handler.lock for handler in handlers]
+    attributes = [value for handler in handlers for value in vars(handler).copy().values()]
+    stored: list[object] = [value.release for value in attributes if issubclass(type(value), threading.Condition)]
+    stored += [referrer for referrer in gc.get_referrers(*locks) if type(referrer) is MethodType]
+    for lock in locks:
+        if lock.release in stored:
+            vars(lock).setdefault(_REPLACEMENT, lock)
 
 
 @cache
@@ -78,9 +104,13 @@ def _share_future_locks() -> None:
 
 
 def _shared(lock: Any) -> Any:
-    """Return the replacement of a green lock, which is the same for all threads that ask. Other locks need none."""
-    library = _library_of(lock)
-    return lock if library is None else vars(lock).setdefault("_paxoskv_shared", _SharedLock(lock, library))
+    """Return the replacement of a green lock, which is the same for all threads that ask. Other locks stay."""
+    return vars(lock).setdefault(_REPLACEMENT, _SharedLock(lock, _library_of(lock))) if _is_replaceable(lock) else lock
+
+
+def _is_replaceable(lock: object) -> bool:
+    """Whether a lock is green, and can store its replacement. `gevent.lock.RLock` cannot."""
+    return _library_of(lock) is not None and hasattr(lock, "__dict__")
 
 
 def _library_of(lock: object) -> Any:
@@ -147,6 +177,24 @@ class _SharedLock:
 
     def __exit__(self, *_: object) -> None:
         self.release()
+
+    # `threading.Condition` needs the next four methods of a reentrant lock.
+
+    def locked(self) -> bool:
+        """Return whether anybody holds the lock."""
+        return self._holder is not None
+
+    def _is_owned(self) -> bool:
+        return threading.get_ident() == self._holder
+
+    def _release_save(self) -> int:
+        reentries, self._reentries = self._reentries, 0
+        self.release()
+        return reentries
+
+    def _acquire_restore(self, reentries: int) -> None:
+        self.acquire()
+        self._reentries = reentries
 
     def _at_fork_reinit(self) -> None:
         """Forget the parent's holder. `logging` calls this in a forked child."""

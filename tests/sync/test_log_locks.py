@@ -182,3 +182,81 @@ report()
 
 def test_a_lock_outlasts_its_replacement_a_timeout_a_fork_and_a_signal(library):
     assert run(library, LOCKS) == "37 whole\n"
+
+
+UNUSUAL = """
+import gc
+
+class Notifying(logging.Handler):
+    def __init__(self):
+        super().__init__()
+        self.records, self.arrived = [], threading.Condition(self.lock)
+
+    def emit(self, record):
+        self.records.append(record.msg)
+        self.arrived.notify_all()
+
+    def take(self):
+        with self.lock, self.arrived:
+            self.arrived.wait_for(lambda: self.records)
+            taken.append(self.records.pop())
+
+class ReadOnly(Slow):
+    lock = property(lambda self, lock=threading.RLock(): lock)
+    def createLock(self): pass
+
+class OfGevent(Slow):
+    def createLock(self):
+        self.lock = green.lock.RLock() if green.__name__ == "gevent" else threading.Semaphore(2)
+
+class Elsewhere(Notifying):
+    def __init__(self):
+        super().__init__()
+        Elsewhere.arrived = vars(self).pop("arrived")
+
+frozen = Notifying()
+gc.freeze()
+unusual = [frozen, Notifying(), Elsewhere(), ReadOnly(), OfGevent()]
+locks, usual, taken = [handler.lock for handler in unusual], Slow(), []
+green_lock = usual.lock
+sys.stderr = sys.stdout
+for _ in range(2):
+    in_real_thread(share_log_locks)()
+sys.stderr = sys.__stderr__
+assert [handler.lock for handler in unusual] == locks
+assert usual.lock is not green_lock
+
+log = logging.getLogger("app")
+log.handlers = [Notifying(), *unusual]
+for handler in log.handlers[:4]:
+    green.spawn(handler.take)
+time.sleep(0.001)
+log.warning("record")
+until(lambda: len(taken) == 4)
+print(len(halves))
+"""
+
+
+def test_handlers_with_a_condition_or_a_lock_of_their_own_go_on_working(library):
+    assert run(library, UNUSUAL) == "4\n"
+
+
+FAILING = """
+import asyncio
+from paxoskv.client.threads import in_thread
+
+def work():
+    Log("app").warning("record")
+    report()
+
+async def main():
+    await in_thread(work, lambda run: in_real_thread(run)())
+
+logger_with_handler()
+del logging._at_fork_reinit_lock_weakset
+asyncio.run(main())
+"""
+
+
+def test_work_runs_and_logs_although_the_locks_cannot_be_found(library):
+    assert run(library, FAILING) == "1 whole\n"
