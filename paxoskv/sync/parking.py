@@ -1,9 +1,12 @@
-"""Keeps daemon threads asleep while the exit of the process closes their clients.
+"""Tells holders that the process is ending, and keeps daemon threads asleep while the exit closes their clients.
 
 Closing wakes every thread that waits in a call, mostly with an error. A daemon thread would print that error while the
 interpreter shuts down, and Python aborts if it stops a thread that holds the lock of `sys.stderr`. So such a call does
 not return, and the thread ends like one that waits for a socket. SystemExit would not do: it runs `finally` blocks,
 which may print too, and gevent passes it on to the main greenlet.
+
+Only a wait for the loss of a lock or lease returns, because the holder may have to stop something that would outlive
+the process. The exit releases nothing until that thread is parked by its next call or has ended, or for `GRACE_S`.
 
 Python normally stops all daemon threads right after the closing. A forked child of `multiprocessing` goes on: it runs
 its remaining finalizers, and in Python 3.11 it joins its threads and pools. Any of those may wait for a parked thread.
@@ -12,14 +15,20 @@ So if a thread can still run `OVERDUE_S` after the closing, its call ends as aft
 
 from __future__ import annotations
 
+import asyncio
 import os
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Self
+from contextlib import contextmanager, suppress
+from typing import Any, Self
+from weakref import WeakKeyDictionary
 
-from paxoskv.client.threads import Outcome, new_wakeup, patched_gevent, wait_for
+from paxoskv.client.caller import has_exited
+from paxoskv.client.threads import Outcome, new_wakeup, patched_eventlet, patched_gevent, wait_for
+
+GRACE_S = 1.0
+"""How long the exit waits for all the holders that it has told."""
 
 OVERDUE_S = 2.0
 """How long daemon threads stay parked after the exit has closed the clients."""
@@ -28,6 +37,7 @@ _AWAKE: list[tuple[int, int]] = []
 """The process and the thread of each open `staying_awake` block. A forked child reuses the numbers of threads."""
 
 _NAP_S = 3600.0
+_POLL_S = 0.002
 
 
 @contextmanager
@@ -41,6 +51,23 @@ def staying_awake() -> Iterator[None]:
         _AWAKE.remove(me)
 
 
+class Listeners:
+    """The threads and greenlets that wait for a loss. One whose wait has timed out still counts, as it may poll."""
+
+    def __init__(self) -> None:
+        self._events: WeakKeyDictionary[object, asyncio.Event] = WeakKeyDictionary()
+
+    def add(self, lost: asyncio.Event) -> None:
+        """Record that the caller waits for this event."""
+        self._events[_current()] = lost
+
+    def holders(self) -> list[object]:
+        """Return those that have neither lost nor released what they hold."""
+        listeners = [one for reference in self._events.keyrefs() if (one := reference()) is not None]
+        # A job's own `is_set` would record that its work has seen the loss.
+        return [one for one in listeners if not asyncio.Event.is_set(self._events[one])]
+
+
 class Exit:
     """The closing of all clients by the thread that ends the process. Use it as a context manager around that."""
 
@@ -48,6 +75,8 @@ class Exit:
         self._thread_id = threading.get_ident()
         self._closed: Outcome[None] = Outcome()
         self._is_overdue = False
+        self._told: set[object] = set()
+        self._not_awaited = {_current()}
 
     def __enter__(self) -> Self:
         return self
@@ -55,14 +84,48 @@ class Exit:
     def __exit__(self, *_: object) -> None:
         self._closed.set_result(None)
 
+    def has_told_caller(self) -> bool:
+        """Return whether a wait for a loss has already returned to this thread."""
+        return _current() in self._told
+
+    def on_caller_told(self) -> None:
+        """Record that a wait for a loss returns to this thread."""
+        self._told.add(_current())
+
+    def awaits(self, holder: object) -> bool:
+        """Return whether a holder may still be stopping its work."""
+        return holder not in self._not_awaited and not _has_ended(holder)
+
+    async def wait_for_holders(self, holders: list[object]) -> None:
+        """Wait until each is parked or has ended, or for GRACE_S."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(GRACE_S):
+                while any(map(self.awaits, holders)):  # noqa: ASYNC110 - no event marks the end of a thread
+                    await asyncio.sleep(_POLL_S)
+
+    def parks_caller(self) -> bool:
+        """Return whether `park` would wait."""
+        return not (self._is_overdue or threading.get_ident() == self._thread_id or _is_needed())
+
     def park(self) -> None:
         """Wait until the process has ended, unless it needs this thread in order to end."""
-        if self._is_overdue or threading.get_ident() == self._thread_id or _is_needed():
+        if not self.parks_caller():
             return
+        self._not_awaited.add(_current())
         wait_for(self._closed, _NAP_S)
         _, wait = new_wakeup()
         wait(timeout=OVERDUE_S)
         self._is_overdue = True
+
+
+def _current() -> object:
+    """Return this thread, or in a patched program this greenlet."""
+    library = patched_gevent() or patched_eventlet()
+    return threading.current_thread() if library is None else library.getcurrent()
+
+
+def _has_ended(holder: Any) -> bool:
+    return has_exited(holder) if isinstance(holder, threading.Thread) else bool(holder.dead)
 
 
 def _is_needed() -> bool:

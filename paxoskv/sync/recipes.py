@@ -335,10 +335,17 @@ class Partitioner(Bound[aio.Partitioner[NameT]], Generic[NameT]):
     __enter__ = entering(aio.Partitioner.__aenter__)
     __exit__ = leaving(aio.Partitioner.__aexit__)
     share = blocking(aio.Partitioner[NameT].share)
-    changed = blocking(aio.Partitioner[NameT].changed)
     guard = direct(aio.Partitioner[NameT].guard)
     is_lost = Attribute[bool](aio.Partitioner.is_lost, is_live=True)
     """Whether the share, or a part of it, may have been lost to other members. `share` then returns a new one."""
+
+    def changed(self, timeout_s: float | None = None) -> bool:
+        """Wait until `share` would return different parts. Return False if `timeout_s` passes first.
+
+        A lost share also counts as a change, because others may then be working on this member's parts.
+        Raises: NoAnswer if no node answered in time.
+        """
+        return self._running().wait_for_loss(self._aio._entered().lease.lost, self._aio.changed(timeout_s))
 
     def _leave_closed(self, error: BaseException | None) -> None:
         self._leave_here(error)

@@ -16,7 +16,7 @@ from paxoskv.client import host
 from paxoskv.client.caller import BLOCKED, acting_holder
 from paxoskv.client.threads import Outcome, RealLock, new_wakeup, start_thread, wait_for
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
-from paxoskv.sync.parking import Exit, staying_awake
+from paxoskv.sync.parking import Exit, Listeners, staying_awake
 
 LINGER_S = 2.0
 """How long running tasks may take to finish when the loop is stopped."""
@@ -86,6 +86,7 @@ class LoopThread:
         self._ended: Future[None] = Outcome()
         self._thread_id = 0
         self._exit: Exit | None = None
+        self.listeners = Listeners()
         created: Outcome[asyncio.AbstractEventLoop] = Outcome()
         try:
             self._join = start_thread(partial(self._run, created), f"paxoskv {what}")
@@ -136,6 +137,10 @@ class LoopThread:
         if threading.get_ident() == self._thread_id:
             work.close()
             raise RuntimeError("this call would wait for its own thread: make it from another one")
+        if self._exit is not None and not self.is_inherited and self._exit.parks_caller():
+            work.close()  # Leaving the block of a claim, for example, would remove an item whose work was given up.
+            self._exit.park()
+            raise self._closed()
         wake, wait = new_wakeup()
         call: Call[T] = Call()
         try:
@@ -149,7 +154,7 @@ class LoopThread:
                 self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
             self.park_if_exiting()
             raise
-        if self._exit is not None:  # Even a result can come from closing, such as that of `lost.wait()`.
+        if self._exit is not None:  # Even a result can come from closing.
             self.park_if_exiting()
         if call.error is None:
             return call.result
@@ -159,6 +164,23 @@ class LoopThread:
             raise OutcomeUnknown("everything was closed during the call: the request may have been applied") from None
         finally:
             call.error = None  # Its traceback holds the call.
+
+    def wait_for_loss(self, lost: asyncio.Event, wait: Coroutine[Any, Any, bool]) -> bool:
+        """Call `wait`, which returns True once `lost` is set. The exit lets a daemon thread have that result once."""
+        if self._exit is not None and self._exit.has_told_caller():
+            return self.call(wait)
+        self.listeners.add(lost)
+        try:
+            with staying_awake():
+                is_told = self.call(wait)
+        except (RuntimeError, PaxoskvError):
+            is_told = self._exit is not None and lost.is_set()
+            if not is_told:
+                self.park_if_exiting()
+                raise
+        if is_told and self._exit is not None:
+            self._exit.on_caller_told()
+        return is_told
 
     def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Begin `work` on the loop; cancelling the future cancels it.

@@ -1,11 +1,13 @@
-"""The exit of a program closes its clients without waking the daemon threads that wait in a call."""
+"""The exit of a program closes its clients, and wakes only the daemon threads that wait for a loss."""
 
 import subprocess
 import sys
 from importlib.util import find_spec
+from subprocess import PIPE
 
 import pytest
 
+from paxoskv import sync
 from tests.client.fake import FakeNode
 
 START = """
@@ -221,3 +223,115 @@ def test_the_exit_wakes_a_job_that_has_overrun_its_stop(node):
     code, output, errors = run(node, OVERRUNNING)
     assert (code, output) == (0, "cleaned up\n")
     assert "Traceback" not in errors
+
+
+HOLDING = """
+parking.GRACE_S = 600
+kv, other = connect(), connect()
+sync.Queue(kv, "queue").put("item")
+ready, told, checked = threading.Semaphore(0), threading.Semaphore(0), threading.Event()
+
+def hold(wait):
+    assert not wait(0)
+    ready.release()
+    assert wait()
+    told.release()
+    checked.wait()
+
+def lock():
+    with sync.Lock(other, "lock", ttl_s=600) as held: hold(held.lost.wait)
+def semaphore():
+    with sync.Semaphore(kv, "semaphore", 2, ttl_s=600) as held: hold(held.lost.wait)
+def reader():
+    with sync.RWLock(kv, "rwlock", ttl_s=600).read() as held: hold(held.lost.wait)
+def leader():
+    election = sync.Election(kv, "election", ttl_s=600)
+    election.lead(lambda: hold(election.lost.wait))
+def job():
+    periodic = sync.PeriodicJob(kv, "job", cron="@yearly", ttl_s=600)
+    periodic.run(lambda: hold(periodic.lost.wait))
+def claim():
+    claimed = sync.Queue(kv, "queue", ttl_s=600).claim()
+    with claimed: hold(claimed.lost.wait)
+def partitioner():
+    with sync.Partitioner(kv, "parts", ["a"], ttl_s=600) as member:
+        member.share()
+        hold(member.changed)
+def writer():
+    with kv.lease(600) as lease:
+        hold(lease.lost.wait)
+        kv.put("late", "x")
+def repeater():
+    with kv.lease(600) as lease:
+        hold(lease.lost.wait)
+        say(lease.lost.wait())
+def poller():
+    def wait(timeout_s=None):
+        while timeout_s is None and not lease.is_lost:  # The exit begins between two waits.
+            time.sleep(0.01)
+        return lease.lost.wait(0)
+    with kv.lease(600) as lease: hold(wait)
+def watchdog():
+    hold(of_main.lost.wait)
+
+def report():
+    for work in works:
+        told.acquire()
+    time.sleep(0.2)  # An exit that does not wait gets the time to show it.
+    say("told")
+    input()
+    checked.set()
+
+of_main = sync.Lock(kv, "main", ttl_s=600)
+of_main.acquire()
+works = [lock, semaphore, reader, leader, job, claim, partitioner, writer, repeater, poller, watchdog]
+for work in works:
+    start(work)
+for work in works:
+    assert ready.acquire(timeout=60)
+threading.Thread(target=report, daemon=True).start()
+linger()
+"""
+
+
+@pytest.mark.parametrize("kind", ["threads", "gevent", pytest.param("eventlet", marks=pytest.mark.long)])
+def test_the_exit_tells_every_holder_before_it_releases_anything(node, kv, kind):
+    if kind != "threads" and find_spec(kind) is None:
+        pytest.skip(f"{kind} is not installed")
+    command = [sys.executable, "-c", PATCHES[kind] + START + HOLDING, node.endpoint]
+    with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) as program:
+        try:
+            assert program.stdout.readline() == "told\n"
+            assert len(list(kv.leases())) == 11
+            assert program.communicate("\n", timeout=60) == ("watchdog has ended\n", "")
+        finally:
+            program.kill()
+    assert (program.returncode, list(kv.leases())) == (0, [])
+    job = sync.PeriodicJob(kv, "job", cron="@yearly")
+    assert (sync.Queue(kv, "queue").size(), kv.get("late").entry, job.is_done(job.period)) == (1, None, False)
+
+
+SLEEPING = """
+kv, ready = connect(), threading.Event()
+def hold():
+    with kv.lease(600) as released:
+        released.lost.wait(0)
+    with kv.lease(600) as lease:
+        if listens:
+            lease.lost.wait(0)
+        ready.set()
+        time.sleep(600)
+start(hold)
+ready.wait()
+of_main = sync.Lock(kv, "main")
+of_main.acquire()
+of_main.lost.wait(0)
+"""
+
+
+def test_the_exit_gives_up_on_a_holder_that_does_not_stop(node, kv):
+    assert (run(node, "listens = True" + SLEEPING), list(kv.leases())) == ((0, "", ""), [])
+
+
+def test_the_exit_waits_only_for_another_thread_that_awaits_a_loss(node, kv):
+    assert (run(node, "listens, parking.GRACE_S = False, 600" + SLEEPING), list(kv.leases())) == ((0, "", ""), [])
