@@ -23,6 +23,9 @@ QUOTA_BYTES_MIN, QUOTA_BYTES_MAX = 1_000_000, 1 << 44
 SORTED_BYTES_PER_KEY = 512
 """Sorting by value copies the values, so this many bytes count as one more key."""
 
+LARGE_BYTES = 64 << 10
+"""Smaller commands may overtake a command of this size while it waits, in a client or in a node (P46)."""
+
 LIFT = " In an upgraded cluster, `paxoskv upgrade finish` lifts the default limit"
 """The end of each error about a limit that LARGE_STORE lifts."""
 

@@ -8,7 +8,8 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
   added), `standing` (whether two nodes belong together), `codec`, `phrases` (words of refusals that others parse).
 - Validation: `checks`, `shapes` (a fast path for common messages).
 - Connections: `stream` (either side), `link` (outgoing, to one peer), `exchange` (one question), `dialling`,
-  `addresses`, `flow` (flow control for large values), `read_ahead` (keeps a long link busy).
+  `addresses`, `flow` (flow control for large values), `read_ahead` (keeps a long link busy), `byte_limit` (of open
+  writes).
 - Security: `tls`, `handshakes`, `node_names` (names in certificates), `tls_connections` (certificate expiry),
   `tls_transport` (writing and closing), `passwords`.
 """

@@ -21,12 +21,11 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.connection import Connection, Listener
 from paxoskv.client.transport.features import Features
 from paxoskv.client.transport.outage import Outage
-from paxoskv.client.transport.request import Parse, Request, backoff_s
+from paxoskv.client.transport.request import Parse, Request, backoff_s, too_large
 from paxoskv.client.transport.watch_streams import WatchStreams
-from paxoskv.errors import PaxoskvError, TooLarge, Unavailable
+from paxoskv.errors import PaxoskvError, Unavailable
 from paxoskv.internal.packing import pack
 from paxoskv.internal.untrusted import Fields
-from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.shapes import Messages
@@ -42,13 +41,6 @@ _SUSPICIOUS = 0.6
 """After this share of the longest silence, the client asks another node who leads. With the usual second, a node that
 is merely slow has sent a sign of life by then, and the successor of a dead leader has just been elected."""
 
-_LIMITS = KvLimits()
-_ALLOWED = (
-    f"unless the nodes are configured otherwise, at most {_LIMITS.value_bytes_max} are allowed in a value, "
-    f"{_LIMITS.key_bytes_max} in a key and {_LIMITS.command_bytes_max} in a transaction"
-)
-"""For the error of a request that fits into no frame. The real limits are lower, and known only to the nodes."""
-
 _FRESH_S = 1.0
 """A node whose progress is no older counts as in touch with the others."""
 
@@ -63,6 +55,7 @@ class Channel(Listener):
     is_failing: requests have been refused or have timed out at this node for `silence_s`. The navigator resets it.
     streams: the watches, which use the same connection as the requests.
     on_detached: called with each lease that a notice names.
+    on_overloaded: called with the size of each write that a node has no room for.
     closed_because: why it takes no more requests and watches, "" while it does.
     cluster: that of its connections, "" before the first.
     """
@@ -91,6 +84,7 @@ class Channel(Listener):
         self.outage = Outage()
         self._oldest = 0
         self.on_detached: Callable[[int], None] = lambda _: None
+        self.on_overloaded: Callable[[int], None] = lambda _: None
         self.streams = WatchStreams(self.take_number, self._has_room, self.leave, random)
 
     @property
@@ -123,7 +117,7 @@ class Channel(Listener):
         self._number = number = self._number + 1
         payload = pack((kind, number) + fields)  # noqa: RUF005 - adding tuples is faster than `(..., *fields)`
         if len(payload) > CLIENT_FRAME_BYTES_MAX:
-            raise TooLarge(f"the request has {len(payload)} bytes: {_ALLOWED}")
+            raise too_large(len(payload))
         return Request(number, payload, parse, deadline_s, is_write, self._loop.create_future())
 
     def reword(self, request: Request, kind: int, *fields: Any) -> None:
@@ -408,6 +402,8 @@ class Channel(Listener):
             self._finish(request, final)
             return
         self.outage.on_failure(self._loop.time(), self._loop.time())
+        if refusal.status == protocol.OVERLOADED and request.is_write:
+            self.on_overloaded(len(request.payload))
         pause_s = max(backoff_s(request.retries, self._random), refusal.retry_after_s)
         self._drop_if_cancelled(request)
         request.timer = self._loop.call_later(pause_s, self._retry, request)

@@ -26,6 +26,7 @@ from paxoskv.errors import (
     Unavailable,
 )
 from paxoskv.internal.untrusted import Fields
+from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 
 FIRST_S = 0.01
@@ -42,6 +43,16 @@ def backoff_s(attempts: int, random: Random) -> float:
     doublings = min(attempts - 1, _DOUBLINGS_MAX)
     longest_s: float = min(LONGEST_S, FIRST_S * 2**doublings)
     return longest_s * (0.5 + random.random() / 2)
+
+
+def too_large(size_bytes: int) -> TooLarge:
+    """Return the error for a request that fits into no frame. The real limits are lower, and known only to nodes."""
+    limits = KvLimits()
+    return TooLarge(
+        f"the request has {size_bytes} bytes: unless the nodes are configured otherwise, at most "
+        f"{limits.value_bytes_max} are allowed in a value, {limits.key_bytes_max} in a key and "
+        f"{limits.command_bytes_max} in a transaction"
+    )
 
 
 Parse = Callable[[Fields], Any]

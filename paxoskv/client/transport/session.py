@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
@@ -19,11 +18,13 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import CROWDED, REFUSALS, Refusal, WriteAnswer, refused
 from paxoskv.client.transport.background import BackgroundTasks
 from paxoskv.client.transport.channel import Channel
-from paxoskv.client.transport.request import FIRST_S, Parse, Request, backoff_s
+from paxoskv.client.transport.request import FIRST_S, Parse, Request, backoff_s, too_large
+from paxoskv.client.transport.window import TINY_BYTES, Place, Window
 from paxoskv.errors import InternalError, OutcomeUnknown, PaxoskvError, SessionExpired, Unavailable
 from paxoskv.internal.packing import pack
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
+from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
 UNFINISHED_MAX = 1_000
 """The most concurrent writes. A session can keep a few more replies than that. Further writes wait."""
@@ -70,24 +71,25 @@ class Session:
 
     acked: the highest number such that no write up to it will ever be sent again: its reply is here, or its caller
     has given up. The state machine may forget their replies, and refuses copies that come late.
+    begun: the number of the latest write.
     in_doubt: the highest number of a write that has ended without a known outcome.
     cluster: the cluster that opened it. slot: that of its latest reply.
     """
 
-    __slots__ = ("_begun", "_finished", "acked", "cluster", "id", "in_doubt", "slot")
+    __slots__ = ("_finished", "acked", "begun", "cluster", "id", "in_doubt", "slot")
 
     def __init__(self, id: int, cluster: str = "", slot: int = 0) -> None:
         self.id = id
         self.cluster = cluster
         self.slot = slot
         self.acked = self.in_doubt = 0
-        self._begun = 0
+        self.begun = 0
         self._finished: set[int] = set()
 
     def begin(self) -> int:
         """Return the sequence number for a new write. The first write of a session gets 1."""
-        self._begun += 1
-        return self._begun
+        self.begun += 1
+        return self.begun
 
     def command(self, seq: int, encode: Callable[..., bytes], args: tuple[object, ...]) -> bytes:
         """Return the encoded command for write number `seq`: `encode(session id, seq, acked, *args)`.
@@ -103,7 +105,7 @@ class Session:
         `acked` is the number up to which all writes have finished. Writes may finish in any order, so a number that
         finishes early waits in `_finished`. `acked` moves past it once all lower numbers have finished too.
         """
-        assert self.acked < seq <= self._begun, f"finished {seq}, outside {self.acked + 1}..{self._begun}"
+        assert self.acked < seq <= self.begun, f"finished {seq}, outside {self.acked + 1}..{self.begun}"
         if seq != self.acked + 1:
             self._finished.add(seq)
             return
@@ -114,7 +116,7 @@ class Session:
 
     def left_closed(self) -> list[Leftover]:
         """Return what remains to be done if the client ends now. Unfinished writes are then in doubt too."""
-        if not self.in_doubt and self.acked == self._begun:
+        if not self.in_doubt and self.acked == self.begun:
             return []
         # A parent process may go on to use the next number, and the command would then count as a duplicate.
         command = commands.close_session(self.id, commands.NUMBER_MAX, commands.NUMBER_MAX - 1)
@@ -134,46 +136,8 @@ class Session:
         return [Leftover(self.cluster, self.id, self.slot, command)]
 
 
-class WriteLimit:
-    """Limits the concurrent writes. An `asyncio.Semaphore` would add a twentieth to what a put costs its client."""
-
-    def __init__(self, count: int) -> None:
-        self._count = self._free = count
-        self._waiting: deque[asyncio.Future[None]] = deque()
-
-    def try_acquire(self) -> bool:
-        """Take one of the free places for a write and return True, or return False if none is free.
-
-        This cannot overtake a write that waits in `acquire`, because no place is free while any write waits.
-        """
-        if not self._free:
-            return False
-        self._free -= 1
-        return True
-
-    async def acquire(self, deadline_s: float) -> None:
-        """Wait for room, in order of arrival. deadline_s: loop time. Raises: Unavailable, at the deadline."""
-        turn = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
-        try:
-            async with asyncio.timeout_at(deadline_s):
-                await turn
-        except BaseException as error:
-            if not turn.cancelled():  # It was given room just as it gave up, so the room is passed on.
-                self.release()
-            if isinstance(error, TimeoutError):
-                why = f"not sent in time: {self._count} earlier writes of this client are not done"
-                raise Unavailable(why) from None
-            raise
-
-    def release(self) -> None:
-        """Give up the place of a finished write. The write that has waited longest gets it, or else it becomes free."""
-        while self._waiting:
-            turn = self._waiting.popleft()
-            if not turn.done():
-                turn.set_result(None)
-                return
-        self._free += 1
+_NO_SESSION = Session(0)
+"""Encodes a command whose size is needed before a session is open."""
 
 
 class Writer:
@@ -205,7 +169,8 @@ class Writer:
         self._unused: Session | None = None  # a new session, which is not used until the leftovers have ended
         self._leftovers = list(leftovers)
         self._opening = asyncio.Lock()
-        self._limit = WriteLimit(UNFINISHED_MAX)
+        self._window = Window(UNFINISHED_MAX)
+        channel.on_overloaded = self._window.on_overloaded
 
     @property
     def is_closed(self) -> bool:
@@ -217,27 +182,31 @@ class Writer:
     ) -> WriteAnswer:
         """Send a write under the client's session, and return the answer once the cluster has executed the write.
 
-        The answer is the leader's ballot and the state machine's reply, `(code, revision, slot, ...)`. The code says
-        that the write was applied or that its condition failed. Any other outcome is raised as a PaxoskvError.
-        The channel does the retries after lost connections, so the loop here usually runs once. It runs again, with a
-        new session, only if the session has expired and the write was certainly not executed.
-
+        The answer is the leader's ballot and the reply `(code, revision, slot, ...)`. The write was applied or its
+        condition failed, and any other outcome is raised as a PaxoskvError. The channel does the retries, so the loop
+        here repeats only if the session has expired and the write was certainly not executed.
         encode: makes the command, as `encode(session, seq, acked, *args)`. parse: checks the answer.
         deadline_s: when to give up, on the event loop's clock.
         """
-        if not self._limit.try_acquire():
-            await self._limit.acquire(deadline_s)
+        # The window needs the command's size. A write that has to wait drops the command, whose numbers will change.
+        session = self._session or _NO_SESSION
+        command = session.command(session.begun + 1, encode, args)
+        place = None if len(command) < TINY_BYTES and self._window.try_acquire() else self._join(command, deadline_s)
+        reply = None
         try:
-            # `_heard_s` is when a write was last answered. After a long pause, the connection may be dead and the
-            # session expired. A write that was lost on that connection could then not be repeated, and its outcome
-            # would stay unknown. So a harmless request tests the connection first (P25).
+            if place is not None and place.sent_s is None:
+                command = b""
+                await self._wait_for_turn(place)
             if self._session is not None and self._clock() - self._heard_s > SILENT_S_MAX:
+                command = b""
                 await self._prove_connection(deadline_s)
             while True:
-                session = self._session or await self._ensure_session(deadline_s)
-                seq = session.begin()
+                if session is not self._session:
+                    command = b""
+                    session = self._session or await self._ensure_session(deadline_s)
+                session.begun = seq = session.begun + 1  # This is `begin`, without the cost of a call.
                 try:
-                    command = session.command(seq, encode, args)
+                    command = command or session.command(seq, encode, args)
                     request = self._channel.request(parse, deadline_s, _IN_DOUBT_IF_LOST, protocol.WRITE, command)
                     try:
                         ballot, reply = await self._channel.perform(request)
@@ -258,16 +227,27 @@ class Writer:
                 self._heard_s = self._clock()
                 code, session.slot = reply[0], reply[2]
                 if code == replies.APPLIED or code == replies.COMPARE_FAILED:
-                    # The nodes keep a reply in memory until the next write confirms it. After a large reply, a task
-                    # confirms it in case no write follows. Measuring takes time, so it is skipped unless the reply ends
-                    # in a tuple, which is where a reply carries keys and values.
-                    if type(reply[-1]) is tuple and not self._is_confirming and len(pack(reply)) >= LARGE_REPLY_BYTES:
-                        self._is_confirming = True
-                        self._background.begin(self._confirm_when_idle(), "confirmation of replies")
+                    if type(reply[-1]) is tuple:  # Only such a reply carries keys and values.
+                        self._confirm_if_large(reply)
                     return ballot, reply
                 self._on_rejected(reply, session, request)  # This raises, unless a new session allows a retry.
         finally:
-            self._limit.release()
+            if place is None:
+                self._window.release()
+            else:
+                self._window.leave(place, is_answered=reply is not None)
+
+    def _join(self, command: bytes, deadline_s: float) -> Place:
+        """Return a place in the window. Raises: TooLarge, so that a hopeless write does not wait first."""
+        if len(command) > CLIENT_FRAME_BYTES_MAX:
+            raise too_large(len(command))
+        return self._window.join(len(command), deadline_s)
+
+    async def _wait_for_turn(self, place: Place) -> None:
+        """Wait in the window. Raises: Unavailable."""
+        await self._window.wait(place)
+        if self.is_closed:
+            raise Unavailable(f"not applied: {self._channel.closed_because}")
 
     async def write_freely(self, deadline_s: float, parse: Parse, command: bytes) -> WriteAnswer:
         """Send a command that needs no session because it is harmless to run twice, and return its answer.
@@ -319,6 +299,7 @@ class Writer:
         A session that could not be closed expires by itself. But if some of its writes may still be applied, it is kept
         in `_leftovers`, the sessions that the client must end before it writes again after being reopened.
         """
+        self._window.fail_waiting()
         session = self._session or self._unused  # `_unused` is a session that is open but has not been used yet.
         if session is None or self.is_closed:
             return
@@ -333,6 +314,12 @@ class Writer:
             if reply[0] not in CROWDED:
                 self._leftovers = [one for one in self._leftovers if one.id != session.id]
 
+    def _confirm_if_large(self, reply: replies.Reply) -> None:
+        """Start a task that confirms a large reply in case no write follows, because the nodes keep it until then."""
+        if not self._is_confirming and len(pack(reply)) >= LARGE_REPLY_BYTES:
+            self._is_confirming = True
+            self._background.begin(self._confirm_when_idle(), "confirmation of replies")
+
     async def _confirm_when_idle(self) -> None:
         """Send an empty transaction, whose `acked` lets the nodes forget the replies that have arrived."""
         while (wait_s := self._heard_s + CONFIRM_S - self._clock()) > 0:  # noqa: ASYNC110 - an event would cost each write
@@ -343,7 +330,11 @@ class Writer:
                 await self.settle(self._loop.time() + _CONFIRM_TIMEOUT_S)
 
     async def _prove_connection(self, deadline_s: float) -> None:
-        """Test the connection with an empty request, which is safe to retry. Raises: PaxoskvError."""
+        """Test the connection with an empty request, which is safe to retry. Raises: PaxoskvError.
+
+        When no write was answered for long, the connection may be dead and the session expired. A write that was lost
+        on that connection could then not be repeated, and its outcome would stay unknown (P25).
+        """
         if len(self._channel.streams):
             # A sync would wait until the watches have caught up. Cancelling watch 0, which never exists, does not.
             request = self._channel.request(tuple, deadline_s, _HARMLESS_IF_LOST, protocol.CANCEL, 0)
@@ -351,7 +342,8 @@ class Writer:
             request = self._channel.request(
                 answers.sync_answer, deadline_s, _HARMLESS_IF_LOST, protocol.SYNC, protocol.STALE
             )
-        await self._channel.perform(request)
+        with self._window.paused():
+            await self._channel.perform(request)
 
     async def _ensure_session(self, deadline_s: float) -> Session:
         """Return the client's session, and open one first if there is none.
@@ -360,8 +352,9 @@ class Writer:
         Raises: Unavailable, if another caller is still opening it at the deadline; PaxoskvError.
         """
         try:
-            async with asyncio.timeout_at(deadline_s):
-                await self._opening.acquire()
+            with self._window.paused():
+                async with asyncio.timeout_at(deadline_s):
+                    await self._opening.acquire()
         except TimeoutError:
             raise Unavailable("not sent in time: the session of this client is still being opened") from None
         try:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterable
+from itertools import takewhile
 
 from msgspec import Struct
 
@@ -103,14 +105,34 @@ class SmallQueue(deque[Submitted]):
 
 
 class LargeQueue(deque[Submitted]):
-    """Large commands, oldest first."""
+    """Large commands, oldest first. None of them overtakes an earlier command of its session.
 
-    __slots__ = ("_limits", "_machine", "in_flight")
+    has_turn: the latest batch was one of small commands.
+    """
 
-    def __init__(self, limits: KvLimits, machine: Machine) -> None:
+    __slots__ = ("_behind_s", "_limits", "_machine", "_small", "has_turn", "in_flight")
+
+    def __init__(self, limits: KvLimits, machine: Machine, small: SmallQueue) -> None:
+        self._small = small
+        self.has_turn = False
         self._limits = limits
         self._machine = machine
         self.in_flight: dict[Slot, float] = {}  # when each open slot of large commands was proposed
+        self._behind_s = -math.inf  # when the oldest command was last seen waiting for small ones
+
+    def is_next(self) -> bool:
+        """Whether the oldest command goes before the small ones. If those fill whole batches, the queues take turns."""
+        small = self._small
+        if not small:
+            return True
+        is_due = self[0].arrived_s <= small[0].arrived_s or (self.has_turn and small.was_full)
+        return is_due and not self._waits_for_its_session()
+
+    def _waits_for_its_session(self) -> bool:
+        """Whether a small command that its client has sent before the oldest command is still queued."""
+        session, seq, arrived_s = self[0].fields.session, self[0].fields.seq, self[0].arrived_s
+        earlier = takewhile(lambda one: one.arrived_s <= arrived_s, self._small)
+        return any(one.fields.session == session and one.fields.seq < seq for one in earlier)
 
     def is_held_back(self, now_s: float, backlog_bytes: int) -> bool:
         """Whether earlier commands still saturate the links or disks. backlog_bytes: what waits for the local disk."""
@@ -122,7 +144,7 @@ class LargeQueue(deque[Submitted]):
         commands, size = [self.popleft()], 0
         weight_ms = scale.weight_ms(commands[0].fields)
         bytes_max = min(LARGE_BATCH_BYTES, self._limits.batch_bytes_max)
-        while self and len(commands) < self._limits.batch_commands_max:
+        while self and len(commands) < self._limits.batch_commands_max and not self._waits_for_its_session():
             size += len(commands[-1].command)
             weight_ms += scale.weight_ms(self[0].fields)
             if size + len(self[0].command) > bytes_max or weight_ms > BATCH_WEIGHT_MS_MAX:
@@ -133,6 +155,17 @@ class LargeQueue(deque[Submitted]):
     def take_older(self, before_s: float) -> list[Submitted]:
         """Take the commands that arrived before this time."""
         return _take_older(self, before_s)
+
+    def take_overdue(self, now_s: float, wait_s: float) -> list[Submitted]:
+        """Take the commands that have waited for `wait_s`, or half as long again if small ones have held them up.
+
+        Small commands may wait for `wait_s` too. A large command that follows them in its session would otherwise be
+        refused at the very moment at which it is next.
+        """
+        if self and self._waits_for_its_session():
+            self._behind_s = now_s
+        was_held_up = now_s - self._behind_s <= wait_s / 2
+        return self.take_older(now_s - (1.5 * wait_s if was_held_up else wait_s))
 
     def take_copy(self, retry: Command) -> Submitted | None:
         """Take the queued copy of a command that its client has sent again, if there is one."""

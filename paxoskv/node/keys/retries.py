@@ -63,12 +63,13 @@ class Retries:
         """Whether no write is under way in any session."""
         return all(session.is_idle for session in self.sessions.values())
 
-    def retry(self, began_s: float, work: Callable[[], None]) -> bool:
+    def retry(self, began_s: float, work: Callable[[], None], pause_s_min: float = 0.0) -> bool:
         """Call `work` after a pause that grows with the wait. Return False instead if the time is over."""
         waited_s = self.scheduler.clock() - began_s
         if waited_s >= TIMEOUT_S:
             return False
-        self.scheduler.loop.call_later(min(PAUSE_S_MIN + waited_s / 8, PAUSE_S_MAX), work)
+        pause_s = min(PAUSE_S_MIN + waited_s / 8, PAUSE_S_MAX)
+        self.scheduler.loop.call_later(max(pause_s, min(pause_s_min, TIMEOUT_S - waited_s)), work)
         return True
 
     def read(self, call: Call, mode: int, done: Done[None], began_s: float) -> None:
@@ -163,7 +164,8 @@ class Write(Struct, eq=False):
 
     def _on_refusal(self, refusal: Refusal) -> None:
         self.may_have_run |= refusal.status == protocol.OUTCOME_UNKNOWN
-        if refusal.status not in _TRANSIENT or not self.retries.retry(self.began_s, self._send_again):
+        asked_s = refusal.retry_after_ms / 1000 if refusal.status == protocol.OVERLOADED else 0.0
+        if refusal.status not in _TRANSIENT or not self.retries.retry(self.began_s, self._send_again, asked_s):
             self.fail(refusal)
 
     def _on_expired(self, session: Session) -> None:

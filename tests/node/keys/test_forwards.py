@@ -9,8 +9,9 @@ import pytest
 from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.net import protocol
 from paxoskv.node.keys.forwards import TIMEOUT_S, Forwards
+from paxoskv.node.keys.proposals import WAIT_S_MAX
 from paxoskv.node.peers.mesh import Disconnected
-from paxoskv.node.peers.messages import Forwarded
+from paxoskv.node.peers.messages import Forwarded, Marked
 from tests.node.lab import Answers, FakeMesh, configured
 
 pytestmark = pytest.mark.core
@@ -28,6 +29,8 @@ class ForwardsHarness:
         self.answers = Answers()
         self.now = 100.0
         self.mesh = FakeMesh()
+        self.has_room = True
+        self.mesh.links[2] = SimpleNamespace(is_up=True, has_room=lambda share: self.has_room)
         self.mesh.forward = self._send
         notices = SimpleNamespace(on_forwarded=lambda peer, forwarded: None)
         self.forwards = Forwards(configured(bytes_in_flight_max=bytes_max), self.mesh, notices, lambda: self.now)
@@ -143,3 +146,51 @@ def test_renewals_have_bounded_room_beyond_the_bytes_of_other_writes() -> None:
     for number in (72, 73):
         harness.forwards.submit(2, bytes(1), harness.answers.waiter(number), KEEP_ALIVE)
     assert (len(harness.sent), harness.answers.statuses) == (2, {73: protocol.OVERLOADED})
+
+
+def with_large_writes(count: int) -> ForwardsHarness:
+    """Return a follower that has got writes of 1 MB, each of which begins with its number."""
+    harness = ForwardsHarness(bytes_max=10_500_000)
+    for number in range(count):
+        harness.submit(2, number, bytes([number]) * 1_000_000)
+    return harness
+
+
+def test_large_writes_wait_in_order_for_the_leader_and_the_link_while_small_ones_pass() -> None:
+    harness = with_large_writes(8)
+    harness.has_room = False
+    harness.mesh.receive(2, Forwarded(harness.sent[0][1], (protocol.OK,)))
+    harness.submit(2, 99, bytes([99]))
+    harness.has_room = True
+    harness.mesh.receive(2, Marked(1))
+    assert [command[0] for _, _, command in harness.sent] == [0, 1, 2, 3, 4, 5, 99, 6, 7]
+
+
+def test_after_a_refusal_a_follower_pauses_and_then_forwards_half_as_much() -> None:
+    harness = with_large_writes(10)
+    for _, number, _ in harness.sent[:]:
+        harness.mesh.receive(2, Forwarded(number, (protocol.OVERLOADED, "full", 500)))
+    assert len(harness.sent) == 6
+    harness.now += 0.5
+    harness.forwards.on_timer()
+    assert len(harness.sent) == 9
+
+
+def test_waiting_writes_count_as_in_flight_and_are_refused_in_the_end() -> None:
+    harness = with_large_writes(10)
+    harness.now += 1.05
+    harness.submit(2, 10, bytes(1_000_000))
+    assert harness.answers.got[10][2] == 100
+    harness.now += WAIT_S_MAX
+    harness.forwards.on_timer()
+    assert harness.answers.statuses == dict.fromkeys(range(6, 11), protocol.OVERLOADED)
+    assert harness.forwards.bytes_in_flight == 6_000_000
+
+
+def test_a_write_that_still_waits_when_the_leader_changes_is_certainly_not_applied() -> None:
+    harness = with_large_writes(7)
+    harness.forwards.fail_others(3)
+    assert harness.answers.statuses == dict.fromkeys(range(6), protocol.OUTCOME_UNKNOWN) | {6: protocol.UNAVAILABLE}
+    assert harness.forwards.bytes_in_flight == 0
+    harness.submit(2, 7, bytes(1_000_000))
+    assert len(harness.sent) == 7

@@ -36,6 +36,11 @@ SETTLED_S = 2.0
 VALUE_BYTES_MAX = 1 << 20
 _SCALES = (16, 16, 64)
 SCALED = (
+    "paxoskv.client.transport.session.TINY_BYTES",
+    "paxoskv.client.transport.window.LARGE_BYTES",
+    "paxoskv.net.byte_limit.BYTES_MIN",
+    "paxoskv.net.byte_limit.BYTES_START",
+    "paxoskv.net.byte_limit.BYTES_MAX",
     "paxoskv.net.flow.PIECE_BYTES",
     "paxoskv.net.flow.WHOLE_BYTES_MAX",
     "paxoskv.net.flow.WINDOW_BYTES_MIN",
@@ -43,10 +48,12 @@ SCALED = (
     "paxoskv.net.flow.WINDOW_BYTES_MAX",
     "paxoskv.net.flow.MARKED_BYTES_MIN",
     "paxoskv.net.read_ahead.AHEAD_BYTES_MAX",
+    "paxoskv.node.keys.forwards.LARGE_BYTES",
     "paxoskv.node.keys.proposals.PIPELINED_BYTES",
     "paxoskv.node.keys.proposals.LARGE_BYTES",
     "paxoskv.node.keys.queues.LARGE_BATCH_BYTES",
     "paxoskv.node.keys.queues.LARGE_BACKLOG_BYTES",
+    "paxoskv.node.keys.retry_times.LARGE_BYTES",
     "paxoskv.node.replication.catch_up.PART_BYTES_MAX",
     "paxoskv.node.replication.engine.BACKLOG_BYTES_MAX",
     "paxoskv.node.state.schedule.GROWTH_BYTES_MIN",

@@ -1,0 +1,76 @@
+"""How many bytes of writes a client, or a follower that forwards them, may have open at a node."""
+
+from __future__ import annotations
+
+import math
+
+BYTES_MIN, BYTES_START, BYTES_MAX = 1 << 20, 6 << 20, 64 << 20
+"""The range of a `ByteLimit`. By default, a node accepts between 8 and 64 MiB of writes, depending on its memory."""
+
+IDLE_S = 2.0
+"""After this long without an open write, what was learned about the cluster is out of date."""
+
+_CAUTIOUS_GROWTH = 1 / 32
+_FIRST_ANSWER_S_MAX = 0.25
+
+
+class ByteLimit:
+    """Decides how many bytes may be open, much as TCP's congestion window does.
+
+    While writes are answered almost as fast as the fastest one, their time is spent on distance and not in queues. The
+    limit then doubles in each round trip. A refusal halves it, and makes it grow slowly from then on.
+
+    answer_s: how long the slower of the recent writes have taken.
+    is_recovering: a write was refused, and there have been open writes ever since.
+    """
+
+    def __init__(self) -> None:
+        self.open_bytes = 0
+        self.is_recovering = False
+        self._ended_s = -math.inf
+        self._reset()
+
+    def _reset(self) -> None:
+        self.size_bytes: float = BYTES_START
+        self.answer_s = 0.0
+        self._fastest_s = math.inf
+        self._growth = 1.0
+        self._refused_s = self._sampled_s = -math.inf
+
+    def fits(self, size_bytes: int) -> bool:
+        """Whether there is room for a write. A single write always fits."""
+        return not self.open_bytes or self.open_bytes + size_bytes <= self.size_bytes
+
+    def on_sent(self, size_bytes: int, now_s: float) -> None:
+        """Count a write as open."""
+        if not self.open_bytes and now_s - self._ended_s > IDLE_S:
+            self._reset()
+        self.open_bytes += size_bytes
+
+    def on_refused(self, now_s: float) -> None:
+        """A node had no room for an open write. Refusals count as one until a later write is answered."""
+        if not self.is_recovering or self._sampled_s > self._refused_s:
+            self.size_bytes = max(BYTES_MIN, min(self.size_bytes, self.open_bytes) / 2)
+        self.is_recovering, self._refused_s, self._growth = self.open_bytes > 0, now_s, _CAUTIOUS_GROWTH
+
+    def on_answered(self, size_bytes: int, sent_s: float, now_s: float, is_wanted: bool) -> None:
+        """Adapt to the time that a write has taken. is_wanted: other writes are waiting for room."""
+        if sent_s <= self._refused_s:
+            return
+        took_s = now_s - sent_s
+        self._fastest_s = min(self._fastest_s, took_s)
+        if sent_s >= self._sampled_s:
+            # This is done once in a round trip, and by a bounded step, so that a single outage changes little.
+            self.answer_s = min(max(took_s, 0.9 * self.answer_s), 2 * self.answer_s or _FIRST_ANSWER_S_MAX)
+            self._sampled_s = now_s
+        if took_s > 2 * self._fastest_s and self.size_bytes >= BYTES_START:
+            self.size_bytes = max(BYTES_START, self.size_bytes - size_bytes / 4)
+        elif is_wanted:
+            self.size_bytes = min(BYTES_MAX, self.size_bytes + size_bytes * self._growth)
+
+    def on_ended(self, size_bytes: int, now_s: float) -> None:
+        """Stop counting a write, whatever its outcome."""
+        self.open_bytes -= size_bytes
+        self._ended_s = now_s
+        if not self.open_bytes:
+            self.is_recovering = False
