@@ -2,49 +2,57 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import random
 import subprocess
 import sys
+import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from threading import Thread
 
 import click
+from msgspec.structs import replace
 
+from paxoskv.version import __version__
 from scripts.deploy import stamps
 from scripts.etcd.tools import output
+from scripts.release import attempts
+from scripts.release.attempts import Attempt
 from scripts.upgrade import PREVIOUS_RELEASE
 
 ROOT = Path(__file__).parents[2]
 LOGS = ROOT / "build/release"
-PYTEST = "-m pytest -n 4 --dist worksteal -o faulthandler_timeout=600 --durations=20"
+RECORD_NAME = "attempts.jsonl"
+INTERRUPTED = 130
+
+# The commands find the seed of their attempt in the shell variable SEED.
+PYTEST = "-m pytest -n 4 --dist worksteal -o faulthandler_timeout=600 --durations=20 --hypothesis-seed=$SEED"
 AS_USER = "PAXOSKV_LONG_TESTS=1 .ci/without-root --or-fail"
 AS_ROOT = "{ test $(id -u) = 0 || ! echo 'This step needs root.'; } && PAXOSKV_LONG_TESTS=1"
-FIRST_SEED = random.randrange(10**7, 10**9)
-SLOW_SYNCS = "paxoskv verify --seconds 30 --faults slow-fsync-kill"
-HUNG_DISKS = "paxoskv verify --seconds 60 --faults hung-disks"
+VERIFY = "paxoskv verify --seed $SEED"
+SLOW_SYNCS = f"{VERIFY} --seconds 30 --faults slow-fsync-kill"
+HUNG_DISKS = f"{VERIFY} --seconds 60 --faults hung-disks"
 PROGRESS = "nice -n 19 python -m tests.paxos.progress"
-MEMORY = "paxoskv verify --seconds 10 --faults memory"
+MEMORY = f"{VERIFY} --seconds 10 --faults memory"
 CROWD = "tests/cluster/test_crowd.py"
 """Its TLS handshakes need all cores. Beside other long tests, a slow machine cannot finish them in time."""
 
 SIMULATED = {
-    "deploys": "nice -n 19 python -m scripts.deploy.seeds 100",
-    "slowness": f"nice -n 19 paxoskv simulate --seeds 60 --faults slowness --first-seed {FIRST_SEED}",
-    "progress": f"{PROGRESS} 3 && {PROGRESS} 5 --sample 2000",
-    "seeds": f"nice -n 19 paxoskv simulate --seeds 1000 --first-seed {FIRST_SEED}",
+    "deploys": "nice -n 19 python -m scripts.deploy.seeds 100 --first-seed $SEED",
+    "slowness": "nice -n 19 paxoskv simulate --seeds 60 --faults slowness --first-seed $SEED",
+    "progress": f"{PROGRESS} 3 && {PROGRESS} 5 --sample 2000 --seed $SEED",
+    "seeds": "nice -n 19 paxoskv simulate --seeds 1000 --first-seed $SEED",
 }
 """These run on virtual time, so they can use the processor time that the waiting steps leave. They begin first, because
-they are the most likely to need a fix, which makes other steps run again."""
+they are the most likely to need a fix."""
 WAITING = {
     "lint": "make lint docs",
     "upgrade": "python -m scripts.upgrade --tls --round-trip-ms 150",
     "slow-syncs": f"{SLOW_SYNCS} --nodes 3 && {SLOW_SYNCS} --nodes 5",
     "hung-disks": f"{HUNG_DISKS} --nodes 3 && {HUNG_DISKS} --nodes 5",
-    "verify": "paxoskv verify --seconds 30 --nodes 5 && paxoskv verify --seconds 60 --recipes",
+    "verify": f"{VERIFY} --seconds 30 --nodes 5 && {VERIFY} --seconds 60 --recipes",
     "hosts": f"{AS_USER} python {PYTEST} tests/hosts",
     "hosts-newest": f".ci/set-up-newest -e '.[dev]' && {AS_USER} .venv/newest/bin/python {PYTEST} tests/hosts",
     "etcd": "make etcd SUITES=--no-skip",
@@ -62,91 +70,127 @@ BUSY = {
 }
 """Each of these has the machine to itself."""
 STEPS = SIMULATED | WAITING | BUSY
-WITHOUT_SIMULATOR = {"upgrade", "slow-syncs", "hung-disks", "verify", "hosts", "hosts-newest", "etcd", "memory"}
-"""These never import the simulator, so their stamps outlast a change of it. The tests of `previous` run `simulate`."""
-SIMULATOR = "paxoskv/verification/simulator/"
+TRIALS = "test-deploy"
+"""The name under which the trials of the files in deploy/ are recorded."""
 
 
-def run(name: str, command: str) -> bool:
-    """Run a command with its output in a log, and return whether it has passed."""
-    log = LOGS / f"{name}.log"
-    click.echo(f"{name}: {command} > {log}")
+def git(*arguments: str) -> str:
+    """Return the output of a git command."""
+    return output("git", "-C", ROOT, *arguments).strip()
+
+
+def runs_of(step: str) -> list[Attempt]:
+    """Return the attempts at a step of this version's release."""
+    return attempts.read(LOGS / RECORD_NAME, __version__, step)
+
+
+def run_step(step: str, command: str, commit: str) -> None:
+    """Run a command with its output in a new log, and record the attempt. A seed is kept until it has passed."""
+    seed = attempts.seed_to_repeat(runs_of(step)) or random.randrange(10**7, 10**9)
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+    line = f"trap 'exit {INTERRUPTED}' INT; SEED={seed}; {command}"
     began_s = time.monotonic()
-    with log.open("w") as file:
+    with tempfile.NamedTemporaryFile(dir=LOGS, prefix=f"{step}-{seed}-", suffix=".log", delete=False) as log:
+        click.echo(f"{step}: SEED={seed}; {command} > {log.name}")
+        attempt = Attempt(__version__, step, commit, seed, "started", Path(log.name).name)
+        attempts.append(LOGS / RECORD_NAME, attempt)
         code = subprocess.call(
-            command, shell=True, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file
+            line, shell=True, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
         )
-    click.echo(f"{name}: {'FAILED' if code else 'passed'} after {time.monotonic() - began_s:.0f} s")
-    return code == 0
+    if code != INTERRUPTED:
+        attempts.append(LOGS / RECORD_NAME, replace(attempt, result="failed" if code else "passed"))
+        click.echo(f"{step}: {'FAILED' if code else 'passed'} after {time.monotonic() - began_s:.0f} s")
 
 
-def read_package() -> list[str]:
-    """Return the line of `git ls-tree` for each file of the package. Raises: ClickException unless it is committed."""
-    if output("git", "-C", ROOT, "status", "--porcelain", "paxoskv"):
-        raise click.ClickException("paxoskv/ differs from the last commit; commit the changes first")
-    return output("git", "-C", ROOT, "ls-tree", "-r", "HEAD", "paxoskv").splitlines()
-
-
-def digest(name: str, package: Sequence[str]) -> str:
-    """Return the hash of the files that a step uses."""
-    used = (line for line in package if name not in WITHOUT_SIMULATOR or f"\t{SIMULATOR}" not in line)
-    return hashlib.sha256("\n".join(used).encode()).hexdigest()
-
-
-def run_step(name: str, package: Sequence[str]) -> None:
-    """Run a step, and leave a stamp if it passes."""
-    stamp = LOGS / f"{name}.passed"
-    stamp.unlink(missing_ok=True)
-    if run(name, STEPS[name]):
-        stamp.write_text(digest(name, package))
-
-
-def run_steps(names: Sequence[str], package: Sequence[str]) -> None:
+def run_steps(steps: Sequence[str], commit: str) -> None:
     """Run the simulated steps beside the waiting ones, and then the others."""
     # All simulations begin at once, so that none begins after Ctrl-C has ended the others.
-    simulations = [Thread(target=run_step, args=(name, package)) for name in names if name in SIMULATED]
+    simulations = [Thread(target=run_step, args=(step, STEPS[step], commit)) for step in SIMULATED if step in steps]
     for simulation in simulations:
         simulation.start()
-    for name in names:
-        if name in WAITING:
-            run_step(name, package)
+    for step in steps:
+        if step in WAITING:
+            run_step(step, STEPS[step], commit)
     for simulation in simulations:
         simulation.join()
-    for name in names:
-        if name not in SIMULATED | WAITING:
-            run_step(name, package)
+    for step in steps:
+        if step not in SIMULATED | WAITING:
+            run_step(step, STEPS[step], commit)
 
 
-def open_steps(package: Sequence[str]) -> list[str]:
-    """Return the steps that have not passed with this package."""
-    passed = {stamp.stem: stamp.read_text() for stamp in LOGS.glob("*.passed")}
-    return [name for name in STEPS if passed.get(name) != digest(name, package)]
+def explain(step: str, cause: str) -> None:
+    """Record the cause of a step's oldest unexplained failure."""
+    failures = attempts.unexplained(runs_of(step))
+    if not failures:
+        raise click.UsageError(f"{step} has no unexplained failure")
+    if not cause.strip():
+        raise click.UsageError("the cause is empty; say why the step failed")
+    attempts.append(LOGS / RECORD_NAME, replace(failures[0], cause=cause))
+    click.echo(f"The cause of {failures[0].log} is recorded.")
+
+
+def print_summary(steps: Sequence[str]) -> None:
+    """Print every failure, the commit at which each step has passed, and the files that have changed since."""
+    passed_at: dict[str, list[str]] = {}
+    for step in steps:
+        runs = runs_of(step)
+        for failure in (one for one in runs if one.result == "failed"):
+            cause = failure.cause or f"NOT EXPLAINED, see {LOGS / failure.log}"
+            click.echo(f"{step} failed at {failure.commit} with seed {failure.seed}: {cause}")
+        if attempts.has_passed(runs):
+            passed_at.setdefault(runs[-1].commit, []).append(step)
+    for commit, passed in passed_at.items():
+        click.echo(f"Passed at {commit}: {', '.join(passed)}")
+        for name in git("diff", "--name-only", "--no-renames", commit, "--").splitlines():
+            click.echo(f"  changed since: {name}")
+
+
+def open_steps(steps: Iterable[str]) -> list[str]:
+    """Return those of the steps that have not passed."""
+    return [step for step in steps if not attempts.has_passed(runs_of(step))]
 
 
 @click.command()
 @click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)))
 @click.option("--only", is_flag=True, help="Let the exit code depend on the named steps alone.")
-def main(steps: tuple[str, ...], only: bool) -> None:
-    """Run the named steps, or all that have not passed with the committed package. Logs go into build/release.
+@click.option(
+    "--explain",
+    "explanation",
+    type=(str, str),
+    metavar="STEP CAUSE",
+    help="Record the cause of a step's oldest unexplained failure, and run nothing.",
+)
+def main(steps: tuple[str, ...], only: bool, explanation: tuple[str, str] | None) -> None:
+    """Run the named steps, or all that have not passed yet. The logs and attempts.jsonl are in build/release.
 
     Without names, it also runs the trials of the files in deploy/ that have changed since the last release.
 
-    The exit code is 0 only when every step and trial has passed. A change in paxoskv/ makes the steps run again; after
-    a change of the simulator alone, only those that use it.
+    A step keeps its seed until it passes. The exit code is 0 only when every step and trial has passed, and every
+    failure is explained. The summary lists the files that have changed since a step passed. If they concern the step,
+    run it again by its name.
     """
+    if explanation:
+        explain(*explanation)
+        return
     if only and not steps:
         raise click.UsageError("--only needs the names of steps")
-    package = read_package()
+    if changed := git("status", "--porcelain"):
+        raise click.ClickException(f"an attempt is recorded with its commit, so commit these files first:\n{changed}")
+    commit = git("rev-parse", "--short=12", "HEAD")
     trials = stamps.open_trials(PREVIOUS_RELEASE)  # without the history, this fails before any step has run
     LOGS.mkdir(parents=True, exist_ok=True)
-    run_steps(steps or open_steps(package), package)
+    run_steps(steps or open_steps(STEPS), commit)
     if trials and not steps:
-        run("test-deploy", f"python -m scripts.deploy {' '.join(stamps.with_preparations(trials))}")
-    # The package is read again, because it may have changed while the steps ran.
-    left = open_steps(read_package()) + [f"the trial {trial}" for trial in stamps.open_trials(PREVIOUS_RELEASE)]
-    if left := [name for name in left if name in steps or not only]:
+        run_step(TRIALS, f"python -m scripts.deploy {' '.join(stamps.with_preparations(trials))}", commit)
+
+    judged = steps if only else (*STEPS, TRIALS)
+    print_summary(judged)
+    open_trials = [f"the trial {trial}" for trial in stamps.open_trials(PREVIOUS_RELEASE)]
+    if left := open_steps(steps) if only else open_steps(STEPS) + open_trials:
         raise click.ClickException(f"not passed yet: {', '.join(left)}")
+    if left := [step for step in judged if attempts.unexplained(runs_of(step))]:
+        remedy = "Find each cause, and record it with `python -m scripts.release --explain STEP CAUSE`"
+        raise click.ClickException(f"these steps have failures that are not explained: {', '.join(left)}. {remedy}")
     click.echo("The named steps have passed." if only else "All steps have passed.")
 
 

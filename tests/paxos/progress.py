@@ -163,10 +163,11 @@ def random_cases(nodes, rng):
 @click.command()
 @click.argument("nodes", type=click.Choice(list(FLEXIBLE)))
 @click.option("--sample", type=int, help="Try this many random cases instead of all.")
+@click.option("--seed", type=int, help="The seed of the sample. It is random by default.")
 @click.option("--jobs", default=2, show_default=True, help="The number of processes.")
-def main(nodes, sample, jobs):
+def main(nodes, sample, seed, jobs):
     """Print each case in which writes stop or ballots keep rising. `problem(CASE)` repeats it."""
-    cases = list(itertools.islice(random_cases(nodes, random.Random()), sample) if sample else every_case(nodes))
+    cases = list(itertools.islice(random_cases(nodes, random.Random(seed)), sample) if sample else every_case(nodes))
     failed = 0
     with Pool(jobs) as pool:
         for done, (case, wrong) in enumerate(zip(cases, pool.imap(problem, cases), strict=True), 1):

@@ -1,7 +1,6 @@
 """The checks of a release fail when they should."""
 
 import json
-import re
 import subprocess
 import tomllib
 from contextlib import suppress
@@ -18,7 +17,6 @@ from scripts.mutants.generate import changed_lines, spare_other_lines
 from scripts.release import __main__ as release, branches, previous
 from tests.manual import read
 
-ROOT = release.ROOT
 GIT = "git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false"
 
 
@@ -36,14 +34,17 @@ class Clone:
 
     def release(self, *arguments):
         (self.root / "ran").write_text("")
-        return CliRunner().invoke(release.main, arguments).exit_code, (self.root / "ran").read_text().split()
+        result = CliRunner().invoke(release.main, arguments, catch_exceptions=False)
+        self.output = result.output
+        return result.exit_code, (self.root / "ran").read_text().split()
 
 
 @pytest.fixture
 def clone(tmp_path, monkeypatch):
     clone = Clone(tmp_path)
-    clone.commit(f"git init -q && mkdir -p deploy {release.SIMULATOR} && touch paxoskv/a deploy/compose.yaml")
+    clone.commit("git init -q && mkdir deploy paxoskv && touch paxoskv/a deploy/compose.yaml")
     clone.shell("git branch previous")
+    (tmp_path / ".gitignore").write_text("/*\n!/paxoskv\n!/deploy\n")
     monkeypatch.setattr(release, "ROOT", tmp_path)
     monkeypatch.setattr(release, "LOGS", tmp_path / "logs")
     monkeypatch.setattr(release, "PREVIOUS_RELEASE", "previous")
@@ -54,39 +55,59 @@ def clone(tmp_path, monkeypatch):
     return clone
 
 
-def test_a_step_runs_until_it_has_passed_with_the_present_package(clone):
+def test_a_failure_fails_the_release_until_its_step_has_passed_and_it_is_explained(clone):
     clone.shell("touch broken")
     assert clone.release() == (1, ["verify", "one"])
     assert clone.release("verify") == (1, ["verify"])
     assert clone.release("--only", "verify") == (0, ["verify"])
+    assert clone.release("--explain", "one", " ") == (2, [])
+    assert clone.release("--explain", "one", "a stray file") == (0, [])
+    assert clone.release() == (1, ["one"])
     clone.shell("rm broken")
-    assert clone.release() == (0, ["one"])
+    assert clone.release() == (1, ["one"])
+    assert clone.output.count("NOT EXPLAINED") == 1
+    assert clone.release("--explain", "one", "the same file") == (0, [])
+    assert clone.release() == (0, [])
+    assert "a stray file" in clone.output
+
+
+@pytest.mark.parametrize(("ending", "result", "code"), [("false", "failed", 1), ("kill -INT $$", "started", 0)])
+def test_a_step_repeats_its_seed_until_it_passes_and_keeps_every_log(clone, ending, result, code):
+    release.STEPS["verify"] = f"echo $SEED >>ran; echo first; {ending}"
+    _, [seed] = clone.release("--only", "verify")
+    release.STEPS["verify"] = "echo $SEED >>ran; echo later"
+    assert clone.release("--only", "verify") == (code, [seed])
+    _, [fresh] = clone.release("--only", "verify")
+    assert fresh != seed
+    assert [(str(run.seed), run.result, (release.LOGS / run.log).read_text()) for run in release.runs_of("verify")] == [
+        (seed, result, "first\n"),
+        (seed, "passed", "later\n"),
+        (fresh, "passed", "later\n"),
+    ]
+
+
+def test_a_resumed_release_shows_what_has_changed_since_each_step_passed(clone):
+    first = release.git("rev-parse", "--short=12", "HEAD")
+    clone.release("verify")
     clone.shell("touch paxoskv/b")
     assert clone.release() == (1, [])
+    assert "commit these files first" in clone.output
     clone.commit("true")
-    assert clone.release() == (0, ["verify", "one"])
-    clone.commit(f"touch {release.SIMULATOR}c")
     assert clone.release() == (0, ["one"])
+    assert f": one\nPassed at {first}: verify\n  changed since: paxoskv/b\n" in clone.output
 
 
-@pytest.mark.parametrize("then", ["true", f"git add paxoskv && {GIT} commit -qm b"])
-def test_a_release_fails_if_the_package_changes_while_it_runs(clone, then):
-    release.STEPS["one"] = f"touch paxoskv/b && {then}"
-    assert clone.release() == (1, ["verify"])
+def test_the_attempts_of_an_earlier_version_do_not_count(clone, monkeypatch):
+    assert clone.release() == (0, ["verify", "one"])
+    monkeypatch.setattr(release, "__version__", "99.0.0")
+    assert clone.release() == (0, ["verify", "one"])
 
 
-def test_the_steps_that_outlast_a_change_of_the_simulator_cannot_import_it():
-    """They run the package, the scripts of upgrades and etcd, and the tests of hosts."""
-    folders = ["paxoskv", "scripts/etcd", "tests/hosts", "tests/released"]
-    files = [file for name in folders for file in (ROOT / name).rglob("*.py")]
-    files += [*ROOT.glob("scripts/*.py"), *ROOT.glob("tests/*.py"), *ROOT.glob("tests/cluster/*.py")]
-    importing = re.compile(r"^ *(from|import) paxoskv\.verification\b.*\bsimulator\b", re.MULTILINE)
-    users = {str(file.relative_to(ROOT)) for file in files if importing.search(file.read_text())}
-    assert {name for name in users if not name.startswith(release.SIMULATOR)} == {
-        "paxoskv/cli/verification/simulate.py"
-    }
-    assert "previous" not in release.WITHOUT_SIMULATOR, "its tests of the command line run `simulate`"
-    assert [name for name in release.WITHOUT_SIMULATOR if "simulate" in release.STEPS[name]] == []
+def test_a_damaged_record_is_refused(clone):
+    clone.release()
+    clone.shell(f"printf '{{' >>logs/{release.RECORD_NAME}")
+    assert clone.release() == (1, [])
+    assert "line 5 of" in clone.output
 
 
 def test_a_changed_file_of_deploy_fails_the_release_until_its_trial_has_passed(clone):
@@ -97,7 +118,8 @@ def test_a_changed_file_of_deploy_fails_the_release_until_its_trial_has_passed(c
     assert stamps.with_preparations(stamps.open_trials("previous")) == ["download", "image", "compose"]
     clone.shell("mkdir scripts && touch scripts/__init__.py && echo 'exit(\"no qemu\")' >scripts/deploy.py")
     assert clone.release() == (1, [])
-    assert (clone.root / "logs/test-deploy.log").read_text() == "no qemu\n"
+    assert [log.read_text() for log in release.LOGS.glob("test-deploy-*.log")] == ["no qemu\n"]
+    clone.release("--explain", "test-deploy", "qemu was missing")
 
     with suppress(ZeroDivisionError), stamps.stamping("compose"):
         raise ZeroDivisionError
@@ -105,7 +127,7 @@ def test_a_changed_file_of_deploy_fails_the_release_until_its_trial_has_passed(c
     with stamps.stamping("compose"):
         pass
     clone.commit("touch paxoskv/b")
-    assert clone.release() == (0, ["verify", "one"])
+    assert clone.release() == (0, [])
     clone.commit("echo 'volumes:' >>deploy/compose.yaml")
     assert stamps.open_trials("previous") == ["compose"]
 
@@ -120,13 +142,13 @@ def test_every_file_that_a_tool_runs_has_a_trial():
 def test_simulations_run_beside_the_waiting_steps_and_before_the_busy_ones(monkeypatch):
     together, ended = Barrier(2, timeout=60), []
 
-    def run_step(name, package):
+    def run_step(name, command, commit):
         if name != "mutants":
             together.wait()
         ended.append(name)
 
     monkeypatch.setattr(release, "run_step", run_step)
-    release.run_steps(["mutants", "seeds", "etcd"], [])
+    release.run_steps(["mutants", "seeds", "etcd"], "HEAD")
     assert ended[2:] == ["mutants"]
 
 
