@@ -16,6 +16,25 @@ ASYNCIO = "import paxoskv\nasync def fragment(kv: paxoskv.Client) -> None:\n    
 CHECKS = '# mypy: enable-error-code="truthy-bool, unused-awaitable"\n'
 """These find a missing `await`. As flags, they would also apply to paxoskv itself and invalidate mypy's cache."""
 
+BLOCKING_TYPES = """
+from collections.abc import Iterator
+from typing import Any, assert_type
+import paxoskv
+
+with paxoskv.sync.connect() as kv, kv.lease(600) as lease, kv.watch("a") as events:
+    assert_type(kv, paxoskv.sync.Client)
+    assert_type(lease, paxoskv.sync.Lease)
+    assert_type(events.next(5), paxoskv.Event)
+    assert_type(kv.put("k", b"v"), paxoskv.PutResult)
+    assert_type(kv.get("k", consistency="stale"), paxoskv.GetResult)
+    assert_type(kv.cas("k", "w", expect="v"), paxoskv.CasResult)
+    assert_type(kv.scan("k"), Iterator[paxoskv.Entry])
+    assert_type(kv.range("k", limit=1), paxoskv.RangeResult)
+    assert_type(kv.delete("k"), paxoskv.DeleteResult)
+    assert_type(kv.status(), dict[str, Any])
+"""
+"""The blocking client derives its types from the asyncio client. The examples would also pass if they became Any."""
+
 MISTAKES = {
     "condition": 'Write `if kv.cas("owner", "me", absent=True):`.',
     "statement": '```python\nawait kv.sync()\n```\nWrite `kv.put("a", "b")`.',
@@ -61,6 +80,7 @@ def test_examples_pass_a_strict_type_check_that_finds_a_missing_await(tmp_path: 
     for name, text in MISTAKES.items():
         (program,) = fragments(text)
         (tmp_path / f"wrong_{name}.py").write_text(CHECKS + program, encoding="utf-8")
+    (tmp_path / "blocking_types.py").write_text(BLOCKING_TYPES, encoding="utf-8")
     command = [sys.executable, "-m", "mypy", "--strict", *map(str, sorted(tmp_path.glob("*.py")))]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
     refused = set(re.findall(r"(\w+)\.py:\d+: error", done.stdout))

@@ -5,8 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 import threading
-from collections.abc import Iterator
-from typing import Any, assert_type
+from typing import Any
 
 import pytest
 
@@ -116,17 +115,15 @@ def test_the_module_offers_what_it_should() -> None:
     assert paxoskv.sync is sync
 
 
-def test_types_are_those_of_the_asyncio_client(node: FakeNode) -> None:
-    """`make check` verifies the types, this run the values."""
+def test_results_are_those_of_the_asyncio_client(node: FakeNode) -> None:
     with sync.connect(node.endpoint) as kv:
-        assert_type(kv, sync.Client)
-        assert assert_type(kv.put("k", b"v"), paxoskv.PutResult).revision == 1
-        assert assert_type(kv.get("k", consistency="stale"), paxoskv.GetResult).value == b"v"
-        assert assert_type(kv.cas("k", "w", expect="v"), paxoskv.CasResult).succeeded
-        assert [entry.key for entry in assert_type(kv.scan("k"), Iterator[paxoskv.Entry])] == [b"k"]
-        assert assert_type(kv.range("k", limit=1), paxoskv.RangeResult).entries[0].value == b"w"
-        assert assert_type(kv.delete("k"), paxoskv.DeleteResult).deleted
-        assert assert_type(kv.status(), dict[str, Any])["role"] == "leader"
+        assert kv.put("k", b"v").revision == 1
+        assert kv.get("k", consistency="stale").value == b"v"
+        assert kv.cas("k", "w", expect="v").succeeded
+        assert [entry.key for entry in kv.scan("k")] == [b"k"]
+        assert kv.range("k", limit=1).entries[0].value == b"w"
+        assert kv.delete("k").deleted
+        assert kv.status()["role"] == "leader"
     assert sync.node_status(node.endpoint, timeout_s=60)["node"] == 1
 
 

@@ -6,7 +6,7 @@ import gc
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar, assert_type
+from typing import TypeVar
 from unittest.mock import AsyncMock, MagicMock
 
 import pytest
@@ -41,7 +41,6 @@ def watches(node: FakeNode) -> int:
 
 def test_a_lease_lives_in_its_block(kv: sync.Client, node: FakeNode) -> None:
     with kv.lease(600) as lease:
-        assert_type(lease, sync.Lease)
         kv.put("k", "v", lease=lease)
         kv.txn(then=[ops.put("l", "v", lease=lease)])
         assert kv.time_to_live(lease).keys == (b"k", b"l")
@@ -64,7 +63,7 @@ def test_a_lease_lives_in_its_block(kv: sync.Client, node: FakeNode) -> None:
 def test_a_watch_is_a_loop(kv: sync.Client, node: FakeNode) -> None:
     with kv.watch("a") as events:
         kv.put_many({"a1": "v", "a2": "w"})
-        assert assert_type(events.next(PATIENCE_S), paxoskv.Event).value == b"v"
+        assert events.next(PATIENCE_S).value == b"v"
         for event in events:
             assert event.value == b"w"
             break
