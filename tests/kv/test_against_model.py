@@ -23,6 +23,12 @@ from tests.support import seeds
 SEEDS = 20
 
 
+def each_seed(numbers: range) -> pytest.MarkDecorator:
+    """Run a test with each of these seeds. `make test` takes the first two."""
+    cases = [pytest.param(seed, marks=[pytest.mark.core] if seed < 2 else []) for seed in numbers]
+    return pytest.mark.parametrize("seed", cases)
+
+
 def assert_same_state(machine: Machine, model: Model) -> None:
     """Keys, leases, revision and next expiry."""
     records, leases = model.range_at(model.applied_slot), sorted(model.leases.alive.items())
@@ -57,7 +63,7 @@ def assert_same_past(machine: Machine, model: Model) -> None:
             next(machine.events(oldest, model.revision))
 
 
-@pytest.mark.parametrize("seed", seeds(SEEDS))
+@each_seed(seeds(SEEDS))
 def test_every_reply_and_every_state_agree(seed: int) -> None:
     """Slot by slot; the past is compared now and then, and at the end."""
     limits = replace(LIMITS, history_events_max=48) if seed % 2 else LIMITS
@@ -69,7 +75,7 @@ def test_every_reply_and_every_state_agree(seed: int) -> None:
             assert_same_past(machine, model)
 
 
-@pytest.mark.parametrize("seed", seeds(SEEDS // 2))
+@each_seed(seeds(SEEDS // 2))
 def test_users_get_the_same_from_both(seed: int) -> None:
     """Every reply, also of a machine that went on from a snapshot in the middle."""
     limits = replace(LIMITS, session_idle_ms=400)
@@ -83,7 +89,7 @@ def test_users_get_the_same_from_both(seed: int) -> None:
         assert machine.digest() == straight.digest(), f"slot {slot}"
 
 
-@pytest.mark.parametrize("seed", seeds(SEEDS))
+@each_seed(seeds(SEEDS))
 def test_both_agree_while_expired_keys_wait_to_be_removed(seed: int) -> None:
     """Many keys expire at once, and one is removed in each slot. Strict expiry begins in slot 20."""
     limits = replace(LIMITS, expiry_keys_max=1, session_idle_ms=10_000, history_events_max=160)
@@ -114,7 +120,7 @@ def test_both_agree_while_expired_keys_wait_to_be_removed(seed: int) -> None:
     assert_same_past(machine, model)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@each_seed(range(4))
 def test_both_agree_on_locks_and_on_the_size_of_the_data(seed, monkeypatch):
     """Lines are long from three keys on. Half of the logs have strict expiry, and keys that wait to be removed."""
     monkeypatch.setattr(lines, "AHEAD_MAX", 2)
@@ -132,7 +138,7 @@ def test_both_agree_on_locks_and_on_the_size_of_the_data(seed, monkeypatch):
     assert applied >= {commands.ACQUIRE, commands.RELEASE, commands.SET_LIMIT}
 
 
-@pytest.mark.parametrize("seed", range(2))
+@each_seed(range(2))
 def test_both_agree_on_the_locks_of_users(seed):
     limits = replace(LIMITS, session_idle_ms=400)
     machine, model = Machine(limits), Model(limits)

@@ -40,15 +40,16 @@ def test_two_replicas_agree_in_every_slot() -> None:
 
 SCRIPT = """
 from paxoskv.kv.queries import Query
-from tests.kv.logs import random_log
+from tests.kv.logs import governed_log, random_log, recipe_command
 from tests.kv.replays import history, replay
-for seed in range(5):
-    machine, replies = replay(random_log(seed))
+for log in (*map(random_log, range(5)), governed_log(0), governed_log(1, command=recipe_command)):
+    machine, replies = replay(log)
     print(machine.digest(), machine.query(Query(b"", b"")).records, replies, machine.list_leases(0, 99),
-          history(machine))
+          history(machine), list(machine.snapshot()))
 """
 
 
+@pytest.mark.core
 def test_the_hash_seed_has_no_influence() -> None:
     """P44: the same bytes come out of processes that hash differently."""
     runs = [
@@ -62,10 +63,11 @@ def test_the_hash_seed_has_no_influence() -> None:
         )
         for hash_seed in ("0", "1", "4242")
     ]
-    assert runs[0].stdout.count(b"\n") == 5
+    assert runs[0].stdout.count(b"\n") == 7
     assert runs[0].stdout == runs[1].stdout == runs[2].stdout
 
 
+@pytest.mark.core
 def test_the_digest_of_a_known_log_never_changes() -> None:
     """Replicas of two versions compare digests: who changes this number breaks rolling upgrades (P35)."""
     d = Driver(sessions=2)
