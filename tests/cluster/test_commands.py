@@ -278,7 +278,41 @@ async def test_the_foreground_tells_of_deaths_and_ends_when_nobody_is_left(shell
         assert (event["node"], event["exit_code"]) == (2, -signal.SIGKILL)
         await shell.cluster("down")
         async with asyncio.timeout(COMMAND_TIMEOUT_S):
-            assert await process.wait() in (0, 3)
+            assert await process.wait() == 3
+
+
+@pytest.mark.parametrize(("is_killed_again", "code"), [(False, 0), (True, 3)])
+async def test_only_the_last_ending_of_a_node_decides_the_foregrounds_exit_code(shell, is_killed_again, code):
+    async def told(name):
+        while (event := await event_of(process))["event"] != name or event["node"] != 2:
+            continue
+
+    async with foreground(shell) as process:
+        await eventually(lambda: shell.pid_of(2), 60)
+        await shell.cluster("kill", "2")
+        await told("ended")
+        await shell.cluster("start", "2")
+        await told("answers")
+        if is_killed_again:
+            await shell.cluster("kill", "2")
+        await shell.cluster("down")
+        async with asyncio.timeout(COMMAND_TIMEOUT_S):
+            assert await process.wait() == code
+
+
+@pytest.mark.parametrize("options", [[], ["--tls"]])
+async def test_the_foreground_prints_a_put_and_a_get_that_can_be_pasted(shell, options):
+    where = "--dir", str(shell.directory), "--base-port", str(shell.base_port)
+    process = await shell.spawn("cluster", "up", "--nodes", "1", *where, *options)
+    try:
+        async with asyncio.timeout(COMMAND_TIMEOUT_S):
+            await process.stderr.readuntil(b"Ctrl-C stops it")
+            _, put, get = [await process.stderr.readline() for _ in range(3)]
+            pasted = await asyncio.create_subprocess_shell(put + get, stdout=asyncio.subprocess.PIPE, env=environment())
+            assert (await pasted.communicate())[0].splitlines()[-1] == b"hello"
+    finally:
+        process.terminate()
+        await process.communicate()
 
 
 async def test_the_doctor_names_a_node_that_was_killed_and_how_to_start_it(shell: Shell) -> None:

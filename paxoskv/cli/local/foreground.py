@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import shlex
 import signal
+import sys
 from collections.abc import Collection
+from pathlib import Path
 from typing import Any
 
 from paxoskv.cli.common.failures import CORRUPT, DONE, UNAVAILABLE, USAGE
-from paxoskv.cli.common.output import print_result
+from paxoskv.cli.common.output import print_message, print_result
 from paxoskv.cli.local import layout as files, processes
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, explain_exit
 from paxoskv.client.admin import survey
 from paxoskv.client.admin.survey import Survey
 from paxoskv.launcher import detached
+from paxoskv.storage.directory import reason_of_quarantine
+from paxoskv.storage.precheck import MARK_NAME
 
 LOOK_INTERVAL_S = 0.5
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -30,6 +36,11 @@ class Narrator:
         """Print an event at once."""
         print_result(self._as_json, {"event": event, **fields}, text)
 
+    def advise(self, text: str) -> None:
+        """Print advice on standard error, unless the output is for a program."""
+        if not self._as_json:
+            print_message(text)
+
 
 class Watcher:
     """Reports changes in a running cluster: new leaders, and nodes that answer, fall silent or exit.
@@ -44,7 +55,8 @@ class Watcher:
         self._leader: int | None = None
         self._answering: set[int] = set()
         self._progress: dict[int, str] = {}
-        self.exit_codes: dict[int, int] = {}
+        self._has_had_leader = False
+        self._exit_codes: dict[int, int] = {}  # of the children that have ended, until their node runs again
 
     async def watch(self, stop: asyncio.Event) -> None:
         """Poll the nodes until `stop` is set or no node is left."""
@@ -63,6 +75,8 @@ class Watcher:
     def update(self, found: Survey) -> None:
         """Report the changes since the previous survey."""
         self._print_exits()
+        for node in processes.running(self._layout):
+            self._exit_codes.pop(node, None)
         self._print_progress()
         http = {row["node"]: row.get("http") for row in found.rows if row["error"] is None}
         answering = http.keys()
@@ -76,6 +90,16 @@ class Watcher:
             self._leader = found.leader
             text = "no leader is known" if found.leader is None else f"node {found.leader} leads"
             self._narrator.print(text, "leader", leader=found.leader)
+            if not self._has_had_leader:
+                self._has_had_leader = True
+                self._narrator.advise(_first_steps(self._layout))
+
+    def last_endings(self) -> set[int]:
+        """Return the exit codes of the members' last processes."""
+        return {
+            self._exit_codes[node] if node in self._exit_codes else _ending_in(self._layout.data(node))
+            for node in self._layout.nodes
+        }
 
     def _print_progress(self) -> None:
         """Report the progress of child processes that are loading their journals."""
@@ -93,7 +117,7 @@ class Watcher:
                 continue
             del self._children[node]
             code = child.code_after(code)
-            self.exit_codes[node] = code
+            self._exit_codes[node] = code
             last = child.process.tail()[-1:] if code > 0 else []
             text = f"node {node} ended: {explain_exit(code)}" + "".join(f": {line}" for line in last)
             self._narrator.print(text, "ended", node=node, exit_code=code, log=str(child.process.log))
@@ -111,7 +135,7 @@ async def follow(layout: Layout, started: Collection[Started], narrator: Narrato
     watcher = Watcher(layout, started, narrator)
     await watcher.watch(stop)
     if not stop.is_set():
-        return _worst(watcher.exit_codes)
+        return _worst(watcher.last_endings())
     for number in STOP_SIGNALS:
         loop.add_signal_handler(number, _kill_all, layout)
     layout = files.current(layout)
@@ -131,9 +155,30 @@ def _kill_all(layout: Layout) -> None:
         detached.send(layout.data(node), signal.SIGKILL)
 
 
-def _worst(exit_codes: dict[int, int]) -> int:
+def _first_steps(layout: Layout) -> str:
+    """Return a put and a get that work in any directory, and without paxoskv in the PATH."""
+    is_script = os.path.basename(sys.argv[0]) == "paxoskv"
+    program = shlex.join([os.path.abspath(sys.argv[0])] if is_script else [sys.executable, "-m", "paxoskv"])
+    options = ["--endpoints", ",".join(layout.endpoints)]
+    for flag, file in (("--ca", layout.access.ca), ("--cert", layout.access.cert), ("--key", layout.access.key)):
+        if file is not None:
+            options += [flag, os.path.abspath(file)]
+    return (
+        "the cluster is ready, and Ctrl-C stops it. Try these commands in another terminal:\n"
+        f"  {program} put greeting hello {shlex.join(options)}\n"
+        f"  {program} get greeting {shlex.join(options)}"
+    )
+
+
+def _ending_in(directory: Path) -> int:
+    """Return an exit code for a node that another command has started. Only its directory shows how it ended."""
+    if reason_of_quarantine(directory) is not None:
+        return CORRUPT
+    return UNAVAILABLE if (directory / MARK_NAME).exists() else DONE
+
+
+def _worst(codes: set[int]) -> int:
     """Return the most serious exit code after all nodes have exited by themselves."""
-    codes = set(exit_codes.values())
     for code in (CORRUPT, USAGE):
         if code in codes:
             return code
