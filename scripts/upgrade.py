@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -24,17 +25,18 @@ import click
 import paxoskv
 from paxoskv.cli.local.layout import certify
 from paxoskv.client_config.choices import CERTIFICATES
-from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES
+from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES, PREVIOUS_VERSION
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.process import THIS, Build
 from paxoskv.verification.testbed.cluster import Cluster
 from paxoskv.verification.testbed.links.disturbance import Disturbance
 from paxoskv.verification.testbed.shim.library import Shim
 
-PREVIOUS_RELEASE = "2edfd3ec"
-UNFINISHED_RELEASE = "95817bd3"
-"""The newest release whose upgrade to this one has something to finish."""
 ROOT = Path(__file__).parents[1]
+COMMITS: dict[str, str] = tomllib.loads((ROOT / "tests/released/commits.toml").read_text(encoding="utf-8"))
+PREVIOUS_RELEASE = COMMITS[PREVIOUS_VERSION]
+UNFINISHED_RELEASE = COMMITS["0.3.0"]
+"""The newest release whose upgrade to this one has something to finish."""
 
 PATIENCE_S = 60.0
 SHORT_TTL_S = 3.0

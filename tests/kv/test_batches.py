@@ -24,7 +24,7 @@ def test_a_batch_survives_encoding_and_decoding(elapsed_ms: int, encoded: list[b
 
 
 def test_a_batch_with_features_names_them_in_a_new_format() -> None:
-    """P35: d7ebf96 knows the other format alone, and stops at this one."""
+    """P35: 0.1.0 knows the other format alone, and stops at this one."""
     value = encode_batch(5, [b"c"], ("one", "two"))
     assert decode_batch(value) == Batch(5, (b"c",), ("one", "two"))
     assert value[:2] != encode_batch(5, [b"c"])[:2]

@@ -18,12 +18,12 @@ pytestmark = pytest.mark.core
 
 FIRST_KINDS = {*range(1, 20), 40, 41}
 FIRST_OPTIONS = {7: 1, 10: 15, 17: 7}
-"""Of d7ebf96: the numbers of commands and operations, and all options of those that have any."""
+"""Of 0.1.0: the numbers of commands and operations, and all options of those that have any."""
 FIRST_TARGETS, FIRST_RELATIONS = range(6), range(4)
 
 
 def nameless() -> list[str]:
-    """Return what d7ebf96 does not know, and what names no feature all the same."""
+    """Return what 0.1.0 does not know, and what names no feature all the same."""
     found = [kind.name for op, kind in schema.KINDS.items() if op not in FIRST_KINDS and not kind.feature]
     for op, known in FIRST_OPTIONS.items():
         kind = schema.OPERATIONS[op]

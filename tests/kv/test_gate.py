@@ -197,7 +197,7 @@ def test_a_command_with_an_invalid_user_name_is_not_admitted(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["", "x" * (NAME_CHARS_MAX + 1), "x" * 100_000])
 def test_a_log_that_holds_such_a_name_opens_with_the_state_that_its_leader_had(name: str) -> None:
-    """Leaders of d7ebf96 let them in, and applied the fields that they had checked before they added the name."""
+    """Leaders of 0.1.0 let them in, and applied the fields that they had checked before they added the name."""
     leader, reader = Machine(LIMITS), Machine(LIMITS)
     governed = [commands.open_session(), commands.govern(1, 1, 0, (1, "root", b"v", b"s"))]
     for slot, plain in enumerate((*governed, commands.open_session(), commands.put(2, 1, 0, b"k", b"v")), 1):

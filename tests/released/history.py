@@ -5,7 +5,7 @@ import shutil
 import click
 import pytest
 
-from scripts.upgrade import checked_out
+from scripts.upgrade import COMMITS, checked_out
 from tests.support import RUNS_LONG_TESTS
 
 
@@ -21,3 +21,9 @@ def earlier_release(commit, directory):
         return checked_out(commit, directory)
     except click.ClickException as error:
         give_up(f"{error.message}. Get the whole history with `git fetch --unshallow`")
+
+
+def versions(since: str = "0.1.0-early") -> list[str]:
+    """Return the released versions from `since` on."""
+    released = list(COMMITS)
+    return released[released.index(since) :]

@@ -2,7 +2,7 @@
 
 Run it with the `paxoskv` program of that commit:
 
-    python -m tests.released.kill PROGRAM tests/released/COMMIT
+    python -m tests.released.kill PROGRAM tests/released/VERSION
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 `surface.json` in each folder is what this said with the package of that commit:
 
-    PYTHONPATH=/tmp/released:. python -P -m tests.released.surface > tests/released/COMMIT/surface.json
+    PYTHONPATH=/tmp/released:. python -P -m tests.released.surface > tests/released/VERSION/surface.json
 """
 
 from __future__ import annotations

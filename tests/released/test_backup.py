@@ -16,24 +16,12 @@ from paxoskv.node.server import recover
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
+from tests.released.history import versions
 
 HERE = Path(__file__).parent
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        "backup-1",
-        "d7ebf96/backup",
-        "d556886b/backup",
-        "95817bd3/backup",
-        "2d90bef5/backup",
-        "6f916c1b/backup",
-        "8d3ec490/backup",
-        "a68cde65/backup",
-        "2edfd3ec/backup",
-    ],
-)
+@pytest.mark.parametrize("name", ["backup-1", *(f"{version}/backup" for version in versions(since="0.1.0"))])
 async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name: str, tmp_path: Path) -> None:
     held = json.loads((HERE / f"{name}.json").read_text())
     backup = open_backup(HERE / name)

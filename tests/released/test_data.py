@@ -22,13 +22,14 @@ from tests.lived_in.filling import trim_journal
 from tests.lived_in.seeing import LIMITS, REPLIES, go_on, see
 from tests.nodes import running
 from tests.released.contents import contents, recovered, retry
+from tests.released.history import versions
 from tests.released.write import MEMBERS
 from tests.support import LOOPBACK, PortLease
 
 HERE = Path(__file__).parent
 
-PLAIN = ["9b4d3c3", "d7ebf96", "d556886b", "95817bd3"]
-LIVED_IN = ["2d90bef5", "6f916c1b", "8d3ec490", "a68cde65", "2edfd3ec"]
+PLAIN = ["0.1.0-early", "0.1.0", "0.2.0", "0.3.0"]
+LIVED_IN = versions(since="0.4.0")
 
 _NEEDS_LINK = pytest.mark.skipif(sys.platform == "darwin", reason="Apple's SQLite may fail on a log with two links")
 
@@ -78,7 +79,7 @@ async def test_the_work_of_a_released_program_goes_on(config: NodeConfig, releas
         await go_on(endpoint)
 
 
-@pytest.mark.parametrize("folder", ["a68cde65", "2edfd3ec"], indirect=True)
+@pytest.mark.parametrize("folder", versions(since="0.7.0"), indirect=True)
 @pytest.mark.parametrize("since", ["untouched", "copied", pytest.param("queried", marks=_NEEDS_LINK)])
 async def test_the_directory_of_a_killed_node_opens_whole(
     folder: Path, config: NodeConfig, tmp_path: Path, since: str

@@ -20,6 +20,6 @@ def test_no_phrase_has_changed() -> None:
 
 @pytest.mark.parametrize(("cause", "is_final"), [("removed", True), ("emptied", True), ("rolled-back", False)])
 def test_a_released_quarantine_file_keeps_its_meaning(cause: str, is_final: bool) -> None:
-    directory = HERE / "6f916c1b/quarantined" / cause
+    directory = HERE / "0.5.0/quarantined" / cause
     assert (directory / "quarantine").is_file()
     assert is_obsolete(directory) == is_final

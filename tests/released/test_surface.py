@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.released.history import versions
 from tests.released.surface import surface
 
 HERE = Path(__file__).parent
@@ -16,10 +17,7 @@ HERE = Path(__file__).parent
 Surfaces = tuple[dict[str, Any], dict[str, Any]]
 
 
-@pytest.fixture(
-    scope="module",
-    params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3", "2d90bef5", "6f916c1b", "8d3ec490", "a68cde65", "2edfd3ec"],
-)
+@pytest.fixture(scope="module", params=versions())
 def surfaces(request: pytest.FixtureRequest) -> Surfaces:
     """What a released commit offered, and what today's code does."""
     released = json.loads((HERE / request.param / "surface.json").read_text())

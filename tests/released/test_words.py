@@ -14,9 +14,10 @@ from paxoskv.net import codec
 from paxoskv.net.peering import decode_hello
 from paxoskv.net.protocol import decode
 from paxoskv.node.peers import messages
+from tests.released.history import versions
 from tests.released.write import NODE_SAMPLES, node_messages
 
-RELEASES = ("d7ebf96", "d556886b", "95817bd3", "2d90bef5", "6f916c1b", "8d3ec490", "a68cde65", "2edfd3ec")
+RELEASES = versions(since="0.1.0")
 WORDS = {
     (release, name): bytes.fromhex(word)
     for release in RELEASES

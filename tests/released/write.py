@@ -3,7 +3,7 @@
 Run once for each release, with the package of that commit, so that later ones can be held to it (README.md here):
 
     mkdir /tmp/released && git archive COMMIT paxoskv | tar -x -C /tmp/released
-    PYTHONPATH=/tmp/released:. python -P -m tests.released.write tests/released/COMMIT
+    PYTHONPATH=/tmp/released:. python -P -m tests.released.write tests/released/VERSION
 """
 
 from __future__ import annotations

@@ -79,7 +79,7 @@ def test_recover_makes_a_backup_from_a_single_surviving_node(call: Call, crashed
 
 
 def test_inspect_describes_the_data_directory_of_an_earlier_release(call: Call) -> None:
-    found = call("inspect", str(RELEASED / "9b4d3c3" / "data"))
+    found = call("inspect", str(RELEASED / "0.1.0-early" / "data"))
     assert found.code == 0, found
     assert "revision 99 at slot 113: 56 keys, 1 lease, 1 session" in found.out.decode()
     assert "sound: the node can start" in found.out.decode()

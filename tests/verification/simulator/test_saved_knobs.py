@@ -20,7 +20,7 @@ def test_every_knob_exists(knob: str) -> None:
 
 
 def test_a_plan_saved_by_the_last_release_opens_with_all_its_knobs() -> None:
-    text = (Path(__file__).parents[2] / "released/d556886b/plan.json").read_text(encoding="utf-8")
+    text = (Path(__file__).parents[2] / "released/0.2.0/plan.json").read_text(encoding="utf-8")
     assert len(read_plan(text).knobs) == len(Plan.from_json(text).knobs) > 30
 
 
