@@ -64,9 +64,10 @@ test-deploy: $(INSTALLED)  ## run the unit under systemd in qemu, and the alerts
 docs: $(INSTALLED)  ## build the manual as a site with search, in build/manual/site; a warning fails
 	@exec $(BIN)/python -m scripts.manual
 
-lint: $(INSTALLED)  ## check format, lint, and types for Linux and macOS; changes no file
+lint: $(INSTALLED)  ## check format, lint, layers, and types for Linux and macOS; changes no file
 	$(BIN)/ruff format --check
 	$(BIN)/ruff check
+	$(BIN)/lint-imports --no-cache
 	$(BIN)/mypy --platform linux
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 
@@ -136,17 +137,17 @@ moved:
 	@rm -rf .venv
 
 # A stamp is written last, so an interrupted or failed installation is repeated.
-$(RUNNABLE): pyproject.toml .ci/constraints.txt $(MOVED)
+$(RUNNABLE): pyproject.toml paxoskv/version.py .ci/constraints.txt $(MOVED)
 	@rm -f $@
 	$(call install,.,paxoskv and the packages that a node needs)
 	@touch $@
 
-$(TESTABLE): pyproject.toml .ci/constraints.txt $(MOVED)
+$(TESTABLE): pyproject.toml paxoskv/version.py .ci/constraints.txt $(MOVED)
 	@rm -f $@
 	$(call install,.[core-tests],paxoskv and the packages that the core tests need)
 	@touch $@ $(RUNNABLE)
 
-$(INSTALLED): pyproject.toml .ci/constraints.txt $(MOVED)
+$(INSTALLED): pyproject.toml paxoskv/version.py .ci/constraints.txt $(MOVED)
 	@rm -f $@
 	$(call install,.[dev],paxoskv and the tools for development)
 	@touch $@ $(TESTABLE) $(RUNNABLE)

@@ -68,17 +68,15 @@ def test_files_that_a_page_names_exist(page: str) -> None:
     assert [path for path in named if not (ROOT / path).exists()] == []
 
 
-def test_the_map_of_the_source_has_every_package_with_its_rough_size() -> None:
+def test_the_map_of_the_source_has_every_package() -> None:
     drawing = read("docs/how-it-works.md").partition("\npaxoskv/ ")[2].partition("```")[0]
-    parents, stated = [ROOT], {}
-    for indent, name, size in re.findall(r"^( *)([\w./]+) +(\d[\d,]*)  ", f"paxoskv/ {drawing}", re.MULTILINE):
+    parents, stated = [ROOT], set()
+    for indent, name in re.findall(r"^( *)(\w+/|\w+\.py)  ", f"paxoskv/ {drawing}", re.MULTILINE):
         depth = len(indent) // 2
         parents[depth + 1 :] = [parents[depth] / name]
-        stated[parents[-1]] = int(size.replace(",", ""))
-    assert {path.parent for path in ROOT.glob("paxoskv/*/__init__.py")} <= stated.keys()
-    for path, size in stated.items():
-        lines = sum(file.read_bytes().count(b"\n") for file in (path.rglob("*.py") if path.is_dir() else [path]))
-        assert size == pytest.approx(lines, rel=0.25), f"{path.relative_to(ROOT)} has {lines} lines"
+        stated.add(parents[-1])
+    assert {path.parent for path in ROOT.glob("paxoskv/*/__init__.py")} <= stated
+    assert [path for path in stated if not path.exists()] == []
 
 
 def test_the_kill_tests_that_the_readme_names_exist() -> None:

@@ -7,7 +7,6 @@ fails, which then has to pass without the mutant. A mutant that survives is a te
 from __future__ import annotations
 
 import json
-import math
 import signal
 import subprocess
 import sys
@@ -29,7 +28,7 @@ TERMINATED = 128 + signal.SIGTERM
 @click.command()
 @click.option("--only", multiple=True, metavar="WORD", help="A part of a name, or a rule like P14; repeatable.")
 @click.option("--recent", is_flag=True, help=f"Only those of the files that the last {RECENT_COMMITS} commits changed.")
-@click.option("--seconds", type=click.FloatRange(1), default=math.inf, help="Begin no mutant after this time.")
+@click.option("--count", type=click.IntRange(1), help="Only this many, from the first on.")
 @click.option("--list", "listed", is_flag=True, help="Name the mutants and judge none.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=2, show_default=True, help="Mutants judged at a time.")
 @click.option("--timeout", type=click.FloatRange(1), default=240.0, show_default=True, help="For one run of tests, s.")
@@ -39,7 +38,7 @@ TERMINATED = 128 + signal.SIGTERM
 def main(
     only: tuple[str, ...],
     recent: bool,
-    seconds: float,
+    count: int | None,
     listed: bool,
     jobs: int,
     timeout: float,
@@ -53,6 +52,7 @@ def main(
         raise click.UsageError(f"no mutant is called {' or '.join(only)}")
     if recent:
         mutants = of_files(mutants, _changed_last())
+    mutants = mutants[:count]
     if listed:
         for one in mutants:
             click.echo(f"{one.name:<46} {one.rule_code:<5} {one.rule}")
@@ -64,7 +64,7 @@ def main(
     def told(verdict: Verdict) -> None:
         click.echo(row(verdict), err=output == "json")
 
-    verdicts = judge_all(ROOT, mutants, Limits(timeout, seeds, seeds_timeout, seconds), jobs, told)
+    verdicts = judge_all(ROOT, mutants, Limits(timeout, seeds, seeds_timeout), jobs, told)
     wall_s = time.monotonic() - began_s
     click.echo(summary(verdicts, wall_s), err=output == "json")
     if output == "json":

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -49,7 +48,6 @@ class Limits:
     timeout_s: float  # for one run of tests
     seeds: int  # lives in the simulated world, 0 for none
     seeds_s: float  # for all of them
-    total_s: float = math.inf  # no mutant is begun after this time
     hangs_s: float = HANGS_S  # for one test
 
     def doubled(self) -> Limits:
@@ -60,16 +58,13 @@ class Limits:
 def judge_all(
     repository: Path, mutants: Sequence[Mutant], limits: Limits, jobs: int, told: Callable[[Verdict], None]
 ) -> list[Verdict]:
-    """Return a verdict for each mutant that there was time for, in order; `told` hears of each at once.
+    """Return a verdict for each mutant, in order; `told` hears of each at once.
 
     A mutant that only timed out is judged again after all others, alone and with longer limits.
     """
-    deadline_s = time.monotonic() + limits.total_s
     places: SimpleQueue[Workplace] = SimpleQueue()
 
-    def judge_here(mutant: Mutant) -> Verdict | None:
-        if time.monotonic() > deadline_s:
-            return None
+    def judge_here(mutant: Mutant) -> Verdict:
         place = places.get()
         try:
             verdict = judge(place, mutant, limits)
@@ -93,7 +88,7 @@ def judge_all(
         for place in everywhere:
             stack.callback(place.stop)  # an interrupted run does not wait for its tests
         stack.callback(pool.shutdown, wait=False, cancel_futures=True)
-        first = list(filter(None, pool.map(judge_here, mutants)))
+        first = list(pool.map(judge_here, mutants))
         return [judge_again(one.mutant) if one.timed_out else one for one in first]
 
 

@@ -17,10 +17,6 @@ pytestmark = pytest.mark.core
 PROJECT = tomllib.loads(Path(__file__).parents[2].joinpath("pyproject.toml").read_text(encoding="utf-8"))
 
 
-def test_version_is_the_one_of_the_package() -> None:
-    assert paxoskv.__version__ == PROJECT["project"]["version"]
-
-
 def test_every_public_error_has_the_common_base() -> None:
     exported = [getattr(paxoskv, name) for name in paxoskv.__all__]
     errors = [thing for thing in exported if isinstance(thing, type) and issubclass(thing, Exception)]

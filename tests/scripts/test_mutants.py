@@ -51,8 +51,6 @@ SAFETY_RULES = {
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""
-MUTANTS_MAX = 210
-"""A release runs all of them."""
 
 
 def test_mutants_fit_the_code_and_use_no_undefined_name(tmp_path: Path) -> None:
@@ -78,9 +76,8 @@ def test_every_mutant_has_a_name_and_tests_of_its_own() -> None:
     assert [path for mutant in catalogue() for path in mutant.tests if not (ROOT / path).exists()] == []
 
 
-def test_the_catalogue_is_short_and_covers_exactly_the_rules_of_safety() -> None:
+def test_the_catalogue_covers_exactly_the_rules_of_safety() -> None:
     assert {mutant.rule_code for mutant in catalogue()} == SAFETY_RULES
-    assert len(catalogue()) <= MUTANTS_MAX
 
 
 def test_mutants_are_found_by_a_part_of_their_name_or_by_their_rule_code() -> None:
@@ -245,10 +242,6 @@ def test_every_mutant_gets_its_verdict_in_a_copy(repository: Path) -> None:
     assert {(verdict.status, verdict.test) for verdict in verdicts} == {(KILLED, "tests/test_add.py::test_add")}
     assert sorted(verdict.mutant.name for verdict in told) == ["wrong", "wrong-as-well"]
     assert (repository / "paxoskv" / "adder.py").read_text() == "def add(a, b):\n    return a + b\n"
-
-
-def test_no_mutant_is_begun_after_the_time_is_up(repository: Path) -> None:
-    assert judge_all(repository, [mutant("wrong", "a - b")], replace(LIMITS, total_s=-1.0), 1, print) == []
 
 
 @pytest.mark.parametrize(

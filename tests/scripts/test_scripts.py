@@ -1,4 +1,4 @@
-"""The scripts that loop tests, find an interpreter and give up root's rights, and the Makefile."""
+"""The scripts that find an interpreter and give up root's rights, and the Makefile."""
 
 from __future__ import annotations
 
@@ -10,33 +10,6 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-
-
-def test_the_loop_stops_at_the_first_failure_and_names_the_run(tmp_path: Path) -> None:
-    """A test that fails in its third run."""
-    count = tmp_path / "count"
-    test = tmp_path / "test_third.py"
-    test.write_text(
-        "from pathlib import Path\n"
-        "def test_third():\n"
-        f"    count = Path({str(count)!r})\n"
-        "    count.write_text((count.read_text() if count.exists() else '') + 'x')\n"
-        "    assert count.read_text() != 'xxx'\n"
-    )
-    loop = [
-        str(ROOT / "scripts" / "loop_tests.sh"),
-        "5",
-        str(test),
-        "-p",
-        "no:cacheprovider",
-        "--disable-plugin-autoload",
-    ]
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_XDIST")}
-    result = subprocess.run(loop, capture_output=True, text=True, timeout=100, env=environment)
-    assert result.returncode == 1
-    assert "run 2 of 5: 1 passed" in result.stdout
-    assert "run 3 of 5 failed" in result.stderr
-    assert count.read_text() == "xxx"
 
 
 @pytest.mark.parametrize(
@@ -102,7 +75,7 @@ def test_make_installs_again_after_the_clone_was_moved(tmp_path: Path) -> None:
         return "pip install" in subprocess.check_output(["make", "--dry-run", "run"], cwd=clone, text=True)
 
     clone = tmp_path.resolve() / "a clone"
-    for name in ("pyproject.toml", ".ci/constraints.txt", ".venv/.runnable"):
+    for name in ("pyproject.toml", "paxoskv/version.py", ".ci/constraints.txt", ".venv/.runnable"):
         (clone / name).parent.mkdir(parents=True, exist_ok=True)
         (clone / name).touch()
     shutil.copy(ROOT / "Makefile", clone)
