@@ -62,7 +62,7 @@ Each line imports only lines below it:
 - `service`: the parts behind it.
 - `status`: what a node reports about itself.
 - `access`: logins and the audit log.
-- `members`: changes of members, of the leader and of the release.
+- `members`: changes of members and of the leader.
 - `keys`: writes, reads and watches.
 - `state`: checkpoints, transfers and comparisons of the state.
 - `replication`: runs the Paxos core.
