@@ -1,7 +1,7 @@
-"""kill -9 under concurrent writers: of the leader, of a follower, of all at once, again and again (R1, R2, R3, R4).
+"""Real node processes are killed with SIGKILL while clients write (R1, R2, R3, R4).
 
-Whatever dies, at the end every acknowledged write is there once, nothing is there that nobody wrote, counters are
-what their increments add up to, and all replicas are equal.
+`Workload` runs the clients, and `load.progress(n)` waits for n more acknowledged writes. At the end, `check` asserts
+that every acknowledged write was applied once, that no other data has appeared, and that all replicas are equal.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from tests.support import PortLease, eventually
 
 pytestmark = pytest.mark.core
 
-WARM = 200
-"""Acknowledged changes before the first blow: sessions are open, counters exist, logs have grown."""
-STEP = 30
+MANY_WRITES = 200
+"""After this many writes, sessions are open, counters exist and logs have grown."""
+FEW_WRITES = 30
 KILLS = 12
 MISSED_SLOTS = 3_000
 """Nodes keep 1,024 chosen slots in memory for those that lag behind."""
@@ -68,49 +68,58 @@ def test_five_nodes_survive_two_kills_refuse_after_three_and_restart_with_every_
 async def test_the_leader_is_killed(tmp_path: Path, ports: PortLease, count: int) -> None:
     async with Cluster(tmp_path, ports, count) as cluster:
         async with Workload(cluster) as load:
-            await load.progress(WARM)
+            await load.progress(MANY_WRITES)
+
+            # Kill the leader. Another node takes over, and writes go on.
             leader = await cluster.leader()
             leader.kill()
             successor = await cluster.leader(number for number in cluster.nodes if number != leader.number)
             assert successor is not leader
-            await load.progress(WARM)
+            await load.progress(MANY_WRITES)
+
+            # The old leader rejoins under load.
             leader.start()
             await leader.serves()
-            await load.progress(WARM)
-        await check(cluster, load.account)
+            await load.progress(MANY_WRITES)
+        await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
 
 async def test_a_follower_is_killed(cluster: Cluster) -> None:
-    """The others do not even hold an election."""
     async with Workload(cluster) as load:
-        await load.progress(WARM)
+        await load.progress(MANY_WRITES)
+
+        # Writes go on without one follower.
         follower = (await cluster.followers())[0]
         follower.kill()
-        await load.progress(WARM)
+        await load.progress(MANY_WRITES)
+
+        # The follower rejoins under load.
         follower.start()
         await follower.serves()
-        await load.progress(WARM)
-    await check(cluster, load.account)
+        await load.progress(MANY_WRITES)
+    await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
 
 async def test_all_nodes_are_killed_at_once(cluster: Cluster) -> None:
-    """What a quorum had acknowledged was on its disks (P64)."""
+    """P64: a write is acknowledged only when it is on the disks of a quorum."""
     async with Workload(cluster) as load:
-        await load.progress(WARM)
+        await load.progress(MANY_WRITES)
         cluster.kill()
         cluster.start()
         await cluster.all_serve()
-        await load.progress(WARM)
-    await check(cluster, load.account)
+        await load.progress(MANY_WRITES)
+    await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
 
 async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts_again(
     tmp_path: Path, ports: PortLease
 ) -> None:
-    """What it missed has long left the others' memory and comes from their journals; then it is one of a majority."""
+    """The missed slots are no longer in the memory of its peers, so they have to come from their journals."""
     async with Cluster(tmp_path, ports, flags=["--batch-commands-max", "1"]) as cluster:
         async with Workload(cluster) as load:
-            await load.progress(WARM)
+            await load.progress(MANY_WRITES)
+
+            # A follower is down while thousands of slots are chosen.
             away, stays = await cluster.followers()
             away.kill()
             missed_from = (await stays.status())["commit_slot"]
@@ -120,53 +129,62 @@ async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts
                 return bool((await stays.status())["commit_slot"] > missed_from + MISSED_SLOTS)
 
             await eventually(far_enough, within_s=60, what=f"{MISSED_SLOTS} slots")
+
+            # It returns, and catches up slot by slot.
             away.start()
             await away.serves()
-            await load.progress(WARM)
+            await load.progress(MANY_WRITES)
         await cluster.agreement()
         assert (await away.status())["compacted_slot"] == 0, "it has copied a checkpoint instead of the slots"
+
+        # With the leader dead, an election needs both remaining nodes.
         (await cluster.leader()).kill()
         await cluster.leader(node.number for node in cluster if node.runs)
         cluster.start()
         await cluster.all_serve()
-        await check(cluster, load.account)
+        await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-async def test_a_storm_of_kills(cluster: Cluster, seed: int) -> None:
-    """Any nodes, one or all, also while they are starting: safety needs no luck (R4)."""
+async def test_no_write_is_lost_when_random_nodes_are_killed_repeatedly(cluster: Cluster, seed: int) -> None:
+    """R4: one, two or all three nodes are killed at a time, even while they are starting."""
     rng = Random(seed)
     async with Workload(cluster) as load:
-        await load.progress(WARM)
+        await load.progress(MANY_WRITES)
         for _ in range(KILLS):
+            # Writes must go on if a majority survives.
             victims = rng.sample(list(cluster.nodes), k=rng.choice([1, 1, 1, 2, 3]))
             cluster.kill(*victims)
             if sum(node.runs for node in cluster) >= cluster.majority:
-                await load.progress(STEP)
+                await load.progress(FEW_WRITES)
+
+            # Sometimes the next kill follows the restart at once.
             cluster.start(*victims)
             if rng.random() < 0.6:
-                await load.progress(STEP)
+                await load.progress(FEW_WRITES)
         await cluster.all_serve()
-        await load.progress(STEP)
-    await check(cluster, load.account)
+        await load.progress(FEW_WRITES)
+    await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
 
-async def test_orderly_ends_and_crashes_leave_the_same_data(cluster: Cluster) -> None:
-    """The state is what the journal holds: no restart, of whatever kind, changes the digest of what was applied."""
+async def test_a_restart_finds_the_same_data_after_a_kill_and_after_a_clean_stop(cluster: Cluster) -> None:
     async with Workload(cluster) as load:
-        await load.progress(WARM)
+        await load.progress(MANY_WRITES)
     for end in ("kill", "stop"):
+        # Record the data, and end all nodes.
         slot, _ = await cluster.agreement()
         before = {entry.key: entry async for entry in _everything(cluster)}
         if end == "kill":
             cluster.kill()
         else:
             assert [await node.stop() for node in cluster] == [0, 0, 0]
+
+        # After the restart, the data is the same, and the log continues.
         cluster.start()
         await cluster.all_serve()
         assert {entry.key: entry async for entry in _everything(cluster)} == before
         assert (await cluster.agreement())[0] > slot
-    await check(cluster, load.account)
+    await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
 
 async def _put_many(cluster: Cluster, account: Account, count: int) -> None:

@@ -21,27 +21,29 @@ from tests.paxos.world import Cluster
 
 pytestmark = pytest.mark.core
 
-LOW, MID, HIGH = Ballot(1, 2), Ballot(2, 1), Ballot(3, 3)
+LOW, MID, HIGH = Ballot(round=1, node=2), Ballot(round=2, node=1), Ballot(round=3, node=3)
 
 
-def prepare(acceptor: Acceptor, ballot: Ballot) -> Promise | Rejected:
+def send_prepare(acceptor: Acceptor, ballot: Ballot) -> Promise | Rejected:
+    """Send a Prepare for all slots, and return the acceptor's answer."""
     out = Effects()
-    acceptor.on_prepare(ballot.node, Prepare(ballot, 1), out)
+    acceptor.on_prepare(ballot.node, Prepare(ballot=ballot, from_slot=1), out)
     [envelope] = out.send_now + out.send_synced
     assert isinstance(envelope.message, Promise | Rejected)
     return envelope.message
 
 
-def accept(acceptor: Acceptor, ballot: Ballot, value: bytes = b"v", slot: int = 1) -> Accepted | Rejected:
+def send_accept(acceptor: Acceptor, ballot: Ballot, value: bytes = b"v", slot: int = 1) -> Accepted | Rejected:
+    """Send an Accept, and return the acceptor's answer."""
     out = Effects()
-    acceptor.on_accept(ballot.node, Accept(ballot, slot, value, 0), out)
+    acceptor.on_accept(ballot.node, Accept(ballot=ballot, slot=slot, value=value, commit_slot=0), out)
     [envelope] = out.send_now + out.send_synced
     assert isinstance(envelope.message, Accepted | Rejected)
     return envelope.message
 
 
-def fresh(promised: Ballot = NO_BALLOT, votes: dict[int, Vote] | None = None) -> Acceptor:
-    return Acceptor(1, Log(0, votes or {}), promised, 0)
+def new_acceptor(promised: Ballot = NO_BALLOT, votes: dict[int, Vote] | None = None) -> Acceptor:
+    return Acceptor(node=1, log=Log(commit_slot=0, open_votes=votes or {}), promised=promised, first_answer=0)
 
 
 # The model of failures
@@ -49,38 +51,46 @@ def fresh(promised: Ballot = NO_BALLOT, votes: dict[int, Vote] | None = None) ->
 
 def test_any_node_can_crash_and_restart() -> None:
     """The model: any node may crash, and start again with what it has stored."""
-    c = Cluster()
-    c.elect(1)
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Restart each node in turn, and write a value after each restart.
     for node in (3, 2, 1):
-        c.restart(node)
-        c.tick_until("a leader", leader_in=[1, 2, 3])
-        c.write(c.leaders()[0], b"after %d" % node)
-    assert [b"after %d" % node in c.chosen.values() for node in (1, 2, 3)] == [True] * 3
+        cluster.restart(node)
+        cluster.tick_until("a leader", leader_in=[1, 2, 3])
+        cluster.write(cluster.leaders()[0], b"after %d" % node)
+    assert [b"after %d" % node in cluster.chosen.values() for node in (1, 2, 3)] == [True] * 3
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
     """The model: the network may hold a message back, drop it, or deliver it twice."""
-    rng, c = random.Random(seed), Cluster(seed=seed)
+    rng, cluster = random.Random(seed), Cluster(seed=seed)
+
+    # For six seconds, whoever leads proposes values.
     for step in range(600):
-        c.now += 0.01
-        c.run_timers()
-        for leader in c.leaders():
-            if c.replica(leader).can_propose():
-                c.propose(leader, b"%d" % step)
-        rng.shuffle(c.wire)
-        packets, c.wire = c.wire, []
+        cluster.now += 0.01
+        cluster.run_timers()
+        for leader in cluster.leaders():
+            if cluster.replica(leader).can_propose():
+                cluster.propose(leader, b"%d" % step)
+
+        # The network reorders all messages. It loses 20 %, delays 10 %, and duplicates 20 %.
+        rng.shuffle(cluster.wire)
+        packets, cluster.wire = cluster.wire, []
         for packet in packets:
             fate = rng.random()
             if fate < 0.2:
                 continue
             if fate < 0.5:
-                c.put([packet])
+                cluster.put([packet])
             if fate > 0.3:
-                c.hand(packet)
-    assert len(c.chosen) > 10
-    c.tick(3.0)
-    assert len(set(c.commit_slots().values())) == 1
+                cluster.hand(packet)
+    assert len(cluster.chosen) > 10
+
+    # Once the network is reliable, all nodes catch up.
+    cluster.tick(3.0)
+    assert len(set(cluster.commit_slots().values())) == 1
 
 
 # The invariants
@@ -88,78 +98,98 @@ def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
 
 def test_p1_a_new_acceptor_votes_at_once() -> None:
     """P1: an acceptor that has promised nothing votes as soon as it is asked, or a lone proposal could fail."""
-    assert accept(fresh(), LOW) == Accepted(LOW, 1)
+    assert send_accept(new_acceptor(), LOW) == Accepted(ballot=LOW, slot=1)
 
 
 def test_an_acceptor_votes_again_in_a_higher_ballot() -> None:
     """A split vote must not block a slot, so a vote in a higher ballot replaces the earlier vote."""
-    acceptor = fresh()
-    assert accept(acceptor, LOW, b"a") == Accepted(LOW, 1)
-    assert accept(acceptor, MID, b"b") == Accepted(MID, 1)
-    assert prepare(acceptor, HIGH) == Promise(HIGH, 0, 1, 0, 0, ((1, Vote(MID, b"b")),), (), 1, 0)
+    acceptor = new_acceptor()
+    assert send_accept(acceptor, LOW, b"a") == Accepted(ballot=LOW, slot=1)
+    assert send_accept(acceptor, MID, b"b") == Accepted(ballot=MID, slot=1)
+
+    # The next Promise reports only the later vote.
+    assert send_prepare(acceptor, HIGH) == Promise(
+        ballot=HIGH,
+        part=0,
+        parts=1,
+        commit_slot=0,
+        compacted_slot=0,
+        votes=((1, Vote(MID, b"b")),),
+        faulty=(),
+        answer=1,
+        known_slot=0,
+    )
 
 
-def chosen_then_contested() -> Cluster:
-    """Nodes 1 and 2 alone choose "v"; then node 3, which never heard of it, takes the lead."""
-    c = Cluster()
-    c.elect(1)
-    c.cut(1, 3)
-    c.propose(1, b"v")
-    c.deliver(Accept, to=2)
-    c.deliver(Accepted, to=1)
-    assert c.chosen[2] == b"v"
-    c.crash(1)
-    c.wire.clear()
-    c.campaign(3)
-    c.settle()
-    assert c.leaders() == [3]
-    return c
+def new_leader_after_v_is_chosen() -> Cluster:
+    """Return a cluster in which "v" was chosen in slot 2, and whose new leader, node 3, had not voted for it."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Nodes 1 and 2 choose "v" without node 3.
+    cluster.cut(1, 3)
+    cluster.propose(1, b"v")
+    cluster.deliver(Accept, to=2)
+    cluster.deliver(Accepted, to=1)
+    assert cluster.chosen[2] == b"v"
+
+    # The leader dies, and node 3 is elected.
+    cluster.crash(1)
+    cluster.wire.clear()
+    cluster.campaign(3)
+    cluster.settle()
+    assert cluster.leaders() == [3]
+    return cluster
 
 
 def test_p2_a_higher_ballot_chooses_the_same_value() -> None:
     """P2: once a value is chosen, no higher ballot chooses a different value."""
-    c = chosen_then_contested()
-    assert c.commit_slots()[3] >= 2, "chosen again, under node 3's ballot"
-    assert c.chosen[2] == b"v"
+    cluster = new_leader_after_v_is_chosen()
+    assert cluster.commit_slots()[3] >= 2, "node 3 got slot 2 chosen again under its own ballot"
+    assert cluster.chosen[2] == b"v"
 
 
 def test_p2a_later_votes_are_for_the_chosen_value() -> None:
     """P2a: once a value is chosen, no acceptor votes for a different value in a higher ballot."""
-    c = chosen_then_contested()
+    cluster = new_leader_after_v_is_chosen()
     for node in (2, 3):
-        vote = c.nodes[node].journal.votes[2]
-        assert (vote.ballot, vote.value) == (c.replica(3).ballot, b"v")
+        vote = cluster.nodes[node].journal.votes[2]
+        assert (vote.ballot, vote.value) == (cluster.replica(3).ballot, b"v")
 
 
 def test_p2b_later_leaders_propose_the_chosen_value() -> None:
     """P2b: once a value is chosen, no leader proposes a different value in a higher ballot."""
-    c = Cluster()
-    c.elect(1)
-    c.write(1, b"v")
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.write(1, b"v")
+
+    # "v" is chosen in slot 2. Record all Accepts during four elections, with a restart after each.
     issued = []
     for leader in (2, 3, 1, 3):
-        c.campaign(leader)
-        while c.wire:
-            packet = c.wire.pop(0)
+        cluster.campaign(leader)
+        while cluster.wire:
+            packet = cluster.wire.pop(0)
             if isinstance(packet.message, Accept):
                 issued.append(packet.message)
-            c.hand(packet)
-        c.restart(leader % 3 + 1)
-        c.tick(0.5)
+            cluster.hand(packet)
+        cluster.restart(leader % 3 + 1)
+        cluster.tick(0.5)
+
+    # No later leader has proposed another value in that slot.
     assert all(message.value == b"v" for message in issued if message.slot == 2)
-    assert c.chosen[2] == b"v"
+    assert cluster.chosen[2] == b"v"
 
 
 def test_p2c_a_slot_without_a_vote_is_free() -> None:
     """P2c, first case: if a quorum reports no vote in a slot, the leader is free, and fills the slot with a no-op."""
-    assert safe_vote([{}, {2: Vote(LOW, b"elsewhere")}], 1).value == NOOP
+    assert safe_vote([{}, {2: Vote(LOW, b"elsewhere")}], slot=1).value == NOOP
 
 
 def test_p2c_the_highest_vote_decides() -> None:
     """P2c, second case: the reported vote with the highest ballot decides, in whatever order the reports arrive."""
     reports = [{1: Vote(LOW, b"low")}, {1: Vote(MID, b"mid")}, {}]
-    assert safe_vote(reports, 1).value == b"mid"
-    assert safe_vote(list(reversed(reports)), 1).value == b"mid"
+    assert safe_vote(reports, slot=1).value == b"mid"
+    assert safe_vote(list(reversed(reports)), slot=1).value == b"mid"
 
 
 # The algorithm
@@ -167,146 +197,173 @@ def test_p2c_the_highest_vote_decides() -> None:
 
 def test_a_promise_rules_out_lower_ballots() -> None:
     """Phase 1b: after a promise, the acceptor refuses every lower ballot, in every slot."""
-    acceptor = fresh()
-    prepare(acceptor, HIGH)
-    assert accept(acceptor, MID) == Rejected(MID, HIGH)
-    assert accept(acceptor, MID, slot=99) == Rejected(MID, HIGH), "in no slot"
+    acceptor = new_acceptor()
+    send_prepare(acceptor, HIGH)
+    assert send_accept(acceptor, MID) == Rejected(ballot=MID, promised=HIGH)
+    assert send_accept(acceptor, MID, slot=99) == Rejected(ballot=MID, promised=HIGH), "the promise covers all slots"
 
 
 def test_a_promise_reports_the_latest_vote() -> None:
     """Phase 1b: a Promise carries the acceptor's latest vote in each slot, and nothing if it has never voted."""
-    acceptor = fresh()
-    accept(acceptor, LOW, b"a")
-    accept(acceptor, MID, b"b")
-    answer = prepare(acceptor, HIGH)
+    acceptor = new_acceptor()
+    send_accept(acceptor, LOW, b"a")
+    send_accept(acceptor, MID, b"b")
+    answer = send_prepare(acceptor, HIGH)
     assert isinstance(answer, Promise)
     assert answer.votes == ((1, Vote(MID, b"b")),)
-    assert prepare(fresh(), LOW) == Promise(LOW, 0, 1, 0, 0, (), (), 1, 0)
+    assert send_prepare(new_acceptor(), LOW) == Promise(
+        ballot=LOW, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
+    )
 
 
 def test_a_candidate_proposes_only_with_a_quorum_of_promises() -> None:
     """Phase 2a: a candidate sends no Accept until a quorum has promised its ballot."""
-    c = Cluster(nodes=5)
-    c.campaign(1)
-    c.deliver(Prepare, to=2)
-    c.deliver(Promise)
-    assert not c.on_wire(Accept)
-    c.deliver(Prepare, to=3)
-    c.deliver(Promise)
-    assert len(c.on_wire(Accept)) == 4
+    cluster = Cluster(nodes=5)
+    cluster.campaign(1)
+
+    # Two promises of five, counting the candidate's own, are too few.
+    cluster.deliver(Prepare, to=2)
+    cluster.deliver(Promise)
+    assert not cluster.on_wire(Accept)
+
+    # The third promise makes a majority, and the new leader proposes to its four peers.
+    cluster.deliver(Prepare, to=3)
+    cluster.deliver(Promise)
+    assert len(cluster.on_wire(Accept)) == 4
 
 
 def test_a_free_slot_takes_the_value_of_a_client() -> None:
     """Phase 2a: where nobody has reported a vote, the leader may propose a client's value."""
-    c = Cluster()
-    c.elect(1)
-    slot = c.propose(1, b"the client's")
-    c.settle()
-    assert c.chosen[slot] == b"the client's"
+    cluster = Cluster()
+    cluster.elect(1)
+    slot = cluster.propose(1, b"the client's")
+    cluster.settle()
+    assert cluster.chosen[slot] == b"the client's"
 
 
 @pytest.mark.parametrize("promised", [NO_BALLOT, LOW, MID])
 def test_p1a_an_acceptor_votes_at_or_above_its_promise(promised: Ballot) -> None:
     """P1a: an acceptor votes in any ballot that is at least as high as its promise."""
-    assert accept(fresh(promised), MID) == Accepted(MID, 1)
+    assert send_accept(new_acceptor(promised), MID) == Accepted(ballot=MID, slot=1)
 
 
 def test_p1a_an_acceptor_refuses_below_its_promise() -> None:
     """P1a: an acceptor votes in no ballot that is lower than its promise."""
-    assert accept(fresh(HIGH), MID) == Rejected(MID, HIGH)
+    assert send_accept(new_acceptor(HIGH), MID) == Rejected(ballot=MID, promised=HIGH)
 
 
 def test_the_loser_of_phase_1_is_told() -> None:
     """Phase 1b: a Prepare below the promise gets a refusal. Silence would be safe too, but the candidate would wait."""
-    acceptor = fresh()
-    prepare(acceptor, HIGH)
-    assert prepare(acceptor, MID) == Rejected(MID, HIGH)
+    acceptor = new_acceptor()
+    send_prepare(acceptor, HIGH)
+    assert send_prepare(acceptor, MID) == Rejected(ballot=MID, promised=HIGH)
 
 
 def test_a_promise_does_not_rule_out_its_own_ballot() -> None:
     """Phase 2b: an acceptor votes in the ballot that it has promised, as long as no higher Prepare has arrived."""
-    acceptor = fresh()
-    prepare(acceptor, MID)
-    assert accept(acceptor, MID) == Accepted(MID, 1)
+    acceptor = new_acceptor()
+    send_prepare(acceptor, MID)
+    assert send_accept(acceptor, MID) == Accepted(ballot=MID, slot=1)
 
 
 def test_an_acceptor_remembers_its_votes_and_its_promise_across_a_restart() -> None:
     """An acceptor needs two things on disk: its highest promise, and its latest vote in each slot."""
-    c = Cluster()
-    c.elect(1)
-    slot = c.propose(1, b"v")
-    c.deliver(Accept, to=2)
-    c.wire.clear()
-    c.campaign(3)
-    c.deliver(Prepare, to=2)
-    promised = c.replica(2).promised
-    assert promised == c.replica(3).promised
-    c.restart(2)
-    assert c.replica(2).promised == promised
-    assert c.replica(2).log.votes[slot].value == b"v"
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 2 votes for "v".
+    slot = cluster.propose(1, b"v")
+    cluster.deliver(Accept, to=2)
+    cluster.wire.clear()
+
+    # It then promises node 3 a higher ballot.
+    cluster.campaign(3)
+    cluster.deliver(Prepare, to=2)
+    promised = cluster.replica(2).promised
+    assert promised == cluster.replica(3).promised
+
+    # Both survive a restart.
+    cluster.restart(2)
+    assert cluster.replica(2).promised == promised
+    assert cluster.replica(2).log.votes[slot].value == b"v"
 
 
 def test_phase_1a_a_candidate_sends_its_ballot_to_all() -> None:
     """Phase 1a: a candidate picks a ballot of its own, and asks every node for a promise."""
-    c = Cluster(nodes=5)
-    c.campaign(4)
-    [ballot] = {packet.message.ballot for packet in c.on_wire(Prepare) if isinstance(packet.message, Prepare)}
+    cluster = Cluster(nodes=5)
+    cluster.campaign(4)
+    [ballot] = {packet.message.ballot for packet in cluster.on_wire(Prepare) if isinstance(packet.message, Prepare)}
     assert ballot.node == 4
-    assert {packet.to for packet in c.on_wire(Prepare)} == {1, 2, 3, 5}
+    assert {packet.to for packet in cluster.on_wire(Prepare)} == {1, 2, 3, 5}
 
 
-@pytest.mark.parametrize(("promised", "answers"), [(LOW, True), (MID, True), (HIGH, False)])
-def test_phase_1b_promises_what_is_not_below_its_promise(promised: Ballot, answers: bool) -> None:
+@pytest.mark.parametrize(("promised", "promises"), [(LOW, True), (MID, True), (HIGH, False)])
+def test_phase_1b_an_acceptor_promises_any_ballot_at_or_above_its_promise(promised: Ballot, promises: bool) -> None:
     """Phase 1b: an acceptor promises a higher ballot, and also an equal one, which is a repeated Prepare."""
-    assert isinstance(prepare(fresh(promised), MID), Promise if answers else Rejected)
+    assert isinstance(send_prepare(new_acceptor(promised), MID), Promise if promises else Rejected)
 
 
 def test_phase_2a_the_leader_proposes_the_highest_vote() -> None:
     """Phase 2a: if the promises report different votes, the leader proposes the one with the highest ballot."""
-    c = Cluster(nodes=5)
-    first_vote(c, 1, b"low", voter=2)
-    first_vote(c, 3, b"high", voter=4)
-    c.crash(1)
-    c.crash(3)
-    c.campaign(5)
-    c.settle()
-    assert c.chosen[1] == b"high"
+    cluster = Cluster(nodes=5)
+
+    # In slot 1, node 2 votes for "low", and node 4 votes for "high" in a higher ballot.
+    plant_vote(cluster, node=1, value=b"low", voter=2)
+    plant_vote(cluster, node=3, value=b"high", voter=4)
+
+    # Both proposers die, so the quorum of node 5 includes both voters.
+    cluster.crash(1)
+    cluster.crash(3)
+    cluster.campaign(5)
+    cluster.settle()
+    assert cluster.chosen[1] == b"high"
 
 
-def first_vote(c: Cluster, node: NodeId, value: bytes, voter: NodeId) -> None:
+def plant_vote(cluster: Cluster, node: NodeId, value: bytes, voter: NodeId) -> None:
     """Have `voter` alone vote for `value` in slot 1 under a new ballot of `node`."""
-    ballot = Ballot(max(c.replica(one).promised.round for one in c.nodes) + 1, node)
-    message = Accept(ballot, 1, value, 0)
-    c.oracle.on_sent(c.nodes[node], message)
-    c.carry_out(c.nodes[voter], c.replica(voter).on_message(node, message, c.now))
-    c.wire.clear()
-    for one in c.nodes:
-        c.carry_out(c.nodes[one], c.replica(one).on_message(node, Heartbeat(NO_BALLOT, 0, 1, connected=False), c.now))
-    c.wire.clear()
+    ballot = Ballot(max(cluster.replica(one).promised.round for one in cluster.nodes) + 1, node)
+    message = Accept(ballot=ballot, slot=1, value=value, commit_slot=0)
+    cluster.oracle.on_sent(cluster.nodes[node], message)
+    cluster.carry_out(cluster.nodes[voter], cluster.replica(voter).on_message(node, message, cluster.now))
+    cluster.wire.clear()
+    for one in cluster.nodes:
+        cluster.carry_out(
+            cluster.nodes[one],
+            cluster.replica(one).on_message(
+                node, Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=1, connected=False), cluster.now
+            ),
+        )
+    cluster.wire.clear()
 
 
 def test_phase_2b_a_higher_promise_ends_the_votes_of_a_ballot() -> None:
     """Phase 2b: the same Accept gets a vote before a higher promise, and a refusal after it."""
-    acceptor = fresh()
-    prepare(acceptor, MID)
-    assert accept(acceptor, MID) == Accepted(MID, 1)
-    prepare(acceptor, HIGH)
-    assert accept(acceptor, MID) == Rejected(MID, HIGH)
+    acceptor = new_acceptor()
+    send_prepare(acceptor, MID)
+    assert send_accept(acceptor, MID) == Accepted(ballot=MID, slot=1)
+    send_prepare(acceptor, HIGH)
+    assert send_accept(acceptor, MID) == Rejected(ballot=MID, promised=HIGH)
 
 
 def test_a_refused_leader_steps_down() -> None:
     """A refusal names the higher ballot, so the old leader knows that it has been replaced."""
-    c = Cluster()
-    c.elect(1)
-    c.campaign(3)
-    c.deliver(Prepare, to=2)
-    assert c.leaders() == [1]
-    c.propose(1, b"late")
-    c.deliver(Accept, to=2)
-    [packet] = c.on_wire(Rejected)
-    assert packet.message == Rejected(Ballot(1, 1), c.replica(3).promised)
-    c.deliver(Rejected)
-    assert c.replica(1).role is Role.FOLLOWER
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 2 promises node 3 a higher ballot, unknown to the leader.
+    cluster.campaign(3)
+    cluster.deliver(Prepare, to=2)
+    assert cluster.leaders() == [1]
+
+    # Node 2 therefore rejects the leader's next proposal.
+    cluster.propose(1, b"late")
+    cluster.deliver(Accept, to=2)
+    [packet] = cluster.on_wire(Rejected)
+    assert packet.message == Rejected(ballot=Ballot(round=1, node=1), promised=cluster.replica(3).promised)
+
+    # The rejection ends the leadership.
+    cluster.deliver(Rejected)
+    assert cluster.replica(1).role is Role.FOLLOWER
 
 
 # Learning, progress, implementation
@@ -314,96 +371,110 @@ def test_a_refused_leader_steps_down() -> None:
 
 def test_the_leader_tells_the_learners() -> None:
     """Votes go to the leader alone, which counts them and tells the other nodes what is chosen."""
-    c = Cluster()
-    c.elect(1)
-    slot = c.propose(1, b"v")
-    c.deliver(Accept)
-    assert {packet.to for packet in c.on_wire(Accepted)} == {1}
-    c.deliver(Accepted)
-    assert c.commit_slots() == {1: slot, 2: slot - 1, 3: slot - 1}
-    c.tick(0.1)
-    assert set(c.commit_slots().values()) == {slot}
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # At first, only the leader knows that the value is chosen.
+    slot = cluster.propose(1, b"v")
+    cluster.deliver(Accept)
+    assert {packet.to for packet in cluster.on_wire(Accepted)} == {1}
+    cluster.deliver(Accepted)
+    assert cluster.commit_slots() == {1: slot, 2: slot - 1, 3: slot - 1}
+
+    # Its next heartbeat tells the followers.
+    cluster.tick(0.1)
+    assert set(cluster.commit_slots().values()) == {slot}
 
 
-def test_chosen_by_a_majority_only() -> None:
+def test_a_value_is_chosen_only_by_a_majority() -> None:
     """Two votes of five choose nothing. The third vote chooses the value."""
-    c = Cluster(nodes=5)
-    c.elect(1)
-    slot = c.propose(1, b"v")
-    c.deliver(Accept, to=2)
-    c.deliver(Accepted)
-    assert slot not in c.chosen
-    assert c.commit_slots()[1] == slot - 1
-    c.deliver(Accept, to=5)
-    c.deliver(Accepted)
-    assert c.chosen[slot] == b"v"
-    assert c.commit_slots()[1] == slot
+    cluster = Cluster(nodes=5)
+    cluster.elect(1)
+    slot = cluster.propose(1, b"v")
+
+    # The leader and node 2 vote.
+    cluster.deliver(Accept, to=2)
+    cluster.deliver(Accepted)
+    assert slot not in cluster.chosen
+    assert cluster.commit_slots()[1] == slot - 1
+
+    # Node 5 votes too.
+    cluster.deliver(Accept, to=5)
+    cluster.deliver(Accepted)
+    assert cluster.chosen[slot] == b"v"
+    assert cluster.commit_slots()[1] == slot
 
 
 def test_two_proposers_may_outbid_each_other_and_choose_nothing() -> None:
     """Paxos alone promises no progress: two candidates can take turns raising the ballot. That is still safe."""
-    c = Cluster()
+    cluster = Cluster()
+
+    # Nodes 1 and 3 take turns getting a promise from node 2, and neither reaches phase 2.
     promised = []
     for node in (1, 3, 1, 3):
-        c.campaign(node)
-        c.deliver(Prepare, to=2)
-        promised.append(c.replica(2).promised)
-        c.wire.clear()
+        cluster.campaign(node)
+        cluster.deliver(Prepare, to=2)
+        promised.append(cluster.replica(2).promised)
+        cluster.wire.clear()
     assert promised == sorted(promised)
-    assert c.chosen == {}
+    assert cluster.chosen == {}
 
 
 @pytest.mark.parametrize("seed", range(6))
 def test_a_single_leader_makes_progress(seed: int) -> None:
     """Progress comes from a single leader, which runs phase 1 once for all its writes."""
-    c = Cluster(nodes=5, seed=seed)
-    c.tick_until("one leads", leader_in=list(c.nodes))
-    c.tick(1.0)
-    ballots = c.oracle.ballots_used
-    [leader] = c.leaders()
-    c.write(leader, *(b"%d" % n for n in range(50)))
-    assert c.leaders() == [leader]
-    assert c.oracle.ballots_used == ballots, "phase 1 once per leadership"
-    assert set(c.commit_slots().values()) == {51}
+    cluster = Cluster(nodes=5, seed=seed)
+    cluster.tick_until("one leads", leader_in=list(cluster.nodes))
+    cluster.tick(1.0)
+
+    # Fifty writes need no further ballot. They follow the leader's no-op in slot 1.
+    ballots = cluster.oracle.ballots_used
+    [leader] = cluster.leaders()
+    cluster.write(leader, *(b"%d" % n for n in range(50)))
+    assert cluster.leaders() == [leader]
+    assert cluster.oracle.ballots_used == ballots, "phase 1 once per leadership"
+    assert set(cluster.commit_slots().values()) == {51}
 
 
 def test_no_ballot_is_used_twice() -> None:
     """The node's number tells the ballots of two nodes apart, and its stored promise makes its next one higher."""
-    assert len({Ballot(1, 1), Ballot(1, 2), Ballot(2, 1)}) == 3
-    c = Cluster()
+    assert len({Ballot(round=1, node=1), Ballot(round=1, node=2), Ballot(round=2, node=1)}) == 3
+
+    # Each candidate restarts before any peer has seen its ballot.
+    cluster = Cluster()
     used = []
     for node in (1, 2, 3, 1, 1, 2):
-        c.campaign(node)
-        used.append(c.replica(node).promised)
-        c.drop(Prepare)
-        c.restart(node)
+        cluster.campaign(node)
+        used.append(cluster.replica(node).promised)
+        cluster.drop(Prepare)
+        cluster.restart(node)
     assert len(set(used)) == len(used)
     assert all(ballot.node == node for ballot, node in zip(used, (1, 2, 3, 1, 1, 2), strict=True))
 
 
 def test_each_server_applies_the_same_commands_in_the_same_order() -> None:
     """State machine replication: each node gets the chosen values in order, once. `Cluster` checks every step."""
-    c = Cluster()
-    c.elect(1)
-    c.write(1, b"a", b"b", b"a")
-    assert list(c.chosen.items()) == [(1, NOOP), (2, b"a"), (3, b"b"), (4, b"a")]
-    assert c.commit_slots() == {1: 4, 2: 4, 3: 4}
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.write(1, b"a", b"b", b"a")
+    assert list(cluster.chosen.items()) == [(1, NOOP), (2, b"a"), (3, b"b"), (4, b"a")]
+    assert cluster.commit_slots() == {1: 4, 2: 4, 3: 4}
 
 
 def test_clients_send_commands_to_the_leader() -> None:
     """Only the leader proposes a client's command, and every node knows who leads."""
-    c = Cluster()
-    c.elect(2)
-    assert [c.replica(node).can_propose() for node in (1, 2, 3)] == [False, True, False]
-    assert [c.replica(node).leader for node in (1, 2, 3)] == [2, 2, 2]
+    cluster = Cluster()
+    cluster.elect(2)
+    assert [cluster.replica(node).can_propose() for node in (1, 2, 3)] == [False, True, False]
+    assert [cluster.replica(node).leader for node in (1, 2, 3)] == [2, 2, 2]
     with pytest.raises(AssertionError, match="without leading"):
-        c.propose(1, b"x")
+        cluster.propose(1, b"x")
 
 
-def test_our_own_vote_travels_like_any_other() -> None:
+def test_the_leader_sends_its_own_vote_to_itself_after_the_sync() -> None:
     """The leader is an acceptor too, and sends itself the same messages as the other nodes."""
-    c = Cluster(nodes=1)
-    c.tick_until("the only node leads", leader=1)
-    _, out = c.replica(1).propose(b"x", c.now)
+    cluster = Cluster(nodes=1)
+    cluster.tick_until("the only node leads", leader=1)
+    _, out = cluster.replica(1).propose(b"x", cluster.now)
     assert out.send_now == []
-    assert out.send_synced == [Envelope(1, Accepted(Ballot(1, 1), 2))]
+    assert out.send_synced == [Envelope(to=1, message=Accepted(ballot=Ballot(round=1, node=1), slot=2))]

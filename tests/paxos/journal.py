@@ -50,7 +50,7 @@ class FakeJournal:
         return {s: vote for s, vote in self.votes.items() if s > self.commit_slot and s not in self.damaged}
 
     def continue_from(self, slot: Slot, promised: Ballot) -> None:
-        """A start has found the state of `slot`, taken over under `promised`."""
+        """Start from a snapshot at `slot`, which carries the promise `promised`."""
         self.promised = max(self.promised, promised)
         if slot > self.commit_slot and not self.recovered().has_chosen_votes(slot, promised):
             self.compact(slot)

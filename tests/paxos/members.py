@@ -1,6 +1,7 @@
-"""The part of a state machine that the core needs: who the members are, as far as the log tells (P17).
+"""A tiny state machine that tracks only the members of the cluster (P17).
 
-A change is a value of its own, `change((1, 2, 4), listeners=(3,))`; one that comes before the last one rules is void.
+A test proposes a change as a value: `change((1, 2, 4), listeners=(3,))`. A change is ignored if the previous one has
+not taken effect yet.
 """
 
 from __future__ import annotations

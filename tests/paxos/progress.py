@@ -65,7 +65,7 @@ class Run:
     """A cluster that lives through a case. written_s: when a write was last chosen."""
 
     def __init__(self, case):
-        lease = LeaseTerms(Timing().election_timeout_s, 0.01) if case.has_leases else NO_LEASES
+        lease = LeaseTerms(Timing().election_timeout_s, drift_max=0.01) if case.has_leases else NO_LEASES
         self.cluster = c = SlowCluster(len(case.disks), phase2=case.phase2, lease=lease, seed=case.seed)
         self.case, self.written_s = case, c.now
         if case.trip_s:

@@ -15,7 +15,10 @@ class SlowCluster(Cluster):
         self.elect(1)
 
     def slow_down(self, trip_s, only=None, spared=()):
-        """Let a queue build up within a second, on all links or on those of one node. spared: sets of two nodes."""
+        """Raise the round trip to `trip_s` within a second, on all links or on those of node `only`.
+
+        spared: the links that stay fast, as sets of two nodes.
+        """
         links = [link for link in permutations(self.nodes, 2) if only in (None, *link) and {*link} not in spared]
         for step in range(1, 11):
             self._delays_s |= dict.fromkeys(links, trip_s / 2 * step / 10)

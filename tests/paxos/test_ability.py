@@ -1,4 +1,4 @@
-"""What node 1 of five concludes from its disk, its links and the reports of the others (P68)."""
+"""How node 1 of five decides whether it is able to lead, from its disk, its links and its peers' reports (P68)."""
 
 import pytest
 
@@ -21,18 +21,24 @@ DISKS = {
 }
 
 
-def view(nodes, phase2=None, trip_s=0.0):
-    """nodes: the disks from node 1 on. A "silent" or "rival" node sends no report, and a "cut" one no answer."""
+def view_of_node_1(nodes, phase2=None, trip_s=0.0):
+    """Return what node 1 knows. `nodes` has one word for each node from 1 on, and the rest are unreachable.
+
+    A word is the state of that node's disk, or one of these:
+    "silent": it answers heartbeats, but sends no report.
+    "rival": the same, but its own heartbeats offer to lead, which implies a good disk.
+    "cut": it reports a good disk, but answers no heartbeat.
+    """
     own, *others = nodes.split()
-    links = Connectivity((2, 3, 4, 5), Timing(), 0)
-    abilities = Abilities(1, Quorums.of(range(1, 6), phase2), links)
-    number = links.begin_round(NO_BALLOT, 0, 2, NOW - trip_s, Effects())
+    links = Connectivity(peers=(2, 3, 4, 5), timing=Timing(), first_round=0)
+    abilities = Abilities(node=1, quorums=Quorums.of(range(1, 6), phase2), connectivity=links)
+    number = links.begin_round(NO_BALLOT, commit_slot=0, quorum_peers=2, now=NOW - trip_s, out=Effects())
     for peer, word in enumerate(others, 2):
-        links.on_heartbeat(peer, Heartbeat(NO_BALLOT, 0, 1, connected=word == "rival"), NOW)
+        links.on_heartbeat(peer, Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=1, connected=word == "rival"), NOW)
         if word != "cut":
-            links.on_ack(peer, HeartbeatAck(NO_BALLOT, number, NO_BALLOT), NOW)
+            links.on_ack(peer, HeartbeatAck(ballot=NO_BALLOT, round=number, promised=NO_BALLOT), NOW)
         if word not in ("silent", "rival"):
-            abilities.on_report(peer, Ability(DISKS.get(word, READY), able=()), NOW)
+            abilities.on_report(peer, Ability(disk=DISKS.get(word, READY), able=()), NOW)
     abilities.update(DISKS[own], NOW)
     return abilities
 
@@ -55,30 +61,41 @@ def view(nodes, phase2=None, trip_s=0.0):
     ],
 )
 def test_being_able_and_being_unable_both_need_proof(nodes, phase2, verdict):
-    abilities = view(nodes, phase2)
+    """Node 1 is able if its own disk and those of a quorum are known to work, and unable if bad disks rule that out.
+
+    A slow disk or a missing report proves neither. `nodes` describes the nodes from 1 on.
+    """
+    abilities = view_of_node_1(nodes, phase2)
     assert abilities.is_able(NOW, is_campaigning=False) == (verdict == "able")
     assert abilities.is_unable(NOW) == (verdict == "unable")
 
 
-def test_a_leader_needs_no_more_promises():
-    assert not view("good good good hung", phase2=2).is_unable(NOW, is_leading=True)
+def test_a_sitting_leader_needs_good_disks_only_for_a_phase_2_quorum():
+    """Three good disks are too few for an election, which needs four, but enough to choose values."""
+    assert not view_of_node_1("good good good hung", phase2=2).is_unable(NOW, is_leading=True)
 
 
 def test_a_campaign_counts_slow_disks_but_no_hung_ones():
-    assert view("slow slow slow").is_able(NOW, is_campaigning=True)
-    assert not view("slow slow hung").is_able(NOW, is_campaigning=True)
+    """The campaign's own promises keep slow disks busy, which is no reason to give it up."""
+    assert view_of_node_1("slow slow slow").is_able(NOW, is_campaigning=True)
+    assert not view_of_node_1("slow slow hung").is_able(NOW, is_campaigning=True)
 
 
 def test_a_successor_is_another_voter_that_has_not_declined_itself():
-    abilities = view("good silent good silent")
-    abilities.on_report(2, Ability(READY, able=(1, 3, 6)), NOW)
+    abilities = view_of_node_1("good silent good silent")
+
+    # Node 2 names no usable node: 1 is ourselves, 3 does not call itself able, and 6 is no member.
+    abilities.on_report(2, Ability(disk=READY, able=(1, 3, 6)), NOW)
     assert abilities.successor() is None
-    abilities.on_report(2, Ability(READY, able=(2, 4)), NOW)
+
+    # Now it names itself and node 4. Only its claim about itself is passed on.
+    abilities.on_report(2, Ability(disk=READY, able=(2, 4)), NOW)
     assert (abilities.successor(), abilities.able_peers()) == (2, [2])
 
 
 @pytest.mark.parametrize(("trip_s", "full"), [(0.0, ()), (0.3, (2,))])
-def test_a_report_lasts_as_long_as_the_patience_with_its_link(trip_s, full):
-    abilities = view("good full", trip_s=trip_s)
+def test_a_disk_report_expires_later_on_a_slow_link(trip_s, full):
+    """After one second, the report of node 2 has expired on a fast link, but not with round trips of 0.3 s."""
+    abilities = view_of_node_1("good full", trip_s=trip_s)
     abilities.update(READY, NOW + 1)
     assert abilities.full() == full

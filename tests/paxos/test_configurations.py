@@ -15,15 +15,18 @@ FOUNDING = Quorums.of([1, 2, 3])
 
 
 @given(st.integers(1, 6), st.lists(st.booleans(), max_size=40))
-def test_a_change_rules_from_alpha_slots_after_its_own_on(alpha: int, log: list[bool]) -> None:
-    """Judged against the definition, slot by slot, with all that was applied and with all that was known before."""
+def test_a_change_of_members_takes_effect_alpha_slots_after_its_own(alpha: int, log: list[bool]) -> None:
+    """`log` says for each slot whether it holds a change of members."""
+    # Apply the log. Keep the state after each slot, and a plain table of the expected members of every slot.
     quorums_of = dict.fromkeys(range(1, len(log) + 2 * alpha + 2), FOUNDING)
-    states = [Configurations((Configuration(1, FOUNDING),), alpha)]
+    states = [Configurations((Configuration(first_slot=1, quorums=FOUNDING),), alpha)]
     for slot, is_change in enumerate(log, 1):
         members = [slot, 100, 101]
         states.append(after(states[-1], slot, change(members) if is_change else b"x"))
         if len(states[-1].known) > len(states[-2].known):
             quorums_of.update((later, Quorums.of(members)) for later in quorums_of if later >= slot + alpha)
+
+    # Each state knows the members of the next `alpha` slots. `open_to` is the last of those before a change.
     for applied_slot, state in enumerate(states):
         configuration, open_to = state.at(applied_slot)
         assert configuration.quorums == quorums_of[applied_slot + 1]
@@ -34,6 +37,6 @@ def test_a_change_rules_from_alpha_slots_after_its_own_on(alpha: int, log: list[
 
 
 def test_the_peers_of_a_node_are_all_other_voters_and_learners() -> None:
-    one = Configuration(1, FOUNDING, (4, 5))
-    assert one.peers_of(2) == (1, 3, 4, 5)
-    assert one.peers_of(5) == (1, 2, 3, 4)
+    configuration = Configuration(first_slot=1, quorums=FOUNDING, listeners=(4, 5))
+    assert configuration.peers_of(2) == (1, 3, 4, 5)
+    assert configuration.peers_of(5) == (1, 2, 3, 4)

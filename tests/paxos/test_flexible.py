@@ -1,6 +1,6 @@
-"""Quorums of unequal sizes: whoever counts, counts to the size of the phase it is in (Flexible Paxos).
+"""Flexible Paxos: each decision uses the quorum size of the right phase, and never a plain majority.
 
-Among five, votes of 2 choose and promises of 4 elect, or the other way round. A majority means nothing there.
+Among five nodes, four promises elect a leader and two votes choose a value, or the other way round.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from tests.paxos.world import Cluster
 
 pytestmark = pytest.mark.core
 
-MINE = Ballot(5, 1)
+OUR_BALLOT = Ballot(round=5, node=1)
 NOW = 100.0
 SIZES = [(4, 2), (2, 4)]
-"""Of phase 1 and of phase 2."""
+"""The quorum sizes of phase 1 and phase 2."""
 
 each_size = pytest.mark.parametrize(("phase1", "phase2"), SIZES)
 
@@ -36,34 +36,50 @@ def quorums(phase2: int) -> Quorums:
     return Quorums.of(range(1, 6), phase2)
 
 
-def replica(phase2: int) -> Replica:
+def new_replica(phase2: int) -> Replica:
     """Node 1 of five."""
-    return Replica(Settings(1, quorums(phase2), Timing()), Log(), NO_BALLOT, Random(1), NOW)
+    return Replica(Settings(node=1, quorums=quorums(phase2), timing=Timing()), Log(), NO_BALLOT, Random(1), NOW)
 
 
 def promise(votes: tuple[tuple[int, Vote], ...] = (), faulty: tuple[int, ...] = ()) -> Promise:
-    return Promise(MINE, 0, 1, 0, 0, votes, faulty, 1, 0)
+    return Promise(
+        ballot=OUR_BALLOT,
+        part=0,
+        parts=1,
+        commit_slot=0,
+        compacted_slot=0,
+        votes=votes,
+        faulty=faulty,
+        answer=1,
+        known_slot=0,
+    )
 
 
 @each_size
 def test_a_phase_1_quorum_elects(phase1: int, phase2: int) -> None:
-    one = Candidate(MINE, quorums(phase2))
+    candidate = Candidate(OUR_BALLOT, quorums(phase2))
+
+    # Before the promise of `node`, the candidate has `node - 1` promises.
     for node in range(1, 6):
-        assert one.has_quorum() == (node > phase1)
-        one.on_promise(node, promise())
+        assert candidate.has_quorum() == (node > phase1)
+        candidate.on_promise(node, promise())
 
 
 @each_size
 def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, phase2: int) -> None:
     """P5, P13: the vote that was chosen may be the one that is damaged."""
-    one = Candidate(MINE, quorums(phase2))
-    one.on_promise(1, promise())
+    candidate = Candidate(OUR_BALLOT, quorums(phase2))
+
+    # A phase-1 quorum promises, but the record of node 2 for slot 1 is damaged.
+    candidate.on_promise(sender=1, msg=promise())
     for node in range(2, phase1 + 1):
-        one.on_promise(node, promise(faulty=(1,) if node == 2 else ()))
-    assert one.has_quorum()
-    assert one.recovered(0) is None
-    one.on_promise(5, promise(((1, Vote(Ballot(4, 2), b"chosen")),)))
-    recovered = one.recovered(0)
+        candidate.on_promise(node, promise(faulty=(1,) if node == 2 else ()))
+    assert candidate.has_quorum()
+    assert candidate.recovered(commit_slot=0) is None
+
+    # One more intact report is enough.
+    candidate.on_promise(sender=5, msg=promise(((1, Vote(Ballot(round=4, node=2), b"chosen")),)))
+    recovered = candidate.recovered(commit_slot=0)
     assert recovered is not None
     assert [vote.value for vote in recovered] == [b"chosen"]
 
@@ -71,103 +87,131 @@ def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, ph
 @each_size
 def test_a_phase_2_quorum_chooses(phase1: int, phase2: int) -> None:
     log, chosen = Log(), []
-    one = Leader(MINE, (2, 3, 4, 5), quorums(phase2), 4, log, [])
-    accept = one.propose(b"x", NOW, Effects())
-    log.record(1, Vote(MINE, accept.value))
+    leader = Leader(OUR_BALLOT, peers=(2, 3, 4, 5), quorums=quorums(phase2), window=4, log=log, recovered=[])
+    accept = leader.propose(b"x", NOW, Effects())
+    log.record(1, Vote(OUR_BALLOT, accept.value))
+
+    # Only the last of `phase2` votes completes the quorum and commits the slot.
     for node in range(1, phase2 + 1):
-        chosen.append((one.on_accepted(node, Accepted(MINE, 1)), one.take_chosen(10.0)))
+        chosen.append((leader.on_accepted(node, Accepted(ballot=OUR_BALLOT, slot=1)), leader.take_chosen(now=10.0)))
     assert chosen == [(False, False)] * (phase2 - 1) + [(True, True)]
 
 
 @each_size
 def test_a_phase_2_quorum_confirms_a_read(phase1: int, phase2: int) -> None:
-    """P23: it meets every quorum that could have elected another leader."""
-    reads, out = LeaderReads(1, MINE, quorums(phase2), barrier_slot=1), Effects()
-    reads.add(1)
-    reads.on_round(7, 1, now=10.0)
+    """P23: it intersects every quorum that could have elected another leader."""
+    reads = LeaderReads(node=1, ballot=OUR_BALLOT, quorums=quorums(phase2), barrier_slot=1)
+    out = Effects()
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=1, now=10.0)
+
+    # The read waits until the leader and `phase2 - 1` peers have confirmed the round of heartbeats.
     for node in range(2, phase2 + 1):
-        reads.finish_rounds(1, 99, out)
-        reads.release(1, out)
+        reads.finish_rounds(commit_slot=1, open_to=99, out=out)
+        reads.release(commit_slot=1, out=out)
         assert out.reads_ready == []
-        reads.on_ack(node, HeartbeatAck(MINE, 7, MINE))
-    reads.finish_rounds(1, 99, out)
-    reads.release(1, out)
+        reads.on_ack(node, HeartbeatAck(ballot=OUR_BALLOT, round=7, promised=OUR_BALLOT))
+
+    # The last of those answers releases it.
+    reads.finish_rounds(commit_slot=1, open_to=99, out=out)
+    reads.release(commit_slot=1, out=out)
     assert out.reads_ready == [1]
 
 
 @each_size
-def test_consent_is_that_of_a_phase_1_quorum(phase1: int, phase2: int) -> None:
-    """P19: whoever can be elected may raise its ballot."""
-    one = Election(1, quorums(phase2), Timing(), Random(1), NOW)
-    attempt = one.start_pre_vote(NOW)
+def test_a_pre_vote_needs_a_phase_1_quorum(phase1: int, phase2: int) -> None:
+    """P19: a node may raise its ballot only if it could be elected."""
+    election = Election(node=1, quorums=quorums(phase2), timing=Timing(), rng=Random(1), now=NOW)
+    attempt = election.start_pre_vote(NOW)
+
+    # Before the reply of `node`, `node - 1` nodes have consented, counting this one.
     for node in range(2, 6):
-        assert one.is_granted() == (node > phase1)
-        one.on_pre_vote_reply(node, attempt)
+        assert election.is_granted() == (node > phase1)
+        election.on_pre_vote_reply(node, attempt)
 
 
-def claims(out: Effects) -> set[bool]:
-    """What the heartbeats of a step say of their sender's connection."""
+def connected_flags(out: Effects) -> set[bool]:
+    """Return what the heartbeats in `out` say about whether their sender reaches a quorum."""
     return {beat.message.connected for beat in out.send_now if isinstance(beat.message, Heartbeat)}
 
 
-def reach(one: Replica, *peers: int) -> None:
+def exchange_heartbeats(replica: Replica, *peers: int) -> None:
     """Complete a heartbeat round trip with each of `peers`, begun at NOW."""
-    for beat in one.on_timer(NOW).send_now:
+    for beat in replica.on_timer(NOW).send_now:
         if isinstance(beat.message, Heartbeat) and beat.to in peers:
-            one.on_message(beat.to, HeartbeatAck(NO_BALLOT, beat.message.round, NO_BALLOT), NOW)
+            replica.on_message(
+                beat.to, HeartbeatAck(ballot=NO_BALLOT, round=beat.message.round, promised=NO_BALLOT), NOW
+            )
 
 
 @each_size
-def test_a_node_stands_when_it_reaches_quorums_of_both_phases(phase1: int, phase2: int) -> None:
-    """P20: else it wins and cannot lead, or could lead and never wins."""
+def test_a_node_starts_a_pre_vote_only_if_it_reaches_quorums_of_both_phases(phase1: int, phase2: int) -> None:
+    """P20: it must be able both to win and to choose values. That takes four nodes here, counting itself."""
     for reached in (3, 4):
-        one = replica(phase2)
-        reach(one, *range(2, reached + 1))
-        asks = [envelope for envelope in one.on_timer(NOW + 0.2).send_now if isinstance(envelope.message, PreVote)]
-        assert len(asks) == (4 if reached == 4 else 0)
+        replica = new_replica(phase2)
+        exchange_heartbeats(replica, *range(2, reached + 1))
+        pre_votes = [
+            envelope for envelope in replica.on_timer(NOW + 0.2).send_now if isinstance(envelope.message, PreVote)
+        ]
+        assert len(pre_votes) == (4 if reached == 4 else 0)
 
 
 @each_size
-def test_a_leader_is_in_touch_with_a_phase_2_quorum(phase1: int, phase2: int) -> None:
-    """P20: it says so in its heartbeats, dates by it what it knows, and gives up without."""
+def test_a_leader_needs_contact_with_a_phase_2_quorum(phase1: int, phase2: int) -> None:
+    """P20: `reached` counts the leader too. `reached_s` returns the time of its last contact with a quorum."""
     for reached in (phase2 - 1, phase2):
-        one, out, is_enough = replica(phase2), Effects(), reached == phase2
-        reach(one, *range(2, reached + 1))
-        one._become_candidate(NOW, Effects())
-        assert not one.is_in_touch(NOW), "that is a leader's word"
-        assert one.reached_s(1, NOW) is None
-        one._become_leader(one.promised, [], NOW, out)
-        assert claims(out) == {is_enough}
-        assert one.is_in_touch(NOW + 0.1) == is_enough
-        assert one.reached_s(1, NOW + 0.1) == (NOW if is_enough else None)
-        assert one.reached_s(0, NOW + 0.1) is None, "what was chosen before it led is not applied yet"
-        one.on_timer(NOW + 0.1)
-        assert (one.role is Role.LEADER) == is_enough
+        replica, out, is_enough = new_replica(phase2), Effects(), reached == phase2
+        exchange_heartbeats(replica, *range(2, reached + 1))
+
+        # A candidate never claims such contact.
+        replica._become_candidate(NOW, Effects())
+        assert not replica.is_in_touch(NOW)
+        assert replica.reached_s(applied_slot=1, now=NOW) is None
+
+        # A leader claims it, also in its heartbeats, only if it reaches enough nodes.
+        replica._become_leader(replica.promised, recovered=[], now=NOW, out=out)
+        assert connected_flags(out) == {is_enough}
+        assert replica.is_in_touch(NOW + 0.1) == is_enough
+        assert replica.reached_s(applied_slot=1, now=NOW + 0.1) == (NOW if is_enough else None)
+        assert replica.reached_s(applied_slot=0, now=NOW + 0.1) is None, (
+            "what was chosen before it led is not applied yet"
+        )
+
+        # Otherwise it steps down at its next tick.
+        replica.on_timer(NOW + 0.1)
+        assert (replica.role is Role.LEADER) == is_enough
 
 
 @each_size
 def test_a_follower_is_connected_if_it_could_be_elected_and_choose_values(phase1: int, phase2: int) -> None:
+    """Its heartbeats say `connected` only if it reaches the larger of the two quorums, counting itself."""
     needed = max(phase1, phase2)
     for reached in (needed - 1, needed):
-        one = replica(phase2)
-        reach(one, *range(2, reached + 1))
-        assert claims(one.on_timer(NOW + 0.06)) == {reached == needed}
+        replica = new_replica(phase2)
+        exchange_heartbeats(replica, *range(2, reached + 1))
+        assert connected_flags(replica.on_timer(NOW + 0.06)) == {reached == needed}
 
 
 def test_a_majority_does_not_elect_where_two_votes_choose() -> None:
-    """P11, P2c. Nodes 1 and 2 chose "x"; the majority of 3, 4 and 5 never heard of it, and would choose a no-op."""
-    c = Cluster(5, phase2=2)
-    c.elect(1)
-    slot = c.propose(1, b"x")
-    c.deliver(Accept, to=2)
-    c.deliver(Accepted, to=1)
-    assert c.chosen[slot] == b"x"
-    c.wire.clear()
-    c.campaign(3)
+    """P11, P2c: a majority need not intersect a phase-2 quorum of two."""
+    cluster = Cluster(nodes=5, phase2=2)
+    cluster.elect(1)
+
+    # Nodes 1 and 2 choose "x".
+    slot = cluster.propose(1, b"x")
+    cluster.deliver(Accept, to=2)
+    cluster.deliver(Accepted, to=1)
+    assert cluster.chosen[slot] == b"x"
+
+    # Nodes 3, 4 and 5 have never seen it. Their promises do not elect node 3.
+    cluster.wire.clear()
+    cluster.campaign(3)
     for node in (4, 5):
-        c.deliver(Prepare, to=node)
-    c.deliver(Promise)
-    assert c.replica(3).role is Role.CANDIDATE
-    c.settle()
-    assert c.leaders() == [3]
-    assert c.chosen[slot] == b"x"
+        cluster.deliver(Prepare, to=node)
+    cluster.deliver(Promise)
+    assert cluster.replica(3).role is Role.CANDIDATE
+
+    # A fourth promise does, and reports "x".
+    cluster.settle()
+    assert cluster.leaders() == [3]
+    assert cluster.chosen[slot] == b"x"

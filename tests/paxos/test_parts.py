@@ -1,4 +1,4 @@
-"""A promise in parts: but for the votes each part tells the whole, so that their order changes nothing (P12)."""
+"""A large Promise is sent in parts. Each part repeats all fields but the votes, so any order works (P12)."""
 
 from __future__ import annotations
 
@@ -17,40 +17,96 @@ from paxoskv.paxos.quorum import Quorums
 
 pytestmark = pytest.mark.core
 
-MINE, OLD = Ballot(5, 1), Ballot(4, 2)
-COMMIT, KNOWN = 2, 6
+OUR_BALLOT, OLD = Ballot(round=5, node=1), Ballot(round=4, node=2)
+COMMIT_SLOT, KNOWN_SLOT = 2, 6
 
 
 @pytest.fixture
 def parts(monkeypatch: pytest.MonkeyPatch) -> list[Promise]:
-    """Three parts. Slots up to 6 are known to be chosen, and 4 of them lost; above, votes in 7, 9, 11, and 8 lost."""
+    """The Promise of node 2 in three parts, with one vote each, in slots 7, 9 and 11.
+
+    Node 2 knows that the slots up to 6 are chosen, but can supply only those up to 2. Slots 4 and 8 are damaged.
+    """
     monkeypatch.setattr(acceptor_module, "PART_VOTES_MAX", 1)
-    log = Log(COMMIT, {slot: Vote(OLD, b"%d" % slot) for slot in (7, 9, 11)}, [4, 8], 1, KNOWN)
+    log = Log(
+        COMMIT_SLOT,
+        {slot: Vote(OLD, b"%d" % slot) for slot in (7, 9, 11)},
+        faulty=[4, 8],
+        compacted_slot=1,
+        known_slot=KNOWN_SLOT,
+    )
     out = Effects()
-    Acceptor(2, log, NO_BALLOT, first_answer=6).on_prepare(1, Prepare(MINE, 1), out)
+    Acceptor(node=2, log=log, promised=NO_BALLOT, first_answer=6).on_prepare(
+        1, Prepare(ballot=OUR_BALLOT, from_slot=1), out
+    )
     return [envelope.message for envelope in out.send_synced if isinstance(envelope.message, Promise)]
 
 
 def test_each_part_of_a_promise_has_the_common_fields_and_its_own_votes(parts: list[Promise]) -> None:
     votes = [((slot, Vote(OLD, b"%d" % slot)),) for slot in (7, 9, 11)]
-    assert parts == [Promise(MINE, number, 3, COMMIT, 1, votes[number], (8,), 7, KNOWN) for number in range(3)]
+    assert parts == [
+        Promise(
+            ballot=OUR_BALLOT,
+            part=number,
+            parts=3,
+            commit_slot=COMMIT_SLOT,
+            compacted_slot=1,
+            votes=votes[number],
+            faulty=(8,),
+            answer=7,
+            known_slot=KNOWN_SLOT,
+        )
+        for number in range(3)
+    ]
 
 
 @pytest.mark.parametrize("order", [*permutations(range(3))])
 def test_parts_may_come_in_any_order(parts: list[Promise], order: tuple[int, ...]) -> None:
-    """Also what is damaged, and what is known to be chosen, counts whichever part comes first (P5, P13)."""
-    one = Candidate(MINE, Quorums.of([1, 2, 3]))
-    one.on_promise(1, Promise(MINE, 0, 1, 0, 0, (), (), 1, 0))
+    """P5, P13: the candidate also learns of the acceptor's damage, whichever part comes first."""
+    candidate = Candidate(OUR_BALLOT, Quorums.of([1, 2, 3]))
+    candidate.on_promise(
+        sender=1,
+        msg=Promise(
+            ballot=OUR_BALLOT,
+            part=0,
+            parts=1,
+            commit_slot=0,
+            compacted_slot=0,
+            votes=(),
+            faulty=(),
+            answer=1,
+            known_slot=0,
+        ),
+    )
+
+    # The Promise of node 2 counts once all three parts have arrived.
     for number in order:
-        assert not one.has_quorum()
-        assert one.on_promise(2, parts[number])
-        assert not one.on_promise(2, parts[number]), "a repeated part brings nothing forward"
-    assert one.has_quorum()
-    assert one.best_informed() == (COMMIT, 2)
-    assert one.recovered(COMMIT) is None, "node 2 cannot read what is chosen in slots 3 to 6"
-    assert one.recovered(KNOWN) is None, "node 2 may have voted in slot 8"
-    one.on_promise(3, Promise(MINE, 0, 1, 0, 0, (), (), 1, 0))
-    assert one.recovered(COMMIT) is None, "slots 3 to 6 are chosen, whatever the others do not know"
-    recovered = one.recovered(KNOWN)
+        assert not candidate.has_quorum()
+        assert candidate.on_promise(sender=2, msg=parts[number])
+        assert not candidate.on_promise(sender=2, msg=parts[number]), "a repeated part is no progress"
+    assert candidate.has_quorum()
+
+    # Its damaged records still block the recovery.
+    assert candidate.best_informed() == (COMMIT_SLOT, 2)
+    assert candidate.recovered(COMMIT_SLOT) is None, "node 2 cannot read what is chosen in slots 3 to 6"
+    assert candidate.recovered(KNOWN_SLOT) is None, "node 2 may have voted in slot 8"
+
+    # The empty Promise of node 3 shows that nothing was chosen in slot 8.
+    candidate.on_promise(
+        sender=3,
+        msg=Promise(
+            ballot=OUR_BALLOT,
+            part=0,
+            parts=1,
+            commit_slot=0,
+            compacted_slot=0,
+            votes=(),
+            faulty=(),
+            answer=1,
+            known_slot=0,
+        ),
+    )
+    assert candidate.recovered(COMMIT_SLOT) is None, "slots 3 to 6 are chosen, and must not be filled with no-ops"
+    recovered = candidate.recovered(KNOWN_SLOT)
     assert recovered is not None
     assert [vote.value for vote in recovered] == [b"7", NOOP, b"9", NOOP, b"11"]

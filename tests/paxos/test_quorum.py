@@ -27,7 +27,7 @@ def test_every_phase_1_quorum_meets_every_phase_2_quorum(count: int) -> None:
 
 
 def test_the_default_phase_1_quorum_is_the_smallest_that_intersects() -> None:
-    assert Quorums.of([5, 3, 1, 2, 4], phase2=2) == Quorums((1, 2, 3, 4, 5), 4, 2)
+    assert Quorums.of([5, 3, 1, 2, 4], phase2=2) == Quorums(members=(1, 2, 3, 4, 5), phase1=4, phase2=2)
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_one_node_less_is_no_quorum() -> None:
 
 @pytest.mark.parametrize("count", range(1, 7))
 def test_reports_are_enough_if_they_intersect_every_phase_2_quorum(count: int) -> None:
-    """P5: tried out for every set of acceptors and every size of a phase-2 quorum, the majority by default too."""
+    """P5: `meets_phase2` is compared with its definition, for every set of nodes and every quorum size."""
     members = range(1, count + 1)
     for phase2 in (None, *members):
         quorums = Quorums.of(members, phase2)

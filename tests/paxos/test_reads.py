@@ -1,4 +1,8 @@
-"""Linearizable reads without writing: the five rules of P23, at the leader and at a follower."""
+"""Linearizable reads that write nothing to the log, at the leader and at a follower (P23).
+
+A read is identified by a token. The leader confirms reads with a numbered round of heartbeats. A follower sends a
+numbered ReadIndex request, and the reply names the slot that it must have committed before it answers.
+"""
 
 from __future__ import annotations
 
@@ -12,20 +16,20 @@ from paxoskv.paxos.reads import FollowerReads, LeaderReads
 
 pytestmark = pytest.mark.core
 
-MINE = Ballot(3, 1)
-BARRIER = 5
+OUR_BALLOT = Ballot(round=3, node=1)
+NOOP_SLOT = 5
 
 
 def leader_reads(nodes: int = 3) -> LeaderReads:
-    return LeaderReads(1, MINE, Quorums.of(range(1, nodes + 1)), BARRIER)
+    return LeaderReads(node=1, ballot=OUR_BALLOT, quorums=Quorums.of(range(1, nodes + 1)), barrier_slot=NOOP_SLOT)
 
 
-def ack(number: int, ballot: Ballot = MINE, promised: Ballot = MINE) -> HeartbeatAck:
-    return HeartbeatAck(ballot, number, promised)
+def ack(round_number: int, ballot: Ballot = OUR_BALLOT, promised: Ballot = OUR_BALLOT) -> HeartbeatAck:
+    return HeartbeatAck(ballot=ballot, round=round_number, promised=promised)
 
 
-def confirmed(reads: LeaderReads, commit_slot: int = 9, open_to: int = 99) -> Effects:
-    """The effects of finishing the round and releasing at `commit_slot`."""
+def release_confirmed(reads: LeaderReads, commit_slot: int = 9, open_to: int = 99) -> Effects:
+    """Finish the rounds that a quorum has confirmed, and release the reads that `commit_slot` allows."""
     out = Effects()
     reads.finish_rounds(commit_slot, open_to, out)
     reads.release(commit_slot, out)
@@ -34,249 +38,319 @@ def confirmed(reads: LeaderReads, commit_slot: int = 9, open_to: int = 99) -> Ef
 
 def test_a_read_waits_for_a_quorum_of_a_round_begun_after_it() -> None:
     reads = leader_reads()
-    reads.add(1)
-    assert reads.wants_round(0.0, 10.0)
-    reads.on_round(7, commit_slot=9, now=10.0)
-    assert confirmed(reads) == Effects()
-    reads.on_ack(2, ack(7))
-    assert confirmed(reads) == Effects(reads_ready=[1])
+    reads.add(token=1)
+    assert reads.wants_round(round_trip_s=0.0, now=10.0)
+
+    # A round of heartbeats begins, and the read waits for an answer.
+    reads.on_round(number=7, commit_slot=9, now=10.0)
+    assert release_confirmed(reads) == Effects()
+
+    # Node 2 and the leader are a quorum.
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    assert release_confirmed(reads) == Effects(reads_ready=[1])
 
 
 def test_reads_that_arrive_during_a_round_wait_for_the_next_one() -> None:
-    """P23 (2)."""
+    """P23: a round of heartbeats proves nothing about the time after it was sent."""
     reads = leader_reads()
-    reads.add(1)
-    reads.on_round(7, 9, now=10.0)
-    reads.add(2)
-    assert not reads.wants_round(0.0, 10.0)
-    reads.on_ack(2, ack(7))
-    assert confirmed(reads).reads_ready == [1]
-    assert reads.wants_round(0.0, 10.0)
-    reads.on_round(8, 9, now=10.0)
-    reads.on_ack(2, ack(7))
-    assert confirmed(reads) == Effects()
-    reads.on_ack(3, ack(8))
-    assert confirmed(reads).reads_ready == [2]
+
+    # Read 2 arrives during round 7, which therefore confirms only read 1.
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=9, now=10.0)
+    reads.add(token=2)
+    assert not reads.wants_round(round_trip_s=0.0, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    assert release_confirmed(reads).reads_ready == [1]
+
+    # Read 2 needs an answer to round 8.
+    assert reads.wants_round(round_trip_s=0.0, now=10.0)
+    reads.on_round(number=8, commit_slot=9, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    assert release_confirmed(reads) == Effects()
+    reads.on_ack(sender=3, msg=ack(round_number=8))
+    assert release_confirmed(reads).reads_ready == [2]
 
 
 @pytest.mark.parametrize(
     "message",
-    [ack(6), ack(7, ballot=Ballot(2, 1)), ack(7, ballot=Ballot(4, 1)), ack(7, promised=Ballot(4, 2))],
+    [
+        ack(round_number=6),
+        ack(round_number=7, ballot=Ballot(round=2, node=1)),
+        ack(round_number=7, ballot=Ballot(round=4, node=1)),
+        ack(round_number=7, promised=Ballot(round=4, node=2)),
+    ],
     ids=["earlier round", "earlier ballot", "later ballot", "promised another"],
 )
 def test_an_ack_that_does_not_confirm_this_leadership_is_not_counted(message: HeartbeatAck) -> None:
-    """P23 (3), (4)."""
+    """P23: the answer must be for this round or a later one, for our ballot, and without a higher promise."""
     reads = leader_reads()
-    reads.add(1)
-    reads.on_round(7, 9, now=10.0)
-    reads.on_ack(2, message)
-    assert confirmed(reads) == Effects()
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=9, now=10.0)
+    reads.on_ack(sender=2, msg=message)
+    assert release_confirmed(reads) == Effects()
 
 
 def test_an_ack_of_a_later_round_confirms_as_well() -> None:
-    """The round's own heartbeats may be lost; those after it began later still."""
+    """The read's own heartbeats may be lost. Any later round also began after the read."""
     reads = leader_reads()
-    reads.add(1)
-    reads.on_round(7, 9, now=10.0)
-    reads.on_ack(2, ack(8))
-    assert confirmed(reads).reads_ready == [1]
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=9, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=8))
+    assert release_confirmed(reads).reads_ready == [1]
 
 
-def test_one_peer_counts_once() -> None:
+def test_two_acks_of_one_peer_do_not_confirm_a_read_among_five_nodes() -> None:
     reads = leader_reads(nodes=5)
-    reads.add(1)
-    reads.on_round(7, 9, now=10.0)
-    reads.on_ack(2, ack(7))
-    reads.on_ack(2, ack(7))
-    assert confirmed(reads) == Effects()
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=9, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    assert release_confirmed(reads) == Effects()
 
 
-def test_no_read_before_the_barrier_of_the_leadership() -> None:
-    """P23 (1): everything phase 1 recovered, and the leader's own no-op, come first."""
+def test_no_read_before_the_leaders_opening_noop_is_chosen() -> None:
+    """P23: until then, the leader may lack writes that its predecessor has acknowledged."""
     reads = leader_reads()
-    reads.add(1)
-    reads.on_round(7, commit_slot=2, now=10.0)
-    reads.on_ack(2, ack(7))
-    assert confirmed(reads, BARRIER - 1) == Effects()
-    assert confirmed(reads, BARRIER).reads_ready == [1]
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=2, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    assert release_confirmed(reads, NOOP_SLOT - 1) == Effects()
+    assert release_confirmed(reads, NOOP_SLOT).reads_ready == [1]
 
 
 def test_a_read_waits_for_the_slot_noted_when_its_round_began() -> None:
-    """P23 (5)."""
+    """P23: the read must see every slot that was committed at that time."""
     reads = leader_reads()
-    reads.add(1)
-    reads.on_round(7, commit_slot=8, now=10.0)
-    reads.on_ack(2, ack(7))
-    assert confirmed(reads, 7) == Effects()
-    assert confirmed(reads, 8).reads_ready == [1]
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=8, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    assert release_confirmed(reads, commit_slot=7) == Effects()
+    assert release_confirmed(reads, commit_slot=8).reads_ready == [1]
 
 
-def test_a_follower_is_told_the_slot_and_may_be_answered_before_we_reached_it() -> None:
+def test_a_new_leader_tells_a_follower_to_wait_for_its_opening_noop() -> None:
     reads = leader_reads()
-    reads.add_request(3, 77)
-    assert reads.wants_round(0.0, 10.0)
-    reads.on_round(7, 2, now=10.0)
-    reads.on_ack(2, ack(7))
-    assert confirmed(reads, 3) == Effects(send_now=[Envelope(3, ReadIndexReply(77, MINE, BARRIER, 3))])
+    reads.add_request(sender=3, request=77)
+    assert reads.wants_round(round_trip_s=0.0, now=10.0)
+    reads.on_round(number=7, commit_slot=2, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+
+    # The reply leaves as soon as the round is confirmed, although that slot is not chosen yet.
+    assert release_confirmed(reads, commit_slot=3) == Effects(
+        send_now=[
+            Envelope(to=3, message=ReadIndexReply(request=77, ballot=OUR_BALLOT, read_slot=NOOP_SLOT, commit_slot=3))
+        ]
+    )
 
 
 def test_a_lost_leadership_fails_every_read_whatever_it_waits_for() -> None:
-    """P23 (4)."""
+    """P23: `take` removes all unanswered reads, so that a deposed leader can fail them."""
     reads = leader_reads()
-    reads.add(1)
-    reads.on_round(7, 9, now=10.0)
-    reads.on_ack(2, ack(7))
-    confirmed(reads, 1)
-    reads.add(2)
-    reads.on_round(8, 9, now=10.0)
-    reads.add(3)
+
+    # Read 1 is confirmed, and waits for its slot.
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=9, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    release_confirmed(reads, commit_slot=1)
+
+    # Read 2 waits for the answers to its round, and read 3 for a round to begin.
+    reads.add(token=2)
+    reads.on_round(number=8, commit_slot=9, now=10.0)
+    reads.add(token=3)
     assert sorted(reads.take().tokens) == [1, 2, 3]
     assert not reads.take()
 
 
-def test_a_follower_asks_once_for_all_that_waits() -> None:
+def test_a_follower_sends_one_request_for_all_waiting_reads() -> None:
     reads, out = FollowerReads(first_request=40), Effects()
-    reads.add(1)
-    reads.add(2)
-    reads.ask(3, 0.0, 10.0, out)
-    reads.add(4)
-    reads.ask(3, 0.0, 10.1, out)
-    assert out == Effects(send_now=[Envelope(3, ReadIndex(41))])
+    reads.add(token=1)
+    reads.add(token=2)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=out)
+
+    # A later read sends nothing while that request is open.
+    reads.add(token=4)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.1, out=out)
+    assert out == Effects(send_now=[Envelope(to=3, message=ReadIndex(request=41))])
 
 
-def answered(reads: FollowerReads, ask: int, read_slot: int, commit_slot: int) -> Effects:
+def deliver_reply(reads: FollowerReads, request: int, read_slot: int, commit_slot: int) -> Effects:
+    """Deliver the leader's reply to `request`, and release the reads that the follower's `commit_slot` allows."""
     out = Effects()
-    reads.on_answer(ReadIndexReply(ask, MINE, read_slot, read_slot))
+    reads.on_answer(ReadIndexReply(request=request, ballot=OUR_BALLOT, read_slot=read_slot, commit_slot=read_slot))
     reads.release(commit_slot, out)
     return out
 
 
 def test_a_follower_waits_until_it_has_the_slot() -> None:
-    reads = FollowerReads(40)
-    reads.add(1)
-    reads.ask(3, 0.0, 10.0, Effects())
-    assert answered(reads, 41, read_slot=6, commit_slot=5) == Effects()
+    reads = FollowerReads(first_request=40)
+    reads.add(token=1)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
+
+    # The leader names slot 6, but the follower has committed only slot 5.
+    assert deliver_reply(reads, request=41, read_slot=6, commit_slot=5) == Effects()
+
+    # The read is released when slot 6 is committed.
     out = Effects()
-    reads.release(6, out)
+    reads.release(commit_slot=6, out=out)
     assert out == Effects(reads_ready=[1])
 
 
-@pytest.mark.parametrize("ask", [40, 42, 0])
-def test_an_answer_to_another_question_is_no_answer(ask: int) -> None:
-    """P31: an answer from before a restart, or to a question given up, must not release a later read."""
-    reads = FollowerReads(40)
-    reads.add(1)
-    reads.ask(3, 0.0, 10.0, Effects())
-    assert answered(reads, ask, 1, 9) == Effects()
+@pytest.mark.parametrize("number", [40, 42, 0])
+def test_a_reply_to_another_request_releases_no_read(number: int) -> None:
+    """P31: the open request has the number 41. Any other reply is late, or from before a restart."""
+    reads = FollowerReads(first_request=40)
+    reads.add(token=1)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
+    assert deliver_reply(reads, number, read_slot=1, commit_slot=9) == Effects()
 
 
-def test_a_late_answer_does_not_release_reads_that_came_after_the_question() -> None:
-    reads = FollowerReads(40)
-    reads.add(1)
-    reads.ask(3, 0.0, 10.0, Effects())
+def test_a_late_reply_does_not_release_reads_that_began_after_its_request() -> None:
+    reads = FollowerReads(first_request=40)
+
+    # Request 41 times out, and read 1 fails.
+    reads.add(token=1)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
     failed = Effects()
-    reads.fail_overdue(10.0, failed)
+    reads.fail_overdue(before_s=10.0, out=failed)
     assert failed == Effects(reads_failed=[1])
-    reads.add(2)
-    assert answered(reads, 41, 1, 9) == Effects()
-    reads.ask(3, 0.0, 10.5, Effects())
-    assert answered(reads, 41, 1, 9) == Effects()
-    assert answered(reads, 42, 1, 9).reads_ready == [2]
+
+    # Its late reply does not release read 2, either before or after request 42 is sent.
+    reads.add(token=2)
+    assert deliver_reply(reads, request=41, read_slot=1, commit_slot=9) == Effects()
+    reads.ask(leader=3, round_trip_s=0.0, now=10.5, out=Effects())
+    assert deliver_reply(reads, request=41, read_slot=1, commit_slot=9) == Effects()
+
+    # The reply to request 42 does.
+    assert deliver_reply(reads, request=42, read_slot=1, commit_slot=9).reads_ready == [2]
 
 
-def test_only_an_overdue_question_is_given_up_and_what_waits_may_be_asked_next() -> None:
-    reads, out = FollowerReads(40), Effects()
-    reads.add(1)
-    reads.ask(3, 0.0, 10.0, out)
-    reads.add(2)
-    reads.fail_overdue(9.9, out)
+def test_an_overdue_request_fails_its_own_reads_and_the_next_request_follows() -> None:
+    reads, out = FollowerReads(first_request=40), Effects()
+
+    # Read 1 is requested at time 10.0, and read 2 waits behind it.
+    reads.add(token=1)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=out)
+    reads.add(token=2)
+    reads.fail_overdue(before_s=9.9, out=out)
     assert out.reads_failed == []
-    reads.fail_overdue(10.0, out)
-    reads.ask(3, 0.0, 10.5, out)
-    assert out == Effects(send_now=[Envelope(3, ReadIndex(41)), Envelope(3, ReadIndex(42))], reads_failed=[1])
+
+    # The request times out. Only read 1 fails, and read 2 gets a request of its own.
+    reads.fail_overdue(before_s=10.0, out=out)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.5, out=out)
+    assert out == Effects(
+        send_now=[Envelope(to=3, message=ReadIndex(request=41)), Envelope(to=3, message=ReadIndex(request=42))],
+        reads_failed=[1],
+    )
 
 
-def test_the_reads_of_all_overlapping_questions_fail() -> None:
-    reads, out = FollowerReads(40), Effects()
+def test_overlapping_requests_time_out_separately_and_fail_together() -> None:
+    reads, out = FollowerReads(first_request=40), Effects()
+
+    # On a slow link, three requests are open at once, from the times 11, 12 and 13.
     for token in (1, 2, 3):
         reads.add(token)
-        reads.ask(3, 0.15, 10.0 + token, out)
-    reads.fail_overdue(12.0, out)
+        reads.ask(leader=3, round_trip_s=0.15, now=10.0 + token, out=out)
+
+    # The first two time out.
+    reads.fail_overdue(before_s=12.0, out=out)
     assert out.reads_failed == [1, 2]
+
+    # A change of leader fails the rest.
     reads.fail(out)
     assert out.reads_failed == [1, 2, 3]
 
 
 def test_a_read_is_given_up_by_a_node_that_does_not_catch_up() -> None:
-    """P33: it would be held for as long as the node is behind, whoever has asked in the meantime."""
-    reads, out = FollowerReads(40), Effects()
-    reads.add(1)
-    reads.ask(3, 0.0, 10.0, Effects())
-    assert answered(reads, 41, read_slot=6, commit_slot=5) == Effects()
-    reads.fail_overdue(9.9, out)
+    """P33: catching up may take any time, and the client can try another node."""
+    reads, out = FollowerReads(first_request=40), Effects()
+    reads.add(token=1)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
+
+    # The leader names slot 6, which the follower lacks.
+    assert deliver_reply(reads, request=41, read_slot=6, commit_slot=5) == Effects()
+    reads.fail_overdue(before_s=9.9, out=out)
     assert out.reads_failed == []
-    reads.fail_overdue(10.0, out)
-    reads.release(6, out)
+
+    # The read times out, and is not released when the slot arrives later.
+    reads.fail_overdue(before_s=10.0, out=out)
+    reads.release(commit_slot=6, out=out)
     assert out == Effects(reads_failed=[1])
 
 
 def test_a_change_of_leader_fails_everything_unanswered() -> None:
-    reads, out = FollowerReads(40), Effects()
-    reads.add(1)
-    reads.ask(3, 0.0, 10.0, Effects())
-    answered(reads, 41, 9, 1)
-    reads.add(2)
-    reads.ask(3, 0.0, 10.0, Effects())
-    reads.add(3)
+    reads, out = FollowerReads(first_request=40), Effects()
+
+    # Read 1 waits for its slot.
+    reads.add(token=1)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
+    deliver_reply(reads, request=41, read_slot=9, commit_slot=1)
+
+    # Read 2 waits for the leader's reply, and read 3 has no request yet.
+    reads.add(token=2)
+    reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
+    reads.add(token=3)
+
+    # All three fail, and a late reply releases nothing.
     reads.fail(out)
     assert sorted(out.reads_failed) == [1, 2, 3]
-    assert answered(reads, 42, 1, 9) == Effects()
+    assert deliver_reply(reads, request=42, read_slot=1, commit_slot=9) == Effects()
 
 
-LONG_S = 0.15
+LONG_TRIP_S = 0.15
 
 
 def test_rounds_overlap_on_a_long_link_and_each_confirms_only_the_reads_before_it():
     reads = leader_reads()
+
+    # Four reads each get a round of heartbeats at once.
     for number in (1, 2, 3, 4):
         reads.add(number)
-        assert reads.wants_round(LONG_S, 10.0)
-        reads.on_round(number, 9, 10.0)
-    reads.add(5)
-    assert not reads.wants_round(LONG_S, 10.0)
-    assert reads.wants_round(LONG_S, 10.002)
-    reads.on_ack(2, ack(2))
-    assert confirmed(reads).reads_ready == [1, 2]
+        assert reads.wants_round(LONG_TRIP_S, now=10.0)
+        reads.on_round(number, commit_slot=9, now=10.0)
+
+    # A fifth round may begin only 2 ms later.
+    reads.add(token=5)
+    assert not reads.wants_round(LONG_TRIP_S, now=10.0)
+    assert reads.wants_round(LONG_TRIP_S, now=10.002)
+
+    # The answer to round 2 confirms reads 1 and 2, and no later one.
+    reads.on_ack(sender=2, msg=ack(round_number=2))
+    assert release_confirmed(reads).reads_ready == [1, 2]
     assert sorted(reads.take().tokens) == [3, 4, 5]
 
 
 def test_a_long_link_gets_more_rounds_the_longer_the_first_one_takes():
+    """Four rounds of heartbeats may be open at once, plus one for every 2 ms. With nine open, the next waits 10 ms."""
     reads = leader_reads()
     for number in range(1, 10):
-        reads.on_round(number, 9, 10.0)
-    reads.add(1)
-    assert [reads.wants_round(LONG_S, now) for now in (10.009, 10.011)] == [False, True]
+        reads.on_round(number, commit_slot=9, now=10.0)
+    reads.add(token=1)
+    assert [reads.wants_round(LONG_TRIP_S, now) for now in (10.009, 10.011)] == [False, True]
 
 
-def test_asks_overlap_on_a_long_link_and_an_answer_serves_no_later_one():
-    reads, out = FollowerReads(100), Effects()
+def test_requests_overlap_on_a_long_link_and_a_reply_serves_no_later_request():
+    reads, out = FollowerReads(first_request=100), Effects()
     for token in (1, 2, 3):
         reads.add(token)
-        reads.ask(3, LONG_S, 10.0, out)
+        reads.ask(leader=3, round_trip_s=LONG_TRIP_S, now=10.0, out=out)
     assert [envelope.message.request for envelope in out.send_now] == [101, 102, 103]
-    assert not reads.on_answer(ReadIndexReply(104, MINE, 9, 9))
-    assert reads.on_answer(ReadIndexReply(102, MINE, 9, 9))
-    assert not reads.on_answer(ReadIndexReply(101, MINE, 9, 9))
-    reads.release(9, out)
+
+    # Request 104 was never sent. The reply to 102 also covers 101, whose own reply is then ignored.
+    assert not reads.on_answer(ReadIndexReply(request=104, ballot=OUR_BALLOT, read_slot=9, commit_slot=9))
+    assert reads.on_answer(ReadIndexReply(request=102, ballot=OUR_BALLOT, read_slot=9, commit_slot=9))
+    assert not reads.on_answer(ReadIndexReply(request=101, ballot=OUR_BALLOT, read_slot=9, commit_slot=9))
+
+    # Reads 1 and 2 are released. Read 3 is still open, and fails with a change of leader.
+    reads.release(commit_slot=9, out=out)
     reads.fail(out)
     assert (out.reads_ready, out.reads_failed) == ([1, 2], [3])
 
 
 def test_a_quorum_confirms_a_read_up_to_the_last_slot_that_it_decides() -> None:
-    """P17."""
+    """P17: `open_to` is the last slot of the current members. Later slots may already have another leader."""
     reads = leader_reads()
-    reads.add(1)
-    reads.on_round(7, commit_slot=9, now=10.0)
-    reads.on_ack(2, ack(7))
-    assert confirmed(reads, open_to=8) == Effects()
-    assert confirmed(reads, open_to=9) == Effects(reads_ready=[1])
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=9, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=7))
+    assert release_confirmed(reads, open_to=8) == Effects()
+    assert release_confirmed(reads, open_to=9) == Effects(reads_ready=[1])

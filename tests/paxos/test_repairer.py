@@ -1,4 +1,8 @@
-"""The repairer: damaged records are written anew, from memory or from a peer (P5)."""
+"""The repairer rewrites damaged journal records, from memory or from peers (P5).
+
+`wanted` lists the slots that must come from a peer. A CatchUp asks a peer that knows the slot to be chosen. If no peer
+does, a Recall asks all of them for their votes, as phase 1 would.
+"""
 
 from __future__ import annotations
 
@@ -16,171 +20,239 @@ from paxoskv.paxos.timing import Timing
 
 pytestmark = pytest.mark.core
 
-B1 = Ballot(1, 2)
+BALLOT = Ballot(round=1, node=2)
 REPEAT_S = Timing().repeat_s
 
 
 @pytest.fixture
 def repairer(monkeypatch: pytest.MonkeyPatch) -> Repairer:
-    """Slots 1 to 8 are chosen, 7 and 8 in memory still, and 9 is an open vote. Peers 2 and 3 know all."""
+    """Slots 1 to 8 are chosen, as peers 2 and 3 know. Only slots 7, 8 and the open slot 9 are in memory."""
     monkeypatch.setattr(log_module, "TAIL_SLOTS", 2)
     log = Log()
     for slot in range(1, 10):
-        log.record(slot, Vote(B1, b"v%d" % slot))
-    log.settle(8)
+        log.record(slot, Vote(BALLOT, b"v%d" % slot))
+    log.settle(slot=8)
     for _ in range(8):
         log.choose()
-    learner = Learner(1, log, Timing())
+    learner = Learner(node=1, log=log, timing=Timing())
     for peer in (2, 3):
-        learner.note(peer, 8)
-    return Repairer(1, log, learner, Timing(), Quorums.of([1, 2, 3]))
+        learner.note(peer, commit_slot=8)
+    return Repairer(node=1, log=log, learner=learner, timing=Timing(), quorums=Quorums.of([1, 2, 3]))
 
 
 def test_a_damaged_slot_is_rewritten_from_memory(repairer: Repairer) -> None:
     out = Effects()
-    repairer.on_damaged([8, 9], 10.0, out)
-    assert out == Effects(persist=[SaveVote(8, Vote(B1, b"v8"), 8), SaveVote(9, Vote(B1, b"v9"), 8)])
+    repairer.on_damaged(slots=[8, 9], now=10.0, out=out)
+    assert out == Effects(
+        persist=[
+            SaveVote(slot=8, vote=Vote(BALLOT, b"v8"), commit_slot=8),
+            SaveVote(slot=9, vote=Vote(BALLOT, b"v9"), commit_slot=8),
+        ]
+    )
     assert repairer.wanted == []
 
 
 def test_an_evicted_damaged_slot_is_requested_from_each_peer_in_turn(repairer: Repairer) -> None:
     out = Effects()
-    repairer.on_damaged([2, 3, 5], 10.0, out)
-    for late in (0.5, 1.1, 2.2):
-        repairer.on_timer(10.0 + late * REPEAT_S, out)
-    assert out == Effects(send_now=[Envelope(peer, CatchUp(2, 3)) for peer in (2, 3, 2)])
+
+    # The first run of damaged slots is requested at once, and again after each REPEAT_S without an answer.
+    repairer.on_damaged(slots=[2, 3, 5], now=10.0, out=out)
+    for intervals in (0.5, 1.1, 2.2):
+        repairer.on_timer(now=10.0 + intervals * REPEAT_S, out=out)
+    assert out == Effects(send_now=[Envelope(peer, CatchUp(from_slot=2, to_slot=3)) for peer in (2, 3, 2)])
 
 
-def test_a_value_that_was_told_is_written_and_the_next_asked_for(repairer: Repairer) -> None:
-    repairer.on_damaged([2, 5], 10.0, Effects())
+def test_a_fetched_value_is_stored_and_the_next_damaged_slot_is_requested(repairer: Repairer) -> None:
+    repairer.on_damaged(slots=[2, 5], now=10.0, out=Effects())
+
+    # The answer holds slots 2 and 3. Only the damaged slot 2 is rewritten.
     out = Effects()
-    repairer.on_learn(Learn(8, 0, ((2, Vote(B1, b"v2")), (3, Vote(B1, b"v3")))), out)
-    repairer.on_timer(10.0, out)
-    assert out == Effects(persist=[SaveVote(2, Vote(B1, b"v2"), 8)], send_now=[Envelope(2, CatchUp(5, 5))])
+    repairer.on_learn(
+        Learn(commit_slot=8, compacted_slot=0, votes=((2, Vote(BALLOT, b"v2")), (3, Vote(BALLOT, b"v3")))), out
+    )
+    repairer.on_timer(now=10.0, out=out)
+    assert out == Effects(
+        persist=[SaveVote(slot=2, vote=Vote(BALLOT, b"v2"), commit_slot=8)],
+        send_now=[Envelope(to=2, message=CatchUp(from_slot=5, to_slot=5))],
+    )
     assert repairer.wanted == [5]
 
 
-def test_the_same_damage_is_reported_once(repairer: Repairer) -> None:
-    repairer.on_damaged([2], 10.0, Effects())
-    repairer.on_damaged([2], 10.0, Effects())
+def test_damage_that_is_reported_twice_is_queued_for_repair_once(repairer: Repairer) -> None:
+    repairer.on_damaged(slots=[2], now=10.0, out=Effects())
+    repairer.on_damaged(slots=[2], now=10.0, out=Effects())
     assert repairer.wanted == [2]
 
 
-def test_compacted_slots_are_not_missed(repairer: Repairer) -> None:
+def test_damage_in_a_compacted_slot_needs_no_repair(repairer: Repairer) -> None:
     repairer._log.compacted_slot = 2
-    repairer.on_damaged([2], 10.0, Effects())
+    repairer.on_damaged(slots=[2], now=10.0, out=Effects())
     assert repairer.wanted == []
 
 
-def untaught(repairer: Repairer, *slots: int) -> Effects:
+def damage_slots_that_no_peer_has_committed(repairer: Repairer, *slots: int) -> Effects:
     """`slots` turn out to be damaged, and no peer knows any of them to be chosen."""
     for peer in (2, 3):
-        repairer._learner.note(peer, 4)
+        repairer._learner.note(peer, commit_slot=4)
     out = Effects()
-    repairer.on_damaged(slots, 10.0, out)
+    repairer.on_damaged(slots, now=10.0, out=out)
     return out
 
 
 def test_peers_are_asked_for_their_votes_until_one_knows_the_chosen_value(repairer: Repairer) -> None:
-    assert untaught(repairer, 5) == Effects(send_now=[Envelope(peer, Recall(5)) for peer in (2, 3)])
-    repairer.on_recalled(3, Recalled(5, ()), Effects())
+    # No peer knows that slot 5 is chosen, so both are asked for their votes.
+    assert damage_slots_that_no_peer_has_committed(repairer, 5) == Effects(
+        send_now=[Envelope(peer, Recall(slot=5)) for peer in (2, 3)]
+    )
+
+    # Node 3 answers, and only node 2 is asked again.
+    repairer.on_recalled(3, Recalled(slot=5, votes=()), Effects())
     out = Effects()
-    repairer.on_timer(10.0 + 1.1 * REPEAT_S, out)
-    assert out == Effects(send_now=[Envelope(2, Recall(5))]), "who has told need not tell again"
-    repairer._learner.note(3, 8)
-    repairer.on_timer(10.0 + 2.2 * REPEAT_S, out)
-    assert out.send_now[1:] == [Envelope(3, CatchUp(5, 5))]
+    repairer.on_timer(now=10.0 + 1.1 * REPEAT_S, out=out)
+    assert out == Effects(send_now=[Envelope(to=2, message=Recall(slot=5))])
+
+    # Node 3 then reports the slot as chosen, so an ordinary catch-up will do.
+    repairer._learner.note(sender=3, commit_slot=8)
+    repairer.on_timer(now=10.0 + 2.2 * REPEAT_S, out=out)
+    assert out.send_now[1:] == [Envelope(to=3, message=CatchUp(from_slot=5, to_slot=5))]
 
 
 @pytest.mark.parametrize("order", [(2, 3), (3, 2)])
 def test_the_highest_vote_of_enough_peers_has_the_chosen_value(repairer: Repairer, order: tuple[int, int]) -> None:
-    """P2b, P65: node 2 has a stale vote of the same round; whoever voted for the choice is node 3, or above it."""
-    untaught(repairer, 5)
-    votes = {2: Vote(Ballot(1, 1), b"stale"), 3: Vote(B1, b"v5")}
+    """P2b, P65: one of the two peers has voted for the chosen value, and no higher vote has another value."""
+    damage_slots_that_no_peer_has_committed(repairer, 5)
+    votes = {2: Vote(Ballot(round=1, node=1), b"stale"), 3: Vote(BALLOT, b"v5")}
+
+    # Nothing is stored until both have answered. Answers about another slot are ignored.
     out = Effects()
     for peer in order:
         assert out == Effects()
-        repairer.on_recalled(peer, Recalled(5, ((5, votes[peer]),)), out)
-        repairer.on_recalled(peer, Recalled(6, ((6, Vote(Ballot(9, 3), b"of another slot")),)), out)
-    assert out == Effects(persist=[SaveVote(5, Vote(B1, b"v5"), 8)])
+        repairer.on_recalled(peer, Recalled(slot=5, votes=((5, votes[peer]),)), out)
+        repairer.on_recalled(
+            peer, Recalled(slot=6, votes=((6, Vote(Ballot(round=9, node=3), b"of another slot")),)), out
+        )
+    assert out == Effects(persist=[SaveVote(slot=5, vote=Vote(BALLOT, b"v5"), commit_slot=8)])
     assert repairer.wanted == []
-    assert len(untaught(repairer, 5).send_now) == 2, "a record that rots again is asked for again"
+
+    # If the record is damaged again, both peers are asked again.
+    assert len(damage_slots_that_no_peer_has_committed(repairer, 5).send_now) == 2
 
 
 def test_recalled_votes_of_one_slot_do_not_count_for_the_next(repairer: Repairer) -> None:
-    untaught(repairer, 5, 6)
+    damage_slots_that_no_peer_has_committed(repairer, 5, 6)
+
+    # The votes of both peers repair slot 5.
     out = Effects()
     for peer in (2, 3):
-        repairer.on_recalled(peer, Recalled(5, ((5, Vote(B1, b"v5")),)), out)
+        repairer.on_recalled(peer, Recalled(slot=5, votes=((5, Vote(BALLOT, b"v5")),)), out)
     assert repairer.wanted == [6]
-    repairer.on_timer(10.0, out)
-    assert out.send_now == [Envelope(peer, Recall(6)) for peer in (2, 3)]
-    repairer.on_recalled(2, Recalled(6, ((6, Vote(B1, b"v6")),)), out)
+
+    # Both are asked again for slot 6, and one answer is not enough.
+    repairer.on_timer(now=10.0, out=out)
+    assert out.send_now == [Envelope(peer, Recall(slot=6)) for peer in (2, 3)]
+    repairer.on_recalled(2, Recalled(slot=6, votes=((6, Vote(BALLOT, b"v6")),)), out)
     assert repairer.wanted == [6]
 
 
 def test_the_last_chosen_slot_is_repaired_though_nothing_of_it_is_in_memory() -> None:
-    """After a start; slot 5 is open, and reported as faulty to whoever asks."""
+    """After a start, slot 4 is only on disk, and must be fetched. The node has no vote in slot 5 to repair."""
     log = Log(commit_slot=4)
-    repairer, out = Repairer(1, log, Learner(1, log, Timing()), Timing(), Quorums.of([1, 2, 3])), Effects()
-    repairer.on_damaged([4, 5], 10.0, out)
+    repairer = Repairer(
+        node=1,
+        log=log,
+        learner=Learner(node=1, log=log, timing=Timing()),
+        timing=Timing(),
+        quorums=Quorums.of([1, 2, 3]),
+    )
+    out = Effects()
+    repairer.on_damaged(slots=[4, 5], now=10.0, out=out)
     assert (repairer.wanted, log.faulty) == ([4], [])
 
 
 def test_a_trimmed_slot_is_not_repaired(repairer: Repairer) -> None:
-    """P15: perhaps no peer has it any more, and nobody needs it."""
-    repairer.on_damaged([2, 3, 5], 10.0, Effects())
+    """P15: a snapshot covers the slot, and the peers may have trimmed it too."""
+    repairer.on_damaged(slots=[2, 3, 5], now=10.0, out=Effects())
+
+    # Trimming cancels the repair of slots 2 and 3.
     repairer._log.trim(3)
-    repairer.on_trim(3)
+    repairer.on_trim(slot=3)
     assert repairer.wanted == [5]
-    repairer.on_damaged([2], 10.0, Effects())
+
+    # A new report of such a slot is ignored.
+    repairer.on_damaged(slots=[2], now=10.0, out=Effects())
     assert repairer.wanted == [5]
 
 
 def test_current_members_are_not_asked_for_votes_in_slots_of_earlier_members(repairer: Repairer) -> None:
-    """P17: somebody who voted for the choice need not be among them."""
+    """P17: the current members need not include any node that voted for the chosen value."""
+    # No peer knows that slot 6 is chosen, so only votes could repair it.
     for peer in (2, 3):
-        repairer._learner.note(peer, 5)
-    repairer.on_members(7, Quorums.of([1, 4, 5]))
+        repairer._learner.note(peer, commit_slot=5)
+
+    # Members that decide from slot 7 on are not asked.
+    repairer.on_members(first_slot=7, quorums=Quorums.of([1, 4, 5]))
     out = Effects()
-    repairer.on_damaged([6], 10.0, out)
+    repairer.on_damaged(slots=[6], now=10.0, out=out)
     assert out.send_now == []
-    repairer.on_members(6, Quorums.of([1, 4, 5]))
-    repairer.on_timer(10.0 + 2 * REPEAT_S, out)
-    assert out.send_now == [Envelope(peer, Recall(6)) for peer in (4, 5)]
+
+    # Members that decide from slot 6 on are.
+    repairer.on_members(first_slot=6, quorums=Quorums.of([1, 4, 5]))
+    repairer.on_timer(now=10.0 + 2 * REPEAT_S, out=out)
+    assert out.send_now == [Envelope(peer, Recall(slot=6)) for peer in (4, 5)]
 
 
 def test_votes_recalled_before_a_membership_change_are_discarded() -> None:
-    """P17: node 2 did not vote for the choice, and node 4, which decides now, never could."""
+    """P17: answers of old and new members must not add up to a quorum."""
     log = Log(commit_slot=8)
-    learner = Learner(1, log, Timing())
-    repairer, out = Repairer(1, log, learner, Timing(), Quorums.of([1, 2, 3])), Effects()
-    repairer.on_damaged([5], 10.0, out)
-    repairer.on_recalled(2, Recalled(5, ((5, Vote(Ballot(1, 1), b"stale")),)), out)
-    repairer.on_members(9, Quorums.of([1, 4, 5]))
-    repairer.on_recalled(4, Recalled(5, ()), out)
+    learner = Learner(node=1, log=log, timing=Timing())
+    repairer = Repairer(node=1, log=log, learner=learner, timing=Timing(), quorums=Quorums.of([1, 2, 3]))
+    out = Effects()
+
+    # Node 2 reports a vote that was not chosen.
+    repairer.on_damaged(slots=[5], now=10.0, out=out)
+    repairer.on_recalled(2, Recalled(slot=5, votes=((5, Vote(Ballot(round=1, node=1), b"stale")),)), out)
+
+    # The members change. The answer of the new node 4 must not make that vote win.
+    repairer.on_members(first_slot=9, quorums=Quorums.of([1, 4, 5]))
+    repairer.on_recalled(4, Recalled(slot=5, votes=()), out)
     assert out.persist == []
     assert repairer.wanted == [5]
 
 
 def test_a_repair_waits_while_no_peer_has_reported_a_vote() -> None:
-    """P5: whoever voted for the choice has not answered yet."""
+    """P5: the slot is chosen, so some peer must have a vote there."""
     log = Log(commit_slot=8)
-    repairer, out = Repairer(1, log, Learner(1, log, Timing()), Timing(), Quorums.of([1, 2, 3, 4])), Effects()
-    repairer.on_damaged([5], 10.0, out)
+    repairer = Repairer(
+        node=1,
+        log=log,
+        learner=Learner(node=1, log=log, timing=Timing()),
+        timing=Timing(),
+        quorums=Quorums.of([1, 2, 3, 4]),
+    )
+    out = Effects()
+    repairer.on_damaged(slots=[5], now=10.0, out=out)
+
+    # Two peers report no vote.
     for peer in (2, 3):
-        repairer.on_recalled(peer, Recalled(5, ()), out)
+        repairer.on_recalled(peer, Recalled(slot=5, votes=()), out)
     assert repairer.wanted == [5]
-    repairer.on_recalled(4, Recalled(5, ((5, Vote(B1, b"v5")),)), out)
-    assert out.persist == [SaveVote(5, Vote(B1, b"v5"), 8)]
+
+    # The third has the value.
+    repairer.on_recalled(4, Recalled(slot=5, votes=((5, Vote(BALLOT, b"v5")),)), out)
+    assert out.persist == [SaveVote(slot=5, vote=Vote(BALLOT, b"v5"), commit_slot=8)]
 
 
-def test_a_lost_record_that_holds_up_all_others_is_asked_for_at_once() -> None:
-    """Our own journal was asked a moment ago, and cannot tell."""
-    log, out = Log(1, known_slot=4), Effects()
-    learner = Learner(1, log, Timing())
-    learner.note(2, 4)
-    learner.ask(2, 10.0, out)
-    assert out == Effects(load=[Load(1, 2, 4)])
-    Repairer(1, log, learner, Timing(), Quorums.of([1, 2, 3])).on_damaged([2], 10.0, out)
-    assert out.send_now == [Envelope(2, CatchUp(2, 2))]
+def test_a_record_found_damaged_while_loading_is_requested_from_a_peer_at_once() -> None:
+    log, out = Log(commit_slot=1, known_slot=4), Effects()
+    learner = Learner(node=1, log=log, timing=Timing())
+    learner.note(sender=2, commit_slot=4)
+
+    # The learner asks its own journal for the chosen slots 2 to 4.
+    learner.ask(peer=2, now=10.0, out=out)
+    assert out == Effects(load=[Load(to=1, from_slot=2, to_slot=4)])
+
+    # Slot 2 is damaged. The request to node 2 does not wait for a timeout.
+    Repairer(node=1, log=log, learner=learner, timing=Timing(), quorums=Quorums.of([1, 2, 3])).on_damaged(
+        slots=[2], now=10.0, out=out
+    )
+    assert out.send_now == [Envelope(to=2, message=CatchUp(from_slot=2, to_slot=2))]

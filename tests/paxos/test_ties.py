@@ -1,7 +1,7 @@
-"""Two ballots of one round are two ballots: their node breaks the tie, wherever two are compared (P65).
+"""Every comparison of ballots must use the node's number as well as the round (P65).
 
-Candidates that stand at the same time use the same round, so this happens in every duel. A node's next ballot has
-another round, and is another one as well.
+Candidates that campaign at the same time pick the same round, so such ties are common. LOW, MID and HIGH differ only in
+their node.
 """
 
 from __future__ import annotations
@@ -44,68 +44,81 @@ from paxoskv.paxos.timing import Timing
 
 pytestmark = pytest.mark.core
 
-LOW, MID, HIGH = Ballot(7, 1), Ballot(7, 2), Ballot(7, 3)
-OTHERS = [LOW, HIGH, Ballot(6, 2), Ballot(8, 2)]
-"""What MID is compared with."""
+LOW, MID, HIGH = Ballot(round=7, node=1), Ballot(round=7, node=2), Ballot(round=7, node=3)
+OTHERS = [LOW, HIGH, Ballot(round=6, node=2), Ballot(round=8, node=2)]
+"""Ballots that differ from MID only in the node, or only in the round."""
 
-THREE = Quorums.of([1, 2, 3])
-
-
-def acceptor(promised: Ballot, votes: dict[int, Vote] | None = None) -> Acceptor:
-    return Acceptor(1, Log(0, votes), promised, first_answer=0)
+THREE_NODES = Quorums.of([1, 2, 3])
 
 
-def replica(promised: Ballot = NO_BALLOT, lease: LeaseTerms = NO_LEASES) -> Replica:
+def new_acceptor(promised: Ballot, votes: dict[int, Vote] | None = None) -> Acceptor:
+    return Acceptor(node=1, log=Log(commit_slot=0, open_votes=votes), promised=promised, first_answer=0)
+
+
+def new_replica(promised: Ballot = NO_BALLOT, lease: LeaseTerms = NO_LEASES) -> Replica:
     """Node 1 of three."""
-    return Replica(Settings(1, THREE, Timing(), lease=lease), Log(), promised, Random(1), now=100.0)
+    return Replica(
+        Settings(node=1, quorums=THREE_NODES, timing=Timing(), lease=lease), Log(), promised, Random(1), now=100.0
+    )
 
 
 # Promises and votes (P1a)
 
 
-@pytest.mark.parametrize("message", [Prepare(LOW, 1), Accept(LOW, 1, b"x", 0), AcceptAgain(LOW, 1, NO_BALLOT, 0)])
+@pytest.mark.parametrize(
+    "message",
+    [
+        Prepare(ballot=LOW, from_slot=1),
+        Accept(ballot=LOW, slot=1, value=b"x", commit_slot=0),
+        AcceptAgain(ballot=LOW, slot=1, of=NO_BALLOT, commit_slot=0),
+    ],
+)
 def test_a_lower_ballot_of_the_promised_round_is_rejected(message: Message) -> None:
-    """P1a: both would get the promise of a quorum, and each could choose a value of its own."""
-    one, out = acceptor(MID), Effects()
-    handler = {Prepare: one.on_prepare, Accept: one.on_accept, AcceptAgain: one.on_accept_again}[type(message)]
+    """P1a: otherwise two candidates of one round could each get a different value chosen."""
+    acceptor, out = new_acceptor(MID), Effects()
+    handler = {Prepare: acceptor.on_prepare, Accept: acceptor.on_accept, AcceptAgain: acceptor.on_accept_again}[
+        type(message)
+    ]
     assert not handler(1, message, out)
-    assert out == Effects(send_now=[Envelope(1, Rejected(LOW, MID))])
+    assert out == Effects(send_now=[Envelope(to=1, message=Rejected(ballot=LOW, promised=MID))])
 
 
-@pytest.mark.parametrize("message", [Prepare(HIGH, 1), Accept(HIGH, 1, b"x", 0)])
+@pytest.mark.parametrize(
+    "message", [Prepare(ballot=HIGH, from_slot=1), Accept(ballot=HIGH, slot=1, value=b"x", commit_slot=0)]
+)
 def test_a_higher_ballot_of_the_promised_round_is_a_new_promise(message: Message) -> None:
-    """P64: it has to be durable, or a crash takes it back."""
-    one, out = acceptor(MID), Effects()
-    (one.on_prepare if isinstance(message, Prepare) else one.on_accept)(3, message, out)
+    """P64: it has to be stored, although the round is the same."""
+    acceptor, out = new_acceptor(MID), Effects()
+    (acceptor.on_prepare if isinstance(message, Prepare) else acceptor.on_accept)(3, message, out)
     assert out.persist[0] == SavePromise(HIGH)
-    assert one.promised == HIGH
+    assert acceptor.promised == HIGH
 
 
 def test_a_vote_replaces_one_of_a_lower_ballot_of_its_round() -> None:
-    one, out = acceptor(MID, {1: Vote(LOW, b"old")}), Effects()
-    one.on_accept(2, Accept(MID, 1, b"new", 0), out)
-    assert out.persist == [SaveVote(1, Vote(MID, b"new"), 0)]
+    acceptor, out = new_acceptor(MID, {1: Vote(LOW, b"old")}), Effects()
+    acceptor.on_accept(2, Accept(ballot=MID, slot=1, value=b"new", commit_slot=0), out)
+    assert out.persist == [SaveVote(slot=1, vote=Vote(MID, b"new"), commit_slot=0)]
 
 
 def test_a_late_accept_of_a_lower_ballot_in_the_chosen_round_is_rejected() -> None:
-    """P31: no two values of one ballot, nor one above the choice, though both are of one round."""
+    """P31: the two values belong to different ballots, so this is an ordinary late message and no conflict."""
     log = Log()
     log.record(1, Vote(HIGH, b"chosen"))
     log.choose()
     out = Effects()
-    acceptor = Acceptor(1, log, LOW, 0)
-    acceptor.on_accept(2, Accept(MID, 1, b"late", 0), out)
-    assert out == Effects(send_now=[Envelope(2, Rejected(MID, HIGH))])
+    acceptor = Acceptor(node=1, log=log, promised=LOW, first_answer=0)
+    acceptor.on_accept(2, Accept(ballot=MID, slot=1, value=b"late", commit_slot=0), out)
+    assert out == Effects(send_now=[Envelope(to=2, message=Rejected(ballot=MID, promised=HIGH))])
     assert acceptor.log_conflict is None
     assert log.votes[1] == Vote(HIGH, b"chosen")
 
 
 @pytest.mark.parametrize("of", OTHERS)
 def test_a_value_sent_by_reference_must_match_the_exact_ballot(of: Ballot) -> None:
-    """P46: another ballot of that round may have had another value in the slot."""
-    one, out = acceptor(MID, {1: Vote(MID, b"x")}), Effects()
-    one.on_accept_again(9, AcceptAgain(Ballot(8, 9), 1, of, 0), out)
-    assert out == Effects(send_now=[Envelope(9, Lacks(Ballot(8, 9), 1))])
+    """P46: the acceptor has the value of MID, and the proposal refers to that of `of`. So it asks for the value."""
+    acceptor, out = new_acceptor(MID, {1: Vote(MID, b"x")}), Effects()
+    acceptor.on_accept_again(9, AcceptAgain(ballot=Ballot(round=8, node=9), slot=1, of=of, commit_slot=0), out)
+    assert out == Effects(send_now=[Envelope(to=9, message=Lacks(ballot=Ballot(round=8, node=9), slot=1))])
 
 
 # Phase 1 (P2c)
@@ -113,23 +126,35 @@ def test_a_value_sent_by_reference_must_match_the_exact_ballot(of: Ballot) -> No
 
 @pytest.mark.parametrize("other", OTHERS)
 def test_a_promise_of_another_ballot_of_the_round_elects_nobody(other: Ballot) -> None:
-    one = Candidate(MID, THREE)
-    one.on_promise(2, Promise(MID, 0, 1, 0, 0, (), (), 1, 0))
-    assert not one.on_promise(3, Promise(other, 0, 1, 0, 0, (), (), 1, 0)), "nor is it progress"
-    assert not one.has_quorum()
+    candidate = Candidate(MID, THREE_NODES)
+    candidate.on_promise(
+        sender=2,
+        msg=Promise(
+            ballot=MID, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
+        ),
+    )
+    assert not candidate.on_promise(
+        sender=3,
+        msg=Promise(
+            ballot=other, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
+        ),
+    ), "it does not count as progress"
+    assert not candidate.has_quorum()
 
 
 def test_of_two_votes_of_one_round_the_higher_ballot_holds_the_value() -> None:
     """P2c: the lower one may have been overruled, and the higher one chosen."""
     reports = [{1: Vote(MID, b"mid")}, {1: Vote(HIGH, b"high")}, {1: Vote(LOW, b"low")}]
     for order in (reports, reports[::-1]):
-        assert safe_vote(order, 1) == Vote(HIGH, b"high")
+        assert safe_vote(order, slot=1) == Vote(HIGH, b"high")
 
 
 def test_a_vote_above_the_candidates_own_is_reported_though_it_is_of_the_same_round() -> None:
-    """P46, P2c: a Prepare names what the candidate holds; it makes lower votes needless, and equal ones."""
-    one, out = acceptor(MID, {slot: Vote(MID, b"x") for slot in (1, 2, 3)}), Effects()
-    one.on_prepare(3, Prepare(Ballot(8, 3), 1, ((1, LOW), (2, MID), (3, HIGH))), out)
+    """P46, P2c: `held` lists the candidate's own votes. The acceptor reports only higher ones, here in slot 1."""
+    acceptor, out = new_acceptor(MID, {slot: Vote(MID, b"x") for slot in (1, 2, 3)}), Effects()
+    acceptor.on_prepare(
+        3, Prepare(ballot=Ballot(round=8, node=3), from_slot=1, held=((1, LOW), (2, MID), (3, HIGH))), out
+    )
     [promise] = [envelope.message for envelope in out.send_synced]
     assert isinstance(promise, Promise)
     assert promise.votes == ((1, Vote(MID, b"x")),)
@@ -140,35 +165,45 @@ def test_a_vote_above_the_candidates_own_is_reported_though_it_is_of_the_same_ro
 
 @pytest.mark.parametrize("other", OTHERS)
 def test_a_leader_ignores_replies_to_another_ballot_of_its_round(other: Ballot) -> None:
-    one, out = Leader(MID, (1, 3), THREE, 4, Log(), []), Effects()
-    one.propose(b"x", 10.0, Effects())
-    one.on_accepted(2, Accepted(MID, 1))
-    assert not one.on_accepted(3, Accepted(other, 1))
-    one.on_lacks(3, Lacks(other, 1), out)
+    leader = Leader(MID, peers=(1, 3), quorums=THREE_NODES, window=4, log=Log(), recovered=[])
+    out = Effects()
+    leader.propose(b"x", now=10.0, out=Effects())
+    leader.on_accepted(2, Accepted(ballot=MID, slot=1))
+
+    # Neither a vote nor a request for the value counts if it names another ballot.
+    assert not leader.on_accepted(3, Accepted(ballot=other, slot=1))
+    leader.on_lacks(3, Lacks(ballot=other, slot=1), out)
     assert out == Effects()
 
 
 @pytest.mark.parametrize("other", OTHERS)
 def test_a_commit_notice_covers_no_vote_of_another_ballot_of_the_round(other: Ballot) -> None:
-    """P14: a follower would apply the value of the candidate that lost."""
-    log, out = Log(0, {1: Vote(other, b"stale")}), Effects()
-    Learner(1, log, Timing()).on_commit(2, MID, 1, 10.0, out)
-    assert out == Effects(send_now=[Envelope(2, CatchUp(1, 1))])
+    """P14: the vote may be for the losing candidate's value, so the follower fetches the chosen one."""
+    log, out = Log(commit_slot=0, open_votes={1: Vote(other, b"stale")}), Effects()
+    Learner(node=1, log=log, timing=Timing()).on_commit(2, MID, commit_slot=1, now=10.0, out=out)
+    assert out == Effects(send_now=[Envelope(to=2, message=CatchUp(from_slot=1, to_slot=1))])
 
 
 def test_a_late_commit_from_a_lower_ballot_is_ignored() -> None:
-    """P14: slot 2 is known to be chosen as soon as slot 1 is learned, whatever came late in between."""
-    one, out = Learner(1, Log(0, {2: Vote(HIGH, b"b")}), Timing()), Effects()
-    one.on_commit(3, HIGH, 2, 10.0, Effects())
-    one.on_commit(2, MID, 9, 10.0, Effects())
-    one.on_learn(3, Learn(2, 0, ((1, Vote(HIGH, b"a")),)), 10.0, out)
+    """P14: a late notice of MID must not replace the notice of HIGH."""
+    learner = Learner(node=1, log=Log(commit_slot=0, open_votes={2: Vote(HIGH, b"b")}), timing=Timing())
+    out = Effects()
+
+    # HIGH announces that slot 2 is chosen, but slot 1 is missing. Then the late notice arrives.
+    learner.on_commit(3, HIGH, commit_slot=2, now=10.0, out=Effects())
+    learner.on_commit(2, MID, commit_slot=9, now=10.0, out=Effects())
+
+    # Once slot 1 is learned, our vote in slot 2 is committed too.
+    learner.on_learn(3, Learn(commit_slot=2, compacted_slot=0, votes=((1, Vote(HIGH, b"a")),)), now=10.0, out=out)
     assert out.chosen == [(1, b"a"), (2, b"b")]
 
 
 def test_a_learned_value_replaces_a_stale_vote_of_its_round() -> None:
-    """P14."""
-    log, out = Log(0, {1: Vote(LOW, b"stale")}), Effects()
-    Learner(1, log, Timing()).on_learn(2, Learn(1, 0, ((1, Vote(HIGH, b"right")),)), 10.0, out)
+    """P14: the two ballots have the same round, but different values."""
+    log, out = Log(commit_slot=0, open_votes={1: Vote(LOW, b"stale")}), Effects()
+    Learner(node=1, log=log, timing=Timing()).on_learn(
+        2, Learn(commit_slot=1, compacted_slot=0, votes=((1, Vote(HIGH, b"right")),)), now=10.0, out=out
+    )
     assert out.chosen == [(1, b"right")]
 
 
@@ -178,79 +213,94 @@ def test_a_learned_value_replaces_a_stale_vote_of_its_round() -> None:
 @pytest.mark.parametrize(
     "ack",
     [
-        HeartbeatAck(LOW, 7, LOW),
-        HeartbeatAck(HIGH, 7, MID),
-        HeartbeatAck(MID, 7, HIGH),
-        HeartbeatAck(MID, 7, Ballot(8, 1)),
+        HeartbeatAck(ballot=LOW, round=7, promised=LOW),
+        HeartbeatAck(ballot=HIGH, round=7, promised=MID),
+        HeartbeatAck(ballot=MID, round=7, promised=HIGH),
+        HeartbeatAck(ballot=MID, round=7, promised=Ballot(round=8, node=1)),
     ],
 )
 def test_an_ack_for_another_ballot_of_the_round_confirms_no_read_and_grants_no_lease(ack: HeartbeatAck) -> None:
-    """Who promised the higher of two candidates of a round may have written with it since."""
-    reads, out = LeaderReads(2, MID, THREE, barrier_slot=1), Effects()
-    reads.add(1)
-    reads.on_round(7, 1, now=10.0)
-    reads.on_ack(3, ack)
-    reads.finish_rounds(1, 99, out)
-    reads.release(1, out)
+    """The leader has the ballot MID. Each answer is for another ballot, or reports a higher promise."""
+    # It confirms no read.
+    reads, out = LeaderReads(node=2, ballot=MID, quorums=THREE_NODES, barrier_slot=1), Effects()
+    reads.add(token=1)
+    reads.on_round(number=7, commit_slot=1, now=10.0)
+    reads.on_ack(sender=3, msg=ack)
+    reads.finish_rounds(commit_slot=1, open_to=99, out=out)
+    reads.release(commit_slot=1, out=out)
     assert out == Effects()
-    lease = LeaderLease(MID, THREE, LeaseTerms(0.4, 0.0), barrier_slot=1, former_round=0)
-    lease.on_ack(3, ack, 10.0)
-    assert not lease.holds(1, 10.0)
+
+    # It grants no lease.
+    lease = LeaderLease(MID, THREE_NODES, LeaseTerms(length_s=0.4, drift_max=0.0), barrier_slot=1, former_round=0)
+    lease.on_ack(sender=3, msg=ack, began_s=10.0)
+    assert not lease.holds(commit_slot=1, now=10.0)
 
 
-def test_a_hold_blocks_a_higher_candidate_of_the_promised_round() -> None:
-    """P24: the leader of the lower ballot may count on us."""
-    one = replica(promised=MID, lease=LeaseTerms(0.4, 0.0))
-    assert one.on_message(3, Prepare(HIGH, 1), 100.1) == Effects()
-    assert one.promised == MID
+def test_a_lease_blocks_a_higher_candidate_of_the_promised_round() -> None:
+    """P24: the node has started only 0.1 s ago, so the leader of MID may still rely on it for a lease."""
+    replica = new_replica(promised=MID, lease=LeaseTerms(length_s=0.4, drift_max=0.0))
+    assert replica.on_message(sender=3, message=Prepare(ballot=HIGH, from_slot=1), now=100.1) == Effects()
+    assert replica.promised == MID
 
 
 # Who is followed (P19, P20)
 
 
 def test_of_two_leaders_of_one_round_the_higher_is_followed() -> None:
-    one = Election(1, THREE, Timing(), Random(1), 100.0)
-    assert one.hear_leader(2, MID, 100.0)
-    assert one.hear_leader(3, HIGH, 100.0)
-    assert not one.hear_leader(2, MID, 100.0)
-    assert (one.leader, one.leader_ballot) == (3, HIGH)
+    election = Election(node=1, quorums=THREE_NODES, timing=Timing(), rng=Random(1), now=100.0)
+    assert election.hear_leader(2, MID, now=100.0)
+    assert election.hear_leader(3, HIGH, now=100.0)
+    assert not election.hear_leader(2, MID, now=100.0)
+    assert (election.leader, election.leader_ballot) == (3, HIGH)
 
 
 def test_a_leader_below_our_promise_is_not_followed_though_it_is_of_the_same_round() -> None:
     """P20: its successor has our promise."""
-    one = replica(promised=HIGH)
-    one.on_message(2, Heartbeat(MID, 4, 5, connected=True), 100.0)
-    assert one.leader is None
+    replica = new_replica(promised=HIGH)
+    replica.on_message(sender=2, message=Heartbeat(ballot=MID, commit_slot=4, round=5, connected=True), now=100.0)
+    assert replica.leader is None
 
 
 @pytest.mark.parametrize("kind", ["ack", "rejection"])
 @pytest.mark.parametrize("role", ["candidate", "leader"])
 def test_a_higher_promise_of_the_same_round_deposes(role: str, kind: str) -> None:
-    """P19: the node that promised could never follow again."""
-    one = replica()
+    """P19: a peer that has promised the higher ballot rejects ours, although the round is the same."""
+    replica = new_replica()
     now = 100.0
-    one._become_candidate(now, Effects())
-    mine = one.promised
+
+    # Node 1 becomes a candidate or the leader.
+    replica._become_candidate(now, Effects())
+    mine = replica.promised
     if role == "leader":
-        one._become_leader(mine, [], now, Effects())
-    above = Ballot(mine.round, 3)
+        replica._become_leader(mine, recovered=[], now=now, out=Effects())
+
+    # It learns of the ballot of node 3 from a rejection, or from the exchange of heartbeats.
+    above = Ballot(mine.round, node=3)
     if kind == "rejection":
-        one.on_message(3, Rejected(Ballot(mine.round, 2), above), now)
-        assert one.role.value == role, "the rejection of another candidate of the round is not ours"
-        one.on_message(3, Rejected(mine, above), now)
+        replica.on_message(sender=3, message=Rejected(ballot=Ballot(mine.round, node=2), promised=above), now=now)
+        assert replica.role.value == role, "the rejection of another candidate of the round is not ours"
+        replica.on_message(sender=3, message=Rejected(ballot=mine, promised=above), now=now)
     elif role == "leader":
-        one.on_message(3, HeartbeatAck(mine, 1, above), now)
+        replica.on_message(sender=3, message=HeartbeatAck(ballot=mine, round=1, promised=above), now=now)
     else:
-        one.on_message(3, Heartbeat(above, 0, 1, connected=True), now)
-    assert one.role.value == "follower"
+        replica.on_message(sender=3, message=Heartbeat(ballot=above, commit_slot=0, round=1, connected=True), now=now)
+    assert replica.role.value == "follower"
 
 
 def test_a_node_defers_only_to_the_candidate_that_it_promised() -> None:
-    """P46: the loser of a duel holds nobody up."""
-    one = replica(promised=MID)
+    """P46: a candidate reports that its phase 1 makes progress, so that its acceptors refuse other pre-votes."""
+    replica = new_replica(promised=MID)
+
+    # Such reports for other ballots of the round block nobody.
     for node, ballot in ((1, LOW), (3, HIGH)):
-        one.on_message(node, Standing(ballot), 100.0)
-        assert one.on_message(3, PreVote(77), 100.0) == Effects(send_now=[Envelope(3, PreVoteReply(77))])
-    one.on_message(2, Standing(MID), 100.0)
-    assert one.on_message(3, PreVote(77), 100.0) == Effects()
-    assert one.on_message(2, PreVote(77), 100.0) == Effects(send_now=[Envelope(2, PreVoteReply(77))])
+        replica.on_message(node, Standing(ballot=ballot), now=100.0)
+        assert replica.on_message(sender=3, message=PreVote(attempt=77), now=100.0) == Effects(
+            send_now=[Envelope(to=3, message=PreVoteReply(attempt=77))]
+        )
+
+    # One for the promised ballot blocks the pre-votes of all nodes but that candidate.
+    replica.on_message(sender=2, message=Standing(ballot=MID), now=100.0)
+    assert replica.on_message(sender=3, message=PreVote(attempt=77), now=100.0) == Effects()
+    assert replica.on_message(sender=2, message=PreVote(attempt=77), now=100.0) == Effects(
+        send_now=[Envelope(to=2, message=PreVoteReply(attempt=77))]
+    )

@@ -1,7 +1,17 @@
-"""A cluster of real cores on a fake wire, with fake disks and a fake clock, told in a few verbs.
+"""A cluster of real Paxos replicas with a fake network, fake disks and a fake clock.
 
-Nothing moves by itself: messages lie on the wire until they are delivered, disks sync at once unless held. `tick` lets
-time pass and carries everything; `deliver`, `take` and `drop` pick single messages. `Oracle` watches every step.
+Nothing happens by itself. A message stays on the `wire` until the test delivers it. A disk syncs at once, unless the
+test has called `hold_disk`. These are the usual steps of a scenario:
+
+- `elect(n)` makes node n the leader. Each new leader proposes a no-op, so the first value of a test goes into slot 2.
+- `campaign(n)` only makes node n a candidate, and leaves its Prepares on the wire.
+- `propose` leaves the Accepts of a value on the wire. `write` also delivers everything, so that the value is chosen.
+- `deliver` and `drop` pick messages by type, sender (`frm`) and receiver (`to`).
+- `take` holds messages back. `put` returns them to the wire, and `hand` delivers one directly.
+- `settle` delivers messages until none is left. `tick` does the same while time passes and timers run.
+
+The `Oracle` sees all nodes, and fails the test at any step that breaks a safety rule of Paxos. A node's commit slot is
+the slot up to which it knows all chosen values. Codes such as P64 name rules in `docs/rules.md`.
 """
 
 from __future__ import annotations
@@ -39,9 +49,9 @@ class Packet:
 
 
 class Node:
-    """One core with its disk. What is in `cache` was handed over and is lost in a crash.
+    """One replica with its disk. `cache` holds the records that are not synced yet, which a crash loses.
 
-    state: slot and promise of the state on the disk that was taken over last.
+    state: the slot and the promise of the last snapshot that the node has installed.
     """
 
     def __init__(self, node: NodeId) -> None:
@@ -92,9 +102,9 @@ class Oracle(Agreement):
 
 
 class Cluster:
-    """Nodes 1..nodes. `chosen` is what the oracle knows to be chosen, by slot. members: at first; the others listen.
+    """Nodes 1 to `nodes`. `chosen` maps each slot to the value that a quorum has voted for, even if no node knows that.
 
-    behind: who needs the whole state of a peer, and whose.
+    behind: maps a node that needs a snapshot to the peer that has it.
     """
 
     def __init__(
@@ -110,14 +120,19 @@ class Cluster:
         members: Collection[NodeId] | None = None,
         alpha: int = 64,
     ) -> None:
-        """forgetful: a restart loses the whole memory, as no acceptor may (to show that it is seen).
+        """Start all nodes, without a leader.
 
-        rates: of clocks that run fast or slow.
+        phase2: the size of a phase-2 quorum, by default a majority. window: the most slots in flight.
+        forgetful: a restart erases the disk. This breaks Paxos, and shows that the oracle notices.
+        rates: the speed of each node's clock. members: the first voters; the other nodes only listen.
+        alpha: a change of members takes effect this many slots after its own.
         """
         everybody = range(1, nodes + 1)
         self.quorums = Quorums.of(members or everybody, phase2)
         listeners = tuple(node for node in everybody if node not in self.quorums.members)
-        self._founding = Configurations((Configuration(1, self.quorums, listeners),), alpha)
+        self._founding = Configurations(
+            (Configuration(first_slot=1, quorums=self.quorums, listeners=listeners),), alpha
+        )
         self.oracle = Oracle(self._founding)
         self.now = 1000.0
         self.wire: list[Packet] = []
@@ -134,7 +149,7 @@ class Cluster:
         for node in self.nodes.values():
             self._boot(node)
 
-    # What is known
+    # Queries
 
     @property
     def chosen(self) -> dict[Slot, Value]:
@@ -181,7 +196,7 @@ class Cluster:
     drop = take
 
     def put(self, packets: list[Packet]) -> None:
-        """Lay packets on the wire, perhaps for the second time."""
+        """Return packets to the wire, so that they arrive late or twice."""
         self.wire += packets
 
     def duplicate(self, *kinds: type[Message], to: NodeId | None = None, frm: NodeId | None = None) -> None:
@@ -232,7 +247,7 @@ class Cluster:
             self.settle()
 
     def run_timers(self, late: Collection[NodeId] = ()) -> None:
-        """Call every timer, but for those that are `late`."""
+        """Run the timers of all nodes except those in `late`."""
         for node in self.nodes.values():
             if node.up and not node.paused and node.id not in late:
                 self.carry_out(node, node.replica.on_timer(self.local_s(node.id)))
@@ -253,7 +268,7 @@ class Cluster:
     # Leadership
 
     def elect(self, node: NodeId) -> None:
-        """Make `node` the leader of everybody it can reach: the others keep their PreVotes to themselves."""
+        """Make `node` the leader of all nodes that it can reach, by dropping the PreVotes of the others."""
         for leader in self.leaders():
             if leader != node:
                 self.carry_out(self.nodes[leader], self.replica(leader).step_down(self.local_s(leader)))
@@ -269,9 +284,9 @@ class Cluster:
         self.tick(0.1)
 
     def campaign(self, node: NodeId) -> None:
-        """Let `node` win consent and lay its Prepare on the wire: the others believe the leader, if any, to be silent.
+        """Let `node` win a pre-vote, and leave its Prepares on the wire.
 
-        The leader itself notices nothing: its heartbeats are answered, but not heard.
+        A current leader still believes that it leads: its heartbeats get answers, but never reach the followers.
         """
         others = [packet for packet in self.wire if not isinstance(packet.message, Heartbeat | HeartbeatAck)]
         self.wire.clear()
@@ -292,7 +307,7 @@ class Cluster:
             packet = self.wire.pop(0)
             message, to = packet.message, self.nodes[packet.to]
             if isinstance(message, Heartbeat) and packet.frm in self.leaders():
-                ack = HeartbeatAck(message.ballot, message.round, to.replica.promised)
+                ack = HeartbeatAck(ballot=message.ballot, round=message.round, promised=to.replica.promised)
                 if to.up:
                     self.hand(Packet(packet.to, packet.frm, ack))
             elif isinstance(message, Heartbeat | HeartbeatAck | PreVoteReply) or (
@@ -317,7 +332,7 @@ class Cluster:
         self.tick(0.1)
 
     def read(self, node: NodeId) -> int:
-        """Begin a linearizable read; its fate appears in `reads_done` as "ready" or "failed"."""
+        """Begin a linearizable read, and return its token. `reads_done` later maps that to "ready" or "failed"."""
         self._next_token += 1
         token = self._next_token
         self.nodes[node].read_floors[token] = self.oracle.acknowledged_slot
@@ -368,7 +383,7 @@ class Cluster:
         self.oracle.lives[node] += 1
         if self._forgetful:
             one.journal, one.state = FakeJournal(), (0, NO_BALLOT)
-            self.oracle.promised.pop(node, None)  # so that the consequences of its lies become visible
+            self.oracle.promised.pop(node, None)  # The oracle should report the damage, not its cause.
         self._boot(one)
 
     def restart(self, node: NodeId) -> None:
@@ -389,7 +404,7 @@ class Cluster:
         self.replica(node).log.compacted_slot = slot
 
     def take_over(self, node: NodeId, peer: NodeId, slot: Slot = 0) -> Slot:
-        """Let `node`, which is behind, go on from the newest state of `peer`, or that at `slot`; return its slot."""
+        """Install the newest snapshot of `peer`, or that at `slot`, on the lagging `node`. Return its slot."""
         one, log = self.nodes[node], self.replica(peer).log
         assert self.behind.pop(node) == peer, f"node {node} does not need the state of node {peer}"
         slot, promised = slot or log.commit_slot, max(self.replica(peer).promised, log.chosen_ballot)
@@ -412,7 +427,7 @@ class Cluster:
         self._tell_members(node)
 
     def _tell_members(self, node: Node) -> None:
-        """A node has loaded its state: that tells who the members are."""
+        """Tell a node that has loaded a snapshot who the members are."""
         slot, node.configurations = node.replica.log.commit_slot, self._founding
         for one in range(1, slot + 1):
             node.configurations = after(node.configurations, one, self.chosen[one])
@@ -466,9 +481,9 @@ class Cluster:
             self._applied(node, out.chosen[-1][0], node.configurations if node.configurations is not known else None)
 
     def _check_leases(self, leader: Node) -> None:
-        """Nobody is chosen while a leader of a lower ballot has a lease, but by former members, who choose nothing new.
+        """Check that a lease holder knows all acknowledged slots, and that nobody leads under a higher ballot (P24).
 
-        And who has a lease knows all that was acknowledged (P24).
+        A leader of former members is exempt, because it chooses nothing new.
         """
         for other in self.nodes:
             if not self.has_lease(other):
@@ -495,7 +510,7 @@ class Cluster:
         if not votes and load.from_slot in node.journal.damaged:
             self.carry_out(node, node.replica.on_damaged([load.from_slot], self.local_s(node.id)))
         log = node.replica.log
-        learn = Learn(log.commit_slot, log.compacted_slot, votes)
+        learn = Learn(commit_slot=log.commit_slot, compacted_slot=log.compacted_slot, votes=votes)
         if load.to == node.id:
             self.carry_out(node, node.replica.on_message(node.id, learn, self.local_s(node.id)))
         else:

@@ -40,7 +40,7 @@ class Bounds(NamedTuple):
     learns: bool = False
 
 
-class Letter(NamedTuple):
+class Packet(NamedTuple):
     sender: int
     to: int
     message: object
@@ -72,8 +72,8 @@ class Disk(NamedTuple):
         return {slot: vote for slot, vote in self.votes if slot > self.commit_slot}
 
 
-class NoChance:
-    """Random numbers only tell the lives of a node apart and spread its timers. Neither is needed here."""
+class FixedRandom:
+    """Random numbers only tell a node's restarts apart and spread its timers. Neither is needed here."""
 
     def getrandbits(self, _):
         return 0
@@ -82,31 +82,31 @@ class NoChance:
         return low
 
 
-class Life:
-    """A replica from its start on. said: the letters and the chosen values of the latest event.
+class Process:
+    """A replica from its start until its crash. outputs: the packets and the chosen values of the latest event.
 
-    cut_short: for each sync of that event, the disk before it and what had been said by then.
+    crash_points: for each sync of that event, the disk before it and the outputs up to then.
     """
 
     def __init__(self, bounds, number, disk):
         self.bounds, self.number, self.first_disk, self.disk = bounds, number, disk, disk
-        self.events, self.said, self.cut_short = (), set(), []
+        self.events, self.outputs, self.crash_points = (), set(), []
         log = Log(disk.commit_slot, disk.open_votes())
-        self.replica = Replica(Settings(number, Quorums.of(NODES), Timing()), log, disk.promised, NoChance(), NOW)
+        self.replica = Replica(Settings(number, Quorums.of(NODES), Timing()), log, disk.promised, FixedRandom(), NOW)
 
     def after(self, event):
-        """Return another life that has had the same events, and this one. Replaying is faster than a deep copy."""
-        life = Life(self.bounds, self.number, self.first_disk)
-        life.events = (*self.events, event)
-        for one in life.events:
-            life.said, life.cut_short = set(), []
-            life._carry_out(life._step(one))
-        return life
+        """Return a copy of this process that has also handled `event`. Replaying is faster than a deep copy."""
+        process = Process(self.bounds, self.number, self.first_disk)
+        process.events = (*self.events, event)
+        for one in process.events:
+            process.outputs, process.crash_points = set(), []
+            process._carry_out(process._step(one))
+        return process
 
     def _step(self, event):
         replica, out = self.replica, Effects()
         match event:
-            case Letter():
+            case Packet():
                 return replica.on_message(event.sender, event.message, NOW)
             case Proposal() if replica.can_propose() and replica.next_slot <= self.bounds.slots:
                 return replica.propose(f"{replica.ballot} {event.crashes}".encode(), NOW)[1]
@@ -119,12 +119,15 @@ class Life:
         """Do what the runtime does. A message to the node itself arrives at once."""
         assert not self.replica.log_conflict, self.replica.log_conflict
         own = deque(self._send(out.send_now))
-        self.said.update(map(Chosen._make, out.chosen))
+        self.outputs.update(map(Chosen._make, out.chosen))
         if self.bounds.learns and self.replica.role is Role.LEADER:
-            lessons = [Learn(slot, 0, ((slot, self.replica.log.votes[slot]),)) for slot, _ in out.chosen]
-            self.said.update(Letter(self.number, to, one) for to in NODES if to != self.number for one in lessons)
-        if out.persist and self.said:
-            self.cut_short.append((self.disk, frozenset(self.said)))
+            learns = [
+                Learn(commit_slot=slot, compacted_slot=0, votes=((slot, self.replica.log.votes[slot]),))
+                for slot, _ in out.chosen
+            ]
+            self.outputs.update(Packet(self.number, to, one) for to in NODES if to != self.number for one in learns)
+        if out.persist and self.outputs:
+            self.crash_points.append((self.disk, frozenset(self.outputs)))
         for write in out.persist:
             self.disk = self.disk.after(write)
         own += self._send(out.send_synced)
@@ -145,10 +148,10 @@ class Life:
             if envelope.to == self.number:
                 own.append(message)
             else:
-                self.said.add(Letter(self.number, envelope.to, message))
+                self.outputs.add(Packet(self.number, envelope.to, message))
         return own
 
-    def essence(self):
+    def fingerprint(self):
         """Return all that decides what the replica does with the messages of the two phases."""
         replica, log = self.replica, self.replica.log
         candidate, leader = replica._candidate, replica._leader
@@ -166,16 +169,16 @@ class Life:
 class Outcome(NamedTuple):
     """What an event leads to at one node. crashes: 1 if the node has crashed, else 0."""
 
-    life: Life
-    said: frozenset
+    process: Process
+    outputs: frozenset
     crashes: int
 
 
 class State(NamedTuple):
-    """said: all letters and chosen values so far. campaigns, crashes: how many there have been."""
+    """The whole cluster. outputs: all packets and chosen values so far. campaigns, crashes: their numbers so far."""
 
-    lives: tuple[Life, ...]
-    said: frozenset
+    processes: tuple[Process, ...]
+    outputs: frozenset
     campaigns: int
     crashes: int
 
@@ -193,59 +196,65 @@ class Cluster:
     """Finds the states that follow a state. Few states of single nodes make up all of them, so steps are cached."""
 
     def __init__(self, bounds):
-        self.bounds, self.seen, self._lives, self._sets = bounds, Seen(), {}, {}
+        self.bounds, self.seen, self._processes, self._sets = bounds, Seen(), {}, {}
         for name in ("_start", "_outcomes", "_moves", "_inbox", "_union", "_chosen", "_check_start"):
             setattr(self, name, cache(getattr(self, name)))
 
     def visit_all(self):
-        first = State(tuple(self._start(number, Disk()) for number in NODES), frozenset(), 0, 0)
+        first = State(tuple(self._start(number, Disk()) for number in NODES), frozenset(), campaigns=0, crashes=0)
         return visit_all(first, self._successors)
 
     def _successors(self, state):
-        chosen = self._chosen(state.said)
-        for life, source in product(state.lives, repeat=2):
+        chosen = self._chosen(state.outputs)
+        for process, source in product(state.processes, repeat=2):
             log = source.replica.log
-            self._check_start(life.disk, log.commit_slot, max(source.replica.promised, log.chosen_ballot), chosen)
-        for at, life in enumerate(state.lives):
-            moves = self._moves(life, self._inbox(life.number, state.said), state.crashes)
-            if self.bounds.campaigns[state.campaigns : state.campaigns + 1] == (life.number,):
-                moves = [*moves, *((CAMPAIGN, outcome) for outcome in self._outcomes(life, CAMPAIGN))]
+            self._check_start(process.disk, log.commit_slot, max(source.replica.promised, log.chosen_ballot), chosen)
+        for at, process in enumerate(state.processes):
+            moves = self._moves(process, self._inbox(process.number, state.outputs), state.crashes)
+            if self.bounds.campaigns[state.campaigns : state.campaigns + 1] == (process.number,):
+                moves = [*moves, *((CAMPAIGN, outcome) for outcome in self._outcomes(process, CAMPAIGN))]
             for event, outcome in moves:
                 if (crashes := state.crashes + outcome.crashes) <= self.bounds.crashes:
-                    lives = (*state.lives[:at], outcome.life, *state.lives[at + 1 :])
-                    said, campaigns = self._union(state.said, outcome.said), state.campaigns + (event is CAMPAIGN)
-                    yield (life.number, event, outcome.crashes), State(lives, said, campaigns, crashes)
+                    processes = (*state.processes[:at], outcome.process, *state.processes[at + 1 :])
+                    outputs = self._union(state.outputs, outcome.outputs)
+                    campaigns = state.campaigns + (event is CAMPAIGN)
+                    yield (process.number, event, outcome.crashes), State(processes, outputs, campaigns, crashes)
 
-    def _union(self, said, more):
+    def _union(self, outputs, more):
         """Return one object for all equal sets, which saves most of the memory."""
-        return self._sets.setdefault(both := said | more, both)
+        return self._sets.setdefault(both := outputs | more, both)
 
-    def _inbox(self, number, said):
-        return frozenset(one for one in said if isinstance(one, Letter) and one.to == number)
+    def _inbox(self, number, outputs):
+        return frozenset(one for one in outputs if isinstance(one, Packet) and one.to == number)
 
-    def _moves(self, life, inbox, crashes):
+    def _moves(self, process, inbox, crashes):
         """Return the events that change anything at a node, other than a campaign, each with an outcome."""
-        events = [one for one in inbox if not _is_repeated_prepare(one.message, life)] + [Proposal(crashes), CRASH]
-        moves = {outcome: event for event in events for outcome in self._outcomes(life, event)}
-        moves.pop(Outcome(life, frozenset(), 0), None)
+        events = [one for one in inbox if not _is_repeated_prepare(one.message, process)] + [Proposal(crashes), CRASH]
+        moves = {outcome: event for event in events for outcome in self._outcomes(process, event)}
+        moves.pop(Outcome(process, frozenset(), crashes=0), None)
         return [(event, outcome) for outcome, event in moves.items()]
 
-    def _outcomes(self, life, event):
+    def _outcomes(self, process, event):
         if event == CRASH:
-            return [Outcome(self._start(life.number, life.disk), frozenset(), 1)]
-        after = life.after(event)
-        crashed = [Outcome(self._start(life.number, disk), said, 1) for disk, said in after.cut_short]
-        return [*crashed, Outcome(self._lives.setdefault(after.essence(), after), frozenset(after.said), 0)]
+            return [Outcome(self._start(process.number, process.disk), frozenset(), crashes=1)]
+        after = process.after(event)
+        crashed = [
+            Outcome(self._start(process.number, disk), outputs, crashes=1) for disk, outputs in after.crash_points
+        ]
+        return [
+            *crashed,
+            Outcome(self._processes.setdefault(after.fingerprint(), after), frozenset(after.outputs), crashes=0),
+        ]
 
     def _start(self, number, disk):
-        life = Life(self.bounds, number, disk)
-        return self._lives.setdefault(life.essence(), life)
+        process = Process(self.bounds, number, disk)
+        return self._processes.setdefault(process.fingerprint(), process)
 
-    def _chosen(self, said):
+    def _chosen(self, outputs):
         """Check that no two values were handed out as chosen in one slot, and return those that were."""
-        chosen = frozenset(one for one in said if isinstance(one, Chosen))
+        chosen = frozenset(one for one in outputs if isinstance(one, Chosen))
         assert len(dict(chosen)) == len(chosen), f"two values are chosen in one slot: {sorted(chosen)}"
-        accepts = {one.message for one in said if isinstance(one, Letter) and isinstance(one.message, Accept)}
+        accepts = {one.message for one in outputs if isinstance(one, Packet) and isinstance(one.message, Accept)}
         values = [(accept.slot, accept.value) for accept in accepts if accept.value]
         self.seen.value_proposed_again |= len(set(values)) < len(values)
         return chosen
@@ -254,7 +263,16 @@ class Cluster:
         """A node may start with its disk and any node's checkpoint. The votes that it keeps must be the chosen ones."""
         votes, ahead = disk.open_votes(), range(disk.commit_slot + 1, slot + 1)
         if ahead and all(one in votes for one in ahead):
-            journal = Recovered(disk.promised, disk.commit_slot, disk.commit_slot, 0, max(votes), 0, votes, ())
+            journal = Recovered(
+                promised=disk.promised,
+                commit_slot=disk.commit_slot,
+                known_slot=disk.commit_slot,
+                compacted_slot=0,
+                highest_slot=max(votes),
+                seq=0,
+                open_votes=votes,
+                faulty=(),
+            )
             are_kept = journal.has_chosen_votes(slot, promised)
             are_chosen = all((one, votes[one].value) in chosen for one in ahead)
             assert are_chosen or not are_kept, f"a start keeps an overruled vote: {votes}"
@@ -262,8 +280,8 @@ class Cluster:
             self.seen.start_drops_overruled_vote |= not are_chosen
 
 
-def _is_repeated_prepare(message, life):
-    return isinstance(message, Prepare) and message.ballot == life.replica.promised
+def _is_repeated_prepare(message, process):
+    return isinstance(message, Prepare) and message.ballot == process.replica.promised
 
 
 @pytest.mark.parametrize(
@@ -277,9 +295,12 @@ def _is_repeated_prepare(message, life):
     ids=repr,
 )
 def test_the_replicas_agree_in_every_state(bounds):
+    """The search fails if two values are chosen in one slot. It returns the number of states that it has visited."""
     cluster = Cluster(bounds)
     assert cluster.visit_all() > 10_000
-    assert cluster.seen == Seen(True, True, True)
+    assert cluster.seen == Seen(value_proposed_again=True, start_keeps_votes=True, start_drops_overruled_vote=True), (
+        "the search has met all interesting cases"
+    )
 
 
 @pytest.mark.parametrize(
@@ -291,11 +312,11 @@ def test_the_replicas_agree_in_every_state(bounds):
     ids=repr,
 )
 def test_no_crash_in_an_election_breaks_an_invariant(bounds):
-    """The first slot of a leader is always a no-op, so here the assertions of the core do the checking."""
+    """The only value here is a no-op, so the search relies on the replica's own assertions. It counts the states."""
     assert Cluster(bounds).visit_all() > 1_000
 
 
-def test_a_leader_that_ignores_earlier_votes_is_found(monkeypatch):
+def test_the_search_catches_a_leader_that_ignores_earlier_votes(monkeypatch):
     monkeypatch.setattr("paxoskv.paxos.candidate.safe_vote", lambda reports, slot: Vote(NO_BALLOT, NOOP))
     with pytest.raises(AssertionError, match=r"two values are chosen|do not share a log|keeps an overruled vote"):
         Cluster(Bounds(campaigns=(1, 2), slots=2, crashes=0)).visit_all()

@@ -21,22 +21,25 @@ from tests.paxos.exhaustive.search import visit_all
 pytestmark = pytest.mark.core
 
 LEADER, FOLLOWER, THIRD = 1, 2, 3
-OLD, NEW = Ballot(1, LEADER), Ballot(2, THIRD)
+OLD, NEW = Ballot(round=1, node=LEADER), Ballot(round=2, node=THIRD)
 FIRST_SLOT, NEXT_SLOT, RIVALS_SLOT = 1, 2, 3
 AT_LEADER, AT_FOLLOWER, ANYWHERE = (LEADER,), (FOLLOWER,), (LEADER, FOLLOWER)
 ROUND_TRIP_S, NOW = 0.15, 0.0
 
 
 class Cluster:
-    """written_slot: of the last write that has succeeded. needs: for each read, that slot when it began, or 0 once the
-    read is answered. last_round: the last one that began before the other leader was elected, or None.
+    """The read logic of a leader and a follower, and the messages between them.
+
+    written_slot: the slot of the last write that has succeeded.
+    needs: for each read, the `written_slot` when it began, or 0 once it is answered.
+    last_round: the last round of heartbeats that began before the other leader was elected, or None.
     """
 
     def __init__(self, readers):
         """readers: for each read in turn, the nodes at which it may begin."""
         self.readers = readers
         self.leader = LeaderReads(LEADER, OLD, Quorums.of((LEADER, FOLLOWER, THIRD)), FIRST_SLOT)
-        self.follower = FollowerReads(0)
+        self.follower = FollowerReads(first_request=0)
         self.commit_slot = self.written_slot = FIRST_SLOT
         self.round, self.last_round, self.needs, self.sent = 0, None, [], set()
 
@@ -66,7 +69,7 @@ class Cluster:
     def acknowledge(self, number):
         """In the worst case, every round that began before the election was answered before it."""
         is_in_time = self.last_round is None or number <= self.last_round
-        self.leader.on_ack(THIRD, HeartbeatAck(OLD, number, OLD if is_in_time else NEW))
+        self.leader.on_ack(THIRD, HeartbeatAck(ballot=OLD, round=number, promised=OLD if is_in_time else NEW))
 
     def deliver(self, message):
         if isinstance(message, ReadIndex):
@@ -134,13 +137,17 @@ _encode = Encoder(enc_hook=list).encode  # the hook is for deques
     ids=["two reads", "three reads, the first at the leader", "three reads, the second at the leader"],
 )
 def test_no_read_is_stale_in_any_state(readers):
+    """The search tries every order of events, and fails if a read misses an earlier write. It counts the states."""
     assert visit_all(State(Cluster(readers)), State.successors) > 1_000
 
 
-def test_a_leader_that_ignores_a_higher_promise_is_found(monkeypatch):
+def test_the_search_catches_a_leader_that_ignores_a_higher_promise(monkeypatch):
+    # Plant a bug: the leader never sees that a peer has promised a higher ballot.
     on_ack = LeaderReads.on_ack
     monkeypatch.setattr(
         LeaderReads, "on_ack", lambda reads, sender, ack: on_ack(reads, sender, replace(ack, promised=OLD))
     )
+
+    # The search finds a stale read, and lists the events that lead to it.
     with pytest.raises(AssertionError, match=r"(?s)misses the write in slot 3.*depose"):
         visit_all(State(Cluster([AT_LEADER])), State.successors)

@@ -1,8 +1,7 @@
-"""Two leaders at a time: one of the members of today, and under a higher ballot one of the former members (P17).
+"""After a change of members, the former members may elect a second leader (P17).
 
-The former members have voted for the change and do not know that it is chosen, so they may elect a leader that finishes
-their last slots. Its ballot is the highest of all, and it leads nobody else: the other one goes on as if it were not
-there.
+They have voted for the change, but do not know that it is chosen. Their leader can only finish their last slots. It has
+the highest ballot, and yet must not disturb the leader of the current members.
 """
 
 from __future__ import annotations
@@ -20,151 +19,190 @@ from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster, Packet
 pytestmark = pytest.mark.core
 
 FORMER = (2, 3)
-LEASE = LeaseTerms(0.2, 0.01)
+LEASE = LeaseTerms(length_s=0.2, drift_max=0.01)
 
 
-def parted(members: tuple[int, ...] = (1, 4, 5), lease: LeaseTerms = NO_LEASES) -> Cluster:
-    """Node 1 has led 1 to 3, and leads `members`; nodes 2 and 3 hear nothing of node 1 any more."""
-    c = Cluster(5, members=(1, 2, 3), alpha=4, lease=lease)
-    c.elect(1)
-    c.propose(1, change(members, [node for node in range(2, 6) if node not in members]))
-    while c.replica(1).members != members:
-        packet = c.wire.pop(0)
+def cluster_after_unnoticed_change(members: tuple[int, ...] = (1, 4, 5), lease: LeaseTerms = NO_LEASES) -> Cluster:
+    """Return a cluster whose leader, node 1, has changed the members from (1, 2, 3) to `members`.
+
+    The former members decide slots 1 to 5. Nodes 2 and 3 do not know that the change is chosen.
+    """
+    cluster = Cluster(nodes=5, members=(1, 2, 3), alpha=4, lease=lease)
+    cluster.elect(1)
+    cluster.propose(1, change(members, [node for node in range(2, 6) if node not in members]))
+
+    # Nodes 2 and 3 vote, but their Accepts are stripped of the leader's commit slot.
+    while cluster.replica(1).members != members:
+        packet = cluster.wire.pop(0)
         if packet.to in FORMER and isinstance(packet.message, Accept):
-            packet = Packet(1, packet.to, replace(packet.message, commit_slot=0))
-        c.hand(packet)
-    c.wire = [packet for packet in c.wire if packet.to not in FORMER]
+            packet = Packet(frm=1, to=packet.to, message=replace(packet.message, commit_slot=0))
+        cluster.hand(packet)
+
+    # Then they lose their links to the leader.
+    cluster.wire = [packet for packet in cluster.wire if packet.to not in FORMER]
     for node in FORMER:
-        c.cut(1, node)
-    c.settle()
-    return c
+        cluster.cut(1, node)
+    cluster.settle()
+    return cluster
 
 
-def elect_former(c: Cluster) -> Ballot:
+def elect_node_2_by_former_members(cluster: Cluster) -> Ballot:
     """Let node 3 elect node 2, which gets no further: its proposals are lost. Return its ballot."""
-    deadline_s = c.now + 4 * TIMEOUT_S
-    while c.replica(2).role is not Role.LEADER:
-        assert c.now < deadline_s, "node 2 was not elected"
-        c.now += TICK_S
-        c.run_timers()
-        settle_parted(c)
-    return c.replica(2).ballot
+    deadline_s = cluster.now + 4 * TIMEOUT_S
+    while cluster.replica(2).role is not Role.LEADER:
+        assert cluster.now < deadline_s, "node 2 was not elected"
+        cluster.now += TICK_S
+        cluster.run_timers()
+        settle_within_each_group(cluster)
+    return cluster.replica(2).ballot
 
 
-def settle_parted(c: Cluster) -> None:
-    """Deliver what former members, and all others, say among themselves, but for proposals of former members."""
-    while c.wire:
-        packet = c.wire.pop(0)
+def settle_within_each_group(cluster: Cluster) -> None:
+    """Deliver messages between nodes 2 and 3, and among the other nodes. Drop the Accepts of nodes 2 and 3."""
+    while cluster.wire:
+        packet = cluster.wire.pop(0)
         is_lost = packet.frm in FORMER and isinstance(packet.message, Accept)
         if (packet.frm in FORMER) == (packet.to in FORMER) and not is_lost:
-            c.hand(packet)
+            cluster.hand(packet)
 
 
 def test_the_current_leader_is_not_deposed_by_a_leader_of_former_members() -> None:
-    """Not by its heartbeats, nor by what it proposes in slots that are chosen long since."""
-    c = parted()
-    ballot = c.replica(1).ballot
-    assert elect_former(c) > ballot
-    c.heal()
-    c.now += TIMEOUT_S / 2
-    c.run_timers()
-    c.deliver(Heartbeat, frm=2)
-    c.deliver(Accept, frm=2)
-    assert c.leaders() == [1, 2]
-    c.tick(2 * TIMEOUT_S)
-    assert c.leaders() == [1]
-    assert c.replica(1).ballot == ballot
-    assert {c.replica(node).leader for node in c.nodes} == {1}
+    # Node 1 leads the new members. Nodes 2 and 3 have missed their removal, and elect node 2.
+    cluster = cluster_after_unnoticed_change()
+    ballot = cluster.replica(1).ballot
+    assert elect_node_2_by_former_members(cluster) > ballot
+
+    # Node 1 gets the heartbeats and Accepts of that higher ballot, and still leads.
+    cluster.heal()
+    cluster.now += TIMEOUT_S / 2
+    cluster.run_timers()
+    cluster.deliver(Heartbeat, frm=2)
+    cluster.deliver(Accept, frm=2)
+    assert cluster.leaders() == [1, 2]
+
+    # Node 2 learns of the change, and all nodes follow node 1 under its old ballot.
+    cluster.tick(2 * TIMEOUT_S)
+    assert cluster.leaders() == [1]
+    assert cluster.replica(1).ballot == ballot
+    assert {cluster.replica(node).leader for node in cluster.nodes} == {1}
 
 
 def test_promises_of_removed_nodes_do_not_depose_the_leader() -> None:
-    """Nodes 2 and 3 have no vote any more, and tell node 1 of a higher ballot."""
-    c = parted()
-    ballot = c.replica(1).ballot
-    assert elect_former(c) > ballot
-    c.heal()
-    c.tick(TIMEOUT_S)
-    c.write(1, b"x")
-    assert c.leaders() == [1]
-    assert c.replica(1).ballot == ballot
-    assert c.replica(3).promised > ballot
-    assert c.replica(3).leader == 1, "it follows all the same"
-    token = c.read(3)
-    c.tick(0.1)
-    assert c.reads_done[token] == "ready"
-    assert len(set(c.commit_slots().values())) == 1
+    # Node 1 leads the new members. Nodes 2 and 3 have missed their removal, and promise a higher ballot.
+    cluster = cluster_after_unnoticed_change()
+    ballot = cluster.replica(1).ballot
+    assert elect_node_2_by_former_members(cluster) > ballot
+
+    # They report that promise to node 1, which ignores it, because they no longer vote.
+    cluster.heal()
+    cluster.tick(TIMEOUT_S)
+    cluster.write(1, b"x")
+    assert cluster.leaders() == [1]
+    assert cluster.replica(1).ballot == ballot
+
+    # Node 3 follows node 1 despite its higher promise, and serves reads.
+    assert cluster.replica(3).promised > ballot
+    assert cluster.replica(3).leader == 1
+    token = cluster.read(3)
+    cluster.tick(0.1)
+    assert cluster.reads_done[token] == "ready"
+    assert len(set(cluster.commit_slots().values())) == 1
 
 
-@pytest.mark.parametrize("told", [1, 5], ids=["before it knows of the change", "when all former slots are chosen"])
-def test_a_member_that_has_followed_the_leader_of_former_members_comes_back(told: int) -> None:
-    """A heartbeat of node 2 is the last one that node 5 hears of it."""
-    c = parted()
-    if told == 1:
-        c.restart(5)
-        c.nodes[5].journal.commit_slot = 1
-        c.restart(5)
-    c.isolate(5)
-    heard = elect_former(c)
-    c.hand(Packet(2, 5, Heartbeat(heard, told, 7, connected=True)))
-    assert c.replica(5).leader == 2
-    c.crash(2)
-    c.crash(3)
-    c.heal()
-    c.tick(2 * TIMEOUT_S if told == 5 else 0.1)
-    assert c.replica(5).leader == 1
-    slot = c.propose(1, b"x")
-    c.settle()
-    c.run_timers()
-    c.tick(0.1)
-    assert c.commit_slots()[5] == slot
+@pytest.mark.parametrize(
+    "commit_slot", [1, 5], ids=["before it knows of the change", "when all former slots are chosen"]
+)
+def test_a_member_that_has_followed_the_leader_of_former_members_comes_back(commit_slot: int) -> None:
+    """`commit_slot` is what the leader of the former members announces. Their last slot is 5."""
+    # Node 1 leads the new members 1, 4 and 5. In the first case, node 5 forgets the change in a restart.
+    cluster = cluster_after_unnoticed_change()
+    if commit_slot == 1:
+        cluster.restart(5)
+        cluster.nodes[5].journal.commit_slot = 1
+        cluster.restart(5)
+
+    # Node 5 is cut off, gets one heartbeat from the leader of the former members, and follows it.
+    cluster.isolate(5)
+    rival_ballot = elect_node_2_by_former_members(cluster)
+    cluster.hand(
+        Packet(frm=2, to=5, message=Heartbeat(ballot=rival_ballot, commit_slot=commit_slot, round=7, connected=True))
+    )
+    assert cluster.replica(5).leader == 2
+
+    # The former members die. Node 5 returns to node 1, although that has the lower ballot.
+    cluster.crash(2)
+    cluster.crash(3)
+    cluster.heal()
+    cluster.tick(2 * TIMEOUT_S if commit_slot == 5 else 0.1)
+    assert cluster.replica(5).leader == 1
+
+    # It learns new values from node 1 again.
+    slot = cluster.propose(1, b"x")
+    cluster.settle()
+    cluster.run_timers()
+    cluster.tick(0.1)
+    assert cluster.commit_slots()[5] == slot
 
 
 def test_former_members_confirm_no_read_of_slots_that_others_decide() -> None:
-    """P23. Node 3 asks node 2, which has recovered all slots of the former members, and waits for the one after them.
+    """P23: such a read could miss what the new members have chosen under a lower ballot."""
+    # Nodes 2 and 3 have missed their removal, and elect node 2. Meanwhile the new members choose "x".
+    cluster = cluster_after_unnoticed_change()
+    elect_node_2_by_former_members(cluster)
+    cluster.propose(1, b"x")
+    settle_within_each_group(cluster)
 
-    Those who decide that one have chosen more since, under a lower ballot.
-    """
-    c = parted()
-    elect_former(c)
-    c.propose(1, b"x")
-    settle_parted(c)
-    token = c.read(3)
-    settle_parted(c)
-    votes = c.replica(4).log.chosen_from(2, 6, 1 << 20)
+    # Node 3 asks node 2 to confirm a read. Node 2 would let it read at slot 6, the first of the new members.
+    token = cluster.read(3)
+    settle_within_each_group(cluster)
+
+    # Node 3 learns the slots up to 6, but not "x". The read must not be answered.
+    votes = cluster.replica(4).log.chosen_from(from_slot=2, to_slot=6, bytes_max=1 << 20)
     assert votes is not None
-    c.hand(Packet(4, 3, Learn(6, 0, votes)))
-    assert c.commit_slots()[1] > c.commit_slots()[3] == 6
-    assert token not in c.reads_done
-    c.heal()
-    c.tick(2 * TIMEOUT_S)
-    assert token in c.reads_done
+    cluster.hand(Packet(frm=4, to=3, message=Learn(commit_slot=6, compacted_slot=0, votes=votes)))
+    assert cluster.commit_slots()[1] > cluster.commit_slots()[3] == 6
+    assert token not in cluster.reads_done
+
+    # The read ends once the network heals.
+    cluster.heal()
+    cluster.tick(2 * TIMEOUT_S)
+    assert token in cluster.reads_done
 
 
-def test_a_follower_owes_each_of_two_leaders_its_own_hold() -> None:
-    """P24. Node 4 has acknowledged node 2, and node 1 since, which counts on it when node 2 asks for a promise."""
-    c = parted((1, 2, 4), LEASE)
-    heard = elect_former(c)
-    c.hand(Packet(2, 4, Heartbeat(heard, 1, 7, connected=True)))
-    c.now += LEASE.length_s / 2
-    c.run_timers()
-    c.deliver(Heartbeat, frm=1, to=4)
-    c.deliver(HeartbeatAck, frm=4, to=1)
-    c.wire.clear()
-    c.now += LEASE.length_s / 2 + 0.01
-    assert c.has_lease(1)
-    prepare = Packet(2, 4, Prepare(heard, 6))
-    c.hand(prepare)
-    assert c.on_wire(Promise) == []
-    c.now += LEASE.length_s / 2
-    assert not c.has_lease(1)
-    c.hand(prepare)
-    assert len(c.on_wire(Promise, to=2)) == 1
+def test_a_follower_honors_the_lease_of_each_of_two_leaders() -> None:
+    """P24: a leader that campaigns gives up its own lease, but not that of the other leader."""
+    # Node 1 leads the new members, and node 2 the former ones. Node 4 acknowledges a heartbeat of node 2.
+    cluster = cluster_after_unnoticed_change(members=(1, 2, 4), lease=LEASE)
+    rival_ballot = elect_node_2_by_former_members(cluster)
+    cluster.hand(Packet(frm=2, to=4, message=Heartbeat(ballot=rival_ballot, commit_slot=1, round=7, connected=True)))
+
+    # Half a lease later, node 4 acknowledges node 1, which renews that node's lease.
+    cluster.now += LEASE.length_s / 2
+    cluster.run_timers()
+    cluster.deliver(Heartbeat, frm=1, to=4)
+    cluster.deliver(HeartbeatAck, frm=4, to=1)
+    cluster.wire.clear()
+
+    # While that lease lasts, node 4 does not answer a Prepare of node 2.
+    cluster.now += LEASE.length_s / 2 + 0.01
+    assert cluster.has_lease(1)
+    prepare = Packet(frm=2, to=4, message=Prepare(ballot=rival_ballot, from_slot=6))
+    cluster.hand(prepare)
+    assert cluster.on_wire(Promise) == []
+
+    # Afterwards it does.
+    cluster.now += LEASE.length_s / 2
+    assert not cluster.has_lease(1)
+    cluster.hand(prepare)
+    assert len(cluster.on_wire(Promise, to=2)) == 1
 
 
 def test_a_timeout_now_from_a_leader_of_former_members_is_ignored() -> None:
-    """P37. Node 4 was told late; it follows node 1, which needs no successor."""
-    c = parted((1, 3, 4))
-    heard = elect_former(c)
-    c.hand(Packet(2, 4, TimeoutNow(heard, 7, 1, 4)))
-    assert c.replica(4).role is Role.FOLLOWER
-    assert c.replica(4).leader == 1
+    """P37: only the leader of the current members can hand over the leadership."""
+    cluster = cluster_after_unnoticed_change(members=(1, 3, 4))
+    rival_ballot = elect_node_2_by_former_members(cluster)
+
+    # Node 2 tells node 4 to campaign at once, but node 4 keeps following node 1.
+    cluster.hand(Packet(frm=2, to=4, message=TimeoutNow(ballot=rival_ballot, round=7, commit_slot=1, successor=4)))
+    assert cluster.replica(4).role is Role.FOLLOWER
+    assert cluster.replica(4).leader == 1

@@ -11,39 +11,48 @@ from tests.paxos.world import TIMEOUT_S, Cluster
 pytestmark = pytest.mark.core
 
 
-def checkpoint_of(world, node):
-    replica = world.replica(node)
+def checkpoint_of(cluster, node):
+    """Return the slot and the promise that a checkpoint of `node` would hold now."""
+    replica = cluster.replica(node)
     return replica.log.commit_slot, max(replica.promised, replica.log.chosen_ballot)
 
 
-def disturb(world, random):
+def disturb(cluster, random):
     """Cut off, restart or reconnect a node, or let all leaders propose."""
-    node, draw = random.choice(list(world.nodes)), random.random()
+    node, draw = random.choice(list(cluster.nodes)), random.random()
     if draw < 0.3:
-        world.heal()
-        world.isolate(node)
+        cluster.heal()
+        cluster.isolate(node)
     elif draw < 0.4:
-        world.nodes[node].state = checkpoint_of(world, node)
-        world.restart(node)  # The world compares each vote that the start calls chosen.
-    for leader in world.leaders():
+        cluster.nodes[node].state = checkpoint_of(cluster, node)
+        cluster.restart(node)  # The oracle checks each vote that the restarted node takes for chosen.
+    for leader in cluster.leaders():
         for _ in range(random.randrange(4)):
-            if world.replica(leader).can_propose():
-                world.propose(leader, random.randbytes(8))
-    world.tick(random.choice((0.1, 2)) * TIMEOUT_S)
+            if cluster.replica(leader).can_propose():
+                cluster.propose(leader, random.randbytes(8))
+    cluster.tick(random.choice((0.1, 2)) * TIMEOUT_S)
 
 
-def test_no_checkpoint_of_any_node_lets_a_start_keep_an_overruled_vote():
+def test_a_start_from_a_checkpoint_never_takes_a_losing_vote_for_chosen():
+    """A checkpoint may cover slots that the journal still has as open votes.
+
+    `has_chosen_votes` decides whether a starting node may keep those votes as the chosen values.
+    """
     seen = Counter()
     for seed in range(20):
-        world, random = Cluster(), Random(seed)
+        cluster, random = Cluster(), Random(seed)
         for _ in range(30):
-            disturb(world, random)
-            for node, source in product(world.nodes.values(), world.nodes):
-                found, (slot, promised) = node.journal.recovered(), checkpoint_of(world, source)
+            disturb(cluster, random)
+
+            # After each random fault, pair every journal with every checkpoint. Count (truth, decision).
+            for node, source in product(cluster.nodes.values(), cluster.nodes):
+                found, (slot, promised) = node.journal.recovered(), checkpoint_of(cluster, source)
                 ahead = range(found.known_slot + 1, slot + 1)
                 if ahead and all(one in found.open_votes for one in ahead):
-                    are_chosen = all(found.open_votes[one].value == world.chosen[one] for one in ahead)
+                    are_chosen = all(found.open_votes[one].value == cluster.chosen[one] for one in ahead)
                     seen["chosen" if are_chosen else "overruled", found.has_chosen_votes(slot, promised)] += 1
+
+    # A losing vote is never kept, and both kinds of vote came up often enough.
     assert not seen["overruled", True]
     assert seen["overruled", False] > 5
     assert seen["chosen", True] > 100

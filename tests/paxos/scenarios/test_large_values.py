@@ -1,4 +1,8 @@
-"""Large values are named where the other side has them, not sent again (P46), and nothing is lost by it (P2c)."""
+"""A large value is not sent to a node that probably has it (P46), and recovery is still safe (P2c).
+
+A Prepare lists the candidate's own large votes in `held`. An AcceptAgain refers to a value by its ballot, and an
+acceptor that does not have the value answers Lacks.
+"""
 
 from __future__ import annotations
 
@@ -15,172 +19,212 @@ pytestmark = pytest.mark.core
 LARGE, OTHER = b"x" * NAMED_BYTES_MIN, b"y" * NAMED_BYTES_MIN
 
 
-def carried(c: Cluster) -> list[bytes]:
-    """The large values that travel while all settles, one for each time."""
+def settle_and_list_large_values(cluster: Cluster) -> list[bytes]:
+    """Deliver all messages, and return each large value that an Accept or a Promise has carried."""
     values: list[bytes] = []
-    while c.wire:
-        packet = c.wire.pop(0)
+    while cluster.wire:
+        packet = cluster.wire.pop(0)
         message = packet.message
         if isinstance(message, Accept) and len(message.value) >= NAMED_BYTES_MIN:
             values.append(message.value)
         if isinstance(message, Promise):
             values += [vote.value for _, vote in message.votes if len(vote.value) >= NAMED_BYTES_MIN]
-        c.hand(packet)
+        cluster.hand(packet)
     return values
 
 
-def left_behind(c: Cluster, *voters: int) -> int:
+def propose_large_value_and_crash(cluster: Cluster, *voters: int) -> int:
     """Node 1 proposes a large value, for which `voters` vote, and dies; return its slot."""
-    c.elect(1)
-    slot = c.propose(1, LARGE)
+    cluster.elect(1)
+    slot = cluster.propose(1, LARGE)
     for node in voters:
-        c.deliver(Accept, to=node)
-    c.wire.clear()
-    c.crash(1)
+        cluster.deliver(Accept, to=node)
+    cluster.wire.clear()
+    cluster.crash(1)
     return slot
 
 
 def test_a_candidate_recovers_its_own_large_value_without_receiving_it() -> None:
-    """P2c. Nodes 1 and 2 chose the value. Who promises need not report it; the candidate's own acceptor has to."""
-    c = Cluster()
-    slot = left_behind(c, 2)
-    c.campaign(2)
-    assert [packet.message.held for packet in c.on_wire(Prepare) if isinstance(packet.message, Prepare)] == [
-        ((slot, c.nodes[2].journal.votes[slot].ballot),)
+    """P2c: peers leave out the votes that the candidate holds, so it must count its own."""
+    cluster = Cluster()
+
+    # Nodes 1 and 2 vote for a large value, and node 1 dies.
+    slot = propose_large_value_and_crash(cluster, 2)
+
+    # Both Prepares of node 2 list that vote.
+    cluster.campaign(2)
+    assert [packet.message.held for packet in cluster.on_wire(Prepare) if isinstance(packet.message, Prepare)] == [
+        ((slot, cluster.nodes[2].journal.votes[slot].ballot),)
     ] * 2
-    assert carried(c) == [LARGE], "to node 3, which lacks it"
-    assert c.leaders() == [2]
-    assert c.chosen[slot] == LARGE
+
+    # The value crosses the network only once, to node 3, which lacks it.
+    assert settle_and_list_large_values(cluster) == [LARGE]
+    assert cluster.leaders() == [2]
+    assert cluster.chosen[slot] == LARGE
 
 
 def test_a_value_that_both_survivors_hold_does_not_travel_at_all() -> None:
-    c = Cluster()
-    slot = left_behind(c, 2, 3)
-    c.campaign(3)
-    assert carried(c) == []
-    assert c.leaders() == [3]
-    assert c.chosen[slot] == LARGE
+    cluster = Cluster()
+
+    # Nodes 2 and 3 vote for a large value, and the leader dies.
+    slot = propose_large_value_and_crash(cluster, 2, 3)
+
+    # Node 3 recovers the slot, and no message carries the value.
+    cluster.campaign(3)
+    assert settle_and_list_large_values(cluster) == []
+    assert cluster.leaders() == [3]
+    assert cluster.chosen[slot] == LARGE
 
 
 def test_a_promise_carries_a_large_value_that_the_candidate_lacks() -> None:
-    c = Cluster()
-    slot = left_behind(c, 2)
-    c.campaign(3)
-    assert carried(c) == [LARGE], "in the promise of node 2, which is then offered its own value by name"
-    assert c.chosen[slot] == LARGE
+    cluster = Cluster()
+
+    # Nodes 1 and 2 vote for a large value, and node 1 dies.
+    slot = propose_large_value_and_crash(cluster, 2)
+
+    # Node 3 gets the value in the Promise of node 2, and does not send it back.
+    cluster.campaign(3)
+    assert settle_and_list_large_values(cluster) == [LARGE]
+    assert cluster.chosen[slot] == LARGE
 
 
-def test_a_vote_above_the_one_that_the_candidate_names_is_reported() -> None:
-    """P2c. Node 2 holds LARGE in slot 3; nodes 3, 4 and 5 chose OTHER there, which only the dead leader 3 knows."""
-    c = Cluster(5)
-    c.elect(1)
-    c.propose(1, b"a")
-    slot = c.propose(1, LARGE)
-    c.deliver(Accept, to=2)
-    c.wire.clear()
-    c.crash(1)
-    c.isolate(2)
-    c.elect(3)
-    assert c.propose(3, OTHER) == slot
-    c.deliver(Accept, to=4)
-    c.deliver(Accept, to=5)
-    c.deliver(Accepted, to=3)
-    assert c.chosen[slot] == OTHER
-    c.crash(3)
-    c.heal()
-    c.wire.clear()
-    c.campaign(2)
-    assert OTHER in carried(c)
-    assert c.leaders() == [2]
-    assert c.nodes[2].journal.votes[slot].value == OTHER
+def test_a_promise_reports_a_large_vote_of_a_higher_ballot_than_the_candidate_holds() -> None:
+    """P2c: an acceptor may leave out its vote only if the candidate's own is at least as high."""
+    cluster = Cluster(nodes=5)
+    cluster.elect(1)
+
+    # Only nodes 1 and 2 vote for LARGE.
+    cluster.propose(1, b"a")
+    slot = cluster.propose(1, LARGE)
+    cluster.deliver(Accept, to=2)
+    cluster.wire.clear()
+
+    # Nodes 3, 4 and 5 choose OTHER in the same slot. Only their leader learns that.
+    cluster.crash(1)
+    cluster.isolate(2)
+    cluster.elect(3)
+    assert cluster.propose(3, OTHER) == slot
+    cluster.deliver(Accept, to=4)
+    cluster.deliver(Accept, to=5)
+    cluster.deliver(Accepted, to=3)
+    assert cluster.chosen[slot] == OTHER
+
+    # That leader dies. Node 2 campaigns, is told of OTHER, and adopts it.
+    cluster.crash(3)
+    cluster.heal()
+    cluster.wire.clear()
+    cluster.campaign(2)
+    assert OTHER in settle_and_list_large_values(cluster)
+    assert cluster.leaders() == [2]
+    assert cluster.nodes[2].journal.votes[slot].value == OTHER
 
 
 @pytest.mark.parametrize("lost", [Lacks, Accept, Accepted, AcceptAgain])
 def test_a_large_value_is_chosen_despite_a_lost_message(lost: type) -> None:
-    """P31: the leader names it again, and sends it again to who still lacks it."""
-    c = Cluster()
-    c.elect(1)
-    c.crash(2)
-    slot = c.propose(1, LARGE)
-    c.drop(Accept)
+    """P31: the retry takes four messages (AcceptAgain, Lacks, Accept, Accepted), and any of them may be lost."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # The quorum needs node 3, which misses the first Accept.
+    cluster.crash(2)
+    slot = cluster.propose(1, LARGE)
+    cluster.drop(Accept)
+
+    # Run for a second, and drop one more message, of the type `lost`.
     dropped = 0
     for _ in range(100):
-        c.now += 0.01
-        c.run_timers()
-        while c.wire:
-            packet = c.wire.pop(0)
+        cluster.now += 0.01
+        cluster.run_timers()
+        while cluster.wire:
+            packet = cluster.wire.pop(0)
             if isinstance(packet.message, lost) and not dropped:
                 dropped += 1
             else:
-                c.hand(packet)
+                cluster.hand(packet)
     assert dropped == 1
-    assert c.chosen[slot] == LARGE
-    assert c.replica(1).role is Role.LEADER
+    assert cluster.chosen[slot] == LARGE
+    assert cluster.replica(1).role is Role.LEADER
 
 
-def slowly(c: Cluster, parts: list[Packet], pause_s: float) -> None:
+def deliver_slowly(cluster: Cluster, parts: list[Packet], pause_s: float) -> None:
     """Let one part arrive after the other, and everything else at once."""
     for part in parts:
         for _ in range(round(pause_s / 0.01)):
-            c.now += 0.01
-            c.run_timers()
-            c.settle()
-        c.hand(part)
+            cluster.now += 0.01
+            cluster.run_timers()
+            cluster.settle()
+        cluster.hand(part)
 
 
-def test_a_phase_1_that_still_receives_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Three parts take twice the election timeout: nobody gives up, outbids, or lets a third one in between."""
-    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)
-    c = Cluster(5)
-    c.elect(1)
+def test_a_slow_phase_1_is_not_interrupted_while_parts_of_promises_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)  # Each vote needs a Promise message of its own.
+    cluster = Cluster(nodes=5)
+    cluster.elect(1)
+
+    # Nodes 3 and 4 vote for three large values, and nodes 1 and 5 die.
     for _ in range(3):
-        c.propose(1, LARGE)
+        cluster.propose(1, LARGE)
     for node in (3, 4):
-        c.deliver(Accept, to=node)
-    c.wire.clear()
-    c.crash(1)
-    c.crash(5)
-    c.campaign(2)
-    c.deliver(Prepare)
-    ballots = c.oracle.ballots_used
-    parts = c.take(Promise, to=2, frm=3) + c.take(Promise, to=2, frm=4)
+        cluster.deliver(Accept, to=node)
+    cluster.wire.clear()
+    cluster.crash(1)
+    cluster.crash(5)
+
+    # Node 2 campaigns, and needs both Promises, of three parts each.
+    cluster.campaign(2)
+    cluster.deliver(Prepare)
+    ballots = cluster.oracle.ballots_used
+    parts = cluster.take(Promise, to=2, frm=3) + cluster.take(Promise, to=2, frm=4)
     assert len(parts) == 6
-    slowly(c, parts, 0.7 * TIMEOUT_S)
-    c.settle()
-    assert c.leaders() == [2]
-    assert c.oracle.ballots_used == ballots
+
+    # The parts take several election timeouts in all. Nobody starts another ballot meanwhile.
+    deliver_slowly(cluster, parts, pause_s=0.7 * TIMEOUT_S)
+    cluster.settle()
+    assert cluster.leaders() == [2]
+    assert cluster.oracle.ballots_used == ballots
 
 
 def test_a_value_that_arrives_in_pieces_keeps_phase_1_alive() -> None:
-    """Longer than an election timeout for one message; once the pieces stop, the candidate gives up."""
-    c = Cluster()
-    left_behind(c, 3)
-    c.campaign(2)
-    c.deliver(Prepare)
-    promise = c.take(Promise, to=2, frm=3)
+    cluster = Cluster()
+
+    # Node 2 campaigns. The Promise of node 3 carries a large value, and is delayed.
+    propose_large_value_and_crash(cluster, 3)
+    cluster.campaign(2)
+    cluster.deliver(Prepare)
+    promise = cluster.take(Promise, to=2, frm=3)
+
+    # For three seconds, the transport reports that bytes are arriving. The candidate waits.
     for _ in range(300):
-        c.now += 0.01
-        c.run_timers()
-        c.replica(2).on_arriving(3, c.now)
-        c.settle()
-    assert c.replica(2).role is Role.CANDIDATE
+        cluster.now += 0.01
+        cluster.run_timers()
+        cluster.replica(2).on_arriving(3, cluster.now)
+        cluster.settle()
+    assert cluster.replica(2).role is Role.CANDIDATE
+
+    # The bytes stop, and it gives up.
     for _ in range(round(1.5 * TIMEOUT_S / 0.01)):
-        c.now += 0.01
-        c.run_timers()
-        c.wire.clear()
-    assert c.replica(2).role is Role.FOLLOWER
-    c.put(promise)
-    c.settle()
-    assert c.leaders() == [], "a promise of a ballot that was given up counts for nothing"
+        cluster.now += 0.01
+        cluster.run_timers()
+        cluster.wire.clear()
+    assert cluster.replica(2).role is Role.FOLLOWER
+
+    # The Promise arrives too late.
+    cluster.put(promise)
+    cluster.settle()
+    assert cluster.leaders() == [], "a promise of a ballot that was given up counts for nothing"
 
 
 def test_a_candidate_that_died_is_not_waited_for() -> None:
-    c = Cluster()
-    left_behind(c, 3)
-    c.campaign(2)
-    c.deliver(Prepare)
-    c.take(Promise, to=2, frm=3)
-    c.tick(0.1)
-    c.crash(2)
-    c.restart(1)
-    c.tick_until("a successor", leader_in=[1, 3])
+    cluster = Cluster()
+    propose_large_value_and_crash(cluster, 3)
+
+    # Node 3 promises node 2, and waits for it to finish phase 1.
+    cluster.campaign(2)
+    cluster.deliver(Prepare)
+    cluster.take(Promise, to=2, frm=3)
+    cluster.tick(0.1)
+
+    # Node 2 dies instead. Node 1 returns, and the two live nodes elect a leader.
+    cluster.crash(2)
+    cluster.restart(1)
+    cluster.tick_until("a successor", leader_in=[1, 3])

@@ -1,6 +1,6 @@
-"""Nodes that do not share a log, although they are members of one cluster: a directory was exchanged, or lost votes.
+"""Members can have conflicting logs if a data directory was swapped or has lost votes.
 
-Nobody says yes to a value that is not the chosen one as far as it knows, and nobody else is worse off for that (P51).
+An acceptor never accepts a value that differs from the one that it knows to be chosen (P51).
 """
 
 from __future__ import annotations
@@ -17,145 +17,188 @@ from tests.paxos.world import TIMEOUT_S, Cluster, Packet
 pytestmark = pytest.mark.core
 
 
-def odd_one_out() -> Cluster:
-    """Node 3 knows "acknowledged" to be chosen in slot 2; then the other two lose what they had, and lead."""
-    c = Cluster()
-    c.elect(1)
-    c.write(1, b"acknowledged")
+def cluster_where_only_node_3_remembers_slot_2() -> Cluster:
+    """A value is chosen in slot 2. Nodes 1 and 2 then lose their votes, and elect node 1 while node 3 is cut off."""
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.write(1, b"acknowledged")
     for node in (1, 2):
-        c.crash(node)
-        c.nodes[node].journal = FakeJournal(promised=c.replica(3).promised)
-    c.isolate(3)
-    c.oracle.chosen.clear()  # of the two that decide now nobody knows it
-    c.oracle.chosen_in.clear()
-    c.oracle.prefix_slot = 0
-    c.start(1)
-    c.start(2)
-    c.elect(1)
-    return c
+        cluster.crash(node)
+        cluster.nodes[node].journal = FakeJournal(promised=cluster.replica(3).promised)
+    cluster.isolate(3)
+    cluster.oracle.chosen.clear()  # The oracle forgets too, or it would stop the test here.
+    cluster.oracle.chosen_in.clear()
+    cluster.oracle.prefix_slot = 0
+    cluster.start(1)
+    cluster.start(2)
+    cluster.elect(1)
+    return cluster
 
 
 def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
-    """H15. It would have agreed to whatever they propose in its old slots, and later have taught them other values."""
-    c = odd_one_out()
-    c.crash(2)
-    c.heal()
-    slot = c.propose(1, b"other")
+    """H15: otherwise it would help to choose a second value, and later pass on the first one."""
+    cluster = cluster_where_only_node_3_remembers_slot_2()
+
+    # The leader proposes another value in slot 2. Node 3 reports a conflict instead of voting.
+    cluster.crash(2)
+    cluster.heal()
+    slot = cluster.propose(1, b"other")
     assert slot == 2
-    c.deliver(Accept, to=3)
-    assert c.on_wire(Accepted, frm=3) == []
-    assert "slot 2" in (c.replica(3).log_conflict or "")
-    c.tick(4 * TIMEOUT_S)
-    assert c.leaders() == []
-    assert c.replica(3).leader is None
-    c.now += TIMEOUT_S
-    c.run_timers()
-    assert c.on_wire(frm=1) != []
-    assert c.on_wire(frm=3) == []
-    token = c.read(3)
-    assert c.reads_done[token] == "failed"
-    c.start(2)
-    c.tick_until("they go on without it", leader_in=[1, 2])
-    c.write(c.leaders()[0], b"more")
-    assert b"more" in c.chosen.values()
+    cluster.deliver(Accept, to=3)
+    assert cluster.on_wire(Accepted, frm=3) == []
+    assert "slot 2" in (cluster.replica(3).log_conflict or "")
+
+    # From then on, node 3 follows nobody, sends nothing, and fails reads.
+    cluster.tick(4 * TIMEOUT_S)
+    assert cluster.leaders() == []
+    assert cluster.replica(3).leader is None
+    cluster.now += TIMEOUT_S
+    cluster.run_timers()
+    assert cluster.on_wire(frm=1) != []
+    assert cluster.on_wire(frm=3) == []
+    token = cluster.read(3)
+    assert cluster.reads_done[token] == "failed"
+
+    # The other two go on without it.
+    cluster.start(2)
+    cluster.tick_until("they go on without it", leader_in=[1, 2])
+    cluster.write(cluster.leaders()[0], b"more")
+    assert b"more" in cluster.chosen.values()
 
 
 def test_a_learn_message_from_a_conflicting_log_is_refused() -> None:
-    """Its word ends the connection, not the node that hears it."""
-    c = Cluster()
-    c.elect(1)
-    c.write(1, b"a", b"b")
-    lesson = Learn(9, 0, ((2, Vote(c.replica(1).ballot, b"a")), (3, Vote(c.replica(1).ballot, b"other"))))
+    """The receiver raises `Implausible`, which closes the connection, and carries on."""
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.write(1, b"a", b"b")
+
+    # Node 3 claims that slot 3 holds "other", while nodes 1 and 2 know that it holds "b".
+    conflicting = Learn(
+        commit_slot=9,
+        compacted_slot=0,
+        votes=((2, Vote(cluster.replica(1).ballot, b"a")), (3, Vote(cluster.replica(1).ballot, b"other"))),
+    )
     for node in (1, 2):
-        before = c.commit_slots()[node]
+        before = cluster.commit_slots()[node]
         with pytest.raises(Implausible, match="do not share a log"):
-            c.hand(Packet(3, node, lesson))
-        assert c.commit_slots()[node] == before
-    assert c.leaders() == [1]
+            cluster.hand(Packet(frm=3, to=node, message=conflicting))
+        assert cluster.commit_slots()[node] == before
+    assert cluster.leaders() == [1]
 
 
 def test_a_leader_gets_past_slots_that_its_only_follower_knows_to_be_chosen() -> None:
-    """Node 1 has them in its journal alone: it reads them back, and says yes as if it remembered them."""
-    c = Cluster()
-    c.elect(1)
+    """An acceptor answers Accepted for a chosen slot if the proposal matches the value in its journal."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Two values are chosen. Only node 1 knows that, and records it with its next vote.
     for value in (b"a", b"b"):
-        c.propose(1, value)
-    c.deliver(Accept)
-    c.deliver(Accepted)
-    known = c.propose(1, b"the journal learns what was chosen") - 1
-    c.crash(1)
-    c.wire.clear()
-    c.campaign(2)
-    c.deliver(Prepare, to=3)
-    c.deliver(Promise, to=2)
-    assert c.replica(2).role is Role.LEADER
-    c.crash(3)
-    c.start(1)
-    assert c.commit_slots() == {1: known, 2: 1, 3: 1}
-    c.deliver(Accept, to=1)
-    c.deliver(Accepted, to=2)
-    assert c.commit_slots()[2] == known + 1
-    c.tick(TIMEOUT_S)
-    assert c.leaders() == [2]
-    assert c.commit_slots()[1] == c.commit_slots()[2] > known
+        cluster.propose(1, value)
+    cluster.deliver(Accept)
+    cluster.deliver(Accepted)
+    chosen_slot = cluster.propose(1, b"the journal learns what was chosen") - 1
+
+    # Node 1 dies. Node 2 is elected, and proposes both values again.
+    cluster.crash(1)
+    cluster.wire.clear()
+    cluster.campaign(2)
+    cluster.deliver(Prepare, to=3)
+    cluster.deliver(Promise, to=2)
+    assert cluster.replica(2).role is Role.LEADER
+
+    # Node 3 dies and node 1 returns, so the only follower knows more than the leader.
+    cluster.crash(3)
+    cluster.start(1)
+    assert cluster.commit_slots() == {1: chosen_slot, 2: 1, 3: 1}
+
+    # It accepts both values, and the new leader's no-op after them.
+    cluster.deliver(Accept, to=1)
+    cluster.deliver(Accepted, to=2)
+    assert cluster.commit_slots()[2] == chosen_slot + 1
+    cluster.tick(TIMEOUT_S)
+    assert cluster.leaders() == [2]
+    assert cluster.commit_slots()[1] == cluster.commit_slots()[2] > chosen_slot
 
 
-def test_a_value_that_is_not_remembered_is_compared_all_the_same() -> None:
-    """Node 3 has been restarted, so it knows slot 2 from its journal."""
-    c = Cluster()
-    c.elect(1)
-    c.write(1, b"acknowledged", b"b", b"by this the journal learns what was chosen")
-    c.restart(3)
-    ballot = Ballot(9, 2)
-    c.hand(Packet(2, 3, Accept(ballot, 2, b"other", 1)))
-    assert "slot 2" in (c.replica(3).log_conflict or "")
-    assert c.on_wire(Accepted, frm=3) == []
+def test_a_conflict_is_detected_for_a_chosen_value_that_is_only_on_disk() -> None:
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # After a restart, node 3 has the chosen value of slot 2 only in its journal.
+    cluster.write(1, b"acknowledged", b"b", b"by this the journal learns what was chosen")
+    cluster.restart(3)
+
+    # A higher ballot proposes another value there.
+    ballot = Ballot(round=9, node=2)
+    cluster.hand(Packet(frm=2, to=3, message=Accept(ballot=ballot, slot=2, value=b"other", commit_slot=1)))
+    assert "slot 2" in (cluster.replica(3).log_conflict or "")
+    assert cluster.on_wire(Accepted, frm=3) == []
 
 
-def test_a_value_learned_before_a_promise_does_not_count_as_a_vote() -> None:
-    """P2c, P51. Node 1 leads under the lowest of three ballots, and proposes what was chosen under the highest one.
+def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
+    """P2c, P51: three ballots compete for one slot: a low one of node 1, a middle one of node 4, a high one of node 3.
 
-    Under the one between, node 4 proposed something else. Were the lessons of nodes 2 and 5 votes, node 1 would take
-    its own ballot for that of the choice, and the late proposal of node 4 for the proof that they share no log.
+    If node 1 counted Learn messages as votes, it would believe that the slot was chosen under the low ballot. The
+    different value of the middle ballot would then look like a conflict of logs.
     """
-    c = Cluster(5)
-    c.elect(4)
-    slot = c.propose(4, b"only node 4 has voted for it")
-    c.wire.clear()
-    c.isolate(4)
-    c.campaign(1)
-    c.deliver(Prepare, frm=1)
-    promises = c.take(Promise, to=1)
-    c.wire.clear()
-    c.pause(1)
-    c.heal()
-    c.campaign(4)
-    c.deliver(Prepare, frm=4)
-    c.deliver(Promise, to=4)
-    late = [packet for packet in c.take(Accept, to=1) if packet.message.slot == slot]
-    c.wire.clear()
-    c.crash(4)
-    c.elect(3)
-    assert c.chosen[slot] == NOOP
-    c.resume(1)
+    cluster = Cluster(nodes=5)
+    cluster.elect(4)
+    slot = cluster.propose(4, b"only node 4 has voted for it")
+    cluster.wire.clear()
+
+    # Low ballot: node 1 campaigns without node 4, and is paused before the Promises arrive.
+    cluster.isolate(4)
+    cluster.campaign(1)
+    cluster.deliver(Prepare, frm=1)
+    promises = cluster.take(Promise, to=1)
+    cluster.wire.clear()
+    cluster.pause(1)
+
+    # Middle ballot: node 4 proposes its value again, and dies. Its Accept to node 1 is delayed.
+    cluster.heal()
+    cluster.campaign(4)
+    cluster.deliver(Prepare, frm=4)
+    cluster.deliver(Promise, to=4)
+    late = [packet for packet in cluster.take(Accept, to=1) if packet.message.slot == slot]
+    cluster.wire.clear()
+    cluster.crash(4)
+
+    # High ballot: node 3 gets a no-op chosen in the slot.
+    cluster.elect(3)
+    assert cluster.chosen[slot] == NOOP
+
+    # Node 1 wakes up, and asks nodes 2 and 5 for the chosen value.
+    cluster.resume(1)
     for node in (2, 5):
-        c.now += TIMEOUT_S / 2
-        c.hand(Packet(node, 1, Heartbeat(NO_BALLOT, slot, 1, connected=True)))
-        c.deliver(CatchUp, frm=1)
-    lessons = c.take(Learn, to=1)
-    for packet in [*promises, *lessons, *late]:
-        c.hand(packet)
-    assert c.replica(1).log_conflict is None
-    c.tick(4 * TIMEOUT_S)
-    assert c.commit_slots()[1] == c.commit_slots()[3] > slot
+        cluster.now += TIMEOUT_S / 2
+        cluster.hand(Packet(node, to=1, message=Heartbeat(ballot=NO_BALLOT, commit_slot=slot, round=1, connected=True)))
+        cluster.deliver(CatchUp, frm=1)
+    learns = cluster.take(Learn, to=1)
+
+    # The old Promises make it a leader. Then the two Learns arrive, and then the Accept of node 4.
+    for packet in [*promises, *learns, *late]:
+        cluster.hand(packet)
+    assert cluster.replica(1).log_conflict is None
+    cluster.tick(4 * TIMEOUT_S)
+    assert cluster.commit_slots()[1] == cluster.commit_slots()[3] > slot
 
 
 def test_a_learn_message_from_a_non_voter_does_not_count_as_a_vote() -> None:
-    """P17. Node 4 listens; what it tells is in its log, and no member has said so."""
-    c = Cluster(4, members=(1, 2, 3))
-    c.elect(1)
-    slot = c.propose(1, b"x")
-    c.hand(Packet(4, 1, Learn(slot, 0, ((slot, Vote(c.replica(1).ballot, b"x")),))))
-    assert c.commit_slots()[1] < slot
-    c.settle()
-    assert c.commit_slots()[1] == slot
+    """P17: node 4 only listens, so it is part of no quorum."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3))
+    cluster.elect(1)
+    slot = cluster.propose(1, b"x")
+
+    # Node 4 claims that the value is chosen, which the leader ignores.
+    cluster.hand(
+        Packet(
+            frm=4,
+            to=1,
+            message=Learn(commit_slot=slot, compacted_slot=0, votes=((slot, Vote(cluster.replica(1).ballot, b"x")),)),
+        )
+    )
+    assert cluster.commit_slots()[1] < slot
+
+    # The votes of the members do count.
+    cluster.settle()
+    assert cluster.commit_slots()[1] == slot

@@ -1,4 +1,9 @@
-"""Members that change while everything runs (P17): whose votes and promises count for which slot."""
+"""Changes of members: whose votes and promises count for which slot (P17).
+
+A change is a value in the log, and takes effect `alpha` slots later. The leader fills the slots in between with no-ops.
+It keeps its ballot, but needs the promises of the new members, and `is_renewing` while it waits for them. A listener
+receives all messages, but has no vote.
+"""
 
 from __future__ import annotations
 
@@ -17,454 +22,567 @@ pytestmark = pytest.mark.core
 ALPHA = 4
 
 
-def test_a_swap_takes_effect_by_itself_and_the_leader_goes_on() -> None:
-    """An idle log too: no-ops carry it to the slot from which the new members decide."""
-    c = Cluster(4, members=(1, 2, 3))
-    c.elect(1)
-    c.write(1, b"before", change((1, 2, 4), listeners=(3,)))
-    assert c.leaders() == [1]
-    c.isolate(2)
-    c.tick(0.1)
-    c.write(1, b"after")
-    assert b"after" in c.chosen.values(), "node 4 votes"
-    assert len({slot for node, slot in c.commit_slots().items() if node != 2}) == 1, "node 3 still listens"
-    c.heal()
-    c.isolate(4)
-    c.isolate(2)
-    c.propose(1, b"never")
-    c.tick(0.1)
-    assert b"never" not in c.chosen.values(), "node 3 does not"
+def test_a_member_is_replaced_without_a_change_of_leader() -> None:
+    cluster = Cluster(nodes=4, members=(1, 2, 3))
+    cluster.elect(1)
+
+    # Node 4 replaces node 3 as a voter. The leader's no-ops advance the log until that takes effect.
+    cluster.write(1, b"before", change(members=(1, 2, 4), listeners=(3,)))
+    assert cluster.leaders() == [1]
+
+    # Nodes 1 and 4 are now a quorum.
+    cluster.isolate(2)
+    cluster.tick(0.1)
+    cluster.write(1, b"after")
+    assert b"after" in cluster.chosen.values(), "node 4 votes"
+    assert len({slot for node, slot in cluster.commit_slots().items() if node != 2}) == 1, "node 3 still listens"
+
+    # Nodes 1 and 3 are not.
+    cluster.heal()
+    cluster.isolate(4)
+    cluster.isolate(2)
+    cluster.propose(1, b"never")
+    cluster.tick(0.1)
+    assert b"never" not in cluster.chosen.values(), "node 3 no longer votes"
 
 
 def test_all_members_are_replaced_at_once() -> None:
-    """Old and new quorums have nobody in common."""
-    c = Cluster(6, members=(1, 2, 3), alpha=ALPHA)
-    c.elect(1)
-    c.write(1, b"before", change((4, 5, 6), listeners=(1, 2, 3)))
-    c.tick_until("a new member", leader_in=[4, 5, 6])
+    """This works although the old and the new quorums do not intersect."""
+    cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+    cluster.elect(1)
+    cluster.write(1, b"before", change(members=(4, 5, 6), listeners=(1, 2, 3)))
+    cluster.tick_until("a new member", leader_in=[4, 5, 6])
+
+    # The new members choose values without the old ones.
     for former in (1, 2, 3):
-        c.crash(former)
-    c.write(c.leaders()[0], b"after")
-    assert b"after" in c.chosen.values()
-    c.crash(c.leaders()[0])
-    c.tick_until("another one", leader_in=[4, 5, 6])
+        cluster.crash(former)
+    cluster.write(cluster.leaders()[0], b"after")
+    assert b"after" in cluster.chosen.values()
+
+    # They also survive the loss of their own leader.
+    cluster.crash(cluster.leaders()[0])
+    cluster.tick_until("another one", leader_in=[4, 5, 6])
 
 
-def test_larger_quorums_need_new_promises_although_nobody_is_new() -> None:
-    """Three of five choose until the change, and three elect; then two do, and four have to promise."""
-    c = Cluster(5, alpha=ALPHA)
-    c.elect(1)
-    c.crash(5)
-    c.crash(4)
-    c.write(1, b"x", change(range(1, 6), phase2=2))
-    assert c.replica(1).is_renewing
-    c.restart(4)
-    c.tick_until("a leader", leader_in=[1, 2, 3, 4])
+def test_a_change_of_quorum_sizes_needs_new_promises_from_the_same_members() -> None:
+    cluster = Cluster(nodes=5, alpha=ALPHA)
+    cluster.elect(1)
+
+    # Three of five nodes shrink the phase-2 quorum to two, which raises the phase-1 quorum to four.
+    cluster.crash(5)
+    cluster.crash(4)
+    cluster.write(1, b"x", change(range(1, 6), phase2=2))
+    assert cluster.replica(1).is_renewing, "the leader still waits for a fourth promise"
+
+    # A fourth node returns.
+    cluster.restart(4)
+    cluster.tick_until("a leader", leader_in=[1, 2, 3, 4])
 
 
 def test_the_leader_goes_on_under_its_ballot_while_members_change() -> None:
-    """It has the promises of the next ones before the last slot of the present ones is chosen: nobody waits."""
-    c = Cluster(5, members=(1, 2, 3), alpha=64)
-    c.elect(1)
-    ballot = c.replica(1).ballot
-    c.propose(1, change((1, 4, 5), listeners=(2, 3)))
+    """It asks the new members for their promises in advance, so its leadership has no gap."""
+    cluster = Cluster(nodes=5, members=(1, 2, 3), alpha=64)
+    cluster.elect(1)
+    ballot = cluster.replica(1).ballot
+
+    # Node 1 leads at every moment of the change.
+    cluster.propose(1, change(members=(1, 4, 5), listeners=(2, 3)))
     for _ in range(200):
-        c.tick(0.01)
-        assert c.leaders() == [1]
-    assert c.replica(1).members == (1, 4, 5)
-    assert c.replica(1).ballot == ballot
-    slot = c.propose(1, b"x")
-    c.settle()
-    assert c.chosen[slot] == b"x"
+        cluster.tick(0.01)
+        assert cluster.leaders() == [1]
+    assert cluster.replica(1).members == (1, 4, 5)
+    assert cluster.replica(1).ballot == ballot
+
+    # The new members choose its next value.
+    slot = cluster.propose(1, b"x")
+    cluster.settle()
+    assert cluster.chosen[slot] == b"x"
 
 
-def run_ahead(c: Cluster) -> int:
-    """Node 1 leads 1 to 3 and then 1, 2 and 4 to 6, who choose x without 2. Return its slot.
+def choose_x_after_unnoticed_change(cluster: Cluster) -> int:
+    """Change the members from (1, 2, 3) to (1, 2, 4, 5, 6), choose "x", and crash leader 1. Return the slot of "x".
 
-    Then node 1 dies: 2 and 3 have voted for the change, and nobody has told them that it is chosen.
+    Nodes 2 and 3 have voted for the change, but do not know that it is chosen. They never see "x".
     """
-    c.elect(1)
-    c.propose(1, change((1, 2, 4, 5, 6), listeners=(3,)))
-    while c.leaders():
-        packet = c.wire.pop(0)
+    cluster.elect(1)
+    cluster.propose(1, change(members=(1, 2, 4, 5, 6), listeners=(3,)))
+
+    # The Accepts to nodes 2 and 3 are stripped of the leader's commit slot.
+    while cluster.leaders():
+        packet = cluster.wire.pop(0)
         if packet.to in (2, 3) and isinstance(packet.message, Accept):
-            packet = Packet(1, packet.to, replace(packet.message, commit_slot=0))
-        c.hand(packet)
-    c.wire = [packet for packet in c.wire if packet.to not in (2, 3)]
-    c.cut(1, 2)
-    c.cut(1, 3)
-    c.settle()
-    slot = c.propose(1, b"x")
-    c.settle()
-    c.crash(1)
-    c.heal()
-    assert c.chosen[slot] == b"x"
-    assert c.commit_slots()[2] < slot - ALPHA
+            packet = Packet(frm=1, to=packet.to, message=replace(packet.message, commit_slot=0))
+        cluster.hand(packet)
+
+    # The new members choose "x" without them.
+    cluster.wire = [packet for packet in cluster.wire if packet.to not in (2, 3)]
+    cluster.cut(1, 2)
+    cluster.cut(1, 3)
+    cluster.settle()
+    slot = cluster.propose(1, b"x")
+    cluster.settle()
+    cluster.crash(1)
+    cluster.heal()
+    assert cluster.chosen[slot] == b"x"
+    assert cluster.commit_slots()[2] < slot - ALPHA
     return slot
 
 
 def test_a_successor_that_does_not_know_of_the_change_yet_finds_what_the_new_members_chose() -> None:
-    """Elected by 2 and 3, node 2 may finish the slots of the former members, and needs new promises for the rest."""
-    c = Cluster(6, members=(1, 2, 3), alpha=ALPHA)
-    slot = run_ahead(c)
-    c.elect(2)
-    assert c.commit_slots()[2] > slot
-    assert c.chosen[slot] == b"x"
+    """Node 2 has missed a change of members. It must ask the new members before it proposes in their slots."""
+    cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+    slot = choose_x_after_unnoticed_change(cluster)
+    cluster.elect(2)
+    assert cluster.commit_slots()[2] > slot
+    assert cluster.chosen[slot] == b"x"
 
 
-def test_promises_that_were_asked_for_early_tell_what_the_new_members_chose() -> None:
-    """Node 2 has them before the last slot of the former members is chosen, and goes on under the same ballot."""
-    c = Cluster(6, members=(1, 2, 3), alpha=ALPHA)
-    slot = run_ahead(c)
-    c.keep_links((2, 3))
-    c.campaign(2)
-    c.deliver(Prepare, to=3)
-    c.deliver(Promise, to=2)
-    ballot = c.replica(2).ballot
-    c.heal()
-    change_, *others = c.take(Accept, to=3)
-    c.hand(change_)
-    c.deliver(Accepted, to=2)
-    c.deliver(Prepare)
-    c.deliver(Promise)
-    assert c.replica(2).members == (1, 2, 3)
-    c.put(others)
-    c.settle()
-    assert c.leaders() == [2]
-    assert c.replica(2).ballot == ballot
-    assert c.replica(2).members == (1, 2, 4, 5, 6)
-    assert c.commit_slots()[2] > slot
-    assert c.chosen[slot] == b"x"
+def test_promises_requested_before_a_change_takes_effect_report_the_new_members_votes() -> None:
+    cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+    slot = choose_x_after_unnoticed_change(cluster)
+
+    # Nodes 2 and 3 have missed the change, and elect node 2.
+    cluster.keep_links((2, 3))
+    cluster.campaign(2)
+    cluster.deliver(Prepare, to=3)
+    cluster.deliver(Promise, to=2)
+    ballot = cluster.replica(2).ballot
+
+    # It gets the change chosen again, and collects the promises of the new members in advance.
+    cluster.heal()
+    accept_of_change, *later_accepts = cluster.take(Accept, to=3)
+    cluster.hand(accept_of_change)
+    cluster.deliver(Accepted, to=2)
+    cluster.deliver(Prepare)
+    cluster.deliver(Promise)
+    assert cluster.replica(2).members == (1, 2, 3)
+
+    # It finishes the slots of the old members, keeps its ballot, and recovers "x".
+    cluster.put(later_accepts)
+    cluster.settle()
+    assert cluster.leaders() == [2]
+    assert cluster.replica(2).ballot == ballot
+    assert cluster.replica(2).members == (1, 2, 4, 5, 6)
+    assert cluster.commit_slots()[2] > slot
+    assert cluster.chosen[slot] == b"x"
 
 
-def test_an_answer_that_still_arrives_in_parts_does_not_end_the_leadership(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P12. Node 4 has answered node 1 at length when that is elected by the former members; the rest comes later.
+def test_late_parts_of_an_earlier_promise_do_not_end_the_leadership_at_a_change(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """P12: a new member answers two Prepares of one ballot. An incomplete first answer must not block the second."""
+    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)  # Each vote needs a Promise message of its own.
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=16)
+    cluster.elect(3)
 
-    By then node 1 needs promises of the new members, and takes what comes for the answer to that question.
-    """
-    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)
-    c = Cluster(4, members=(1, 2, 3), alpha=16)
-    c.elect(3)
-    for value in (change((1, 4), listeners=(2,)), b"a", b"b"):
-        c.propose(3, value)
-    c.deliver(Accept)
-    c.crash(3)
-    c.wire.clear()
-    c.campaign(1)
-    c.deliver(Prepare)
-    first, *others = c.take(Promise, frm=4, to=1)
-    c.hand(first)
-    c.deliver(Promise, frm=2)
-    ballot = c.replica(1).ballot
-    c.deliver(Accept, to=2)
-    c.deliver(Accepted, frm=2, to=1)
+    # Node 3 proposes the members (1, 4) and two values, and dies.
+    for value in (change(members=(1, 4), listeners=(2,)), b"a", b"b"):
+        cluster.propose(3, value)
+    cluster.deliver(Accept)
+    cluster.crash(3)
+    cluster.wire.clear()
+
+    # Node 2 elects node 1. Only the first part of the Promise of node 4 has arrived.
+    cluster.campaign(1)
+    cluster.deliver(Prepare)
+    first, *others = cluster.take(Promise, frm=4, to=1)
+    cluster.hand(first)
+    cluster.deliver(Promise, frm=2)
+    ballot = cluster.replica(1).ballot
+
+    # The change is chosen, and node 1 asks node 4 for a promise again. Now the old parts arrive.
+    cluster.deliver(Accept, to=2)
+    cluster.deliver(Accepted, frm=2, to=1)
     for part in others:
-        c.hand(part)
-    while c.replica(1).members != (1, 4):
-        c.tick(TICK_S)
-        assert c.leaders() == [1]
-    assert c.replica(1).ballot == ballot
+        cluster.hand(part)
+
+    # Node 1 leads throughout the change, under the same ballot.
+    while cluster.replica(1).members != (1, 4):
+        cluster.tick(TICK_S)
+        assert cluster.leaders() == [1]
+    assert cluster.replica(1).ballot == ballot
 
 
 def test_a_repeated_prepare_finds_the_values_that_the_new_members_chose() -> None:
-    """P2c. What node 2 asked the new members early is lost; it asks again once they decide, for all of their slots."""
-    c = Cluster(6, members=(1, 2, 3), alpha=ALPHA)
-    slot = run_ahead(c)
-    c.keep_links((2, 3))
-    c.campaign(2)
-    c.deliver(Prepare, to=3)
-    c.deliver(Promise, to=2)
-    c.heal()
-    while c.replica(2).members == (1, 2, 3):
-        c.hand(c.wire.pop(0))
-    asked = c.take(Prepare, frm=2)
+    """P2c: the Prepare that is sent when a change takes effect must cover all slots of the new members."""
+    cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+    slot = choose_x_after_unnoticed_change(cluster)
+
+    # Nodes 2 and 3 have missed the change, and elect node 2.
+    cluster.keep_links((2, 3))
+    cluster.campaign(2)
+    cluster.deliver(Prepare, to=3)
+    cluster.deliver(Promise, to=2)
+
+    # It sends the new members one Prepare in advance, and another when the change takes effect.
+    cluster.heal()
+    while cluster.replica(2).members == (1, 2, 3):
+        cluster.hand(cluster.wire.pop(0))
+    asked = cluster.take(Prepare, frm=2)
     early, again = asked[: len(asked) // 2], asked[len(asked) // 2 :]
     assert {packet.to for packet in early} == {packet.to for packet in again}
-    c.put(again)
-    c.deliver(Prepare)
-    c.deliver(Promise)
-    c.tick(0.1)
-    assert c.leaders() == [2]
-    assert c.commit_slots()[2] > slot
-    assert c.chosen[slot] == b"x"
+
+    # Only the second one arrives, and it is enough to recover "x".
+    cluster.put(again)
+    cluster.deliver(Prepare)
+    cluster.deliver(Promise)
+    cluster.tick(0.1)
+    assert cluster.leaders() == [2]
+    assert cluster.commit_slots()[2] > slot
+    assert cluster.chosen[slot] == b"x"
 
 
 def test_the_next_members_are_asked_once_for_their_promises() -> None:
-    """Their answers may be large, and one that is on its way would count no more."""
-    c = Cluster(4, members=(1, 2, 3), alpha=64)
-    c.elect(1)
-    c.propose(1, change((1, 2, 4)))
-    c.settle()
+    """A Promise may be large, so the leader does not repeat its Prepare at every tick."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=64)
+    cluster.elect(1)
+
+    # The change is chosen, and the leader asks the next members for their promises.
+    cluster.propose(1, change(members=(1, 2, 4)))
+    cluster.settle()
+
+    # It sends no further Prepare while the change is pending.
     for _ in range(5):
-        c.now += TICK_S
-        c.run_timers()
-        assert c.on_wire(Prepare) == []
-        c.settle()
-    assert c.replica(1).members == (1, 2, 3)
+        cluster.now += TICK_S
+        cluster.run_timers()
+        assert cluster.on_wire(Prepare) == []
+        cluster.settle()
+    assert cluster.replica(1).members == (1, 2, 3)
 
 
 def test_promises_for_the_next_members_end_with_the_leadership_that_asked_for_them() -> None:
-    """P11. Node 1 loses the lead while a change is under way, and leads again, under a ballot that nobody promised."""
-    c = Cluster(4, members=(1, 2, 3), alpha=128)
-    c.elect(1)
-    c.propose(1, change((1, 2, 4), listeners=(3,)))
-    c.settle()
-    ballot = c.replica(1).ballot
-    c.elect(2)
-    assert c.replica(2).members == (1, 2, 3)
-    c.elect(1)
-    c.tick(1.0)
-    assert c.leaders() == [1]
-    assert c.replica(1).members == (1, 2, 4)
-    assert c.replica(1).ballot > ballot
+    """P11: promises that were collected in advance count only for their own ballot."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=128)
+    cluster.elect(1)
+
+    # The next members promise the ballot of node 1 in advance.
+    cluster.propose(1, change(members=(1, 2, 4), listeners=(3,)))
+    cluster.settle()
+    ballot = cluster.replica(1).ballot
+
+    # Node 2 takes over before the change takes effect.
+    cluster.elect(2)
+    assert cluster.replica(2).members == (1, 2, 3)
+
+    # Node 1 leads again, and completes the change under its new ballot.
+    cluster.elect(1)
+    cluster.tick(1.0)
+    assert cluster.leaders() == [1]
+    assert cluster.replica(1).members == (1, 2, 4)
+    assert cluster.replica(1).ballot > ballot
 
 
-def test_a_leader_that_was_removed_asks_for_nothing_and_says_so_at_once() -> None:
-    """It has no vote among the new members: whoever waits for it had better ask them."""
-    c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
-    c.elect(1)
-    c.propose(1, change((2, 3, 4), listeners=(1,)))
-    token = c.read(1)
-    while c.replica(1).members == (1, 2, 3):
-        packet = c.wire.pop(0)
+def test_a_leader_that_is_removed_steps_down_and_fails_its_reads_at_once() -> None:
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
+    cluster.elect(1)
+
+    # The leader proposes its own removal, and a read stays open until that takes effect.
+    cluster.propose(1, change(members=(2, 3, 4), listeners=(1,)))
+    token = cluster.read(1)
+    while cluster.replica(1).members == (1, 2, 3):
+        packet = cluster.wire.pop(0)
         if not isinstance(packet.message, HeartbeatAck):  # the former members would confirm the read
-            c.hand(packet)
-    assert c.replica(1).role is Role.FOLLOWER
-    assert not c.replica(1).is_renewing
-    assert c.reads_done[token] == "failed"
-    assert c.on_wire(Prepare, frm=1) == []
+            cluster.hand(packet)
+
+    # It fails the read, and does not ask the new members for promises.
+    assert cluster.replica(1).role is Role.FOLLOWER
+    assert not cluster.replica(1).is_renewing
+    assert cluster.reads_done[token] == "failed"
+    assert cluster.on_wire(Prepare, frm=1) == []
 
 
 def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members() -> None:
-    """Nodes 2 and 3 promise node 2 its ballot. Then it learns so much that the next slot has other members, and a y."""
-    c = Cluster(6, members=(1, 2, 3), alpha=ALPHA)
-    run_ahead(c)
-    c.isolate(2)
-    c.tick_until("a new member", leader_in=[4, 5, 6])
-    c.tick(0.1)
-    c.isolate(3)
-    c.write(c.leaders()[0], b"y")
-    c.keep_links((2, 3), (4, 5), (5, 6), (4, 6))
-    c.campaign(2)
-    assert c.commit_slots()[2] < c.commit_slots()[3]
-    c.deliver(Prepare, to=3)
-    c.deliver(Promise, to=2)
-    c.deliver(CatchUp, to=3)
-    c.deliver(Learn, to=2)
-    assert c.commit_slots()[2] == c.commit_slots()[3]
-    assert c.replica(2).role is Role.FOLLOWER, "it need not depose whom the new members have elected"
-    c.heal()
-    c.tick_until("a leader", leader_in=[2, 4, 5, 6])
+    cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+    choose_x_after_unnoticed_change(cluster)
+
+    # The new members elect a leader. Node 3 learns of the change, and node 2 does not.
+    cluster.isolate(2)
+    cluster.tick_until("a new member", leader_in=[4, 5, 6])
+    cluster.tick(0.1)
+
+    # They choose "y" without either node.
+    cluster.isolate(3)
+    cluster.write(cluster.leaders()[0], b"y")
+
+    # Node 2 campaigns among the former members, and gets the promise of node 3.
+    cluster.keep_links((2, 3), (4, 5), (5, 6), (4, 6))
+    cluster.campaign(2)
+    assert cluster.commit_slots()[2] < cluster.commit_slots()[3]
+    cluster.deliver(Prepare, to=3)
+    cluster.deliver(Promise, to=2)
+
+    # It has to catch up before it leads. That reveals the change, so it gives up.
+    cluster.deliver(CatchUp, to=3)
+    cluster.deliver(Learn, to=2)
+    assert cluster.commit_slots()[2] == cluster.commit_slots()[3]
+    assert cluster.replica(2).role is Role.FOLLOWER
+
+    # The current members have a leader once the network heals.
+    cluster.heal()
+    cluster.tick_until("a leader", leader_in=[2, 4, 5, 6])
 
 
 def test_a_leader_does_not_propose_in_a_slot_whose_members_are_unknown() -> None:
-    """At most alpha slots are ahead of what is applied, however wide the window is."""
-    c = Cluster(3, alpha=ALPHA)
-    c.elect(1)
-    slots = [c.propose(1, b"x") for _ in range(ALPHA)]
-    assert not c.replica(1).can_propose()
-    c.settle()
-    assert c.commit_slots()[1] == slots[-1]
-    assert c.replica(1).can_propose()
+    """Any open slot may hold a change of members, which would take effect ALPHA slots later."""
+    cluster = Cluster(nodes=3, alpha=ALPHA)
+    cluster.elect(1)
+
+    # The leader stops after ALPHA open slots, although its window is larger.
+    slots = [cluster.propose(1, b"x") for _ in range(ALPHA)]
+    assert not cluster.replica(1).can_propose()
+
+    # It goes on once those are chosen and applied.
+    cluster.settle()
+    assert cluster.commit_slots()[1] == slots[-1]
+    assert cluster.replica(1).can_propose()
 
 
 def test_a_leader_does_not_propose_to_the_old_members_in_a_slot_of_the_new_ones() -> None:
-    c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
-    c.elect(1)
-    slot = c.propose(1, change((1, 2, 4)))
-    for packet in c.take(Accept, to=2):
-        c.hand(packet)
-    c.deliver(Accepted, to=1)
-    assert c.commit_slots()[1] == slot
-    assert c.replica(1).next_slot == slot + ALPHA, "after the no-ops, which are in flight"
-    assert not c.replica(1).can_propose()
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
+    cluster.elect(1)
+
+    # A change is chosen. The new members decide from `slot + ALPHA` on.
+    slot = cluster.propose(1, change(members=(1, 2, 4)))
+    for packet in cluster.take(Accept, to=2):
+        cluster.hand(packet)
+    cluster.deliver(Accepted, to=1)
+    assert cluster.commit_slots()[1] == slot
+
+    # The leader has proposed no-ops up to there, and waits until they are chosen.
+    assert cluster.replica(1).next_slot == slot + ALPHA
+    assert not cluster.replica(1).can_propose()
 
 
-def renewing(c: Cluster) -> int:
-    """Node 1 has led 1 to 3, and asks 1, 2 and 4 for their promises. Return a read that it has to confirm."""
-    c.elect(1)
-    c.propose(1, change((1, 2, 4)))
-    token = c.read(1)
-    while c.leaders():
-        packet = c.wire.pop(0)
+def read_during_change_of_members(cluster: Cluster) -> int:
+    """Begin a read at leader 1, and change the members until it waits for their promises. Return the read's token."""
+    cluster.elect(1)
+    cluster.propose(1, change(members=(1, 2, 4)))
+    token = cluster.read(1)
+    while cluster.leaders():
+        packet = cluster.wire.pop(0)
         if not isinstance(packet.message, HeartbeatAck):  # the former members would confirm it
-            c.hand(packet)
-    assert c.replica(1).is_renewing
+            cluster.hand(packet)
+    assert cluster.replica(1).is_renewing
     return token
 
 
-def settle_unconfirmed(c: Cluster) -> None:
-    """Deliver everything but what would confirm reads among the former members."""
-    while c.wire:
-        packet = c.wire.pop(0)
+def settle_without_heartbeat_acks(cluster: Cluster) -> None:
+    """Deliver everything except HeartbeatAcks, so that no peer confirms a read."""
+    while cluster.wire:
+        packet = cluster.wire.pop(0)
         if not isinstance(packet.message, HeartbeatAck):
-            c.hand(packet)
+            cluster.hand(packet)
 
 
 def test_reads_wait_while_new_members_promise_the_ballot_of_the_leader() -> None:
-    """They are confirmed under the new one (P23)."""
-    c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
-    tokens = [renewing(c), c.read(1)]
-    assert not c.reads_done
-    c.settle()
-    assert c.leaders() == [1]
-    assert not c.replica(1).is_renewing
-    assert [c.reads_done[token] for token in tokens] == ["ready"] * 2
+    """P23: the reads do not fail, but are confirmed by the new members."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
+
+    # One read begins before the change, and one while the leader waits for the new promises.
+    tokens = [read_during_change_of_members(cluster), cluster.read(1)]
+    assert not cluster.reads_done
+
+    # The promises arrive, and both reads succeed.
+    cluster.settle()
+    assert cluster.leaders() == [1]
+    assert not cluster.replica(1).is_renewing
+    assert [cluster.reads_done[token] for token in tokens] == ["ready"] * 2
 
 
-def test_a_follower_need_not_ask_again_because_members_have_changed() -> None:
-    """Its leader goes on under the same ballot, so it would not notice that its question was forgotten."""
-    c = Cluster(4, members=(1, 2, 3), alpha=64)
-    c.elect(1)
-    c.propose(1, change((1, 2, 4)))
-    c.settle()
-    token = c.read(2)
-    while c.replica(1).members == (1, 2, 3):
-        c.now += TICK_S
-        c.run_timers()
-        settle_unconfirmed(c)
-    assert token not in c.reads_done
-    c.tick(0.1)
-    assert c.reads_done[token] == "ready"
+def test_a_pending_follower_read_survives_a_change_of_members() -> None:
+    """The leader and its ballot stay the same, so the follower would not notice if its request were dropped."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=64)
+    cluster.elect(1)
+    cluster.propose(1, change(members=(1, 2, 4)))
+    cluster.settle()
+
+    # Node 2 begins a read, which stays unconfirmed until the change has taken effect.
+    token = cluster.read(2)
+    while cluster.replica(1).members == (1, 2, 3):
+        cluster.now += TICK_S
+        cluster.run_timers()
+        settle_without_heartbeat_acks(cluster)
+    assert token not in cluster.reads_done
+
+    # The new members confirm it.
+    cluster.tick(0.1)
+    assert cluster.reads_done[token] == "ready"
 
 
 def test_a_follower_read_succeeds_while_new_members_promise_the_ballot_of_the_leader() -> None:
-    """It follows the same leader all the time, so nothing would tell it to ask again."""
-    c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
-    renewing(c)
-    token = c.read(2)
-    c.deliver(ReadIndex, to=1)
-    c.settle()
-    c.tick(0.1)
-    assert c.reads_done[token] == "ready"
+    """The leader must keep the request, because nothing would tell the follower to ask again."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
+    read_during_change_of_members(cluster)
+
+    # The request of node 2 reaches the leader while that waits for the new members' promises.
+    token = cluster.read(2)
+    cluster.deliver(ReadIndex, to=1)
+    cluster.settle()
+    cluster.tick(0.1)
+    assert cluster.reads_done[token] == "ready"
 
 
-def test_a_read_waits_for_nobody_where_its_leader_is_the_last_member() -> None:
-    c = Cluster(3, alpha=ALPHA)
-    c.elect(1)
-    c.propose(1, change((1,), listeners=(2, 3)))
-    token = c.read(1)
-    settle_unconfirmed(c)
-    assert c.replica(1).members == (1,)
-    assert c.reads_done[token] == "ready"
+def test_a_pending_read_needs_no_ack_once_the_leader_is_the_only_member() -> None:
+    cluster = Cluster(nodes=3, alpha=ALPHA)
+    cluster.elect(1)
+    cluster.propose(1, change(members=(1,), listeners=(2, 3)))
+    token = cluster.read(1)
+    settle_without_heartbeat_acks(cluster)
+    assert cluster.replica(1).members == (1,)
+    assert cluster.reads_done[token] == "ready"
 
 
 def test_reads_fail_where_the_new_members_promise_nothing() -> None:
-    c = Cluster(4, members=(1, 2, 3), alpha=ALPHA)
-    tokens = [renewing(c), c.read(1)]
-    c.isolate(1)
-    c.tick(2 * TIMEOUT_S)
-    assert not c.replica(1).is_renewing
-    assert [c.reads_done[token] for token in tokens] == ["failed"] * 2
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
+
+    # Two reads wait while the leader asks the new members for their promises.
+    tokens = [read_during_change_of_members(cluster), cluster.read(1)]
+
+    # It is cut off, gives up, and fails both.
+    cluster.isolate(1)
+    cluster.tick(2 * TIMEOUT_S)
+    assert not cluster.replica(1).is_renewing
+    assert [cluster.reads_done[token] for token in tokens] == ["failed"] * 2
 
 
 def test_writes_go_on_while_no_ops_carry_the_log_to_the_new_members() -> None:
-    c = Cluster(4, members=(1, 2, 3), alpha=64)
-    c.elect(1)
-    c.propose(1, change((1, 2, 4)))
-    c.settle()
-    slot = c.propose(1, b"between")
-    assert c.replica(1).next_slot > slot + 1, "no-ops accompany a write, because a busy log is never idle"
-    c.settle()
-    assert c.chosen[slot] == b"between"
-    assert c.replica(1).members == (1, 2, 3)
-    c.tick(0.3)
-    assert c.replica(1).members == (1, 2, 4)
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=64)
+    cluster.elect(1)
+
+    # A change is chosen, and will take effect 64 slots later.
+    cluster.propose(1, change(members=(1, 2, 4)))
+    cluster.settle()
+
+    # The old members choose a write meanwhile.
+    slot = cluster.propose(1, b"between")
+    assert cluster.replica(1).next_slot > slot + 1, "no-ops accompany a write, because a busy log is never idle"
+    cluster.settle()
+    assert cluster.chosen[slot] == b"between"
+    assert cluster.replica(1).members == (1, 2, 3)
+
+    # Further no-ops complete the change.
+    cluster.tick(0.3)
+    assert cluster.replica(1).members == (1, 2, 4)
 
 
 def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
-    """P26: a batch that carries time waits for all earlier slots, so a steady stream of no-ops would hold it up."""
-    c = Cluster(4, members=(1, 2, 3), window=32)
-    c.elect(1)
-    c.propose(1, change((1, 2, 4)))
-    c.settle()
-    c.run_timers()
-    c.drop(Accept)
-    c.run_timers()
-    assert c.on_wire(Accept) == []
+    """P26: some writes wait until no slot is open, so a steady stream of no-ops would hold them up."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3), window=32)
+    cluster.elect(1)
+
+    # A change is chosen. The timer proposes no-ops to reach its first slot, and they stay open.
+    cluster.propose(1, change(members=(1, 2, 4)))
+    cluster.settle()
+    cluster.run_timers()
+    cluster.drop(Accept)
+
+    # The next tick proposes nothing.
+    cluster.run_timers()
+    assert cluster.on_wire(Accept) == []
 
 
 def test_no_ops_leave_half_of_the_window_to_writes() -> None:
-    """Where a round trip takes long, they would fill it, again and again."""
-    c = Cluster(4, members=(1, 2, 3), window=4)
-    c.elect(1)
-    slot = c.propose(1, change((1, 2, 4)))
-    c.settle()
-    assert c.replica(1).next_slot <= slot + 1 + 4, "a few a tick, however many are chosen in it"
+    """The no-ops that advance the log to a change of members must not block clients on slow links."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3), window=4)
+    cluster.elect(1)
+    slot = cluster.propose(1, change(members=(1, 2, 4)))
+    cluster.settle()
+    assert cluster.replica(1).next_slot <= slot + 1 + 4, "only a few no-ops are proposed per tick"
+
+    # Five ticks pass without any answer, and the window still has room.
     for _ in range(5):
-        c.now += TICK_S
-        c.run_timers()
-    assert c.replica(1).can_propose()
+        cluster.now += TICK_S
+        cluster.run_timers()
+    assert cluster.replica(1).can_propose()
 
 
 def test_votes_of_listeners_choose_nothing() -> None:
-    c = Cluster(5, members=(1, 2, 3))
-    c.elect(1)
-    slot = c.propose(1, b"x")
-    c.deliver(Accept)
-    c.deliver(Accepted, frm=4)
-    c.deliver(Accepted, frm=5)
-    assert c.commit_slots()[1] < slot
-    c.deliver(Accepted, frm=3)
-    assert c.commit_slots()[1] == slot
+    cluster = Cluster(nodes=5, members=(1, 2, 3))
+    cluster.elect(1)
+    slot = cluster.propose(1, b"x")
+    cluster.deliver(Accept)
+
+    # The listeners 4 and 5 answer first.
+    cluster.deliver(Accepted, frm=4)
+    cluster.deliver(Accepted, frm=5)
+    assert cluster.commit_slots()[1] < slot
+
+    # One more member makes the quorum.
+    cluster.deliver(Accepted, frm=3)
+    assert cluster.commit_slots()[1] == slot
 
 
 def test_listeners_confirm_no_read_and_keep_no_leader() -> None:
-    """P23: others may have elected a successor meanwhile."""
-    c = Cluster(5, members=(1, 2, 3))
-    c.elect(1)
-    c.crash(2)
-    c.crash(3)
-    token = c.read(1)
-    c.settle()
-    assert token not in c.reads_done
-    c.tick(2 * TIMEOUT_S)
-    assert c.reads_done[token] == "failed"
-    assert c.leaders() == []
+    """P23: only members can confirm that no other leader has been elected."""
+    cluster = Cluster(nodes=5, members=(1, 2, 3))
+    cluster.elect(1)
+
+    # Only the listeners 4 and 5 still answer the leader, so its read waits.
+    cluster.crash(2)
+    cluster.crash(3)
+    token = cluster.read(1)
+    cluster.settle()
+    assert token not in cluster.reads_done
+
+    # It steps down, and the read fails.
+    cluster.tick(2 * TIMEOUT_S)
+    assert cluster.reads_done[token] == "failed"
+    assert cluster.leaders() == []
 
 
 def test_listeners_grant_no_lease() -> None:
-    """P24."""
-    c = Cluster(5, members=(1, 2, 3), lease=LeaseTerms(0.2, 0.0))
-    c.elect(1)
-    assert c.has_lease(1)
-    c.cut(1, 2)
-    c.cut(1, 3)
-    c.tick(0.25)
-    assert not c.has_lease(1)
+    """P24: listeners take no part in elections, so their acknowledgements protect nothing."""
+    cluster = Cluster(nodes=5, members=(1, 2, 3), lease=LeaseTerms(length_s=0.2, drift_max=0.0))
+    cluster.elect(1)
+    assert cluster.has_lease(1)
+
+    # For longer than a lease, only the listeners 4 and 5 answer.
+    cluster.cut(1, 2)
+    cluster.cut(1, 3)
+    cluster.tick(0.25)
+    assert not cluster.has_lease(1)
 
 
 def test_promises_of_listeners_elect_nobody() -> None:
-    c = Cluster(5, members=(1, 2, 3))
-    c.campaign(1)
-    c.deliver(Prepare)
+    cluster = Cluster(nodes=5, members=(1, 2, 3))
+    cluster.campaign(1)
+    cluster.deliver(Prepare)
+
+    # The listeners 4 and 5 answer first.
     for listener in (4, 5):
-        c.deliver(Promise, frm=listener)
-    assert c.replica(1).role is Role.CANDIDATE
-    c.deliver(Promise, frm=2)
-    assert c.replica(1).role is Role.LEADER
+        cluster.deliver(Promise, frm=listener)
+    assert cluster.replica(1).role is Role.CANDIDATE
+
+    # One more member makes the quorum.
+    cluster.deliver(Promise, frm=2)
+    assert cluster.replica(1).role is Role.LEADER
 
 
-def test_a_listener_never_stands() -> None:
-    c = Cluster(4, members=(1, 2, 3))
-    c.elect(1)
+def test_a_listener_never_campaigns() -> None:
+    cluster = Cluster(nodes=4, members=(1, 2, 3))
+    cluster.elect(1)
+
+    # Only member 3 and listener 4 remain. They are no quorum, so no new ballot appears.
     for member in (1, 2):
-        c.crash(member)
-    elections = c.oracle.ballots_used
-    c.tick(4 * TIMEOUT_S)
-    assert c.oracle.ballots_used == elections
+        cluster.crash(member)
+    elections = cluster.oracle.ballots_used
+    cluster.tick(4 * TIMEOUT_S)
+    assert cluster.oracle.ballots_used == elections
 
 
-def test_a_member_that_never_heard_of_its_removal_disturbs_nobody_for_long() -> None:
-    """It still believes in the former members; who knows better teaches it."""
-    c = Cluster(5, members=(1, 2, 3), alpha=ALPHA)
-    c.elect(1)
-    c.isolate(3)
-    c.write(1, change((1, 4, 5), listeners=(2, 3)))
-    c.write(1, b"x")
-    c.tick(2 * TIMEOUT_S)
-    c.heal()
-    c.tick(2 * TIMEOUT_S)
-    assert len(set(c.commit_slots().values())) == 1
-    assert c.replica(3).role is Role.FOLLOWER
-    assert len(c.leaders()) == 1
+def test_a_member_that_missed_its_removal_catches_up_and_follows() -> None:
+    cluster = Cluster(nodes=5, members=(1, 2, 3), alpha=ALPHA)
+    cluster.elect(1)
+
+    # Node 3 is cut off, and loses its vote meanwhile.
+    cluster.isolate(3)
+    cluster.write(1, change(members=(1, 4, 5), listeners=(2, 3)))
+    cluster.write(1, b"x")
+    cluster.tick(2 * TIMEOUT_S)
+
+    # It returns, and learns the slots that it has missed.
+    cluster.heal()
+    cluster.tick(2 * TIMEOUT_S)
+    assert len(set(cluster.commit_slots().values())) == 1
+    assert cluster.replica(3).role is Role.FOLLOWER
+    assert len(cluster.leaders()) == 1

@@ -1,4 +1,8 @@
-"""Beside members of 0.7.0, which send no `Ability`, a leader with a bad disk makes way as it did in that release."""
+"""A leader with a bad disk still resigns in a cluster with nodes of 0.7.0, which send no `Ability` reports.
+
+Those nodes report a full disk with `Full`. A follower that gets `Full` from its leader offers to take over by sending
+it a `PreVote`.
+"""
 
 import pytest
 
@@ -11,7 +15,7 @@ pytestmark = pytest.mark.core
 
 
 class MixedCluster(SlowCluster):
-    """No report gets through, and each node takes all others for older ones."""
+    """A cluster that node 1 leads, and in which each node takes all others for nodes of 0.7.0."""
 
     def __init__(self, nodes=3, **options):
         super().__init__(nodes, **options)
@@ -28,145 +32,192 @@ class MixedCluster(SlowCluster):
 
 
 @pytest.mark.parametrize("trip_s", [0.0, 0.3])
-def test_a_leader_with_a_full_disk_makes_way_for_followers_that_have_not_reported_one(trip_s):
-    c = MixedCluster()
-    c.slow_down(trip_s)
-    c.fill(1)
-    c.tick_until("a successor", within_s=10, leader_in=[2, 3])
+def test_a_leader_with_a_full_disk_resigns_if_no_follower_has_reported_a_full_one(trip_s):
+    cluster = MixedCluster()
+    cluster.slow_down(trip_s)
+    cluster.fill(1)
+    cluster.tick_until("a successor", within_s=10, leader_in=[2, 3])
 
 
 @pytest.mark.parametrize("disk", ["full", "hung"])
 def test_a_leader_with_a_bad_disk_makes_way_for_a_quorum_that_it_cannot_hear(disk):
-    c = MixedCluster()
-    c.cut(1, 3)
-    c.tick(1)
+    cluster = MixedCluster()
+
+    # The leader cannot reach node 3, but node 2 can.
+    cluster.cut(1, 3)
+    cluster.tick(1)
+
+    # The leader's disk goes bad.
     if disk == "full":
-        c.fill(1)
+        cluster.fill(1)
     else:
-        c.hold_disk(1)
-        c.propose(1, b"a")
-    c.tick_until("a successor", within_s=Timing().hung_s + 2, leader_in=[2, 3])
+        cluster.hold_disk(1)
+        cluster.propose(1, b"a")
+    cluster.tick_until("a successor", within_s=Timing().hung_s + 2, leader_in=[2, 3])
 
 
 def test_a_leader_stays_if_its_disk_hangs_together_with_another():
-    c = MixedCluster()
-    c.hold_disk(1)
-    c.hold_disk(2)
-    c.propose(1, b"a")
-    c.tick(Timing().hung_s + 2)
-    assert c.resignations == []
+    cluster = MixedCluster()
+
+    # Two of three disks hang, so no other leader could get a value chosen either.
+    cluster.hold_disk(1)
+    cluster.hold_disk(2)
+    cluster.propose(1, b"a")
+    cluster.tick(Timing().hung_s + 2)
+    assert cluster.resignations == []
 
 
 @pytest.mark.parametrize(("dead", "full"), [((), (1, 2, 3)), ((5,), (1, 4)), ((5,), (3, 4))])
 def test_a_leader_stays_if_full_disks_leave_no_quorum(dead, full):
-    c = MixedCluster(5)
+    cluster = MixedCluster(nodes=5)
+
+    # Three of five nodes are dead or have a full disk.
     for node in dead:
-        c.crash(node)
-    c.tick(1)
-    c.fill(*full)
-    c.tick(Timing().patience_s_max + 1)
-    assert (c.resignations, c.replica(1).starved_by) == ([], full)
+        cluster.crash(node)
+    cluster.tick(1)
+    cluster.fill(*full)
+
+    # The leader does not resign, and reports which disks block writes.
+    cluster.tick(Timing().patience_s_max + 1)
+    assert (cluster.resignations, cluster.replica(1).starved_by) == ([], full)
 
 
 @pytest.mark.parametrize(("full", "leaders"), [((), [1]), ((1, 2), [1]), ((1,), [])])
-def test_only_a_leader_with_a_full_disk_resigns_on_a_late_ask_of_a_follower_with_room(full, leaders):
-    c = MixedCluster()
-    c.crash(3)
-    c.tick(1.0)
-    c.fill(*full)
-    c.tick(1.0)
-    c.hand(Packet(2, 1, PreVote(7)))
-    assert c.leaders() == leaders
+def test_a_pre_vote_deposes_a_leader_only_if_its_disk_is_full_and_the_senders_is_not(full, leaders):
+    cluster = MixedCluster()
+
+    # Node 3 is dead, so the leader does not resign by itself.
+    cluster.crash(3)
+    cluster.tick(1.0)
+    cluster.fill(*full)
+    cluster.tick(1.0)
+
+    # Node 2 offers to take over. In 0.7.0, a PreVote to the leader has that meaning.
+    cluster.hand(Packet(frm=2, to=1, message=PreVote(attempt=7)))
+    assert cluster.leaders() == leaders
 
 
 def test_a_follower_with_a_full_disk_does_not_offer_to_take_over():
-    c = MixedCluster()
-    c.cut(1, 3)
-    c.tick(1.0)
-    c.fill(2)
-    c.tick(1.0)
-    c.hand(Packet(1, 2, Full(c.replica(1).ballot)))
-    assert not c.on_wire(PreVote, frm=2)
+    cluster = MixedCluster()
+
+    # Node 2 is the only node that reaches both others, but its disk is full.
+    cluster.cut(1, 3)
+    cluster.tick(1.0)
+    cluster.fill(2)
+    cluster.tick(1.0)
+
+    # The leader reports a full disk too. Node 2 sends no PreVote, which would be its offer.
+    cluster.hand(Packet(frm=1, to=2, message=Full(ballot=cluster.replica(1).ballot)))
+    assert not cluster.on_wire(PreVote, frm=2)
 
 
 def test_only_full_disk_reports_of_members_for_the_current_ballot_count():
-    """P31: what was said to another leadership, or by somebody without a vote, starves nobody."""
-    c = MixedCluster(4, members=(1, 2, 3))
-    former = c.replica(1).ballot
-    c.fill(2, 3)
-    c.run_timers()
-    late = c.take(Full)
+    """P31: a late report must not make a later leader refuse writes."""
+    cluster = MixedCluster(nodes=4, members=(1, 2, 3))
+    former = cluster.replica(1).ballot
+
+    # Nodes 2 and 3 report full disks, and the reports are delayed.
+    cluster.fill(2, 3)
+    cluster.run_timers()
+    late = cluster.take(Full)
     assert {(packet.frm, packet.to) for packet in late} == {(2, 1), (3, 1)}
-    c.fill(2, 3, is_full=False)
-    c.elect(2)
-    c.elect(1)
-    assert c.replica(1).ballot > former
-    c.put([*late, Packet(4, 1, Full(c.replica(1).ballot))])
-    c.tick(0.1)
-    assert c.replica(1).can_propose()
-    c.fill(2, 3, 4)
-    c.tick(0.1)
-    assert c.replica(1).starved_by == (2, 3)
+
+    # Their disks get space, and node 1 is elected again under a higher ballot.
+    cluster.fill(2, 3, is_full=False)
+    cluster.elect(2)
+    cluster.elect(1)
+    assert cluster.replica(1).ballot > former
+
+    # It ignores the old reports, and a current one from node 4, which has no vote.
+    cluster.put([*late, Packet(frm=4, to=1, message=Full(ballot=cluster.replica(1).ballot))])
+    cluster.tick(0.1)
+    assert cluster.replica(1).can_propose()
+
+    # Current reports of members do count.
+    cluster.fill(2, 3, 4)
+    cluster.tick(0.1)
+    assert cluster.replica(1).starved_by == (2, 3)
 
 
 @pytest.mark.parametrize("why", ["is upgraded", "is not heard"])
-def test_an_ask_is_no_offer_from_an_upgraded_or_silent_follower(why):
-    c = MixedCluster()
-    c.crash(3)
-    c.tick(1.0)
-    c.fill(1)
+def test_a_pre_vote_from_an_upgraded_or_silent_follower_does_not_depose_a_full_leader(why):
+    cluster = MixedCluster()
+
+    # The leader's disk is full. A PreVote from a reachable node of 0.7.0 would now make it resign.
+    cluster.crash(3)
+    cluster.tick(1.0)
+    cluster.fill(1)
+
+    # But node 2 runs a newer release, or has not answered heartbeats lately.
     if why == "is upgraded":
-        c.replica(1).older_peers.nodes = {3}
+        cluster.replica(1).older_peers.nodes = {3}
     else:
-        c.now += 1.5 * TIMEOUT_S
-    c.hand(Packet(2, 1, PreVote(7)))
-    assert c.leaders() == [1]
+        cluster.now += 1.5 * TIMEOUT_S
+    cluster.hand(Packet(frm=2, to=1, message=PreVote(attempt=7)))
+    assert cluster.leaders() == [1]
 
 
-@pytest.mark.parametrize(("dead", "full", "older", "told"), [(3, (1,), {3}, 0), (3, (1,), {2}, 1), (0, (1, 2), {2}, 0)])
-def test_a_full_leader_tells_only_older_followers_and_only_if_a_member_is_silent(dead, full, older, told):
-    c = MixedCluster()
-    c.replica(1).older_peers.nodes = older
+@pytest.mark.parametrize(
+    ("dead", "full", "older", "reports"), [(3, (1,), {3}, 0), (3, (1,), {2}, 1), (0, (1, 2), {2}, 0)]
+)
+def test_a_leader_reports_its_full_disk_only_to_older_followers_and_only_if_a_member_is_silent(
+    dead, full, older, reports
+):
+    """Such a follower may still reach the silent member, and could then take over. `dead` is 0 if all nodes run."""
+    cluster = MixedCluster()
+    cluster.replica(1).older_peers.nodes = older
     if dead:
-        c.crash(dead)
-    c.tick(1.0)
-    c.fill(*full[1:])
-    c.tick(0.1)
-    c.fill(1)
-    c.run_timers()
-    assert len(c.on_wire(Full, frm=1)) == told
+        cluster.crash(dead)
+    cluster.tick(1.0)
+
+    # The other disks in `full` fill up first, and then that of the leader.
+    cluster.fill(*full[1:])
+    cluster.tick(0.1)
+    cluster.fill(1)
+    cluster.run_timers()
+    assert len(cluster.on_wire(Full, frm=1)) == reports
 
 
-def test_a_full_leader_that_hears_a_quorum_with_room_tells_no_follower_and_waits_for_their_reports():
-    c = MixedCluster(5)
-    c.crash(5)
-    c.tick(1.0)
-    c.fill(1)
-    c.run_timers()
-    assert not c.on_wire(Full)
+def test_a_leader_does_not_report_its_full_disk_while_it_hears_a_quorum_with_room():
+    cluster = MixedCluster(nodes=5)
+
+    # Nodes 2, 3 and 4 are a quorum with room, so the leader can resign without asking for an offer.
+    cluster.crash(5)
+    cluster.tick(1.0)
+    cluster.fill(1)
+    cluster.run_timers()
+    assert not cluster.on_wire(Full)
 
 
 @pytest.mark.parametrize(("dead", "stays"), [((), False), ((3,), True)])
 def test_a_leader_with_a_backlog_makes_way_only_for_followers_that_it_hears(dead, stays):
-    c = MixedCluster()
+    cluster = MixedCluster()
     for node in dead:
-        c.crash(node)
-    c.tick(1)
-    c.hold_disk(1)
-    c.propose(1, b"a")
-    c.replica(1).is_backlogged = True
-    c.tick(1)
-    assert (c.leaders() == [1]) == stays
+        cluster.crash(node)
+    cluster.tick(1)
+
+    # The leader's disk is so slow that writes queue up behind it.
+    cluster.hold_disk(1)
+    cluster.propose(1, b"a")
+    cluster.replica(1).is_backlogged = True
+
+    # It resigns only if both followers are alive, because a successor needs a quorum without that disk.
+    cluster.tick(1)
+    assert (cluster.leaders() == [1]) == stays
 
 
 @pytest.mark.parametrize("after_s", [0.3, 0.35])
 def test_a_full_disk_does_not_seem_good_at_the_moment_when_its_node_falls_silent(after_s):
-    """A peer answers two heartbeats for each report that it sends, so its last report may be the older sign."""
-    c = MixedCluster()
-    c.fill(2)
-    c.tick(0.1)
-    c.fill(1)
-    c.tick(after_s)
-    c.crash(2)
-    c.tick(2 * TIMEOUT_S)
-    assert c.resignations == []
+    """If the report of a full disk expired while its node still counted as reachable, the leader would resign."""
+    cluster = MixedCluster()
+
+    # The disks of nodes 2 and 1 are full, so no other node could do better than the leader.
+    cluster.fill(2)
+    cluster.tick(0.1)
+    cluster.fill(1)
+
+    # Node 2 dies. The two cases differ in the age of its last report.
+    cluster.tick(after_s)
+    cluster.crash(2)
+    cluster.tick(2 * TIMEOUT_S)
+    assert cluster.resignations == []

@@ -1,4 +1,8 @@
-"""Slow links make a cluster slow, and do not stop it. Nothing that safety rests on becomes patient (P67)."""
+"""Slow links make a cluster slow, but do not stop it (P67).
+
+A node's "patience" is how long it waits for a silent peer. It grows with the round trips of the link. Leases and other
+safety checks never use it. In a `SlowCluster`, node 1 leads at first.
+"""
 
 import pytest
 
@@ -16,135 +20,175 @@ FAILOVER_S = TIMEOUT_S + Timing().election_jitter_s + 2 * TICK_S
 
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_the_leader_stays_and_all_nodes_serve_when_every_answer_comes_after_the_timeout(nodes):
-    c = SlowCluster(nodes)
-    c.slow_down(1.5 * TIMEOUT_S)
-    c.tick(5)
-    slot, token = c.propose(1, b"v"), c.read(2)
-    c.tick(4 * TIMEOUT_S)
-    assert (c.chosen[slot], c.reads_done[token], c.resignations) == (b"v", "ready", [])
-    assert {c.replica(node).leader for node in c.nodes} == {1}
+    cluster = SlowCluster(nodes)
+
+    # Every round trip takes longer than the election timeout.
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
+    cluster.tick(5)
+
+    # A write and a follower's read still succeed, without any election.
+    slot, token = cluster.propose(1, b"v"), cluster.read(2)
+    cluster.tick(4 * TIMEOUT_S)
+    assert (cluster.chosen[slot], cluster.reads_done[token], cluster.resignations) == (b"v", "ready", [])
+    assert {cluster.replica(node).leader for node in cluster.nodes} == {1}
 
 
-def test_a_leader_is_elected_on_such_links():
-    c = SlowCluster()
-    c.slow_down(1.5 * TIMEOUT_S)
-    c.crash(1)
-    c.tick_until("a successor", within_s=3 * PATIENCE_S_MAX, leader_in=[2, 3])
+def test_a_leader_is_elected_although_round_trips_exceed_the_election_timeout():
+    cluster = SlowCluster()
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
+    cluster.crash(1)
+    cluster.tick_until("a successor", within_s=3 * PATIENCE_S_MAX, leader_in=[2, 3])
 
 
 def test_a_stall_on_the_only_link_that_is_left_causes_no_election():
-    c = SlowCluster()
-    c.slow_down(0.15)
-    c.crash(3)
-    c.tick(2)
-    c.cut(1, 2)
-    c.tick(TIMEOUT_S)
-    c.heal()
-    c.tick(1)
-    assert (c.replica(2).leader, c.resignations) == (1, [])
+    cluster = SlowCluster()
+
+    # The leader depends on its link to node 2. Round trips of 0.15 s have raised the timeout of that link.
+    cluster.slow_down(trip_s=0.15)
+    cluster.crash(3)
+    cluster.tick(2)
+
+    # The link carries nothing for a normal election timeout.
+    cluster.cut(1, 2)
+    cluster.tick(TIMEOUT_S)
+    cluster.heal()
+    cluster.tick(1)
+    assert (cluster.replica(2).leader, cluster.resignations) == (1, [])
 
 
 def test_a_leader_makes_way_if_only_its_own_links_are_slow():
-    c = SlowCluster()
-    c.slow_down(1.5 * TIMEOUT_S, only=1)
-    c.tick(3)
-    assert c.leaders() in ([2], [3])
-    assert c.resignations == ["this node's links are slow, and those of node 2 are not"]
+    cluster = SlowCluster()
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
+    cluster.tick(3)
+    assert cluster.leaders() in ([2], [3])
+    assert cluster.resignations == ["this node's links are slow, and those of node 2 are not"]
 
 
 @pytest.mark.parametrize("obstacle", ["state", "disk"])
-def test_a_leader_makes_no_way_for_a_node_that_cannot_lead(obstacle):
-    c = SlowCluster(5)
+def test_a_leader_with_slow_links_does_not_resign_for_a_node_that_cannot_lead(obstacle):
+    cluster = SlowCluster(nodes=5)
+
+    # Node 2 is barred from leading because its state is wrong, or its disk does not sync.
     if obstacle == "state":
-        c.carry_out(c.nodes[2], c.replica(2).bar(True, c.now))
+        cluster.carry_out(cluster.nodes[2], cluster.replica(2).bar(is_barred=True, now=cluster.now))
     else:
-        c.hold_disk(2)
-    c.propose(1, b"v")
-    c.tick(1)
-    c.slow_down(1.5 * TIMEOUT_S, spared=[{2, 3}, {2, 4}])
-    c.tick(3)
-    assert (c.leaders(), c.resignations) == ([1], [])
+        cluster.hold_disk(2)
+    cluster.propose(1, b"v")
+    cluster.tick(1)
+
+    # It then becomes the only node with fast links to a majority.
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S, spared=[{2, 3}, {2, 4}])
+    cluster.tick(3)
+    assert (cluster.leaders(), cluster.resignations) == ([1], [])
 
 
-def test_a_leader_makes_no_way_for_a_node_whose_quick_links_could_choose_no_value():
-    c = SlowCluster(5, phase2=4)
-    c.slow_down(1.5 * TIMEOUT_S, spared=[{2, 3}])
-    c.tick(3)
-    assert (c.leaders(), c.resignations) == ([1], [])
+def test_a_leader_with_slow_links_stays_if_no_node_has_fast_links_to_a_phase_2_quorum():
+    cluster = SlowCluster(nodes=5, phase2=4)
+
+    # Only the link between nodes 2 and 3 stays fast. Two nodes can elect a leader, but a value needs four.
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S, spared=[{2, 3}])
+    cluster.tick(3)
+    assert (cluster.leaders(), cluster.resignations) == ([1], [])
 
 
 def test_a_leader_that_has_made_way_lets_the_others_campaign_first():
-    c = SlowCluster()
-    c.cut_one_way(2, 1)
-    c.cut_one_way(3, 1)
-    while not c.resignations:
-        c.tick(TICK_S)
-    c.heal()
+    cluster = SlowCluster()
+
+    # The leader gets no answers, and resigns.
+    cluster.cut_one_way(frm=2, to=1)
+    cluster.cut_one_way(frm=3, to=1)
+    while not cluster.resignations:
+        cluster.tick(TICK_S)
+
+    # Its links recover. It does not win again, although only its own timer runs for a while.
+    cluster.heal()
     for _ in range(round(TIMEOUT_S / 2 / TICK_S)):
-        c.now += TICK_S
-        c.run_timers(late=(2, 3))
-        c.settle()
-    assert c.leaders() == []
-    c.tick_until("a successor", leader_in=[2, 3])
+        cluster.now += TICK_S
+        cluster.run_timers(late=(2, 3))
+        cluster.settle()
+    assert cluster.leaders() == []
+    cluster.tick_until("a successor", leader_in=[2, 3])
 
 
 def test_the_slow_links_of_one_follower_delay_no_resignation():
-    c = SlowCluster()
-    c.slow_down(1.5 * TIMEOUT_S, only=3)
-    c.isolate(1)
-    c.tick(TIMEOUT_S + 2 * TICK_S)
-    assert c.leaders() == []
+    cluster = SlowCluster()
+
+    # The link to node 3 is slow, but the leader has a fast quorum with node 2.
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=3)
+
+    # When it is cut off, it resigns after the normal timeout.
+    cluster.isolate(1)
+    cluster.tick(TIMEOUT_S + 2 * TICK_S)
+    assert cluster.leaders() == []
 
 
-def test_patience_has_a_limit():
-    c = SlowCluster()
-    c.slow_down(TIMEOUT_S)
-    c.slow_down(3 * TIMEOUT_S)
-    c.tick(2)
-    c.isolate(1)
-    c.tick(PATIENCE_S_MAX + TICK_S)
-    assert c.resignations == ["0 of the other members answer, and a quorum needs 1"]
+def test_a_cut_off_leader_resigns_within_a_fixed_limit_however_slow_its_links_were():
+    cluster = SlowCluster()
+
+    # Very slow links raise the timeout to its maximum.
+    cluster.slow_down(TIMEOUT_S)
+    cluster.slow_down(trip_s=3 * TIMEOUT_S)
+    cluster.tick(2)
+
+    # The leader is cut off for just over that time.
+    cluster.isolate(1)
+    cluster.tick(PATIENCE_S_MAX + TICK_S)
+    assert cluster.resignations == ["0 of the other members answer, and a quorum needs 1"]
 
 
 @pytest.mark.parametrize("is_deaf", [False, True], ids=["silent", "deaf"])
 def test_patience_shrinks_when_the_links_are_quick_again(is_deaf):
-    c = SlowCluster()
-    c.slow_down(1.5 * TIMEOUT_S)
-    c.tick(1)
-    c.speed_up()
-    c.tick(14)
+    cluster = SlowCluster()
+
+    # Slow links raise the timeouts, and are then fast for fourteen seconds.
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
+    cluster.tick(1)
+    cluster.speed_up()
+    cluster.tick(14)
+
+    # The leader fails, and is replaced in the normal time.
     if is_deaf:
-        c.cut_one_way(2, 1)
-        c.cut_one_way(3, 1)
+        cluster.cut_one_way(frm=2, to=1)
+        cluster.cut_one_way(frm=3, to=1)
     else:
-        c.pause(1)
-    c.tick_until("a successor", within_s=FAILOVER_S, leader_in=[2, 3])
+        cluster.pause(1)
+    cluster.tick_until("a successor", within_s=FAILOVER_S, leader_in=[2, 3])
 
 
 def test_late_answers_give_no_lease_and_prove_no_fresh_state():
-    c = SlowCluster(lease=LeaseTerms(TIMEOUT_S, 0.01))
-    c.slow_down(1.5 * TIMEOUT_S)
-    c.tick(1)
-    leader, beats = c.replica(1), []
+    cluster = SlowCluster(lease=LeaseTerms(TIMEOUT_S, drift_max=0.01))
+
+    # Every heartbeat is answered only after the lease that it would grant has ended.
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
+    cluster.tick(1)
+
+    # The leader stays, but never has a lease, and never claims recent contact with a quorum.
+    leader, connected_flags = cluster.replica(1), []
     for _ in range(50):
-        c.now += TICK_S
-        c.run_timers()
-        beats += [packet.message.connected for packet in c.on_wire(Heartbeat, frm=1)]
-        c.settle()
-        assert not c.has_lease(1)
-        assert not leader.is_in_touch(c.now)
-        assert leader.reached_s(leader.log.commit_slot, c.now) <= c.now - 1.5 * TIMEOUT_S
-    assert (c.leaders(), set(beats)) == ([1], {False})
+        cluster.now += TICK_S
+        cluster.run_timers()
+        connected_flags += [packet.message.connected for packet in cluster.on_wire(Heartbeat, frm=1)]
+        cluster.settle()
+        assert not cluster.has_lease(1)
+        assert not leader.is_in_touch(cluster.now)
+        assert leader.reached_s(leader.log.commit_slot, cluster.now) <= cluster.now - 1.5 * TIMEOUT_S
+    assert (cluster.leaders(), set(connected_flags)) == ([1], {False})
 
 
 def test_a_leader_says_why_it_has_resigned():
-    c = SlowCluster()
-    c.carry_out(c.nodes[1], c.replica(1).hand_over(2, c.now))
-    c.tick(0.2)
-    c.carry_out(c.nodes[2], c.replica(2).step_down(c.now))
-    c.elect(3)
-    c.carry_out(c.nodes[3], c.replica(3).bar(True, c.now))
-    assert [reason.split(" under ")[0] for reason in c.resignations] == [
+    cluster = SlowCluster()
+
+    # Node 1 hands the leadership to node 2.
+    cluster.carry_out(cluster.nodes[1], cluster.replica(1).hand_over(successor=2, now=cluster.now))
+    cluster.tick(0.2)
+
+    # Node 2 steps down to stop.
+    cluster.carry_out(cluster.nodes[2], cluster.replica(2).step_down(cluster.now))
+
+    # Node 3 is elected, and then barred from leading because its state is wrong.
+    cluster.elect(3)
+    cluster.carry_out(cluster.nodes[3], cluster.replica(3).bar(is_barred=True, now=cluster.now))
+    assert [reason.split(" under ")[0] for reason in cluster.resignations] == [
         "node 2 campaigns",
         "this node is stopping",
         "this node's state differs from that of the majority",

@@ -14,186 +14,235 @@ pytestmark = pytest.mark.core
 
 
 def test_a_stale_promise_elects_nobody() -> None:
-    """P11. Node 2's promise is of node 3's first ballot; since then node 2 may have voted for anybody."""
-    c = Cluster()
-    c.campaign(3)
-    c.deliver(Prepare, to=2)
-    late = c.take(Promise, frm=2)
-    c.drop(Prepare)
-    c.isolate(3)
-    c.tick(0.5)
-    c.heal()
-    c.campaign(3)
-    c.put(late)
-    c.deliver(Promise, to=3)
-    assert c.replica(3).role is Role.CANDIDATE
+    """P11: a Promise counts only for its own ballot, because the acceptor may have voted since."""
+    cluster = Cluster()
+
+    # The first campaign of node 3 times out, because the Promise of node 2 is delayed.
+    cluster.campaign(3)
+    cluster.deliver(Prepare, to=2)
+    late = cluster.take(Promise, frm=2)
+    cluster.drop(Prepare)
+    cluster.isolate(3)
+    cluster.tick(0.5)
+
+    # That Promise arrives during its second campaign.
+    cluster.heal()
+    cluster.campaign(3)
+    cluster.put(late)
+    cluster.deliver(Promise, to=3)
+    assert cluster.replica(3).role is Role.CANDIDATE
 
 
 def test_duplicate_promises_and_votes_count_once() -> None:
-    """P11: among five, node 2 said yes three times; that is one yes."""
-    c = Cluster(nodes=5)
-    c.campaign(1)
-    c.deliver(Prepare, to=2)
-    c.duplicate(Promise)
-    c.duplicate(Promise)
-    c.deliver(Promise)
-    assert c.replica(1).role is Role.CANDIDATE
-    c.settle()
-    assert c.leaders() == [1]
-    slot = c.propose(1, b"x")
-    c.deliver(Accept, to=2)
-    c.duplicate(Accepted)
-    c.duplicate(Accepted)
-    c.deliver(Accepted)
-    assert slot not in c.chosen
-    assert c.commit_slots()[1] < slot
+    """P11: a quorum consists of distinct nodes."""
+    cluster = Cluster(nodes=5)
+
+    # Phase 1: several copies of the Promise of node 2 do not elect node 1. The other Promises do.
+    cluster.campaign(1)
+    cluster.deliver(Prepare, to=2)
+    cluster.duplicate(Promise)
+    cluster.duplicate(Promise)
+    cluster.deliver(Promise)
+    assert cluster.replica(1).role is Role.CANDIDATE
+    cluster.settle()
+    assert cluster.leaders() == [1]
+
+    # Phase 2: several copies of the vote of node 2 do not choose the value.
+    slot = cluster.propose(1, b"x")
+    cluster.deliver(Accept, to=2)
+    cluster.duplicate(Accepted)
+    cluster.duplicate(Accepted)
+    cluster.deliver(Accepted)
+    assert slot not in cluster.chosen
+    assert cluster.commit_slots()[1] < slot
 
 
-def three_open_slots(c: Cluster) -> None:
+def propose_three_values_and_crash(cluster: Cluster) -> None:
     """Leader 1 proposes a, b, c in slots 2 to 4; only node 2 votes, and node 1 dies."""
-    c.elect(1)
+    cluster.elect(1)
     for value in (b"a", b"b", b"c"):
-        c.propose(1, value)
-    c.deliver(Accept, to=2)
-    c.drop(Accepted)
-    c.drop(Accept)
-    c.crash(1)
+        cluster.propose(1, value)
+    cluster.deliver(Accept, to=2)
+    cluster.drop(Accepted)
+    cluster.drop(Accept)
+    cluster.crash(1)
 
 
 def test_a_promise_in_parts_counts_when_the_last_part_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P12. Nodes 1 and 2 chose a, b, c. If two parts of three were enough, the new leader would lose one."""
+    """P12: each part holds some of the votes, so a missing part could hide a chosen value."""
     monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)
-    c = Cluster()
-    three_open_slots(c)
-    c.campaign(3)
-    c.deliver(Prepare, to=2)
-    parts = c.take(Promise, to=3)
+    cluster = Cluster()
+    propose_three_values_and_crash(cluster)
+
+    # Node 2 reports its three votes to node 3 in three parts.
+    cluster.campaign(3)
+    cluster.deliver(Prepare, to=2)
+    parts = cluster.take(Promise, to=3)
     assert len(parts) == 3
-    c.put([parts[2], parts[0], parts[0]])
-    c.deliver(Promise)
-    assert c.replica(3).role is Role.CANDIDATE
-    c.put([parts[1]])
-    c.settle()
-    assert [c.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", b"c"]
+
+    # Two different parts and a duplicate are not enough.
+    cluster.put([parts[2], parts[0], parts[0]])
+    cluster.deliver(Promise)
+    assert cluster.replica(3).role is Role.CANDIDATE
+
+    # With the last part, node 3 leads and recovers all values.
+    cluster.put([parts[1]])
+    cluster.settle()
+    assert [cluster.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", b"c"]
 
 
 def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P12. Between its answers to a Prepare and to its duplicate, node 2 learns slot 2 and cuts its votes elsewhere:
-    (2, 3) (4, 5), then (3, 4) (5). The first part of one and the last of the other would lose slot 4.
-    """
+    """P12: two answers to one Prepare may be split at different slots, so a mix of their parts could lose a vote."""
     monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 2)
-    c = Cluster()
-    c.elect(1)
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 2 votes in slots 2 to 5. The leader gets only its vote for slot 2.
     for value in (b"a", b"b", b"c", b"d"):
-        c.propose(1, value)
-    c.deliver(Accept, to=2)
-    c.drop(Accept)
-    c.put([packet for packet in c.take(Accepted) if getattr(packet.message, "slot", 0) == 2])
-    c.deliver(Accepted)
-    assert c.commit_slots() == {1: 2, 2: 1, 3: 1}
-    c.campaign(3)
-    prepare = c.take(Prepare, to=2)
-    c.put(prepare)
-    c.deliver(Prepare, to=2)
-    first, _ = c.take(Promise, to=3)
-    c.cut(1, 3)
-    step_down = c.replica(1).step_down(c.now)
-    c.carry_out(c.nodes[1], step_down)
-    c.run_timers()
-    c.deliver(Heartbeat, frm=1, to=2)
-    c.deliver(CatchUp, to=1)
-    c.deliver(Learn, to=2)
-    assert c.commit_slots()[2] == 2
-    c.put(prepare)
-    c.deliver(Prepare, to=2)
-    _, second = c.take(Promise, to=3)
-    c.put([first, second])
-    c.deliver(Promise)
-    assert c.replica(3).role is Role.CANDIDATE
-    c.crash(1)
-    c.heal()
-    c.tick_until("a leader", leader_in=[2, 3])
-    assert [c.chosen[slot] for slot in (2, 3, 4, 5)] == [b"a", b"b", b"c", b"d"]
+        cluster.propose(1, value)
+    cluster.deliver(Accept, to=2)
+    cluster.drop(Accept)
+    cluster.put([packet for packet in cluster.take(Accepted) if getattr(packet.message, "slot", 0) == 2])
+    cluster.deliver(Accepted)
+    assert cluster.commit_slots() == {1: 2, 2: 1, 3: 1}
+
+    # Node 2 answers the Prepare of node 3 in two parts: slots (2, 3) and (4, 5).
+    cluster.campaign(3)
+    prepare = cluster.take(Prepare, to=2)
+    cluster.put(prepare)
+    cluster.deliver(Prepare, to=2)
+    first, _ = cluster.take(Promise, to=3)
+
+    # Node 2 learns from node 1 that slot 2 is chosen.
+    cluster.cut(1, 3)
+    step_down = cluster.replica(1).step_down(cluster.now)
+    cluster.carry_out(cluster.nodes[1], step_down)
+    cluster.run_timers()
+    cluster.deliver(Heartbeat, frm=1, to=2)
+    cluster.deliver(CatchUp, to=1)
+    cluster.deliver(Learn, to=2)
+    assert cluster.commit_slots()[2] == 2
+
+    # Its answer to a duplicate of the Prepare is therefore split into (3, 4) and (5).
+    cluster.put(prepare)
+    cluster.deliver(Prepare, to=2)
+    _, second = cluster.take(Promise, to=3)
+
+    # The parts (2, 3) and (5) look like a whole Promise but lack slot 4. They must not elect node 3.
+    cluster.put([first, second])
+    cluster.deliver(Promise)
+    assert cluster.replica(3).role is Role.CANDIDATE
+
+    # A later election recovers all four values.
+    cluster.crash(1)
+    cluster.heal()
+    cluster.tick_until("a leader", leader_in=[2, 3])
+    assert [cluster.chosen[slot] for slot in (2, 3, 4, 5)] == [b"a", b"b", b"c", b"d"]
 
 
 def test_a_gap_becomes_a_noop_and_a_vote_beyond_it_is_kept() -> None:
-    """P13. A new leader in the middle of a window: a survivor voted in slots 3 and 5 of 2 to 5."""
-    c = Cluster()
-    c.elect(1)
+    """P13: several slots are in flight at once, so a dead leader can leave gaps."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # The leader proposes in slots 2 to 5. Only the Accepts for slots 3 and 5 arrive, at node 2.
     for value in (b"a", b"b", b"c", b"d"):
-        c.propose(1, value)
-    accepts = c.take(Accept)
-    c.put([packet for packet in accepts if packet.to == 2 and getattr(packet.message, "slot", 0) in (3, 5)])
-    c.deliver(Accept)
-    c.crash(1)
-    c.elect(3)
-    assert [c.chosen[slot] for slot in (2, 3, 4, 5)] == [NOOP, b"b", NOOP, b"d"]
-    c.start(1)
-    c.tick(0.5)
-    assert len(set(c.commit_slots().values())) == 1
+        cluster.propose(1, value)
+    accepts = cluster.take(Accept)
+    cluster.put([packet for packet in accepts if packet.to == 2 and getattr(packet.message, "slot", 0) in (3, 5)])
+    cluster.deliver(Accept)
+
+    # Its successor keeps those two values, and fills the gaps.
+    cluster.crash(1)
+    cluster.elect(3)
+    assert [cluster.chosen[slot] for slot in (2, 3, 4, 5)] == [NOOP, b"b", NOOP, b"d"]
+
+    # The old leader returns, and catches up.
+    cluster.start(1)
+    cluster.tick(0.5)
+    assert len(set(cluster.commit_slots().values())) == 1
 
 
 @pytest.mark.parametrize("reached", [(), (2,), (3,), (2, 3)])
-def test_a_leader_dies_when_some_of_its_accepts_have_arrived(reached: tuple[int, ...]) -> None:
-    """What any survivor voted for is kept; what nobody has may be dropped; nothing is chosen twice."""
-    c = Cluster()
-    c.elect(1)
-    slot = c.propose(1, b"x")
+def test_a_dead_leaders_proposal_is_kept_if_any_survivor_voted_for_it(reached: tuple[int, ...]) -> None:
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # The Accept arrives only at the nodes in `reached`.
+    slot = cluster.propose(1, b"x")
     for node in reached:
-        c.deliver(Accept, to=node)
-    for packet in c.on_wire(Accept):
-        c.wire.remove(packet)
-    c.crash(1)
-    c.elect(3)
-    assert c.chosen[slot] == (b"x" if reached else NOOP)
+        cluster.deliver(Accept, to=node)
+    for packet in cluster.on_wire(Accept):
+        cluster.wire.remove(packet)
+
+    # The leader dies, and node 3 recovers the slot.
+    cluster.crash(1)
+    cluster.elect(3)
+    assert cluster.chosen[slot] == (b"x" if reached else NOOP)
 
 
-def test_recovery_of_more_slots_than_the_window_holds() -> None:
-    """The successor works through what the dead leader left, in order, and serves no client before."""
-    c = Cluster(window=2)
-    c.elect(1)
-    c.propose(1, b"a")
-    c.propose(1, b"b")
-    c.deliver(Accept, to=2)
-    c.wire.clear()
-    c.crash(1)
-    c.campaign(3)
-    c.deliver(Prepare, to=2)
-    c.deliver(Promise)
-    assert c.leaders() == [3]
-    assert not c.replica(3).can_propose(), "the no-op that opens its leadership still waits for room"
-    c.settle()
-    assert [c.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", NOOP]
-    assert c.replica(3).can_propose()
+def test_a_new_leader_takes_no_write_until_its_recovery_fits_into_the_window() -> None:
+    """The window is the number of slots that may be in flight at once."""
+    cluster = Cluster(window=2)
+    cluster.elect(1)
+
+    # Node 2 votes for two values, and the leader dies.
+    cluster.propose(1, b"a")
+    cluster.propose(1, b"b")
+    cluster.deliver(Accept, to=2)
+    cluster.wire.clear()
+    cluster.crash(1)
+
+    # Node 3 is elected, and the two recovered values fill its window.
+    cluster.campaign(3)
+    cluster.deliver(Prepare, to=2)
+    cluster.deliver(Promise)
+    assert cluster.leaders() == [3]
+    assert not cluster.replica(3).can_propose(), "the no-op that opens its leadership still waits for room"
+
+    # Once they are chosen, the no-op follows, and clients may write.
+    cluster.settle()
+    assert [cluster.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", NOOP]
+    assert cluster.replica(3).can_propose()
 
 
 def test_a_candidate_far_behind_fetches_before_it_leads() -> None:
-    """P15, P20 (b). Node 3 missed 50 slots; below what others know to be chosen nothing is empty."""
-    c = Cluster()
-    c.elect(1)
-    c.isolate(3)
-    c.write(1, *(f"v{n}".encode() for n in range(50)))
-    c.heal()
-    c.campaign(3)
-    c.tick_until("node 3 leads", leader=3)
-    assert c.commit_slots()[3] > 51
-    assert [c.chosen[slot] for slot in (2, 51)] == [b"v0", b"v49"]
+    """P15, P20b: a Promise has no votes for chosen slots, so the candidate must fetch those values."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 3 misses slots 2 to 51.
+    cluster.isolate(3)
+    cluster.write(1, *(f"v{n}".encode() for n in range(50)))
+
+    # It is elected all the same, and overwrites none of them.
+    cluster.heal()
+    cluster.campaign(3)
+    cluster.tick_until("node 3 leads", leader=3)
+    assert cluster.commit_slots()[3] > 51
+    assert [cluster.chosen[slot] for slot in (2, 51)] == [b"v0", b"v49"]
 
 
 def test_compacted_slots_are_never_empty(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P15. What node 3 lacks exists in checkpoints only: it may not lead, and it may not stop the others."""
+    """P15: an acceptor that has deleted old votes must not look as if it had never voted."""
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)
-    c = Cluster()
-    c.elect(1)
-    c.isolate(3)
-    c.write(1, b"a", b"b", b"c", b"d")
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 3 misses four values. The others then keep slots up to 4 only in their snapshots.
+    cluster.isolate(3)
+    cluster.write(1, b"a", b"b", b"c", b"d")
     for node in (1, 2):
-        c.compact(node, 4)
-    c.heal()
-    c.campaign(3)
-    c.settle()
-    assert c.leaders() != [3]
-    assert c.commit_slots()[3] == 1
-    c.tick_until("one that knows leads", leader_in=[1, 2], within_s=4.0)
-    c.write(c.leaders()[0], b"e")
-    assert list(c.chosen.values())[-1] == b"e"
+        cluster.compact(node, slot=4)
+
+    # Node 3 gets their promises, but cannot fetch those slots, and so does not lead.
+    cluster.heal()
+    cluster.campaign(3)
+    cluster.settle()
+    assert cluster.leaders() != [3]
+    assert cluster.commit_slots()[3] == 1
+
+    # Its campaign does not block the others.
+    cluster.tick_until("an up-to-date node leads", leader_in=[1, 2], within_s=4.0)
+    cluster.write(cluster.leaders()[0], b"e")
+    assert list(cluster.chosen.values())[-1] == b"e"

@@ -1,4 +1,9 @@
-"""A node that is not able neither leads nor campaigns while another node is able (P68)."""
+"""Who leads when disks are full or hang, and links are cut (P68).
+
+A node is "able" if its disk takes votes and it reaches enough such nodes to be elected and to choose values. Nodes tell
+each other in `Ability` reports. A leader that is not able resigns only if another node is able. Otherwise it stays and
+serves reads. In a `SlowCluster`, node 1 leads at first.
+"""
 
 import itertools
 import random
@@ -21,361 +26,471 @@ def both_ways(*links):
     return tuple(direction for link in links for direction in (link, link[::-1]))
 
 
-def only(*links):
+def all_cuts_except(*links):
     """Return the cuts that leave five nodes with these links."""
     return both_ways(*set(itertools.combinations(range(1, 6), 2)) - set(links))
 
 
-def count_sent(c, kind, seconds, frm=None):
+def count_sent(cluster, kind, seconds, frm=None):
+    """Run the cluster for `seconds`, and count the messages of type `kind` that the timers send."""
     count = 0
     for _ in range(round(seconds / TICK_S)):
-        c.now += TICK_S
-        c.run_timers()
-        count += len(c.on_wire(kind, frm=frm))
-        c.settle()
+        cluster.now += TICK_S
+        cluster.run_timers()
+        count += len(cluster.on_wire(kind, frm=frm))
+        cluster.settle()
     return count
 
 
-CHAIN_DISKS, CHAIN = (FULL, GOOD, GOOD, GOOD, GOOD), only((1, 2), (1, 3), (3, 4), (4, 5))
+CHAIN_DISKS, CHAIN = (FULL, GOOD, GOOD, GOOD, GOOD), all_cuts_except((1, 2), (1, 3), (3, 4), (4, 5))
 """Only node 4 is able. Node 3 links it to the leader, and refuses its consent for as long as it hears that leader."""
 HARD = {
-    "a hung leader reaches one follower": Case((HUNG, GOOD, GOOD), both_ways((1, 3))),
-    "the leader needs a full follower": Case((GOOD, FULL, GOOD, GOOD, GOOD), both_ways((1, 4), (1, 5))),
-    "the leader needs a hung follower": Case((GOOD, HUNG, GOOD, GOOD, GOOD), both_ways((1, 4), (1, 5))),
-    "a full leader far from the others": Case((FULL, GOOD, GOOD), ((3, 1),), trip_s=0.3),
+    "a hung leader reaches one follower": Case(disks=(HUNG, GOOD, GOOD), cuts=both_ways((1, 3))),
+    "the leader needs a full follower": Case(disks=(GOOD, FULL, GOOD, GOOD, GOOD), cuts=both_ways((1, 4), (1, 5))),
+    "the leader needs a hung follower": Case(disks=(GOOD, HUNG, GOOD, GOOD, GOOD), cuts=both_ways((1, 4), (1, 5))),
+    "a full leader far from the others": Case(disks=(FULL, GOOD, GOOD), cuts=((3, 1),), trip_s=0.3),
     "the able node is two links away": Case(CHAIN_DISKS, CHAIN, has_leases=True),
     "the able node is two long links away": Case(CHAIN_DISKS, CHAIN, trip_s=0.3),
-    "full disks elect the only pair with room": Case((FULL, FULL, GOOD, GOOD, DEAD), phase2=2),
+    "full disks elect the only pair with room": Case(disks=(FULL, FULL, GOOD, GOOD, DEAD), phase2=2),
 }
 
 
 @pytest.mark.parametrize("name", HARD)
 def test_writes_go_on_after_one_election(name):
+    """In each case, bad disks and cut links stop node 1, while some other node could still get values chosen."""
     assert HARD[name].is_solvable
     run = Run(HARD[name])
-    assert run.problem() is None
+    assert run.problem() is None, "writes go on under a stable ballot"
     assert len(run.cluster.resignations) == 1
 
 
-def test_writes_go_on_in_some_other_cases():
-    """The release tries all cases of three nodes, and thousands of five."""
-    cases = itertools.islice(random_cases(3, random.Random(1)), 4)
+def test_writes_go_on_under_random_bad_disks_and_cut_links_that_leave_a_quorum():
+    """`problem` runs a case, and returns None if writes go on. A release runs all cases of three nodes."""
+    cases = itertools.islice(random_cases(nodes=3, rng=random.Random(1)), 4)
     assert {case: wrong for case in cases if (wrong := problem(case))} == {}
 
 
-def assert_stays_and_serves_reads(c):
-    token = c.read(1)
-    c.tick(1)
-    assert (c.resignations, c.reads_done[token]) == ([], "ready")
+def assert_node_1_stays_leader_and_serves_reads(cluster):
+    token = cluster.read(1)
+    cluster.tick(1)
+    assert (cluster.resignations, cluster.reads_done[token]) == ([], "ready")
 
 
 def test_a_full_leader_stays_and_refuses_writes_if_its_followers_do_not_reach_each_other():
-    c = SlowCluster()
-    c.cut(2, 3)
-    c.tick(1)
-    c.fill_disk(1)
-    c.tick(TIMEOUT_S)
-    assert c.replica(1).starved_by == (), "writes wait for a successor at first"
-    assert_stays_and_serves_reads(c)
-    assert c.replica(1).starved_by == (1,)
+    cluster = SlowCluster()
+
+    # Neither follower could choose a value without the leader's disk, which then fills up.
+    cluster.cut(2, 3)
+    cluster.tick(1)
+    cluster.fill_disk(1)
+    cluster.tick(TIMEOUT_S)
+    assert cluster.replica(1).starved_by == (), "writes wait for a successor at first"
+
+    # No successor appears, so the leader reports that its own disk blocks writes.
+    assert_node_1_stays_leader_and_serves_reads(cluster)
+    assert cluster.replica(1).starved_by == (1,)
 
 
 def test_a_hung_leader_goes_on_writing_if_its_followers_do_not_reach_each_other():
-    run = Run(Case((HUNG, GOOD, GOOD), both_ways((2, 3))))
+    """The two followers' votes are a quorum, and only the leader reaches both of them."""
+    run = Run(Case(disks=(HUNG, GOOD, GOOD), cuts=both_ways((2, 3))))
     assert (run.problem(), run.cluster.resignations) == (None, [])
 
 
 def test_a_leader_stays_if_the_nodes_with_room_could_not_be_elected():
-    c = SlowCluster(5, phase2=2)
-    c.crash(5)
-    c.hold_disk(2)
-    c.write(1, b"a")
-    c.tick(1)
-    c.fill_disk(1)
-    assert_stays_and_serves_reads(c)
+    cluster = SlowCluster(nodes=5, phase2=2)
+
+    # An election needs four promises here, but node 5 is dead and the disk of node 2 does not sync.
+    cluster.crash(5)
+    cluster.hold_disk(2)
+    cluster.write(1, b"a")
+    cluster.tick(1)
+
+    # Nodes 3 and 4 could choose values, yet resigning would leave the cluster without a leader.
+    cluster.fill_disk(1)
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
 def test_a_leader_that_can_choose_values_stays_although_it_could_not_be_elected_again():
-    run = Run(Case((GOOD, GOOD, FULL, GOOD, GOOD), both_ways((1, 4), (1, 5)), phase2=2))
+    """Node 1 reaches only nodes 2 and 3. An election needs four nodes, but a value needs only two good disks."""
+    run = Run(Case(disks=(GOOD, GOOD, FULL, GOOD, GOOD), cuts=both_ways((1, 4), (1, 5)), phase2=2))
     assert (run.problem(), run.cluster.resignations) == (None, [])
 
 
 def test_a_leader_stays_if_the_only_able_node_must_not_lead():
-    c = SlowCluster()
-    c.cut(1, 3)
-    c.carry_out(c.nodes[2], c.replica(2).bar(True, c.now))
-    c.carry_out(c.nodes[3], c.replica(3).bar(True, c.now))
-    c.tick(1)
-    c.fill_disk(1)
-    assert_stays_and_serves_reads(c)
+    cluster = SlowCluster()
+
+    # Both followers are barred from leading, as they would be if their state were wrong.
+    cluster.cut(1, 3)
+    cluster.carry_out(cluster.nodes[2], cluster.replica(2).bar(is_barred=True, now=cluster.now))
+    cluster.carry_out(cluster.nodes[3], cluster.replica(3).bar(is_barred=True, now=cluster.now))
+    cluster.tick(1)
+
+    # The leader's disk fills up, and nobody can take over.
+    cluster.fill_disk(1)
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
 @pytest.mark.parametrize("trip_s", [0.0, 0.3])
 def test_a_leader_stays_if_a_second_disk_fills_up_a_moment_after_its_own(trip_s):
-    c = SlowCluster()
-    c.slow_down(trip_s)
-    c.tick(2)
-    c.fill_disk(1)
-    c.tick(0.18)
-    c.fill_disk(2)
-    c.tick(2)
-    assert_stays_and_serves_reads(c)
+    """Disks often fill up together, so a leader waits briefly before it resigns. Two full disks leave no quorum."""
+    cluster = SlowCluster()
+    cluster.slow_down(trip_s)
+    cluster.tick(2)
+    cluster.fill_disk(1)
+    cluster.tick(0.18)
+    cluster.fill_disk(2)
+    cluster.tick(2)
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
 def test_a_leader_stays_if_a_second_disk_has_begun_to_hang_after_its_own():
-    c = SlowCluster()
-    c.hold_disk(1)
-    c.write(1, b"a")
-    c.tick(Timing().hung_s / 2)
-    c.hold_disk(2)
-    c.write(1, b"b")
-    c.tick(Timing().hung_s / 2)
-    assert_stays_and_serves_reads(c)
+    cluster = SlowCluster()
+
+    # The leader's disk stops syncing.
+    cluster.hold_disk(1)
+    cluster.write(1, b"a")
+    cluster.tick(Timing().hung_s / 2)
+
+    # By the time that it counts as hung, that of node 2 has stopped too. No successor could do better.
+    cluster.hold_disk(2)
+    cluster.write(1, b"b")
+    cluster.tick(Timing().hung_s / 2)
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
 def test_a_leader_stays_while_the_follower_that_it_needs_is_only_slow():
-    c = SlowCluster()
-    c.cut(1, 3)
-    c.hold_disk(2)
-    c.write(1, b"a")
-    c.tick(Timing().hung_s - 2)
-    assert_stays_and_serves_reads(c)
+    cluster = SlowCluster()
+
+    # Writes depend on the disk of node 2. It does not sync, but not for long enough to count as hung.
+    cluster.cut(1, 3)
+    cluster.hold_disk(2)
+    cluster.write(1, b"a")
+    cluster.tick(Timing().hung_s - 2)
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
-def test_a_leader_with_slow_links_makes_no_way_for_a_node_whose_quick_links_lead_to_full_disks():
-    c = SlowCluster(5)
-    c.keep_links((1, 2), (1, 4), (3, 4), (4, 5))
-    c.fill_disk(3)
-    c.fill_disk(5)
-    c.slow_down(1.5 * TIMEOUT_S, only=1)
-    c.tick(3)
-    assert (c.resignations, c.replica(4).leader) == ([], 1)
+def test_a_leader_with_slow_links_stays_if_the_only_fast_quorum_has_full_disks():
+    cluster = SlowCluster(nodes=5)
+
+    # Node 4 has fast links to nodes 3 and 5, but those cannot vote.
+    cluster.keep_links((1, 2), (1, 4), (3, 4), (4, 5))
+    cluster.fill_disk(3)
+    cluster.fill_disk(5)
+
+    # The leader's links become slow, and node 4 keeps following it.
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
+    cluster.tick(3)
+    assert (cluster.resignations, cluster.replica(4).leader) == ([], 1)
 
 
-def test_a_leader_makes_no_way_for_a_dead_node_that_a_distant_peer_still_calls_able():
-    c = SlowCluster()
-    c.slow_down(0.3, only=2)
-    c.fill_disk(2)
-    c.tick(1)
-    c.crash(3)
-    c.tick(Timing().patience_s_max + 1)
-    assert_stays_and_serves_reads(c)
+def test_a_leader_does_not_resign_for_a_dead_node_that_a_distant_peer_still_calls_able():
+    cluster = SlowCluster()
+
+    # Node 2 has slow links and a full disk, so writes depend on node 3.
+    cluster.slow_down(trip_s=0.3, only=2)
+    cluster.fill_disk(2)
+    cluster.tick(1)
+
+    # Node 3 dies. For a while, the reports of node 2 still say that node 3 could lead.
+    cluster.crash(3)
+    cluster.tick(Timing().patience_s_max + 1)
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
 def test_a_node_with_quick_links_follows_a_leader_with_slow_ones_until_it_is_known_to_be_able():
-    """Its peers follow that leader and send no reports, so without a leader it would lack the proof for ever."""
-    c = SlowCluster(5)
-    c.crash(4)
-    c.keep_links((1, 2), (1, 3), (1, 4), (2, 4), (3, 4))
-    c.tick(2 * TIMEOUT_S)
-    c.slow_down(1.5 * TIMEOUT_S, only=1)
-    c.tick(TIMEOUT_S)
-    c.start(4)
-    c.tick(TIMEOUT_S)
-    assert c.replica(4).leader == 1
+    """It can take over only once its peers have reported good disks. Until then, it must not be left leaderless."""
+    cluster = SlowCluster(nodes=5)
+
+    # While node 4 is down, the leader's links become slow.
+    cluster.crash(4)
+    cluster.keep_links((1, 2), (1, 3), (1, 4), (2, 4), (3, 4))
+    cluster.tick(2 * TIMEOUT_S)
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
+    cluster.tick(TIMEOUT_S)
+
+    # Node 4 starts with fast links to a majority, and still follows node 1.
+    cluster.start(4)
+    cluster.tick(TIMEOUT_S)
+    assert cluster.replica(4).leader == 1
 
 
 def test_a_node_that_is_not_able_refuses_a_transfer():
-    c = SlowCluster(5)
-    c.keep_links((1, 2), (1, 3), (1, 4), (2, 4))
-    c.fill_disk(4)
-    c.tick(1)
-    c.carry_out(c.nodes[1], c.replica(1).hand_over(2, c.now))
-    assert "a disk that takes votes" in c.replica(2).why_not_leading(c.now)
-    assert_stays_and_serves_reads(c)
+    cluster = SlowCluster(nodes=5)
+
+    # Node 2 reaches only nodes 1 and 4, and the disk of node 4 is full. That leaves it two of five votes.
+    cluster.keep_links((1, 2), (1, 3), (1, 4), (2, 4))
+    cluster.fill_disk(4)
+    cluster.tick(1)
+
+    # The leader tries to hand over to node 2, which declines.
+    cluster.carry_out(cluster.nodes[1], cluster.replica(1).hand_over(successor=2, now=cluster.now))
+    assert "a disk that takes votes" in cluster.replica(2).why_not_leading(cluster.now)
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
 def test_a_candidate_stops_waiting_for_a_hung_disk_once_another_node_is_able():
-    """Node 3 has promised its ballot, and neither campaigns nor consents while the campaign lasts."""
-    c = SlowCluster(5)
-    c.keep_links((1, 2), (1, 3), (3, 4), (4, 5))
-    c.crash(4)
-    c.crash(5)
-    c.hold_disk(2)
-    c.carry_out(c.nodes[1], c.replica(1).step_down(c.now))
-    c.tick(Timing().hung_s + 2)
-    assert c.replica(1).role is Role.CANDIDATE
-    c.start(4)
-    c.start(5)
-    c.tick_until("an able node leads", within_s=2, leader_in=[3, 4])
+    """A campaign blocks the nodes that have promised, so it must not last while another node could lead."""
+    cluster = SlowCluster(nodes=5)
+
+    # Only nodes 1, 2 and 3 run, and the disk of node 2 hangs.
+    cluster.keep_links((1, 2), (1, 3), (3, 4), (4, 5))
+    cluster.crash(4)
+    cluster.crash(5)
+    cluster.hold_disk(2)
+
+    # Node 1 campaigns again. It has the promise of node 3, and keeps waiting for that of node 2.
+    cluster.carry_out(cluster.nodes[1], cluster.replica(1).step_down(cluster.now))
+    cluster.tick(Timing().hung_s + 2)
+    assert cluster.replica(1).role is Role.CANDIDATE
+
+    # Nodes 4 and 5 return, and can form a quorum once node 3 is released.
+    cluster.start(4)
+    cluster.start(5)
+    cluster.tick_until("an able node leads", within_s=2, leader_in=[3, 4])
 
 
-def test_a_full_leader_makes_no_way_for_a_node_whose_process_is_known_to_be_gone():
-    c = SlowCluster()
-    c.fill_disk(1)
-    c.tick(0.1)
-    c.crash(3)
+def test_a_leader_with_a_full_disk_stays_if_a_successor_would_need_a_dead_node():
+    cluster = SlowCluster()
+
+    # The leader's disk fills up, so it is about to resign.
+    cluster.fill_disk(1)
+    cluster.tick(0.1)
+
+    # Node 3 dies just then, and both others notice at once.
+    cluster.crash(3)
     for node in (1, 2):
-        c.carry_out(c.nodes[node], c.replica(node).on_peer_down(3, c.now))
-    assert_stays_and_serves_reads(c)
+        cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(3, cluster.now))
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
 def test_a_leader_stays_if_its_disk_is_full_twice_for_a_moment():
-    c = SlowCluster()
+    """Each time is too short to make the leader resign, and the two must not add up."""
+    cluster = SlowCluster()
     for is_full in (True, False, True, False):
-        c.fill_disk(1, is_full)
-        c.tick(0.15)
-    assert_stays_and_serves_reads(c)
+        cluster.fill_disk(1, is_full)
+        cluster.tick(0.15)
+    assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
 def test_a_full_leader_makes_way_for_a_new_voter():
-    c = SlowCluster(5, members=(1, 2, 3), alpha=8)
-    c.write(1, change((1, 4, 5), listeners=(2, 3)))
-    c.tick(2 * TIMEOUT_S)
-    c.fill_disk(1)
-    c.tick_until("a successor", leader_in=[4, 5])
+    cluster = SlowCluster(nodes=5, members=(1, 2, 3), alpha=8)
+
+    # Nodes 4 and 5 replace nodes 2 and 3 as voters.
+    cluster.write(1, change(members=(1, 4, 5), listeners=(2, 3)))
+    cluster.tick(2 * TIMEOUT_S)
+
+    # The leader's disk fills up.
+    cluster.fill_disk(1)
+    cluster.tick_until("a successor", leader_in=[4, 5])
 
 
 def test_a_hung_leader_refuses_no_writes_for_a_full_disk_that_it_does_not_need():
-    c = SlowCluster(phase2=1)
-    c.fill_disk(3)
-    c.hold_disk(1)
-    c.propose(1, b"a")
-    c.tick(Timing().hung_s + 2)
-    assert c.replica(1).can_propose()
+    cluster = SlowCluster(phase2=1)
+
+    # One vote chooses a value here, so the good disk of node 2 is enough.
+    cluster.fill_disk(3)
+    cluster.hold_disk(1)
+    cluster.propose(1, b"a")
+    cluster.tick(Timing().hung_s + 2)
+    assert cluster.replica(1).can_propose()
 
 
 def test_a_disk_is_not_blamed_for_the_time_in_which_its_node_stood_still():
-    c = SlowCluster()
-    c.tick(2 * TIMEOUT_S)
-    c.hold_disk(1)
-    c.write(1, b"a")
-    c.replica(1).on_stall(2 * TIMEOUT_S, c.now)
-    assert count_sent(c, Ability, 2 * TIMEOUT_S) == 0
+    cluster = SlowCluster()
+    cluster.tick(2 * TIMEOUT_S)
+
+    # A sync takes two election timeouts, but the whole process has stalled for as long.
+    cluster.hold_disk(1)
+    cluster.write(1, b"a")
+    cluster.replica(1).on_stall(stall_s=2 * TIMEOUT_S, now=cluster.now)
+
+    # A leader that took its disk for slow would begin to send Ability reports.
+    assert count_sent(cluster, Ability, seconds=2 * TIMEOUT_S) == 0
 
 
 def test_a_node_that_repairs_its_journal_or_has_no_vote_does_not_call_itself_able():
-    c = SlowCluster(4, members=(1, 2, 3))
-    assert [c.replica(node)._is_able(c.now) for node in (2, 3, 4)] == [True, True, False]
-    c.replica(3).log.known_slot += 1
-    assert not c.replica(3)._is_able(c.now)
+    cluster = SlowCluster(nodes=4, members=(1, 2, 3))
+    assert [cluster.replica(node)._is_able(cluster.now) for node in (2, 3, 4)] == [True, True, False], (
+        "node 4 has no vote"
+    )
+
+    # Node 3 now knows of a chosen slot that it cannot read, as after damage to its journal.
+    cluster.replica(3).log.known_slot += 1
+    assert not cluster.replica(3)._is_able(cluster.now)
 
 
-def test_a_change_is_reported_at_once_and_the_same_state_only_now_and_then():
-    c = SlowCluster()
-    c.fill_disk(3)
-    c.tick(TIMEOUT_S)
-    assert count_sent(c, Ability, 1, frm=3) <= 2 / Timing().idle_leader_s
+def test_a_change_of_disk_state_is_reported_at_once_and_repeated_only_at_intervals():
+    cluster = SlowCluster()
+
+    # An unchanged report goes to each of two peers at most once per interval.
+    cluster.fill_disk(3)
+    cluster.tick(TIMEOUT_S)
+    assert count_sent(cluster, Ability, seconds=1, frm=3) <= 2 / Timing().idle_leader_s
+
+    # A change goes to both peers in the next tick.
     for is_full in (True, False):
-        c.fill_disk(2, is_full)
-        assert count_sent(c, Ability, TICK_S, frm=2) == 2
+        cluster.fill_disk(2, is_full)
+        assert count_sent(cluster, Ability, TICK_S, frm=2) == 2
 
 
-def test_a_leader_with_a_backlog_asks_for_the_reports_that_it_needs_to_make_way():
-    c = SlowCluster()
-    c.tick(3 * TIMEOUT_S)
-    c.hold_disk(1)
-    c.propose(1, b"a")
-    c.replica(1).is_backlogged = True
-    c.tick_until("a successor", leader_in=[2, 3])
+def test_a_leader_whose_slow_disk_holds_up_writes_finds_a_successor_in_a_quiet_cluster():
+    cluster = SlowCluster()
+
+    # A healthy cluster sends no Ability reports, so those from the election expire.
+    cluster.tick(3 * TIMEOUT_S)
+
+    # Writes queue up behind the leader's disk. It has to restart the reports to learn who can take over.
+    cluster.hold_disk(1)
+    cluster.propose(1, b"a")
+    cluster.replica(1).is_backlogged = True
+    cluster.tick_until("a successor", leader_in=[2, 3])
 
 
-def without_leader_beside_a_full_disk():
-    """Nodes 2 and 3 are able, but do not campaign, and node 1 has resigned for its full disk."""
-    c = SlowCluster()
+def cluster_where_node_1_resigned_for_a_full_disk():
+    """Return a cluster without a leader. Nodes 2 and 3 could lead, but the test keeps them from campaigning."""
+    cluster = SlowCluster()
     for node in (2, 3):
-        c.replica(node)._election.may_start_pre_vote = lambda now: False
-    c.fill_disk(1)
-    c.tick(1)
-    assert c.leaders() == []
-    return c
+        cluster.replica(node)._election.may_start_pre_vote = lambda now: False
+    cluster.fill_disk(1)
+    cluster.tick(1)
+    assert cluster.leaders() == []
+    return cluster
 
 
-def test_a_node_that_is_not_able_does_not_ask_for_consent_while_another_is_able():
-    assert count_sent(without_leader_beside_a_full_disk(), PreVote, 3) == 0
+def test_a_node_with_a_full_disk_sends_no_pre_vote_while_another_node_could_lead():
+    assert count_sent(cluster_where_node_1_resigned_for_a_full_disk(), PreVote, seconds=3) == 0
 
 
 def test_a_node_that_is_not_able_leads_again_once_no_other_is_able():
-    c = without_leader_beside_a_full_disk()
-    c.crash(3)
-    c.tick(2)
-    assert c.leaders() == [1]
+    cluster = cluster_where_node_1_resigned_for_a_full_disk()
+
+    # Without node 3, nobody can get writes chosen. Node 1 leads again, so that reads at least work.
+    cluster.crash(3)
+    cluster.tick(2)
+    assert cluster.leaders() == [1]
 
 
-def test_consent_is_not_used_if_an_able_node_has_become_known_since_the_request():
-    c = SlowCluster()
-    c.crash(1)
-    c.fill_disk(2)
-    c.replica(3)._election.may_start_pre_vote = lambda now: False
-    while not c.on_wire(PreVote, frm=2):
-        c.settle()
-        c.now += TICK_S
-        c.run_timers()
-    c.deliver(PreVote, to=3)
-    c.hand(Packet(3, 2, Ability(DiskState(), able=(3,))))
-    c.deliver(PreVoteReply)
-    assert c.replica(2).role is Role.FOLLOWER
+def test_a_node_with_a_full_disk_drops_a_won_pre_vote_when_it_learns_of_an_able_node():
+    cluster = SlowCluster()
+
+    # The leader dies. Node 2 starts a pre-vote despite its full disk, because it knows of no better node.
+    cluster.crash(1)
+    cluster.fill_disk(2)
+    cluster.replica(3)._election.may_start_pre_vote = lambda now: False
+    while not cluster.on_wire(PreVote, frm=2):
+        cluster.settle()
+        cluster.now += TICK_S
+        cluster.run_timers()
+
+    # Node 3 grants it, but first reports that it is able to lead itself.
+    cluster.deliver(PreVote, to=3)
+    cluster.hand(Packet(frm=3, to=2, message=Ability(disk=DiskState(), able=(3,))))
+    cluster.deliver(PreVoteReply)
+    assert cluster.replica(2).role is Role.FOLLOWER
 
 
 def test_a_candidate_stays_able_while_its_campaign_keeps_a_slow_disk_busy():
-    c = SlowCluster()
-    c.fill_disk(1)
-    c.hold_disk(2)
-    c.hold_disk(3)
-    c.tick(1)
-    assert (count_sent(c, PreVote, 3, frm=1), c.replica(1).role) == (0, Role.FOLLOWER)
+    cluster = SlowCluster()
+
+    # The leader resigns for its full disk. The next election waits for the others' slow syncs.
+    cluster.fill_disk(1)
+    cluster.hold_disk(2)
+    cluster.hold_disk(3)
+    cluster.tick(1)
+
+    # Node 1 must not conclude that nobody can lead, and campaign against them.
+    assert (count_sent(cluster, PreVote, seconds=3, frm=1), cluster.replica(1).role) == (0, Role.FOLLOWER)
 
 
 def test_a_healthy_cluster_sends_no_reports_also_after_a_disk_was_full():
-    c = SlowCluster()
-    c.fill_disk(3)
-    assert count_sent(c, Full, 0.5) == 0
-    assert count_sent(c, Ability, 0.5) > 0
-    c.fill_disk(3, False)
-    c.tick(3 * TIMEOUT_S)
-    assert count_sent(c, Ability, 1) == 0
+    cluster = SlowCluster()
+
+    # A full disk causes Ability reports. The older message `Full` is only for nodes of 0.7.0.
+    cluster.fill_disk(3)
+    assert count_sent(cluster, Full, seconds=0.5) == 0
+    assert count_sent(cluster, Ability, seconds=0.5) > 0
+
+    # The reports stop once the disk has space.
+    cluster.fill_disk(3, is_full=False)
+    cluster.tick(3 * TIMEOUT_S)
+    assert count_sent(cluster, Ability, seconds=1) == 0
 
 
 def test_the_disk_of_a_node_without_a_vote_does_not_matter():
-    c = SlowCluster(4, members=(1, 2, 3))
-    c.fill_disk(4)
-    c.tick(3 * TIMEOUT_S)
-    c.hand(Packet(4, 1, Ability(DiskState(is_full=True), able=(4,))))
-    assert count_sent(c, Ability, 0.5, frm=1) == 0
+    cluster = SlowCluster(nodes=4, members=(1, 2, 3))
+    cluster.fill_disk(4)
+    cluster.tick(3 * TIMEOUT_S)
+
+    # The leader ignores the report of listener 4. For a voter's full disk, it would send reports itself.
+    cluster.hand(Packet(frm=4, to=1, message=Ability(disk=DiskState(is_full=True), able=(4,))))
+    assert count_sent(cluster, Ability, seconds=0.5, frm=1) == 0
 
 
 def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_that_it_has_become_a_voter():
-    c = SlowCluster(members=(1, 2), alpha=8)
-    c.fill_disk(3)
-    c.write(1, change((1, 2, 3)))
-    c.crash(2)
-    c.tick(2 * TIMEOUT_S)
-    assert c.replica(1).starved_by == (3,)
+    cluster = SlowCluster(members=(1, 2), alpha=8)
+
+    # Node 3 becomes a voter, but its full disk keeps it from learning that.
+    cluster.fill_disk(3)
+    cluster.write(1, change(members=(1, 2, 3)))
+
+    # Once writes need node 3, the leader reports that its disk blocks them.
+    cluster.crash(2)
+    cluster.tick(2 * TIMEOUT_S)
+    assert cluster.replica(1).starved_by == (3,)
 
 
 def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_it_as_a_voter():
-    c = SlowCluster(4, members=(1, 2, 3), alpha=8)
-    c.fill_disk(3)
-    c.write(1, change((2, 3, 4), listeners=(1,)))
-    c.elect(4)
-    c.crash(2)
-    c.tick(2 * TIMEOUT_S)
-    assert c.replica(4).starved_by == (3,)
+    cluster = SlowCluster(nodes=4, members=(1, 2, 3), alpha=8)
+
+    # Node 4 becomes a voter and the leader. The full disk of node 3 keeps it from learning of that change.
+    cluster.fill_disk(3)
+    cluster.write(1, change(members=(2, 3, 4), listeners=(1,)))
+    cluster.elect(4)
+
+    # Once writes need node 3, the leader reports that its disk blocks them.
+    cluster.crash(2)
+    cluster.tick(2 * TIMEOUT_S)
+    assert cluster.replica(4).starved_by == (3,)
 
 
 def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
-    """Only one request may be open, so the peer whose heartbeat comes first would get every one of them."""
-    c = SlowCluster()
-    c.cut_one_way(3, 1)
-    c.fill_disk(3)
-    c.write(1, b"a")
-    c.tick(2 * TIMEOUT_S)
-    c.fill_disk(3, False)
-    c.hand(Packet(1, 3, Heartbeat(NO_BALLOT, c.commit_slots()[1], 1, connected=False)))
-    assert [packet.to for packet in c.on_wire(CatchUp)] == [2]
+    """Only one CatchUp may be open at a time, so it must not be wasted on a link that works one way."""
+    cluster = SlowCluster()
+
+    # Node 3 falls behind. It hears node 1, but cannot send to it.
+    cluster.cut_one_way(frm=3, to=1)
+    cluster.fill_disk(3)
+    cluster.write(1, b"a")
+    cluster.tick(2 * TIMEOUT_S)
+
+    # Node 1 says that it no longer leads, and has more slots. Node 3 asks node 2 for them.
+    cluster.fill_disk(3, is_full=False)
+    cluster.hand(
+        Packet(
+            frm=1,
+            to=3,
+            message=Heartbeat(ballot=NO_BALLOT, commit_slot=cluster.commit_slots()[1], round=1, connected=False),
+        )
+    )
+    assert [packet.to for packet in cluster.on_wire(CatchUp)] == [2]
 
 
-def test_a_leader_with_slow_links_makes_no_way_for_followers_whose_slow_disks_are_idle():
-    """They would be busy with the promises of the next election, and idle again just when its winner begins to lead."""
-    c = SlowCluster(4)
-    c.fill_disk(4)  # so that reports prove them able
+def test_a_leader_with_slow_links_does_not_resign_for_followers_whose_slow_disks_are_idle():
+    """An idle disk looks healthy, so a follower has to remember that its recent syncs were slow."""
+    cluster = SlowCluster(nodes=4)
+    cluster.fill_disk(4)  # A full disk makes all nodes exchange Ability reports.
+
+    # Nodes 2 and 3 have two slow syncs in a row.
     for value in (b"a", b"b"):
-        c.hold_disk(2)
-        c.hold_disk(3)
-        c.write(1, value)
-        c.tick(2 * TIMEOUT_S)
-        c.release_disk(2)
-        c.release_disk(3)
-    c.slow_down(1.5 * TIMEOUT_S, only=1)
-    c.tick(2)
-    assert (c.resignations, c.replica(2).leader) == ([], 1)
+        cluster.hold_disk(2)
+        cluster.hold_disk(3)
+        cluster.write(1, value)
+        cluster.tick(2 * TIMEOUT_S)
+        cluster.release_disk(2)
+        cluster.release_disk(3)
+
+    # Their disks are idle when the leader's links become slow.
+    cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
+    cluster.tick(2)
+    assert (cluster.resignations, cluster.replica(2).leader) == ([], 1)

@@ -1,4 +1,8 @@
-"""Reads without writing: what would make them stale (P23), and late messages of a former life (P31)."""
+"""Linearizable reads never return stale data (P23), and messages from before a restart are ignored (P31).
+
+A leader confirms a read with a round of heartbeats that begins after the read. A follower asks the leader, with a
+ReadIndex, which slot it has to wait for. `Cluster` fails the test if an answered read is stale.
+"""
 
 from __future__ import annotations
 
@@ -26,301 +30,381 @@ pytestmark = pytest.mark.core
 
 
 def test_no_read_before_the_new_leader_has_finished_what_it_recovered() -> None:
-    """P23 (1). Slot 2 was acknowledged by the dead leader; its successor has the value, and does not know yet."""
-    c = Cluster()
-    c.elect(1)
-    slot = c.propose(1, b"acknowledged")
-    c.deliver(Accept, to=2)
-    c.deliver(Accepted)
-    assert c.commit_slots()[1] == slot
-    c.crash(1)
-    c.wire.clear()
-    c.campaign(2)
-    c.deliver(Prepare, to=3)
-    c.deliver(Promise, to=2)
-    accepts = c.take(Accept)
-    read = c.read(2)
-    c.settle()
-    assert c.commit_slots()[2] < slot
-    assert read not in c.reads_done
-    c.put(accepts)
-    c.settle()
-    assert c.reads_done[read] == "ready"
+    """P23: such a read could miss a write that the previous leader has acknowledged."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # A value is chosen, and only node 1 knows that.
+    slot = cluster.propose(1, b"acknowledged")
+    cluster.deliver(Accept, to=2)
+    cluster.deliver(Accepted)
+    assert cluster.commit_slots()[1] == slot
+
+    # Node 2 takes over and proposes the value again, but its Accepts are delayed.
+    cluster.crash(1)
+    cluster.wire.clear()
+    cluster.campaign(2)
+    cluster.deliver(Prepare, to=3)
+    cluster.deliver(Promise, to=2)
+    accepts = cluster.take(Accept)
+
+    # A read waits, although a quorum confirms the leadership.
+    read = cluster.read(2)
+    cluster.settle()
+    assert cluster.commit_slots()[2] < slot
+    assert read not in cluster.reads_done
+
+    # It is answered once the slot is chosen again.
+    cluster.put(accepts)
+    cluster.settle()
+    assert cluster.reads_done[read] == "ready"
 
 
 def test_a_confirmation_under_way_does_not_serve_reads_that_arrive_later() -> None:
-    """P23 (2). The acks were given before the new leader was elected; the read came after it had written."""
-    c = Cluster()
-    c.elect(1)
-    early = c.read(1)
-    c.deliver(Heartbeat)
-    acks = c.take(HeartbeatAck, to=1)
-    c.campaign(3)
-    c.deliver(Prepare, to=2)
-    c.deliver(Promise, to=3)
-    c.cut(1, 2)
-    c.cut(1, 3)
-    c.wire = [packet for packet in c.wire if packet.to != 1 and packet.frm != 1]
-    c.write(3, b"new")
-    assert c.replica(1).role is Role.LEADER
-    late = c.read(1)
-    c.put(acks)
-    c.deliver(HeartbeatAck, to=1)
-    assert c.reads_done.get(early) in (None, "ready")
-    assert late not in c.reads_done
-    c.tick(1.0)
-    assert c.reads_done[late] == "failed"
+    """P23: an acknowledgement proves the leadership only for reads that began before its heartbeat."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # A first read starts a round of heartbeats, whose acknowledgements are delayed.
+    early = cluster.read(1)
+    cluster.deliver(Heartbeat)
+    acks = cluster.take(HeartbeatAck, to=1)
+
+    # Node 3 is elected and writes a value, unknown to node 1.
+    cluster.campaign(3)
+    cluster.deliver(Prepare, to=2)
+    cluster.deliver(Promise, to=3)
+    cluster.cut(1, 2)
+    cluster.cut(1, 3)
+    cluster.wire = [packet for packet in cluster.wire if packet.to != 1 and packet.frm != 1]
+    cluster.write(3, b"new")
+    assert cluster.replica(1).role is Role.LEADER
+
+    # A second read begins at node 1. The old acknowledgements must not confirm it.
+    late = cluster.read(1)
+    cluster.put(acks)
+    cluster.deliver(HeartbeatAck, to=1)
+    assert cluster.reads_done.get(early) in (None, "ready")
+    assert late not in cluster.reads_done
+
+    # It fails when node 1 steps down.
+    cluster.tick(1.0)
+    assert cluster.reads_done[late] == "failed"
 
 
 def test_acks_of_an_earlier_round_do_not_confirm_a_later_one() -> None:
-    """P23 (3): a round has one number, for ever."""
-    c = Cluster()
-    c.elect(1)
-    c.tick(0.04)
-    c.run_timers()
-    c.now += 0.05
-    c.run_timers()
-    c.deliver(Heartbeat)
-    acks = c.take(HeartbeatAck, to=1)
-    read = c.read(1)
-    c.wire.clear()
-    c.put(acks)
-    c.deliver(HeartbeatAck)
-    assert read not in c.reads_done
-    c.tick(0.1)
-    assert c.reads_done[read] == "ready"
+    """P23: each round of heartbeats has a number of its own, which the acknowledgements echo."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # The acknowledgements of a regular heartbeat are delayed.
+    cluster.tick(0.04)
+    cluster.run_timers()
+    cluster.now += 0.05
+    cluster.run_timers()
+    cluster.deliver(Heartbeat)
+    acks = cluster.take(HeartbeatAck, to=1)
+
+    # A read begins. Its own heartbeats are lost, and the old acknowledgements arrive instead.
+    read = cluster.read(1)
+    cluster.wire.clear()
+    cluster.put(acks)
+    cluster.deliver(HeartbeatAck)
+    assert read not in cluster.reads_done
+
+    # The next regular heartbeat confirms it.
+    cluster.tick(0.1)
+    assert cluster.reads_done[read] == "ready"
 
 
 def test_a_read_dies_with_the_leadership_that_was_to_confirm_it() -> None:
-    """P23 (4): even if the same node leads again, under another ballot, before the acks arrive."""
-    c = Cluster()
-    c.elect(1)
-    read = c.read(1)
-    c.deliver(Heartbeat)
-    acks = c.take(HeartbeatAck, to=1)
-    c.elect(3)
-    assert c.reads_done[read] == "failed"
-    c.elect(1)
-    again = c.read(1)
-    c.wire.clear()
-    c.put(acks)
-    c.deliver(HeartbeatAck)
-    assert again not in c.reads_done
+    """P23: acknowledgements count only for their own ballot, even if the same node leads again."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # The acknowledgements for a read are delayed, and the read fails when node 3 takes over.
+    read = cluster.read(1)
+    cluster.deliver(Heartbeat)
+    acks = cluster.take(HeartbeatAck, to=1)
+    cluster.elect(3)
+    assert cluster.reads_done[read] == "failed"
+
+    # Node 1 leads again. They do not confirm a new read either.
+    cluster.elect(1)
+    again = cluster.read(1)
+    cluster.wire.clear()
+    cluster.put(acks)
+    cluster.deliver(HeartbeatAck)
+    assert again not in cluster.reads_done
 
 
 def test_reads_wait_no_longer_than_a_heartbeat_for_a_follower_that_stands_still() -> None:
-    """They ask the one that answers first, and all others with the next regular round."""
-    c = Cluster()
-    c.elect(1)
-    c.read(1)
-    [beat] = c.on_wire(Heartbeat)
-    c.pause(beat.to)
-    c.wire.clear()
-    reads = [c.read(1)]
-    c.tick(Timing().heartbeat_s + TICK_S)
-    reads.append(c.read(1))
-    assert [packet.to for packet in c.on_wire(Heartbeat)] == [5 - beat.to]
-    c.settle()
-    assert [c.reads_done[read] for read in reads] == ["ready"] * 2
+    """Heartbeats for reads go only to the fastest follower, while regular ones go to all."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Find the follower that confirms reads, and pause it.
+    cluster.read(1)
+    [beat] = cluster.on_wire(Heartbeat)
+    cluster.pause(beat.to)
+    cluster.wire.clear()
+
+    # The next regular heartbeat confirms the waiting read.
+    reads = [cluster.read(1)]
+    cluster.tick(Timing().heartbeat_s + TICK_S)
+
+    # Later reads ask the other one of nodes 2 and 3.
+    reads.append(cluster.read(1))
+    assert [packet.to for packet in cluster.on_wire(Heartbeat)] == [5 - beat.to]
+    cluster.settle()
+    assert [cluster.reads_done[read] for read in reads] == ["ready"] * 2
 
 
 def test_a_follower_answers_when_it_has_applied_the_slot() -> None:
-    """P23 (5)."""
-    c = Cluster()
-    c.elect(1)
-    c.cut_one_way(1, 3)
-    c.propose(1, b"x")
-    c.settle()
-    c.heal()
-    assert c.commit_slots()[3] == 1
-    read = c.read(3)
-    c.deliver(ReadIndex)
-    c.deliver(Heartbeat)
-    c.deliver(HeartbeatAck)
-    c.deliver(ReadIndexReply)
-    assert read not in c.reads_done
-    c.tick(0.3)
-    assert c.reads_done[read] == "ready"
-    assert c.commit_slots()[3] == 2
+    """P23: a follower's read must see everything that the leader had committed when the read began."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 3 misses slot 2.
+    cluster.cut_one_way(frm=1, to=3)
+    cluster.propose(1, b"x")
+    cluster.settle()
+    cluster.heal()
+    assert cluster.commit_slots()[3] == 1
+
+    # The leader confirms its read, and tells it to wait for slot 2.
+    read = cluster.read(3)
+    cluster.deliver(ReadIndex)
+    cluster.deliver(Heartbeat)
+    cluster.deliver(HeartbeatAck)
+    cluster.deliver(ReadIndexReply)
+    assert read not in cluster.reads_done
+
+    # Node 3 fetches the slot, and then answers.
+    cluster.tick(0.3)
+    assert cluster.reads_done[read] == "ready"
+    assert cluster.commit_slots()[3] == 2
 
 
 def test_a_read_does_not_hang_at_a_follower_that_cannot_catch_up() -> None:
-    """P33: it has missed a slot, and every lesson about it gets lost; its client may ask another node."""
-    c = Cluster()
-    c.elect(1)
-    c.cut_one_way(1, 3)
-    c.propose(1, b"x")
-    c.settle()
-    c.heal()
-    read = c.read(3)
+    """P33: the read fails, so that the client can try another node."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 3 misses slot 2.
+    cluster.cut_one_way(frm=1, to=3)
+    cluster.propose(1, b"x")
+    cluster.settle()
+    cluster.heal()
+
+    # Its read needs that slot, but every Learn message is lost.
+    read = cluster.read(3)
     for _ in range(100):
-        c.now += 0.01
-        c.run_timers()
-        while c.wire:
-            packet = c.wire.pop(0)
+        cluster.now += 0.01
+        cluster.run_timers()
+        while cluster.wire:
+            packet = cluster.wire.pop(0)
             if not isinstance(packet.message, Learn):
-                c.hand(packet)
-    assert c.commit_slots() == {1: 2, 2: 2, 3: 1}
-    assert c.reads_done[read] == "failed"
+                cluster.hand(packet)
+    assert cluster.commit_slots() == {1: 2, 2: 2, 3: 1}
+    assert cluster.reads_done[read] == "failed"
 
 
 def test_a_deposed_leader_that_knows_nothing_of_it_answers_no_read() -> None:
-    """Cut off, it may believe for an election timeout; its reads wait for a quorum that never comes."""
-    c = Cluster()
-    c.elect(1)
-    c.isolate(1)
-    c.campaign(3)
-    c.settle()
-    c.write(3, b"new")
-    read = c.read(1)
-    c.tick(1.0)
-    assert c.reads_done[read] == "failed"
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Node 1 is cut off, and node 3 is elected and writes a value.
+    cluster.isolate(1)
+    cluster.campaign(3)
+    cluster.settle()
+    cluster.write(3, b"new")
+
+    # No quorum confirms a read at node 1.
+    read = cluster.read(1)
+    cluster.tick(1.0)
+    assert cluster.reads_done[read] == "failed"
 
 
-def test_a_leader_that_stood_still_answers_no_read_from_the_past() -> None:
+def test_a_leader_that_was_paused_and_replaced_serves_no_stale_read() -> None:
     """R6, P42: the read arrives in the first moment after the pause, before any timer."""
-    c = Cluster()
-    c.elect(1)
-    c.pause(1)
-    c.tick_until("a successor", leader_in=[2, 3])
-    c.write(next(leader for leader in c.leaders() if leader != 1), b"new")
-    c.resume(1)
-    read = c.read(1)
-    c.settle()
-    assert c.reads_done[read] == "failed"
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # While node 1 is paused, another node is elected and writes a value.
+    cluster.pause(1)
+    cluster.tick_until("a successor", leader_in=[2, 3])
+    cluster.write(next(leader for leader in cluster.leaders() if leader != 1), b"new")
+
+    # Node 1 still believes that it leads, but the answers to its heartbeats depose it.
+    cluster.resume(1)
+    read = cluster.read(1)
+    cluster.settle()
+    assert cluster.reads_done[read] == "failed"
 
 
 @pytest.mark.parametrize("reader", [1, 2, 3])
 @pytest.mark.parametrize("lost", [Heartbeat, HeartbeatAck, ReadIndex, ReadIndexReply])
 def test_no_read_hangs_whatever_is_lost(reader: int, lost: type[Message]) -> None:
-    """A read comes back, answered or failed, within an election timeout and a bit of the loss being over."""
-    c = Cluster()
-    c.elect(1)
-    c.run_timers()
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.run_timers()
+
+    # Begin five reads. After each, drop the messages of type `lost` that are on the wire.
     reads = []
     for _ in range(5):
-        reads.append(c.read(reader))
-        for packet in c.on_wire(lost):
-            c.wire.remove(packet)
-        c.settle()
-        c.now += 0.01
-    c.tick(0.6)
-    assert {c.reads_done.get(read, "hangs") for read in reads} <= {"ready", "failed"}
+        reads.append(cluster.read(reader))
+        for packet in cluster.on_wire(lost):
+            cluster.wire.remove(packet)
+        cluster.settle()
+        cluster.now += 0.01
+
+    # Soon after an election timeout, each read has succeeded or failed.
+    cluster.tick(0.6)
+    assert {cluster.reads_done.get(read, "hangs") for read in reads} <= {"ready", "failed"}
 
 
 def test_two_are_enough_to_confirm_a_read_if_two_are_enough_to_choose() -> None:
-    """Flexible quorums: any four that could elect another leader meet the two."""
-    c = Cluster(nodes=5, phase2=2)
-    c.elect(1)
+    """With flexible quorums, an election needs four of five nodes, and so includes one of any two."""
+    cluster = Cluster(nodes=5, phase2=2)
+    cluster.elect(1)
     for node in (3, 4, 5):
-        c.crash(node)
-    c.tick(0.1)
-    assert c.leaders() == [1]
-    read = c.read(1)
-    c.settle()
-    assert c.reads_done[read] == "ready"
+        cluster.crash(node)
+    cluster.tick(0.1)
+    assert cluster.leaders() == [1]
+    read = cluster.read(1)
+    cluster.settle()
+    assert cluster.reads_done[read] == "ready"
 
 
 def test_duplicating_every_message_changes_nothing() -> None:
     """P31: every message is delivered twice, the second time after all others."""
-    c = Cluster()
+    cluster = Cluster()
     reads = []
+
+    # Run an election, writes and reads for three seconds.
     for step in range(300):
-        c.now += 0.01
-        c.run_timers()
-        for leader in c.leaders():
-            if step % 10 == 0 and c.replica(leader).can_propose():
-                c.propose(leader, b"v%d" % step)
-            reads.append(c.read(step % 3 + 1))
+        cluster.now += 0.01
+        cluster.run_timers()
+        for leader in cluster.leaders():
+            if step % 10 == 0 and cluster.replica(leader).can_propose():
+                cluster.propose(leader, b"v%d" % step)
+            reads.append(cluster.read(step % 3 + 1))
+
+        # Deliver all messages, and then all of them again.
         again = []
-        while c.wire:
-            packet = c.wire.pop(0)
+        while cluster.wire:
+            packet = cluster.wire.pop(0)
             again.append(packet)
-            c.hand(packet)
+            cluster.hand(packet)
         for packet in again:
-            c.hand(packet)
-    c.tick(0.5)
-    values = list(c.chosen.values())
+            cluster.hand(packet)
+
+    # No write is chosen twice, one election was enough, and all reads have succeeded.
+    cluster.tick(0.5)
+    values = list(cluster.chosen.values())
     assert len(values) > 20
     assert len(values) - values.count(b"") == len(set(values) - {b""}), "each write once"
-    assert c.oracle.ballots_used == 1
-    assert all(c.reads_done[read] == "ready" for read in reads)
+    assert cluster.oracle.ballots_used == 1
+    assert all(cluster.reads_done[read] == "ready" for read in reads)
 
 
 def test_a_read_index_reply_from_before_a_restart_is_ignored() -> None:
-    """P31: PreVoteReply, HeartbeatAck and ReadIndexReply from before the restart arrive when they would fit best."""
-    c = Cluster()
-    c.elect(1)
-    read = c.read(3)
-    c.deliver(ReadIndex)
-    c.deliver(Heartbeat)
-    c.deliver(HeartbeatAck, to=1)
-    answers = c.take(ReadIndexReply, to=3)
-    c.restart(3)
-    c.tick(0.1)
-    assert read not in c.reads_done
-    c.write(1, b"x")
-    late = c.read(3)
-    c.take(ReadIndex)
-    c.put(answers)
-    c.deliver(ReadIndexReply)
-    assert late not in c.reads_done
+    """P31: an old reply would let a new read miss the writes in between."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # The leader's reply to a read of node 3 is delayed.
+    read = cluster.read(3)
+    cluster.deliver(ReadIndex)
+    cluster.deliver(Heartbeat)
+    cluster.deliver(HeartbeatAck, to=1)
+    answers = cluster.take(ReadIndexReply, to=3)
+
+    # Node 3 restarts, and another value is written.
+    cluster.restart(3)
+    cluster.tick(0.1)
+    assert read not in cluster.reads_done
+    cluster.write(1, b"x")
+
+    # The request for a new read is lost, and the old reply arrives instead.
+    late = cluster.read(3)
+    cluster.take(ReadIndex)
+    cluster.put(answers)
+    cluster.deliver(ReadIndexReply)
+    assert late not in cluster.reads_done
 
 
-def test_grants_from_before_a_restart_make_no_candidate() -> None:
-    """P31, P21."""
-    c = Cluster()
+def test_pre_vote_replies_from_before_a_restart_make_no_candidate() -> None:
+    """P31, P21: a reply counts only for the attempt that it answers."""
+    cluster = Cluster()
+
+    # Run until some node's pre-vote is granted, and hold the replies back.
     grants: list[Packet] = []
     while not grants:
-        c.now += 0.01
-        c.run_timers()
-        while c.wire:
-            packet = c.wire.pop(0)
+        cluster.now += 0.01
+        cluster.run_timers()
+        while cluster.wire:
+            packet = cluster.wire.pop(0)
             if isinstance(packet.message, PreVoteReply):
                 grants.append(packet)
             else:
-                c.hand(packet)
+                cluster.hand(packet)
+
+    # They arrive after that node has restarted.
     [node] = {packet.to for packet in grants}
-    c.restart(node)
-    c.put(grants)
-    c.settle()
-    assert c.replica(node).role is Role.FOLLOWER
+    cluster.restart(node)
+    cluster.put(grants)
+    cluster.settle()
+    assert cluster.replica(node).role is Role.FOLLOWER
 
 
 def test_a_heartbeat_ack_from_before_a_restart_proves_no_link() -> None:
-    """P31, P21: the new life has begun as many rounds as the old one; it hears nobody, so it must not ask."""
-    c = Cluster()
-    c.run_timers()
-    c.deliver(Heartbeat)
-    late = c.take(HeartbeatAck, to=3)
-    c.drop(HeartbeatAck)
-    c.restart(3)
-    asked = []
+    """P31, P21: a node starts a pre-vote only if a quorum has answered the heartbeats of its current process."""
+    cluster = Cluster()
+
+    # The answers to the first heartbeat of node 3 are delayed, and it restarts.
+    cluster.run_timers()
+    cluster.deliver(Heartbeat)
+    late = cluster.take(HeartbeatAck, to=3)
+    cluster.drop(HeartbeatAck)
+    cluster.restart(3)
+
+    # It gets nothing but those old answers, and starts no pre-vote.
+    pre_votes = []
     for _ in range(20):
-        c.now += 0.01
-        c.run_timers()
-        asked += c.on_wire(PreVote, frm=3)
-        c.wire.clear()
+        cluster.now += 0.01
+        cluster.run_timers()
+        pre_votes += cluster.on_wire(PreVote, frm=3)
+        cluster.wire.clear()
         for packet in late:
-            c.hand(packet)
-    assert asked == []
+            cluster.hand(packet)
+    assert pre_votes == []
 
 
 def test_late_votes_for_a_former_leadership_of_the_same_node_do_not_count() -> None:
-    """P11, P31: node 1 leads again; votes of its former ballot in the same slot are of another proposal."""
-    c = Cluster()
-    c.elect(1)
-    slot = c.propose(1, b"old")
-    c.deliver(Accept, to=2)
-    late = c.take(Accepted, to=1)
-    c.wire.clear()
-    c.restart(1)
-    c.campaign(1)
-    c.deliver(Prepare, to=3)
-    c.deliver(Promise)
-    assert c.leaders() == [1]
-    c.put(late)
-    c.deliver(Accepted, to=1)
-    assert c.commit_slots()[1] == slot - 1
-    c.settle()
-    assert c.chosen[slot] == b"old"
+    """P11, P31: a vote counts only for its own ballot, even if the leader and the slot are the same."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # The vote of node 2 is delayed.
+    slot = cluster.propose(1, b"old")
+    cluster.deliver(Accept, to=2)
+    late = cluster.take(Accepted, to=1)
+    cluster.wire.clear()
+
+    # Node 1 restarts, is elected under a new ballot, and proposes the value again.
+    cluster.restart(1)
+    cluster.campaign(1)
+    cluster.deliver(Prepare, to=3)
+    cluster.deliver(Promise)
+    assert cluster.leaders() == [1]
+
+    # The old vote does not commit the slot.
+    cluster.put(late)
+    cluster.deliver(Accepted, to=1)
+    assert cluster.commit_slots()[1] == slot - 1
+
+    # Votes in the new ballot do.
+    cluster.settle()
+    assert cluster.chosen[slot] == b"old"

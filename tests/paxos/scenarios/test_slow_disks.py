@@ -1,4 +1,7 @@
-"""Slow disks make a cluster slow, and do not stop it (P18, P19)."""
+"""Slow disks make a cluster slow, but do not stop it (P18, P19).
+
+A disk counts as slow when a sync has taken an election timeout, and as hung `Timing.hung_s` later.
+"""
 
 import pytest
 
@@ -9,145 +12,187 @@ from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 pytestmark = pytest.mark.core
 
 
-def led(nodes=3, seed=1):
-    c = Cluster(nodes, seed=seed)
-    c.elect(1)
-    c.write(1, b"quick")
-    return c
+def cluster_led_by_node_1(nodes=3, seed=1):
+    cluster = Cluster(nodes, seed=seed)
+    cluster.elect(1)
+    cluster.write(1, b"quick")
+    return cluster
 
 
-def hang(c, *nodes):
+def hold_disks_and_propose(cluster, *nodes):
+    """Stop the syncs of `nodes`, and let node 1 propose "slow". Return the slot."""
     for node in nodes:
-        c.hold_disk(node)
-    return c.propose(1, b"slow")
+        cluster.hold_disk(node)
+    return cluster.propose(1, b"slow")
 
 
-def time_to_elect(c, syncs_s, within_s):
-    """Run disks that commit in groups, until a node other than 1 leads. syncs_s: for nodes 2 and up."""
-    began_s, syncing = c.now, {}
-    while c.leaders() in ([], [1]):
-        assert c.now - began_s < within_s
+def time_to_elect(cluster, syncs_s, within_s):
+    """Return the seconds until a node other than 1 leads. syncs_s: how long a sync takes at nodes 2, 3 and so on."""
+    began_s, syncing = cluster.now, {}
+    while cluster.leaders() in ([], [1]):
+        assert cluster.now - began_s < within_s
         for node, sync_s in enumerate(syncs_s, 2):
-            c.hold_disk(node)
-            if node in syncing and syncing[node][0] <= c.now:
-                c.sync(node, syncing.pop(node)[1])
-            if node not in syncing and c.nodes[node].cache:
-                syncing[node] = c.now + sync_s, len(c.nodes[node].cache)
-        c.tick(TICK_S)
-    return c.now - began_s
+            cluster.hold_disk(node)
+            if node in syncing and syncing[node][0] <= cluster.now:
+                cluster.sync(node, syncing.pop(node)[1])
+            if node not in syncing and cluster.nodes[node].cache:
+                syncing[node] = cluster.now + sync_s, len(cluster.nodes[node].cache)
+        cluster.tick(TICK_S)
+    return cluster.now - began_s
 
 
 @pytest.mark.parametrize("slow", [(1, 2, 3), (1, 2)])
 def test_a_leader_stays_and_serves_reads_if_no_other_node_would_do_better(slow):
-    c = led()
-    slot, ballot = hang(c, *slow), c.replica(1).ballot
-    c.tick(Timing().hung_s + 1)
-    token = c.read(3)
-    c.settle()
-    assert c.reads_done[token] == "ready"
+    cluster = cluster_led_by_node_1()
+
+    # A majority of the disks hang, including the leader's. Reads need no disk.
+    slot, ballot = hold_disks_and_propose(cluster, *slow), cluster.replica(1).ballot
+    cluster.tick(Timing().hung_s + 1)
+    token = cluster.read(3)
+    cluster.settle()
+    assert cluster.reads_done[token] == "ready"
+
+    # The disks recover, and the write is chosen without an election.
     for node in slow:
-        c.release_disk(node)
-    c.settle()
-    assert (c.chosen[slot], c.replica(1).ballot) == (b"slow", ballot)
+        cluster.release_disk(node)
+    cluster.settle()
+    assert (cluster.chosen[slot], cluster.replica(1).ballot) == (b"slow", ballot)
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_a_leader_whose_disk_alone_is_slow_serves_without_it_until_it_hangs(nodes):
-    c = led(nodes)
-    hang(c, 1)
-    c.tick(Timing().hung_s)
-    slot, token = c.propose(1, b"still quick"), c.read(1)
-    c.settle()
-    assert (c.chosen[slot], c.reads_done[token]) == (b"still quick", "ready")
-    c.tick_until("a successor leads", within_s=TIMEOUT_S + 0.15, leader_in=list(range(2, nodes + 1)))
+    cluster = cluster_led_by_node_1(nodes)
+
+    # The leader's disk stops, but the followers' votes are enough for writes.
+    hold_disks_and_propose(cluster, 1)
+    cluster.tick(Timing().hung_s)
+    slot, token = cluster.propose(1, b"still quick"), cluster.read(1)
+    cluster.settle()
+    assert (cluster.chosen[slot], cluster.reads_done[token]) == (b"still quick", "ready")
+
+    # Soon afterwards the disk counts as hung, and the leader resigns.
+    cluster.tick_until("a successor leads", within_s=TIMEOUT_S + 0.15, leader_in=list(range(2, nodes + 1)))
 
 
 @pytest.mark.parametrize(("slow", "stays"), [((1,), False), ((1, 2), True), ((1, 2, 3), True)])
 def test_a_leader_whose_backlog_holds_up_writes_makes_way_for_better_disks(slow, stays):
-    c = led()
-    hang(c, *slow)
-    c.propose(1, b"more")
-    c.replica(1).is_backlogged = True
-    c.tick(TIMEOUT_S + 0.15)
-    assert (c.leaders() == [1]) == stays
+    cluster = cluster_led_by_node_1()
+
+    # Writes queue up behind the leader's disk.
+    hold_disks_and_propose(cluster, *slow)
+    cluster.propose(1, b"more")
+    cluster.replica(1).is_backlogged = True
+
+    # It resigns only if the other two disks are fast, and so make a quorum.
+    cluster.tick(TIMEOUT_S + 0.15)
+    assert (cluster.leaders() == [1]) == stays
 
 
 def test_a_leader_with_a_backlog_stays_if_a_successor_would_need_its_disk():
-    c = led()
-    c.crash(3)
-    c.tick(1)
-    hang(c, 1)
-    c.replica(1).is_backlogged = True
-    c.tick(TIMEOUT_S + 0.15)
-    assert c.leaders() == [1]
+    cluster = cluster_led_by_node_1()
+
+    # Node 3 is dead, so every quorum includes node 1.
+    cluster.crash(3)
+    cluster.tick(1)
+
+    # Writes queue up behind its disk, but resigning would not help.
+    hold_disks_and_propose(cluster, 1)
+    cluster.replica(1).is_backlogged = True
+    cluster.tick(TIMEOUT_S + 0.15)
+    assert cluster.leaders() == [1]
 
 
 def test_a_leader_with_a_hung_disk_makes_way_for_a_quorum_that_it_cannot_see():
-    c = led()
-    c.cut(1, 3)
-    hang(c, 1)
-    c.tick(3)
-    assert c.leaders() == [1]
-    c.tick_until("a successor leads", within_s=Timing().hung_s, leader_in=[2, 3])
+    cluster = cluster_led_by_node_1()
+
+    # The leader cannot reach node 3, and its disk stops. It stays while the disk is merely slow.
+    cluster.cut(1, 3)
+    hold_disks_and_propose(cluster, 1)
+    cluster.tick(3)
+    assert cluster.leaders() == [1]
+
+    # Once the disk counts as hung, nodes 2 and 3 take over.
+    cluster.tick_until("a successor leads", within_s=Timing().hung_s, leader_in=[2, 3])
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize("syncs_s", [(0.5, 0.5), (2, 2), (0, 2), (2, 1.2), (0.3, 1, 2, 2), (2, 2, 2, 2)])
 def test_an_election_takes_a_few_syncs(syncs_s, seed):
-    c = led(1 + len(syncs_s), seed)
-    c.crash(1)
-    assert time_to_elect(c, syncs_s, 30) < 1 + 3 * max(syncs_s)
+    """`syncs_s` holds the duration of a sync at each surviving node."""
+    cluster = cluster_led_by_node_1(nodes=1 + len(syncs_s), seed=seed)
+    cluster.crash(1)
+    assert time_to_elect(cluster, syncs_s, within_s=30) < 1 + 3 * max(syncs_s)
 
 
 def test_an_election_ends_however_slow_the_disks_are():
-    c = led()
-    c.crash(1)
-    assert time_to_elect(c, (12, 12), 200) > 24
+    cluster = cluster_led_by_node_1()
+    cluster.crash(1)
+
+    # Each sync takes 12 s, and an election needs two in a row: the candidate's, and then its peer's.
+    assert time_to_elect(cluster, syncs_s=(12, 12), within_s=200) > 24
 
 
 def test_a_candidate_asks_again_for_a_promise_that_was_lost():
-    c = Cluster()
-    c.campaign(1)
-    ballot = c.replica(1).promised
-    c.deliver(Prepare)
-    c.take(Promise)
-    c.tick_until("it leads", within_s=2 * TIMEOUT_S, leader=1)
-    assert c.replica(1).ballot == ballot
+    cluster = Cluster()
+    cluster.campaign(1)
+    ballot = cluster.replica(1).promised
+
+    # The peers promise, but their answers are lost.
+    cluster.deliver(Prepare)
+    cluster.take(Promise)
+
+    # The candidate repeats its Prepare, and wins without a new ballot.
+    cluster.tick_until("it leads", within_s=2 * TIMEOUT_S, leader=1)
+    assert cluster.replica(1).ballot == ballot
 
 
 def test_a_candidate_with_a_dead_disk_holds_up_nobody():
-    c = led(5)
-    c.crash(1)
-    assert time_to_elect(c, (0, 0, 0, 1000), 30) < 1.5
+    cluster = cluster_led_by_node_1(nodes=5)
+    cluster.crash(1)
+
+    # A sync takes 1,000 s at node 5, and no time at nodes 2, 3 and 4.
+    assert time_to_elect(cluster, syncs_s=(0, 0, 0, 1000), within_s=30) < 1.5
 
 
 def test_a_slow_leader_stays_if_its_successor_does_not_take_over():
-    c = led()
-    ballot = c.replica(1).ballot
-    hang(c, 1, 2, 3)
-    c.tick(2)
-    c.carry_out(c.nodes[1], c.replica(1).hand_over(2, c.now))
-    c.tick(2 * TIMEOUT_S)
-    assert c.replica(1).can_propose()
-    assert [c.replica(node).ballot for node in c.nodes] == [ballot] * 3
+    cluster = cluster_led_by_node_1()
+    ballot = cluster.replica(1).ballot
+
+    # No disk syncs.
+    hold_disks_and_propose(cluster, 1, 2, 3)
+    cluster.tick(2)
+
+    # Node 2 therefore declines a transfer, and node 1 goes on under its ballot.
+    cluster.carry_out(cluster.nodes[1], cluster.replica(1).hand_over(successor=2, now=cluster.now))
+    cluster.tick(2 * TIMEOUT_S)
+    assert cluster.replica(1).can_propose()
+    assert [cluster.replica(node).ballot for node in cluster.nodes] == [ballot] * 3
 
 
 def test_a_proposal_that_has_only_just_been_sent_does_not_make_the_followers_look_slow():
-    """A busy leader always has such a proposal, and so it would never make way."""
-    c = led()
-    hang(c, 1)
-    c.tick(TIMEOUT_S + 0.15)
-    c.propose(1, b"more")
-    c.replica(1).is_backlogged = True
-    c.run_timers()
-    assert c.leaders() == []
+    """A busy leader always has such a proposal. If that counted, it would never resign for its own slow disk."""
+    cluster = cluster_led_by_node_1()
+
+    # Only the leader's disk is slow.
+    hold_disks_and_propose(cluster, 1)
+    cluster.tick(TIMEOUT_S + 0.15)
+
+    # Writes queue up behind it. The leader resigns, although no follower has answered its newest proposal.
+    cluster.propose(1, b"more")
+    cluster.replica(1).is_backlogged = True
+    cluster.run_timers()
+    assert cluster.leaders() == []
 
 
-def test_one_slow_sync_extends_the_time_for_writes_only_while_slots_are_open():
-    c = led()
-    hang(c, 1)
-    c.tick(0.3)
-    c.release_disk(1)
-    assert [c.replica(node).sync_s(c.now) for node in (1, 2)] == [0, 0]
-    hang(c, 1)
-    assert c.replica(1).sync_s(c.now) == pytest.approx(0.3)
+def test_one_slow_sync_raises_the_estimated_sync_time_only_while_slots_are_open():
+    cluster = cluster_led_by_node_1()
+
+    # One sync takes 0.3 s. With no slot open, the estimate ignores it as an outlier.
+    hold_disks_and_propose(cluster, 1)
+    cluster.tick(0.3)
+    cluster.release_disk(1)
+    assert [cluster.replica(node).sync_s(cluster.now) for node in (1, 2)] == [0, 0]
+
+    # With a slot open, the leader expects the next sync to take as long.
+    hold_disks_and_propose(cluster, 1)
+    assert cluster.replica(1).sync_s(cluster.now) == pytest.approx(0.3)

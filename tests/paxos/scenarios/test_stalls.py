@@ -1,4 +1,7 @@
-"""A node does not count its own stalls against others, and still notices a real failure (P57)."""
+"""A node does not blame its peers for time in which it did not run itself (P57).
+
+It adds its recent stalls to its timeouts. This "allowance" is limited and expires, so real failures are still noticed.
+"""
 
 from __future__ import annotations
 
@@ -17,103 +20,130 @@ FAILOVER_S = TIMEOUT_S + Timing().election_jitter_s + 2 * TICK_S
 
 
 @pytest.fixture
-def c():
-    cluster = Cluster(lease=LeaseTerms(0.2, 0.01))
+def cluster():
+    """Three nodes with read leases, led by node 1."""
+    cluster = Cluster(lease=LeaseTerms(length_s=0.2, drift_max=0.01))
     cluster.elect(1)
     return cluster
 
 
-def stall_all(c, seconds):
-    c.now += seconds
-    for node in c.nodes:
-        c.replica(node).on_stall(seconds, c.now)
-    c.run_timers()
+def stall_all(cluster, seconds):
+    """Let `seconds` pass in which no node runs, as on an overloaded machine."""
+    cluster.now += seconds
+    for node in cluster.nodes:
+        cluster.replica(node).on_stall(seconds, cluster.now)
+    cluster.run_timers()
 
 
-def test_a_write_that_waits_for_the_disk_survives_a_stall_of_all_nodes(c):
-    c.hold_disk(1)
-    slot = c.propose(1, b"v")
-    stall_all(c, 1.0)
-    assert [c.replica(node).leader for node in c.nodes] == [1, 1, 1]
-    c.release_disk(1)
-    c.settle()
-    assert c.chosen[slot] == b"v"
+def test_a_write_that_waits_for_the_disk_survives_a_stall_of_all_nodes(cluster):
+    cluster.hold_disk(1)
+    slot = cluster.propose(1, b"v")
+
+    # The stall is longer than the election timeout, but nobody gives up on the leader.
+    stall_all(cluster, seconds=1.0)
+    assert [cluster.replica(node).leader for node in cluster.nodes] == [1, 1, 1]
+
+    # The write then completes.
+    cluster.release_disk(1)
+    cluster.settle()
+    assert cluster.chosen[slot] == b"v"
 
 
-def test_followers_that_stall_often_wait_longer_for_the_leader(c):
+def test_followers_that_stall_often_wait_longer_for_the_leader(cluster):
+    # Three stalls add 0.6 s to every node's timeout.
     for _ in range(3):
-        stall_all(c, 0.2)
-        c.tick(0.1)
-    c.pause(1)
-    c.tick(0.8)
-    assert [c.replica(node).leader for node in c.nodes] == [1, 1, 1]
-    c.tick_until("the allowance is used up", within_s=FAILOVER_S, leader_in=[2, 3])
+        stall_all(cluster, seconds=0.2)
+        cluster.tick(0.1)
+
+    # The leader falls silent, and is still followed after twice the normal timeout.
+    cluster.pause(1)
+    cluster.tick(0.8)
+    assert [cluster.replica(node).leader for node in cluster.nodes] == [1, 1, 1]
+
+    # It is replaced in the end.
+    cluster.tick_until("the allowance is used up", within_s=FAILOVER_S, leader_in=[2, 3])
 
 
-def test_a_stall_extends_no_lease_and_proves_no_quorum(c):
-    stall_all(c, 1.0)
-    assert not c.has_lease(1)
-    assert not c.replica(1).is_in_touch(c.now)
-    assert [packet.message.connected for packet in c.on_wire(Heartbeat, frm=1)] == [False, False]
+def test_a_stall_extends_no_lease_and_proves_no_quorum(cluster):
+    """The leader survives a stall, but must not rely on acknowledgements from before it."""
+    stall_all(cluster, seconds=1.0)
+    assert not cluster.has_lease(1)
+    assert not cluster.replica(1).is_in_touch(cluster.now)
+    assert [packet.message.connected for packet in cluster.on_wire(Heartbeat, frm=1)] == [False, False]
 
 
-def test_one_punctual_follower_replaces_a_silent_leader_in_the_usual_time(c):
-    c.replica(3).on_stall(1.0, c.now)
-    c.pause(1)
-    c.tick_until("node 3 consents", within_s=FAILOVER_S, leader=2)
+def test_one_punctual_follower_replaces_a_silent_leader_in_the_usual_time(cluster):
+    # Node 3 has stalled, and would wait longer before it campaigns. It still grants the pre-vote of node 2.
+    cluster.replica(3).on_stall(stall_s=1.0, now=cluster.now)
+    cluster.pause(1)
+    cluster.tick_until("node 2 leads", within_s=FAILOVER_S, leader=2)
 
 
-def test_a_killed_leader_is_replaced_without_any_allowance(c):
-    stall_all(c, 1.0)
-    c.tick(0.1)
-    c.crash(1)
+def test_a_recent_stall_does_not_delay_the_replacement_of_a_leader_known_to_be_dead(cluster):
+    stall_all(cluster, seconds=1.0)
+    cluster.tick(0.1)
+
+    # The followers find that the leader's port refuses connections, and wait only for its lease.
+    cluster.crash(1)
     for node in (2, 3):
-        c.carry_out(c.nodes[node], c.replica(node).on_peer_down(1, c.now))
-    c.tick_until("its lease is over", within_s=TIMEOUT_S, leader_in=[2, 3])
+        cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(1, cluster.now))
+    cluster.tick_until("a successor", within_s=TIMEOUT_S, leader_in=[2, 3])
 
 
-def test_old_stalls_delay_no_failover(c):
-    stall_all(c, 1.0)
-    c.tick(REMEMBERED_TIMEOUTS * TIMEOUT_S)
-    c.pause(1)
-    c.tick_until("the stall is forgotten", within_s=FAILOVER_S, leader_in=[2, 3])
+def test_old_stalls_delay_no_failover(cluster):
+    stall_all(cluster, seconds=1.0)
+    cluster.tick(REMEMBERED_TIMEOUTS * TIMEOUT_S)
+
+    # The stall is forgotten by now, so a silent leader is replaced in the usual time.
+    cluster.pause(1)
+    cluster.tick_until("a successor", within_s=FAILOVER_S, leader_in=[2, 3])
 
 
-def test_the_allowance_has_a_limit(c):
-    stall_all(c, (ALLOWED_TIMEOUTS_MAX + 1) * TIMEOUT_S + TICK_S)
-    assert c.leaders() == []
+def test_a_leader_steps_down_after_a_stall_longer_than_the_largest_allowance(cluster):
+    stall_all(cluster, (ALLOWED_TIMEOUTS_MAX + 1) * TIMEOUT_S + TICK_S)
+    assert cluster.leaders() == []
 
 
-def apply_for(c, seconds, busy):
+def apply_for(cluster, seconds, busy):
     """The busy nodes apply a slot and read nothing. The others run as usual."""
-    began_s = c.now
+    began_s = cluster.now
     for node in busy:
-        c.pause(node)
-    while c.now < began_s + seconds:
+        cluster.pause(node)
+    while cluster.now < began_s + seconds:
         for node in busy:
-            c.carry_out(c.nodes[node], Effects(send_now=c.replica(node).on_applying(began_s, c.now)))
-        c.tick(0.05)
+            cluster.carry_out(
+                cluster.nodes[node], Effects(send_now=cluster.replica(node).on_applying(began_s, cluster.now))
+            )
+        cluster.tick(0.05)
     for node in busy:
-        c.resume(node)
+        cluster.resume(node)
 
 
 @pytest.mark.parametrize("busy", [[1], [1, 2], [1, 2, 3]])
-def test_a_slot_that_takes_long_to_apply_causes_no_election(c, busy):
-    ballot = c.replica(1).ballot
-    apply_for(c, 10 * TIMEOUT_S, busy)
-    c.run_timers()
-    assert [c.replica(node).ballot for node in c.nodes] == [ballot] * 3
-    c.tick(30 * TIMEOUT_S)
-    assert [c.replica(node).ballot for node in c.nodes] == [ballot] * 3
-    c.pause(1)
-    c.tick_until("the long slot is forgotten", within_s=FAILOVER_S, leader_in=[2, 3])
+def test_a_slot_that_takes_long_to_apply_causes_no_election(cluster, busy):
+    ballot = cluster.replica(1).ballot
+
+    # The nodes in `busy` spend ten election timeouts on one slot. The ballot stays, then and afterwards.
+    apply_for(cluster, seconds=10 * TIMEOUT_S, busy=busy)
+    cluster.run_timers()
+    assert [cluster.replica(node).ballot for node in cluster.nodes] == [ballot] * 3
+    cluster.tick(30 * TIMEOUT_S)
+    assert [cluster.replica(node).ballot for node in cluster.nodes] == [ballot] * 3
+
+    # The timeouts are back to normal by now, so a silent leader is replaced in the usual time.
+    cluster.pause(1)
+    cluster.tick_until("a successor", within_s=FAILOVER_S, leader_in=[2, 3])
 
 
 def test_a_long_slot_counts_after_a_longer_one_is_forgotten() -> None:
     """Otherwise repeated slow writes cause failovers, each of which extends every lease."""
     stalls = Stalls(election_timeout_s=0.4)
-    stalls.add_work(3.0, now=3.0)
-    stalls.add_work(2.5, now=6.0)
+
+    # Applying two slots takes 3 s and 2.5 s. They are remembered until the times 6.4 and 8.9.
+    stalls.add_work(work_s=3.0, now=3.0)
+    stalls.add_work(work_s=2.5, now=6.0)
+
+    # Timeouts are extended by twice the longest slot that is still remembered.
     allowances_s = []
     for now in (6.0, 7.0, 9.0):
         stalls.expire(now)

@@ -1,4 +1,7 @@
-"""Journals that begin late: who was away for longer goes on from the whole state of a peer (P15, P16)."""
+"""A node that lacks slots which its peers have trimmed installs a snapshot of a peer's state (P15, P16).
+
+`cluster.behind` shows which node wants a snapshot, and from whom. `cluster.take_over` installs it.
+"""
 
 from __future__ import annotations
 
@@ -19,135 +22,180 @@ pytestmark = pytest.mark.core
 
 
 @pytest.fixture
-def c(monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    """Node 3 missed slots 2 to 7; the others have trimmed those up to 5, and no memory of them either."""
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """Node 1 leads. Node 3 has missed slots 2 to 7, and the others have trimmed the slots up to 5."""
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)
-    c = Cluster()
-    c.elect(1)
-    c.isolate(3)
-    c.write(1, *(b"v%d" % number for number in range(6)))
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.isolate(3)
+    cluster.write(1, *(b"v%d" % number for number in range(6)))
     for node in (1, 2):
-        c.compact(node, 5)
-    c.heal()
-    return c
+        cluster.compact(node, slot=5)
+    cluster.heal()
+    return cluster
 
 
-def test_a_follower_behind_the_trimmed_log_catches_up_by_state_transfer(c: Cluster) -> None:
-    c.tick(0.5)
-    assert c.commit_slots() == {1: 7, 2: 7, 3: 1}
-    assert c.take_over(3, 1) == 7
-    c.write(1, b"later")
-    assert c.commit_slots() == {1: 8, 2: 8, 3: 8}
-    assert c.behind == {}
+def test_a_follower_behind_the_trimmed_log_catches_up_by_state_transfer(cluster: Cluster) -> None:
+    # Node 3 cannot fetch the slots that it lacks, because its peers have trimmed them.
+    cluster.tick(0.5)
+    assert cluster.commit_slots() == {1: 7, 2: 7, 3: 1}
+
+    # It installs the leader's snapshot of slot 7, and follows the log from there.
+    assert cluster.take_over(node=3, peer=1) == 7
+    cluster.write(1, b"later")
+    assert cluster.commit_slots() == {1: 8, 2: 8, 3: 8}
+    assert cluster.behind == {}
 
 
-def test_a_node_that_gets_no_state_from_the_leader_asks_the_other_members_in_turn(c: Cluster) -> None:
-    """P49: in a tie between two states, the leader may have no checkpoint from before the difference."""
+def test_a_node_that_gets_no_state_from_the_leader_asks_the_other_members_in_turn(cluster: Cluster) -> None:
+    """P49: the leader may have no snapshot that it can send, for example while its state is disputed."""
+    # Record whom node 3 asks for a snapshot, and never deliver one.
     asked = []
     for _ in range(40):
-        c.tick(0.05)
-        if c.behind:
-            asked.append(c.behind.pop(3))
+        cluster.tick(0.05)
+        if cluster.behind:
+            asked.append(cluster.behind.pop(3))
     assert asked[:5] == [1, 2, 1, 2, 1]
 
 
-def test_slots_that_only_the_leader_has_trimmed_are_learned_from_another_member(c: Cluster) -> None:
-    c.write(1, b"x", b"y", b"z")
-    c.compact(1, 7)
-    c.behind[3] = 2
-    c.take_over(3, 2, slot=5)
-    c.tick(2)
-    assert c.commit_slots() == {1: 10, 2: 10, 3: 10}
+def test_slots_that_only_the_leader_has_trimmed_are_learned_from_another_member(cluster: Cluster) -> None:
+    # The leader trims up to slot 7, while node 2 still has the slots after 5.
+    cluster.write(1, b"x", b"y", b"z")
+    cluster.compact(1, slot=7)
+
+    # Node 3 installs a snapshot of slot 5, so slots 6 and 7 have to come from node 2.
+    cluster.behind[3] = 2
+    cluster.take_over(node=3, peer=2, slot=5)
+    cluster.tick(2)
+    assert cluster.commit_slots() == {1: 10, 2: 10, 3: 10}
 
 
-def test_a_state_is_followed_by_the_votes_that_were_waiting_for_it(c: Cluster) -> None:
-    """P14: the leader has confirmed them already."""
-    c.write(1, b"x", b"y")
-    assert c.commit_slots()[3] == 1
-    assert [(slot, vote.value) for slot, vote in c.replica(3).log.open_votes(1)] == [(8, b"x"), (9, b"y")]
-    c.take_over(3, 1, slot=7)
-    assert c.commit_slots()[3] == 9
+def test_votes_after_a_snapshot_are_committed_as_soon_as_it_is_installed(cluster: Cluster) -> None:
+    """P14: the leader has already announced that those slots are chosen."""
+    # Node 3 votes in slots 8 and 9, but cannot commit them while it lacks slots 2 to 7.
+    cluster.write(1, b"x", b"y")
+    assert cluster.commit_slots()[3] == 1
+    assert [(slot, vote.value) for slot, vote in cluster.replica(3).log.open_votes(from_slot=1)] == [
+        (8, b"x"),
+        (9, b"y"),
+    ]
+
+    # A snapshot of slot 7 closes the gap.
+    cluster.take_over(node=3, peer=1, slot=7)
+    assert cluster.commit_slots()[3] == 9
 
 
 @pytest.mark.parametrize("durable", range(4))
-def test_a_crash_after_a_state_was_taken_over_leaves_no_vote_that_passes_for_chosen(durable: int) -> None:
-    """P14: node 3 proposed something in slot 2 that nobody heard of. The oracle looks at what its restart finds."""
-    c = Cluster()
-    c.elect(3)
-    c.isolate(3)
-    c.propose(3, b"heard by nobody")
-    c.wire.clear()
-    c.elect(1)
-    c.write(1, *(b"v%d" % number for number in range(4)))
+def test_a_losing_vote_below_a_snapshot_is_not_taken_for_chosen_after_a_crash(durable: int) -> None:
+    """P14: a snapshot says that its slots are chosen, but the journal may still hold other votes there."""
+    cluster = Cluster()
+    cluster.elect(3)
+
+    # Only node 3 votes for its own proposal in slot 2.
+    cluster.isolate(3)
+    cluster.propose(3, b"heard by nobody")
+    cluster.wire.clear()
+
+    # The others choose different values, and trim their logs.
+    cluster.elect(1)
+    cluster.write(1, *(b"v%d" % number for number in range(4)))
     for node in (1, 2):
-        c.compact(node, 5)
-    c.heal()
-    c.hold_disk(3)
-    c.behind[3] = 1
-    c.take_over(3, 1)
-    c.write(1, b"later", b"last")
-    c.sync(3, durable)
-    c.restart(3)
-    c.tick(0.5)
-    assert len(set(c.commit_slots().values())) == 1
+        cluster.compact(node, slot=5)
+
+    # Node 3 installs a snapshot and votes again, but syncs only its first `durable` writes.
+    cluster.heal()
+    cluster.hold_disk(3)
+    cluster.behind[3] = 1
+    cluster.take_over(node=3, peer=1)
+    cluster.write(1, b"later", b"last")
+    cluster.sync(3, durable)
+
+    # At the restart, the oracle checks every value that node 3 takes for chosen.
+    cluster.restart(3)
+    cluster.tick(0.5)
+    assert len(set(cluster.commit_slots().values())) == 1
 
 
-def test_a_node_that_installs_a_state_promises_the_ballot_of_that_state(c: Cluster) -> None:
-    """P1a: a deposed leader would get a vote in a slot of which this node knows nothing but the outcome."""
-    c.tick(0.5)
-    late = c.propose(1, b"late")
-    c.drop(Accept, to=2)
-    accepts = c.take(Accept, to=3)
-    c.isolate(3)
-    c.elect(2)
-    c.write(2, b"new")
-    ballot = c.replica(2).promised
+def test_a_node_that_installs_a_state_promises_the_ballot_of_that_state(cluster: Cluster) -> None:
+    """P1a: otherwise it could accept a deposed leader's proposal in a slot that the snapshot covers."""
+    cluster.tick(0.5)
+
+    # An Accept of node 1 to node 3 is delayed.
+    slot = cluster.propose(1, b"late")
+    cluster.drop(Accept, to=2)
+    accepts = cluster.take(Accept, to=3)
+
+    # Node 2 is elected without node 3, and that slot is chosen and trimmed.
+    cluster.isolate(3)
+    cluster.elect(2)
+    cluster.write(2, b"new")
+    ballot = cluster.replica(2).promised
     for node in (1, 2):
-        c.compact(node, late)
-    c.behind[3] = 2
-    assert c.replica(3).promised < ballot
-    c.take_over(3, 2)
-    assert c.replica(3).promised == ballot
-    c.restart(3)
-    c.heal()
-    c.put(accepts)
-    c.deliver(Accept, to=3)
-    assert c.on_wire(Rejected, frm=3)
+        cluster.compact(node, slot)
+
+    # Node 3 installs the snapshot of node 2, which raises its promise.
+    cluster.behind[3] = 2
+    assert cluster.replica(3).promised < ballot
+    cluster.take_over(node=3, peer=2)
+    assert cluster.replica(3).promised == ballot
+
+    # It rejects the old Accept, even after a restart.
+    cluster.restart(3)
+    cluster.heal()
+    cluster.put(accepts)
+    cluster.deliver(Accept, to=3)
+    assert cluster.on_wire(Rejected, frm=3)
 
 
-def test_a_candidate_far_behind_takes_over_a_state_and_leads(c: Cluster) -> None:
-    c.campaign(3)
-    c.deliver(Prepare)
-    c.deliver(Promise)
-    c.settle()
-    assert c.replica(3).role is Role.CANDIDATE
-    [peer] = c.behind.values()
-    assert c.take_over(3, peer) == 7
-    assert c.leaders() == [3]
-    c.settle()
-    assert c.commit_slots()[3] > 7
+def test_a_candidate_far_behind_installs_a_snapshot_and_leads(cluster: Cluster) -> None:
+    # Node 3 gets all promises, but cannot lead without the slots that its peers have trimmed.
+    cluster.campaign(3)
+    cluster.deliver(Prepare)
+    cluster.deliver(Promise)
+    cluster.settle()
+    assert cluster.replica(3).role is Role.CANDIDATE
+
+    # It leads as soon as it has a peer's snapshot.
+    [peer] = cluster.behind.values()
+    assert cluster.take_over(node=3, peer=peer) == 7
+    assert cluster.leaders() == [3]
+    cluster.settle()
+    assert cluster.commit_slots()[3] > 7
 
 
-def test_a_leader_needs_nobody_elses_state(c: Cluster) -> None:
-    out = c.replica(1).on_message(2, Learn(99, 50, ()), c.now)
+def test_a_leader_neither_requests_nor_installs_a_snapshot(cluster: Cluster) -> None:
+    # This message would make a follower ask for a snapshot.
+    out = cluster.replica(1).on_message(
+        sender=2, message=Learn(commit_slot=99, compacted_slot=50, votes=()), now=cluster.now
+    )
     assert out.behind is None
+
+    # Installing one at a leader is a bug.
     with pytest.raises(AssertionError, match="behind at slot 50"):
-        c.replica(1).on_state(50, Ballot(9, 2), c.now)
+        cluster.replica(1).on_state(slot=50, promised=Ballot(round=9, node=2), now=cluster.now)
 
 
-def test_an_empty_learn_message_triggers_a_state_transfer_only_beyond_the_own_log(c: Cluster) -> None:
-    """P31: a late one, of before this node has caught up."""
-    replica = c.replica(2)
-    for compacted, behind in ((7, None), (8, 1)):
-        assert replica.on_message(1, Learn(99, compacted, ()), c.now).behind == behind
+def test_an_empty_learn_message_triggers_a_state_transfer_only_beyond_the_own_log(cluster: Cluster) -> None:
+    """P31: a Learn without votes means "I have trimmed those slots", and may arrive after the node has caught up."""
+    # Node 2 has the slots up to 7. It needs a snapshot of node 1 only if that has trimmed slot 8.
+    replica = cluster.replica(2)
+    for compacted, snapshot_source in ((7, None), (8, 1)):
+        assert (
+            replica.on_message(
+                sender=1, message=Learn(commit_slot=99, compacted_slot=compacted, votes=()), now=cluster.now
+            ).behind
+            == snapshot_source
+        )
 
 
 def test_a_node_campaigns_above_the_ballot_of_an_installed_state() -> None:
-    """P65: also where nobody has told it of that ballot otherwise."""
-    replica = Replica(Settings(1, Quorums.of([1]), Timing()), Log(), NO_BALLOT, Random(1), 0.0)
-    replica.on_state(50, Ballot(9, 2), 0.0)
+    """P65: a snapshot can carry a higher promise than any message has shown."""
+    replica = Replica(Settings(node=1, quorums=Quorums.of([1]), timing=Timing()), Log(), NO_BALLOT, Random(1), now=0.0)
+    replica.on_state(slot=50, promised=Ballot(round=9, node=2), now=0.0)
+
+    # Run the timer until the node campaigns.
     now = 0.0
     while replica.role is Role.FOLLOWER:
         now += 0.01
         replica.on_timer(now)
-    assert replica.promised == Ballot(10, 1)
+    assert replica.promised == Ballot(round=10, node=1)

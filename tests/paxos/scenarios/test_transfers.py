@@ -1,4 +1,7 @@
-"""A leader hands over to a node that was chosen for it (P37), and no read under its lease outlives that (P24)."""
+"""A leader hands the leadership to a chosen successor (P37), and gives up its read lease first (P24).
+
+It sends TimeoutNow to all nodes. That makes the successor campaign at once, and frees the others to promise.
+"""
 
 from __future__ import annotations
 
@@ -15,194 +18,237 @@ from tests.paxos.world import TICK_S, Cluster, Packet
 
 pytestmark = pytest.mark.core
 
-TERMS = LeaseTerms(length_s=0.3, drift_max=0.0)
+LEASE = LeaseTerms(length_s=0.3, drift_max=0.0)
 TIMING = Timing()
 
 
-def led(nodes: int = 3, **more: object) -> Cluster:
-    c = Cluster(nodes, **more)
-    c.elect(1)
-    c.write(1, b"before")
-    return c
+def cluster_led_by_node_1(nodes: int = 3, **more: object) -> Cluster:
+    cluster = Cluster(nodes, **more)
+    cluster.elect(1)
+    cluster.write(1, b"before")
+    return cluster
 
 
-def hand_over(c: Cluster, successor: int, leader: int = 1) -> None:
-    """Let the leader begin to hand over; what it says lies on the wire."""
-    c.carry_out(c.nodes[leader], c.replica(leader).hand_over(successor, c.local_s(leader)))
+def hand_over(cluster: Cluster, successor: int, leader: int = 1) -> None:
+    """Let the leader begin a transfer. Its messages stay on the wire."""
+    cluster.carry_out(cluster.nodes[leader], cluster.replica(leader).hand_over(successor, cluster.local_s(leader)))
 
 
 @pytest.mark.parametrize("successor", [2, 3])
-@pytest.mark.parametrize("lease", [NO_LEASES, TERMS], ids=["no leases", "leases"])
+@pytest.mark.parametrize("lease", [NO_LEASES, LEASE], ids=["no leases", "leases"])
 def test_the_successor_leads_before_any_time_has_passed(successor: int, lease: LeaseTerms) -> None:
-    """Nobody waits for a silence, for consent or for the end of a lease."""
-    c = led(lease=lease)
-    hand_over(c, successor)
-    c.settle()
-    assert c.leaders() == [successor]
-    assert c.replica(successor).can_propose()
-    c.write(successor, b"after")
-    assert c.replica(1).leader == successor
+    """A transfer needs no election timeout and no pre-vote, and does not wait for a lease to end."""
+    cluster = cluster_led_by_node_1(lease=lease)
+    hand_over(cluster, successor)
+    cluster.settle()
+    assert cluster.leaders() == [successor]
+    assert cluster.replica(successor).can_propose()
+    cluster.write(successor, b"after")
+    assert cluster.replica(1).leader == successor
 
 
 @pytest.mark.parametrize("exits", [False, True], ids=["the leader stays", "the leader exits"])
 def test_a_successor_that_is_slow_is_not_outbid(exits: bool) -> None:
     """P19. A node that has promised the successor keeps waiting for it when the former leader steps down."""
-    c = led(5)
-    hand_over(c, 2)
-    c.deliver(TimeoutNow)
-    c.deliver(Prepare)
-    promises = c.take(Promise)
+    cluster = cluster_led_by_node_1(nodes=5)
+
+    # All nodes promise the successor, but their Promises are delayed.
+    hand_over(cluster, successor=2)
+    cluster.deliver(TimeoutNow)
+    cluster.deliver(Prepare)
+    promises = cluster.take(Promise)
+
+    # The old leader has stepped down, and may also exit.
     if exits:
-        c.crash(1)
+        cluster.crash(1)
         for node in (2, 3, 4, 5):
-            c.carry_out(c.nodes[node], c.replica(node).on_peer_down(1, c.local_s(node)))
-    c.pause(2)
-    c.tick(TIMING.repeat_s)
-    assert c.leaders() == []
-    c.resume(2)
-    c.put(promises)
-    c.settle()
-    assert c.leaders() == [2]
+            cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(1, cluster.local_s(node)))
+
+    # Nobody else takes over while the successor is paused.
+    cluster.pause(2)
+    cluster.tick(TIMING.repeat_s)
+    assert cluster.leaders() == []
+
+    # The Promises arrive, and still elect it.
+    cluster.resume(2)
+    cluster.put(promises)
+    cluster.settle()
+    assert cluster.leaders() == [2]
 
 
 def test_a_former_leader_knows_no_leader_until_it_hears_its_successor() -> None:
-    """Node 2 was led by node 1, leads, and hands over to node 3: until that is heard, it knows of no leader."""
-    c = led()
-    hand_over(c, 2)
-    c.settle()
-    assert c.replica(2).leader == 2
-    hand_over(c, 3, leader=2)
-    c.deliver(TimeoutNow, to=3)
-    c.deliver(Prepare, to=2)
-    assert c.replica(2).leader is None
+    cluster = cluster_led_by_node_1()
+
+    # Node 2 takes over from node 1.
+    hand_over(cluster, successor=2)
+    cluster.settle()
+    assert cluster.replica(2).leader == 2
+
+    # It hands over to node 3, and promises its ballot. It must not fall back to naming node 1 as the leader.
+    hand_over(cluster, successor=3, leader=2)
+    cluster.deliver(TimeoutNow, to=3)
+    cluster.deliver(Prepare, to=2)
+    assert cluster.replica(2).leader is None
 
 
 def test_a_non_voter_cannot_be_the_successor() -> None:
-    """P17: members may have changed since it was chosen; clients do not wait for it."""
-    c = led(4, members=(1, 2, 3))
-    hand_over(c, 4)
-    assert c.replica(1).successor is None
-    assert c.replica(1).can_propose()
+    """P17: node 4 has no vote, so the leader ignores the request and keeps taking writes."""
+    cluster = cluster_led_by_node_1(nodes=4, members=(1, 2, 3))
+    hand_over(cluster, successor=4)
+    assert cluster.replica(1).successor is None
+    assert cluster.replica(1).can_propose()
 
 
 def test_nothing_new_is_proposed_while_the_successor_is_awaited() -> None:
-    c = led()
-    hand_over(c, 2)
-    assert not c.replica(1).can_propose()
-    assert c.replica(1).successor == 2
+    cluster = cluster_led_by_node_1()
+    hand_over(cluster, successor=2)
+    assert not cluster.replica(1).can_propose()
+    assert cluster.replica(1).successor == 2
 
 
 def test_proposals_in_flight_are_chosen_before_the_transfer() -> None:
-    """Its clients get their answers from the leader that they asked."""
-    c = led()
-    slot = c.propose(1, b"in flight")
-    hand_over(c, 2)
-    assert not c.on_wire(TimeoutNow)
-    c.deliver(Accept, to=3)
-    c.deliver(Accepted, to=1)
-    assert c.commit_slots()[1] == slot
-    assert c.on_wire(TimeoutNow, to=2)
-    c.settle()
-    assert c.leaders() == [2]
+    """The waiting clients then get their answers from the leader that they asked."""
+    cluster = cluster_led_by_node_1()
+
+    # The leader holds back its TimeoutNow while a slot is open.
+    slot = cluster.propose(1, b"in flight")
+    hand_over(cluster, successor=2)
+    assert not cluster.on_wire(TimeoutNow)
+
+    # It sends it as soon as the slot is chosen.
+    cluster.deliver(Accept, to=3)
+    cluster.deliver(Accepted, to=1)
+    assert cluster.commit_slots()[1] == slot
+    assert cluster.on_wire(TimeoutNow, to=2)
+    cluster.settle()
+    assert cluster.leaders() == [2]
 
 
 def test_the_successor_recovers_a_proposal_that_is_still_in_flight() -> None:
-    """A slow link must not keep a leadership where it is: the open slot goes through phase 1, as after a crash."""
-    c = led()
-    slot = c.propose(1, b"still open")
-    c.drop(Accept, to=3)
-    hand_over(c, 2)
-    c.deliver(Accept, to=2)
-    c.drop(Accepted, to=1)
-    c.now += TIMING.heartbeat_s + 0.001
-    c.run_timers(late={2, 3})
-    assert c.commit_slots()[1] < slot
-    c.settle()
-    assert c.leaders() == [2]
-    assert c.chosen[slot] == b"still open"
+    """The leader waits only briefly for open slots. The successor finds them in phase 1, as after a crash."""
+    cluster = cluster_led_by_node_1()
+
+    # A slot stays open, because one Accept and the other follower's vote are lost.
+    slot = cluster.propose(1, b"still open")
+    cluster.drop(Accept, to=3)
+    hand_over(cluster, successor=2)
+    cluster.deliver(Accept, to=2)
+    cluster.drop(Accepted, to=1)
+
+    # After one heartbeat interval, the leader hands over anyway.
+    cluster.now += TIMING.heartbeat_s + 0.001
+    cluster.run_timers(late={2, 3})
+    assert cluster.commit_slots()[1] < slot
+    cluster.settle()
+    assert cluster.leaders() == [2]
+    assert cluster.chosen[slot] == b"still open"
 
 
 def test_if_nobody_takes_over_the_leader_goes_on_under_its_ballot() -> None:
-    """P37. Clients wait for a moment, not for an election."""
-    c = led()
-    ballot = c.replica(1).ballot
-    c.cut(1, 2)
-    c.cut(2, 3)
-    hand_over(c, 2)
-    c.tick(TIMING.repeat_s + 0.02)
-    assert c.replica(1).successor is None
-    assert (c.leaders(), c.replica(1).ballot) == ([1], ballot)
-    c.write(1, b"after")
-    c.tick(2.0)
-    assert c.replica(1).ballot == ballot
+    """P37: a failed transfer delays writes briefly, and causes no election."""
+    cluster = cluster_led_by_node_1()
+    ballot = cluster.replica(1).ballot
+
+    # The successor is unreachable, so the transfer times out.
+    cluster.cut(1, 2)
+    cluster.cut(2, 3)
+    hand_over(cluster, successor=2)
+    cluster.tick(TIMING.repeat_s + 0.02)
+    assert cluster.replica(1).successor is None
+    assert (cluster.leaders(), cluster.replica(1).ballot) == ([1], ballot)
+
+    # Writes go on under the same ballot.
+    cluster.write(1, b"after")
+    cluster.tick(2.0)
+    assert cluster.replica(1).ballot == ballot
 
 
 @pytest.mark.parametrize("trouble", ["a full disk", "no quorum", "slots behind"])
 def test_a_successor_that_cannot_lead_does_not_campaign(trouble: str) -> None:
-    """P37. It would depose a leader that works, and leave nobody in its place."""
-    c = led()
-    ballot = c.replica(1).ballot
+    """P37: it would depose a working leader, and leave nobody in its place."""
+    cluster = cluster_led_by_node_1()
+    ballot = cluster.replica(1).ballot
+
+    # Node 2 has a full disk, reaches no peer, or misses the last chosen slot.
     if trouble == "a full disk":
-        c.carry_out(c.nodes[2], c.replica(2).on_disk_full(True, c.local_s(2)))
+        cluster.carry_out(cluster.nodes[2], cluster.replica(2).on_disk_full(is_full=True, now=cluster.local_s(2)))
     elif trouble == "no quorum":
-        c.cut_one_way(2, 1)
-        c.cut(2, 3)
-        c.tick(TIMING.election_timeout_s + 0.01)
+        cluster.cut_one_way(frm=2, to=1)
+        cluster.cut(2, 3)
+        cluster.tick(TIMING.election_timeout_s + 0.01)
     else:
-        c.propose(1, b"missed")
-        c.drop(Accept, to=2)
-        c.deliver(Accept, to=3)
-        c.deliver(Accepted, to=1)
-    assert (c.replica(2).why_not_leading(c.local_s(2)) is None) == (trouble == "slots behind")
-    hand_over(c, 2)
-    c.deliver(TimeoutNow, to=2)
-    assert c.replica(2).role is Role.FOLLOWER
-    assert c.leaders() == [1]
-    assert c.replica(1).ballot == ballot
+        cluster.propose(1, b"missed")
+        cluster.drop(Accept, to=2)
+        cluster.deliver(Accept, to=3)
+        cluster.deliver(Accepted, to=1)
+
+    # It knows of the first two obstacles by itself. Only the TimeoutNow reveals the missing slot.
+    assert (cluster.replica(2).why_not_leading(cluster.local_s(2)) is None) == (trouble == "slots behind")
+
+    # In each case, it declines.
+    hand_over(cluster, successor=2)
+    cluster.deliver(TimeoutNow, to=2)
+    assert cluster.replica(2).role is Role.FOLLOWER
+    assert cluster.leaders() == [1]
+    assert cluster.replica(1).ballot == ballot
 
 
 def test_a_lagging_successor_catches_up_and_is_asked_again() -> None:
-    c = led()
-    c.propose(1, b"missed")
-    c.drop(Accept, to=2)
-    c.settle()
-    hand_over(c, 2)
-    c.settle()
-    assert c.leaders() == [1]
-    c.tick(TIMING.heartbeat_s + 0.01)
-    assert c.leaders() == [2]
+    cluster = cluster_led_by_node_1()
+
+    # Node 2 misses a value.
+    cluster.propose(1, b"missed")
+    cluster.drop(Accept, to=2)
+    cluster.settle()
+
+    # At the first TimeoutNow, it only fetches that value.
+    hand_over(cluster, successor=2)
+    cluster.settle()
+    assert cluster.leaders() == [1]
+
+    # At the repeated one, it takes over.
+    cluster.tick(TIMING.heartbeat_s + 0.01)
+    assert cluster.leaders() == [2]
 
 
-def test_reads_that_wait_are_answered_by_the_leader_that_goes_on() -> None:
-    c = led()
-    c.isolate(2)
-    hand_over(c, 2)
-    token = c.read(1)
-    c.settle()
-    assert token not in c.reads_done
-    c.tick(TIMING.repeat_s + 0.02)
-    assert c.reads_done[token] == "ready"
+def test_a_read_during_a_failed_transfer_is_answered_afterwards() -> None:
+    cluster = cluster_led_by_node_1()
+
+    # The successor is unreachable. The read waits, because a leader sends no heartbeats during a transfer.
+    cluster.isolate(2)
+    hand_over(cluster, successor=2)
+    token = cluster.read(1)
+    cluster.settle()
+    assert token not in cluster.reads_done
+
+    # The transfer times out, and heartbeats resume.
+    cluster.tick(TIMING.repeat_s + 0.02)
+    assert cluster.reads_done[token] == "ready"
 
 
-def wait_in_vain(c: Cluster, seconds: float = TIMING.repeat_s + 0.1) -> None:
-    """Let time pass, and nobody hear that another one takes over."""
+def let_transfer_time_out(cluster: Cluster, seconds: float = TIMING.repeat_s + 0.1) -> None:
+    """Let time pass, and drop every TimeoutNow."""
     for _ in range(round(seconds / TICK_S)):
-        c.now += TICK_S
-        c.run_timers()
-        c.wire = [packet for packet in c.wire if not isinstance(packet.message, TimeoutNow)]
-        c.settle()
+        cluster.now += TICK_S
+        cluster.run_timers()
+        cluster.wire = [packet for packet in cluster.wire if not isinstance(packet.message, TimeoutNow)]
+        cluster.settle()
 
 
 def test_a_late_timeout_now_message_is_ignored() -> None:
-    """P31. The leader has gone on meanwhile, and was heard."""
-    c = led()
-    ballot = c.replica(1).ballot
-    hand_over(c, 2)
-    late = c.take(TimeoutNow)
-    wait_in_vain(c)
-    c.put(late)
-    c.settle()
-    assert (c.leaders(), c.replica(1).ballot) == ([1], ballot)
+    """P31: a later heartbeat shows that the leader has abandoned the transfer."""
+    cluster = cluster_led_by_node_1()
+    ballot = cluster.replica(1).ballot
+
+    # The TimeoutNow is delayed until the transfer has failed.
+    hand_over(cluster, successor=2)
+    late = cluster.take(TimeoutNow)
+    let_transfer_time_out(cluster)
+
+    # It then causes no election.
+    cluster.put(late)
+    cluster.settle()
+    assert (cluster.leaders(), cluster.replica(1).ballot) == ([1], ballot)
 
 
 # Leases
@@ -210,107 +256,134 @@ def test_a_late_timeout_now_message_is_ignored() -> None:
 
 def test_the_leader_gives_up_its_lease_when_it_sends_timeout_now() -> None:
     """P24. The successor may lead at any time from now on."""
-    c = led(lease=TERMS)
-    assert c.has_lease(1)
-    hand_over(c, 2)
-    assert c.on_wire(TimeoutNow)
-    assert not c.has_lease(1)
+    cluster = cluster_led_by_node_1(lease=LEASE)
+    assert cluster.has_lease(1)
+    hand_over(cluster, successor=2)
+    assert cluster.on_wire(TimeoutNow)
+    assert not cluster.has_lease(1)
 
 
 def test_acks_from_before_a_transfer_do_not_restore_the_lease() -> None:
-    """P24. The acknowledgement was given before the word was heard; whoever gave it is free since."""
-    c = led(lease=TERMS)
-    c.now += TIMING.heartbeat_s + 0.001
-    c.run_timers(late={2, 3})
-    c.deliver(Heartbeat, frm=1)
-    acks = c.take(HeartbeatAck, to=1)
-    hand_over(c, 2)
-    c.put(acks)
-    c.deliver(HeartbeatAck, to=1)
-    assert not c.has_lease(1)
+    """P24: the TimeoutNow frees the followers from everything that they have acknowledged before."""
+    cluster = cluster_led_by_node_1(lease=LEASE)
+
+    # The acknowledgements of a heartbeat are delayed.
+    cluster.now += TIMING.heartbeat_s + 0.001
+    cluster.run_timers(late={2, 3})
+    cluster.deliver(Heartbeat, frm=1)
+    acks = cluster.take(HeartbeatAck, to=1)
+
+    # They arrive after the transfer has begun.
+    hand_over(cluster, successor=2)
+    cluster.put(acks)
+    cluster.deliver(HeartbeatAck, to=1)
+    assert not cluster.has_lease(1)
 
 
-def test_no_round_begins_while_the_successor_is_awaited() -> None:
-    """P24. It would bind again those who were just freed, and keep the successor waiting."""
-    c = led(lease=TERMS)
-    hand_over(c, 2)
-    c.wire.clear()
-    c.read(1)
-    c.now += TIMING.heartbeat_s + 0.001
-    c.run_timers(late={2, 3})
-    assert not c.on_wire(Heartbeat, frm=1)
+def test_a_leader_sends_no_heartbeat_while_it_waits_for_its_successor() -> None:
+    """P24: a heartbeat would start a new lease, during which the followers could not promise the successor."""
+    cluster = cluster_led_by_node_1(lease=LEASE)
+    hand_over(cluster, successor=2)
+    cluster.wire.clear()
+
+    # Neither a read nor the timer causes one.
+    cluster.read(1)
+    cluster.now += TIMING.heartbeat_s + 0.001
+    cluster.run_timers(late={2, 3})
+    assert not cluster.on_wire(Heartbeat, frm=1)
 
 
 def test_a_leader_regains_its_lease_after_a_failed_transfer_despite_a_late_timeout_now() -> None:
-    """P24, P31. Node 3 has acknowledged a later round: it promises nobody anything."""
-    c = led(lease=TERMS)
-    hand_over(c, 2)
-    late = c.take(TimeoutNow)
-    wait_in_vain(c)
-    assert c.has_lease(1)
-    c.put(late)
-    c.settle()
-    assert c.has_lease(1)
-    assert c.leaders() == [1]
-    c.hand(Packet(2, 3, Prepare(Ballot(99, 2), 1)))
-    assert not c.on_wire(Promise)
+    """P24, P31: a TimeoutNow gives up only the lease from the heartbeats before it."""
+    cluster = cluster_led_by_node_1(lease=LEASE)
+
+    # The TimeoutNow is delayed, the transfer fails, and new heartbeats renew the lease.
+    hand_over(cluster, successor=2)
+    late = cluster.take(TimeoutNow)
+    let_transfer_time_out(cluster)
+    assert cluster.has_lease(1)
+
+    # The old TimeoutNow arrives, and changes nothing.
+    cluster.put(late)
+    cluster.settle()
+    assert cluster.has_lease(1)
+    assert cluster.leaders() == [1]
+
+    # Node 3 still honors the lease, and answers no Prepare.
+    cluster.hand(Packet(frm=2, to=3, message=Prepare(ballot=Ballot(round=99, node=2), from_slot=1)))
+    assert not cluster.on_wire(Promise)
 
 
 def test_a_restarted_successor_waits_for_a_full_lease() -> None:
-    """P24. Who has just started does not know whom it has acknowledged: nobody can free it but time."""
-    c = led(lease=TERMS)
-    c.restart(2)
-    hand_over(c, 2)
-    c.settle()
-    assert c.leaders() == [1]
-    c.tick(TERMS.length_s + 0.01)
-    hand_over(c, 2)
-    c.settle()
-    assert c.leaders() == [2]
+    """P24: it has forgotten whose lease it supported, so no TimeoutNow can free it."""
+    cluster = cluster_led_by_node_1(lease=LEASE)
+
+    # Just after its restart, node 2 declines a transfer.
+    cluster.restart(2)
+    hand_over(cluster, successor=2)
+    cluster.settle()
+    assert cluster.leaders() == [1]
+
+    # One lease later, it takes over.
+    cluster.tick(LEASE.length_s + 0.01)
+    hand_over(cluster, successor=2)
+    cluster.settle()
+    assert cluster.leaders() == [2]
 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed: int) -> None:
-    """The world looks at both after every step."""
+    """`Cluster` checks leases and chosen values at every step."""
     rng = Random(seed)
-    c = led(rng.choice((3, 5)), seed=seed, lease=rng.choice((TERMS, NO_LEASES)))
+    cluster = cluster_led_by_node_1(rng.choice((3, 5)), seed=seed, lease=rng.choice((LEASE, NO_LEASES)))
     moved, late = 0, list[Packet]()
     for _ in range(25):
-        c.tick_until("somebody leads", leader_in=list(c.nodes))
-        leader = next(node for node in c.leaders() if c.replica(node).can_propose())
+        # Begin a transfer to a random node, with up to three proposals in flight.
+        cluster.tick_until("somebody leads", leader_in=list(cluster.nodes))
+        leader = next(node for node in cluster.leaders() if cluster.replica(node).can_propose())
         for _ in range(rng.randrange(4)):
-            c.propose(leader, b"%d" % rng.getrandbits(40))
-        hand_over(c, rng.choice([node for node in c.nodes if node != leader]), leader)
-        for _ in range(min(len(c.wire), rng.randrange(40))):
-            packet = c.wire.pop(rng.randrange(len(c.wire)))
+            cluster.propose(leader, b"%d" % rng.getrandbits(40))
+        hand_over(cluster, rng.choice([node for node in cluster.nodes if node != leader]), leader)
+
+        # Reorder, lose and duplicate messages, and keep some copies for later.
+        for _ in range(min(len(cluster.wire), rng.randrange(40))):
+            packet = cluster.wire.pop(rng.randrange(len(cluster.wire)))
             late += [packet] * rng.choice((0, 0, 0, 1))
             for _ in range(rng.choice((0, 1, 1, 1, 1, 2))):
-                c.hand(packet)
-        c.now += rng.choice((0.0, 0.02, 0.06))
-        c.run_timers()
+                cluster.hand(packet)
+
+        # Let a little time pass, and sometimes deliver the old copies.
+        cluster.now += rng.choice((0.0, 0.02, 0.06))
+        cluster.run_timers()
         if rng.random() < 0.5:
-            c.put(late)
+            cluster.put(late)
             late = []
-        c.settle()
-        moved += leader not in c.leaders()
+        cluster.settle()
+        moved += leader not in cluster.leaders()
+
+    # The run proves something only if several transfers have succeeded.
     assert moved > 5
 
 
 def test_a_successor_takes_over_although_it_has_seen_the_leader_exit():
-    c = led()
-    hand_over(c, 2)
-    c.carry_out(c.nodes[2], c.replica(2).on_peer_down(1, c.local_s(2)))
-    c.settle()
-    assert c.leaders() == [2]
+    cluster = cluster_led_by_node_1()
+    hand_over(cluster, successor=2)
+
+    # Node 2 notices that the leader's process is gone before the TimeoutNow arrives.
+    cluster.carry_out(cluster.nodes[2], cluster.replica(2).on_peer_down(1, cluster.local_s(2)))
+    cluster.settle()
+    assert cluster.leaders() == [2]
 
 
 def test_a_stall_of_the_machine_does_not_count_against_the_successor() -> None:
-    c = led()
-    hand_over(c, 2)
+    cluster = cluster_led_by_node_1()
+    hand_over(cluster, successor=2)
+
+    # No node runs for longer than a transfer may take. The leader does not abandon the transfer.
     stall_s = TIMING.repeat_s + TICK_S
-    c.now += stall_s
-    c.replica(1).on_stall(stall_s, c.now)
-    c.run_timers()
-    assert c.replica(1).successor == 2
-    c.settle()
-    assert c.leaders() == [2]
+    cluster.now += stall_s
+    cluster.replica(1).on_stall(stall_s, cluster.now)
+    cluster.run_timers()
+    assert cluster.replica(1).successor == 2
+    cluster.settle()
+    assert cluster.leaders() == [2]
