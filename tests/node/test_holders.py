@@ -7,6 +7,7 @@ import json
 import os
 import socket
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -78,6 +79,16 @@ async def test_unlock_asks_and_frees_only_the_holder(kv, say):
     assert (await say("unlock", "--yes", "name"))[0] == 0
     await asyncio.wait_for(asyncio.gather(first.lost.wait(), waiting), PATIENCE_S)
     assert second.is_held
+
+
+async def test_unlock_says_how_many_holders_it_has_freed_before_a_failure(kv, say, monkeypatch):
+    for _ in range(2):
+        await RWLock(kv, "name", ttl_s=TTL_S).read().acquire()
+    with monkeypatch.context() as patch:
+        patch.setattr(paxoskv.Client, "txn", AsyncMock(side_effect=[True, paxoskv.Unavailable("not applied: why")]))
+        code, text = await say("unlock", "--yes", "name", "-o", "json")
+    assert code == 3
+    assert "freed 1 of 2 holders, and then failed: why" in text
 
 
 async def test_many_held_locks_take_no_watch_and_are_listed_in_pages(kv, monkeypatch):

@@ -12,7 +12,8 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import PROMOTE, Copy, Membership
-from paxoskv.errors import PaxoskvError, Unavailable
+from paxoskv.client.admin.outcomes import cause_of
+from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 
 CAUGHT_UP_SLOTS = 64
 """A learner is promoted when it is at most this many slots behind."""
@@ -33,7 +34,15 @@ async def change(
 ) -> Membership:
     """Request a change, and return the members once it has taken effect."""
     found = await members.change(kv, kind, node, address, other, is_rehearsal=dry_run)
-    return found if dry_run else (await members.settled(kv))._replace(node=found.node)
+    if dry_run:
+        return found
+    try:
+        return (await members.settled(kv))._replace(node=found.node)
+    except PaxoskvError as error:
+        raise OutcomeUnknown(
+            f"the change was applied, but may not have taken effect yet ({cause_of(error)}). Keep all nodes running,"
+            " and repeat the command to wait for that"
+        ) from None
 
 
 async def promote(kv: Client, node: int, old: int, patience_s: float) -> Membership:
@@ -69,6 +78,9 @@ def adding(node: int, group: str) -> Iterator[None]:
         yield
     except _Stalled as error:
         raise Unavailable(f"{error}. {remedy}") from None
+    except (Unavailable, Overloaded) as error:
+        error.args = (f"node {node} was added as a learner, but has not become a voter: {cause_of(error)}. {remedy}",)
+        raise
     except BaseException:
         print_message(f"node {node} was added as a learner, and may not have become a voter. {remedy}")
         raise

@@ -15,7 +15,9 @@ from paxoskv.cli.common.output import blob_field, escape, print_document, print_
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.data.jobs import last_runs
 from paxoskv.client import Client, ops
+from paxoskv.client.admin.outcomes import cause_of
 from paxoskv.client.recipes.listing import lines_below, lines_of
+from paxoskv.errors import PaxoskvError
 from paxoskv.kv.holder_info import VALUE_BYTES, Line, Party
 from paxoskv.kv.job_runs import JobRun
 from paxoskv.kv.lines import KINDS
@@ -131,11 +133,16 @@ def _confirm(name: bytes, chosen: Sequence[Placed]) -> None:
 
 async def _free(kv: Client, chosen: Sequence[Placed]) -> list[Placed]:
     """Delete the keys of holders, and return those that were still there. A successor is never hit."""
-    return [
-        (line, party)
-        for line, party in chosen
-        if (await kv.txn(compare=[ops.created(party.key, "=", party.token)], then=[ops.delete(party.key)])).succeeded
-    ]
+    freed: list[Placed] = []
+    try:
+        for line, party in chosen:
+            if await kv.txn(compare=[ops.created(party.key, "=", party.token)], then=[ops.delete(party.key)]):
+                freed.append((line, party))
+    except PaxoskvError as error:
+        if freed:
+            error.args = (f"freed {len(freed)} of {len(chosen)} holders, and then failed: {cause_of(error)}",)
+        raise
+    return freed
 
 
 def _line_document(line: Line) -> dict[str, Any]:

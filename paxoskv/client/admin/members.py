@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
+from paxoskv.client.admin.outcomes import request_change
 from paxoskv.client.store import Store
 from paxoskv.internal.untrusted import Fields
 from paxoskv.kv.members import FORMER, LEARNER, VOTER
@@ -71,10 +72,12 @@ async def change(
     """Change the members, and return the new ones. With `is_rehearsal`, only return them.
 
     Repeating a change has no further effect.
-    Raises: BadRequest for an invalid change; Unavailable, also if the cluster would stall with these members.
+    Raises: BadRequest for an invalid change; Unavailable, also if the cluster would stall with these members;
+    OutcomeUnknown.
     """
     fields = kind, node, address, other, int(is_rehearsal)
-    found: Membership = await kv._read(_membership, protocol.CHANGE, *fields)
+    send = Store._read if is_rehearsal else request_change
+    found: Membership = await send(kv, _membership, protocol.CHANGE, *fields)
     return found
 
 

@@ -8,8 +8,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from paxoskv.client.admin import members
+from paxoskv.client.admin.outcomes import cause_of
 from paxoskv.client.transport import answers
-from paxoskv.errors import BadRequest, OutcomeUnknown, PaxoskvError, Unavailable
+from paxoskv.errors import BadRequest, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.kv.replies import Number
 from paxoskv.net import protocol
 
@@ -39,8 +40,8 @@ async def finish(kv: Store, timeout_s: float, *, is_rehearsal: bool = False) -> 
         async with asyncio.timeout(timeout_s):
             while not await _ask(kv, is_rehearsal=False):  # noqa: ASYNC110 - the condition is on the leader
                 await asyncio.sleep(_POLL_S)
-    except (TimeoutError, Unavailable) as error:
-        why = str(error) or f"it took more than {timeout_s:g} s"
+    except (TimeoutError, Unavailable, Overloaded) as error:
+        why = cause_of(error) or f"it took more than {timeout_s:g} s"
         raise OutcomeUnknown(f"the upgrade may or may not be finished ({why}): run the command again") from None
     return False
 

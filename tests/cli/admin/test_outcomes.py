@@ -1,0 +1,70 @@
+"""A command that fails after its change was made never says "not applied"."""
+
+import pytest
+
+from paxoskv.client.admin import upgrade
+from paxoskv.errors import Overloaded, Unavailable
+from paxoskv.kv.members import LEARNER, VOTER
+from paxoskv.net import protocol
+from tests.client import fake
+from tests.client.fake import drop, raw, refuse
+
+MEMBERS = raw(protocol.OK, [1, 1], 1, 1, 4, 1, 0, [[1, VOTER, "a:1", "", 0], [4, LEARNER, "a:4", "", 0]])
+
+
+async def failure(shell, command):
+    """Return the exit code and the error of a command whose last request is refused until its timeout."""
+    done = await shell(*command.split(), "--endpoints", shell.nodes[0].endpoint, "-o", "json", timeout_s=1)
+    return done.code, done.document["error"]
+
+
+@pytest.mark.parametrize(
+    ("command", "status", "code", "start"),
+    [
+        ("member remove 2", protocol.DISK_FULL, 4, "the change was applied"),
+        ("member promote 4", protocol.UNAVAILABLE, 4, "the change was applied"),
+        ("member move 2=a:9", protocol.OVERLOADED, 4, "the change was applied"),
+        ("member quorum 1", protocol.DENIED, 4, "the change was applied"),
+        ("member add a:4", protocol.UNAVAILABLE, 3, "node 4 was added as a learner"),
+        ("member replace 2 a:4", protocol.OVERLOADED, 3, "node 4 was added as a learner"),
+    ],
+)
+async def test_a_wait_that_fails_after_a_change_of_members_says_what_was_done(shell, command, status, code, start):
+    shell.nodes[0].always |= {"change": MEMBERS, "members": refuse(status)}
+    found, error = await failure(shell, command)
+    assert (found, error[: len(start)]) == (code, start)
+    assert "scripted refusal" in error
+    assert "not applied" not in error
+
+
+@pytest.mark.parametrize(("flag", "code", "words"), [("", 4, "safe to repeat"), ("--dry-run", 3, "scripted refusal")])
+async def test_a_change_whose_answer_is_lost_may_have_been_applied_unless_it_is_a_dry_run(shell, flag, code, words):
+    shell.nodes[0].plan["change"].append(drop)
+    for node in shell.nodes:
+        node.always["change"] = refuse(protocol.NOT_CHANGED)
+    done = await shell("member", "remove", "2", *flag.split())
+    assert done.code == code
+    assert words in done.err
+
+
+async def test_a_transfer_whose_answer_is_lost_says_where_to_find_the_leader(shell, monkeypatch):
+    monkeypatch.setitem(fake.KINDS, protocol.TRANSFER, "transfer")
+    shell.nodes[0].plan["transfer"].append(drop)
+    for node in shell.nodes:
+        node.always["transfer"] = refuse(protocol.UNAVAILABLE)
+    _, error = await failure(shell, "transfer 2")
+    assert "not applied" not in error
+    assert "`paxoskv status`" in error
+
+
+@pytest.mark.parametrize("error", [Unavailable("not applied: busy"), Overloaded("not applied, busy", 1)])
+async def test_an_upgrade_whose_wait_fails_may_be_finished(shell, monkeypatch, error):
+    async def ask(kv, is_rehearsal):
+        if not is_rehearsal:
+            raise error
+
+    monkeypatch.setattr(upgrade, "_ask", ask)
+    shell.nodes[0].always["members"] = MEMBERS
+    done = await shell("upgrade", "finish")
+    assert done.code == 4
+    assert "may or may not be finished (busy)" in done.err
