@@ -38,6 +38,7 @@ from paxoskv.cli.common.output import (
 )
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import CasResult, Client, Consistency, Event, GetResult, PutResult
+from paxoskv.errors import PermissionDenied
 from paxoskv.kv.operations import NUMBER_MAX
 
 _ttl = click.option("--ttl", "ttl_s", type=Seconds(min=0, min_open=True), help="Time to live of KEY.")
@@ -193,10 +194,18 @@ async def _get(
 
 
 async def _first(kv: Client, names: Sequence[bytes], options: Mapping[str, Any]) -> tuple[bytes, GetResult]:
-    """Return the first key that exists and its result, or the first key if none exists."""
-    results = []
+    """Return the first key that exists and its result, or the first key if none exists.
+
+    A key that the user may not read is skipped. Raises: PermissionDenied if that leaves none.
+    """
+    results: list[tuple[bytes, GetResult]] = []
     for name in names:
-        result = await kv.get(name, **options)
+        try:
+            result = await kv.get(name, **options)
+        except PermissionDenied:
+            if name == names[-1] and not results:
+                raise
+            continue
         if result.entry is not None:
             return name, result
         results.append((name, result))

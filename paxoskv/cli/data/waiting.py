@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 
 from paxoskv.client import Client, Event, GetResult
 from paxoskv.client.calls.watches import retried
-from paxoskv.errors import Compacted, Overloaded
+from paxoskv.errors import Compacted, Overloaded, PermissionDenied
 
 _RETRY_S = 0.2
 
@@ -45,11 +45,19 @@ def _without_log() -> Iterator[None]:
 
 
 async def _first_put(kv: Client, keys: Sequence[bytes], revision: int) -> Event:
-    """Return the first put of any of `keys` that arrives, from `revision` on. Raises: Compacted."""
+    """Return the first put of any of `keys` that arrives, from `revision` on.
+
+    Raises: Compacted; PermissionDenied if the user may read none of them.
+    """
     tasks = [asyncio.create_task(_next_put(kv, key, revision)) for key in keys]
     try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        return min(done, key=tasks.index).result()
+        allowed = list(tasks)
+        while True:
+            done, _ = await asyncio.wait(allowed, return_when=asyncio.FIRST_COMPLETED)
+            first = min(done, key=tasks.index)
+            allowed.remove(first)
+            if not (allowed and isinstance(first.exception(), PermissionDenied)):
+                return first.result()
     finally:
         for task in tasks:
             task.cancel()

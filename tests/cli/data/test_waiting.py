@@ -143,3 +143,21 @@ async def test_json_shows_whether_the_key_was_there(shell: Shell) -> None:
 async def test_nobody_can_wait_for_a_past_revision(shell: Shell) -> None:
     done = await shell("get", "k", "--wait", "1", "--revision", "1")
     assert (done.code, "not both" in done.err) == (2, True)
+
+
+@pytest.mark.parametrize(("key", "printed"), [(b"YXBw", b"dg==\n"), (b"app", b"v\n")], ids=["as typed", "decoded"])
+async def test_base64_skips_the_name_that_the_user_may_not_read(shell: Shell, key: bytes, printed: bytes) -> None:
+    def only_the_key(connection, request):
+        (serve if key in request else refuse(protocol.DENIED))(connection, request)
+
+    shell.nodes[0].always |= {"get": only_the_key, "watch": only_the_key}
+    assert await shell("get", "YXBw", "--base64", "--default", "d") == Outcome(0, b"d\n", "")
+    task = await waiting(shell, "YXBw", "--base64", watches=2)
+    shell.seed({key: b"v"})
+    assert await task == await shell("get", "YXBw", "--base64") == Outcome(0, printed, "")
+
+
+@pytest.mark.parametrize("denied", ["get", "watch"])
+async def test_base64_is_denied_if_the_user_may_read_neither_name(shell: Shell, denied: str) -> None:
+    shell.nodes[0].always[denied] = refuse(protocol.DENIED)
+    assert (await shell("get", "YXBw", "--base64", "--wait", "1m", "--default", "d")).code == 77
