@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -23,6 +22,7 @@ from paxoskv.cli.common.output import (
     print_message,
 )
 from paxoskv.cli.common.runner import perform
+from paxoskv.cli.data.piping import run_with_input
 from paxoskv.client import Client, Event, Watch
 
 _NUL = b"\0"
@@ -90,8 +90,7 @@ def watch_command(
                 for _ in count() if limit is None else range(limit):
                     event = await anext(events)
                     _print(event, client.as_json, which["previous"])
-                    code = DONE if command is None else await _run(command, event)
-                    if code:
+                    if command and (code := await run_with_input(command, event.value or b"", _environment(event))):
                         print_message(f"{command!r} failed for revision {event.revision}: the watch ends")
                         return code
         return DONE
@@ -126,20 +125,6 @@ def event_document(event: Event, previous: bool = False) -> dict[str, Any]:
     before = {"previous": optional_document(event.previous)} if previous else {}
     why = {"expired": True} if event.has_expired else {}
     return {"type": _type(event), **now, **why, **before, "create": event.is_create, "revision": event.revision}
-
-
-async def _run(command: str, event: Event) -> int:
-    """Run the user's command for one change; return its exit code as a shell does."""
-    process = await asyncio.create_subprocess_exec(
-        "sh", "-c", command, stdin=asyncio.subprocess.PIPE, env=_environment(event)
-    )
-    try:
-        await process.communicate(event.value or b"")
-    finally:
-        if process.returncode is None:
-            process.terminate()
-        code = await process.wait()
-    return code if code >= 0 else 128 - code
 
 
 def _environment(event: Event) -> dict[bytes, bytes]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import signal
 from pathlib import Path
 
@@ -106,3 +107,25 @@ async def test_a_line_is_printed_at_once(shell: Shell, spawn: Spawn) -> None:
     assert await line(watch) == b"PUT\tk\tv\n"
     watch.send_signal(signal.SIGTERM)
     assert (await ending(watch))[0] == -signal.SIGTERM
+
+
+LARGER_THAN_A_PIPE = bytes(range(251)) * 2000
+
+
+@pytest.mark.parametrize(("command", "size"), [("cat", len(LARGER_THAN_A_PIPE)), ("head -c 9", 9), ("true", 0)])
+async def test_a_command_reads_as_much_of_a_large_value_as_it_wants(
+    shell: Shell, tmp_path: Path, command, size
+) -> None:
+    shell.seed({b"k": LARGER_THAN_A_PIPE})
+    told = await shell("watch", "k", "--revision", "1", "--limit", "1", "--exec", f"{command} > {tmp_path}/value")
+    assert (told.code, (tmp_path / "value").read_bytes()) == (0, LARGER_THAN_A_PIPE[:size])
+
+
+async def test_a_process_that_is_left_behind_holds_up_no_watch_and_gets_the_whole_value(shell, spawn, tmp_path) -> None:
+    """The process begins to read only after the watch has exited."""
+    shell.seed({b"k": LARGER_THAN_A_PIPE})
+    os.mkfifo(tmp_path / "value")
+    command = f"exec 3<&0 >/dev/null 2>&1; cat <&3 >{tmp_path}/value &"
+    watch = await spawn("watch", "k", "--revision", "1", "--limit", "1", "--exec", command)
+    assert (await ending(watch))[0] == 0
+    assert await asyncio.to_thread((tmp_path / "value").read_bytes) == LARGER_THAN_A_PIPE
