@@ -10,6 +10,7 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from itertools import product
 from typing import Any, NamedTuple
 
 from paxoskv.internal.histogram import Histogram
@@ -28,6 +29,14 @@ from paxoskv.storage.writer import JournalWriter
 COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
 
 KINDS = {0: "unknown", **protocol.KINDS}
+
+_USUAL_ANSWERS = (
+    *product(protocol.KINDS, (protocol.OK, protocol.UNAVAILABLE, protocol.DENIED)),
+    *product((protocol.WRITE, protocol.GET, protocol.RANGE, protocol.WATCH), protocol.STATUSES),
+    (protocol.WRITE, protocol.NOT_CHANGED),
+    (0, protocol.BAD_REQUEST),
+)
+"""The kinds and statuses that are reported from the start. All pairs would be over 300 series for each node."""
 
 COUNTED_JOBS_PER_S = 1000
 """A count of jobs is kept for a second for each this many, so that frequent scrapes cannot keep the node busy."""
@@ -85,6 +94,16 @@ def _of_peers(read: Callable[[PeerLink], int]) -> Callable[[Metrics], Any]:
 def _outcome(kind: int, status: int) -> str:
     is_over_quota = (kind, status) == (protocol.WRITE, protocol.NOT_CHANGED)
     return "quota_exceeded" if is_over_quota else protocol.STATUSES.get(status, "other")
+
+
+def _requests(source: Metrics) -> dict[tuple[str, str], int]:
+    """Return the requests by kind and outcome. Prometheus misses the first rise of a series that starts above 0."""
+    counts = dict.fromkeys(_USUAL_ANSWERS, 0) | source.service.counts.answered
+    series: dict[tuple[str, str], int] = {}
+    for (kind, status), count in counts.items():
+        labels = KINDS[kind], _outcome(kind, status)
+        series[labels] = series.get(labels, 0) + count
+    return series
 
 
 METRICS = (
@@ -152,10 +171,7 @@ METRICS = (
         "server_client_requests_total",
         COUNTER,
         "Client requests answered.",
-        lambda source: {
-            (KINDS[kind], _outcome(kind, status)): count
-            for (kind, status), count in source.service.counts.answered.items()
-        },
+        _requests,
         ("kind", "outcome"),
     ),
     Metric(

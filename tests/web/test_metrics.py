@@ -72,13 +72,14 @@ async def test_metrics_count_requests_keys_and_disk_writes(tmp_path: Path, ports
         after = await samples(visitor)
 
     def grown(name: str) -> float:
-        return after[PREFIX + name] - before.get(PREFIX + name, 0)
+        return after[PREFIX + name] - before[PREFIX + name]
 
     assert grown("server_client_requests_total/write/ok") == 41, "a session, and the writes"
     assert grown("server_write_duration_seconds_count") == 41
     assert grown("server_client_requests_total/get/ok") == 1
     assert grown("server_client_requests_total/unknown/bad_request") == 2
     assert grown("server_client_requests_total/get/bad_request") == 1
+    assert grown("server_client_requests_total/write/quota_exceeded") == 0
     assert grown("mvcc_keys") == 40
     assert grown("network_client_received_bytes_total") > 4_000
     assert grown("disk_wal_fsync_duration_seconds_count") >= 1
