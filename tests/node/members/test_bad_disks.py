@@ -1,12 +1,14 @@
 """A change of members counts a full or hung disk as a failure (P17, P68)."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from paxoskv.kv.members import LEARNER, VOTER, Member
 from paxoskv.node.answers import Refusal
 from paxoskv.node.members.member_changes import MemberChanges
+from paxoskv.node.members.resizer import Resizer
 from paxoskv.node.replication.membership import ADD, PROMOTE, QUORUM, REMOVE, ChangeRequest
 from paxoskv.paxos.timing import Timing
 from tests.node.lab import FakeMesh, configured
@@ -72,3 +74,13 @@ def test_a_learner_is_promoted_only_when_its_disk_works_again(fault):
     cluster.release_disk(4)
     cluster.tick(2.0)
     assert refusal(cluster, ChangeRequest(PROMOTE, 4)) == ""
+
+
+@pytest.mark.parametrize("bad", [1, 3, 4], ids=["its own", "a voter's", "a learner's"])
+def test_an_embedded_replica_knows_which_disk_is_bad(bad):
+    cluster = cluster_with("is full", bad)
+    engine = SimpleNamespace(replica=cluster.replica(1), clock=lambda: cluster.local_s(1))
+    resizer = Resizer(
+        configured(), engine, Mock(), Mock(notes={}), Mock(), health=None, freshness=None, supervisor=None
+    )
+    assert [node for node in cluster.nodes if resizer._presence(Member(node, VOTER, "", "")).disk.is_bad] == [bad]
