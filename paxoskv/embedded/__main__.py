@@ -23,7 +23,7 @@ from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.succession import features_of
 from paxoskv.embedded.workers import Workers
 from paxoskv.node.api import NodeApi
-from paxoskv.node.config import NodeConfig
+from paxoskv.node.config import NodeConfig, unset_limits
 from paxoskv.node.process.main import run
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import USAGE, NodeFailure, Removed, as_failure
@@ -44,6 +44,8 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
     """Run the node, and return its exit code. certificates: the settings that follow from a secret."""
     with structured_logs(options.given.get("log_level", "info"), "json"):
         _check_list(options)
+        for line in unset_limits(options.given):
+            log.warning(line)
         try:
             me, chosen = addresses.choose(options, former_address(options.path))
             greet = partial(workers.greet, _greeting(options, chosen))

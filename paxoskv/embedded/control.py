@@ -206,6 +206,8 @@ def _setting(key: str, value: object) -> object:
     if known[key].kind is dict and isinstance(value, Mapping):
         value = ",".join(f"{node}={address}" for node, address in value.items())
     parsed = known[key].from_toml(os.fspath(value) if isinstance(value, os.PathLike) else value)
+    if known[key].choices:
+        return parsed
     return str(parsed.absolute()) if isinstance(parsed, Path) else value
 
 

@@ -11,6 +11,7 @@ import codecs
 import io
 import json
 import re
+import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Protocol
@@ -91,7 +92,22 @@ def json_hint(error: json.JSONDecodeError) -> str:
         return "; JSON has no comments"
     if re.match(r",\s*[]}]", before[-1:] + rest) or re.match(r",\s*[]}]", rest):  # Pythons differ in the position
         return "; remove the comma before the closing bracket"
-    return quotes_hint(error.doc)
+    return _space_hint(rest[:1]) or quotes_hint(error.doc)
+
+
+def toml_hint(error: Exception, text: str) -> str:
+    """Return a hint for what word processors and web pages put into TOML, or "" for any other error."""
+    place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))  # Only Python 3.14 and later have attributes.
+    rest = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :] if place else ""
+    return _space_hint(rest[:1]) or quotes_hint(text)
+
+
+def _space_hint(char: str) -> str:
+    """Name the character at which a parser has stopped, if it looks like a space or is invisible."""
+    if char.isascii() or unicodedata.category(char) not in ("Zs", "Cf"):
+        return ""
+    remedy = "replace it with an ordinary space" if char.isspace() else "remove it"
+    return f"; the character there is U+{ord(char):04X} ({unicodedata.name(char).lower()}): {remedy}"
 
 
 def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

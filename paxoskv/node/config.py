@@ -12,7 +12,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
-from paxoskv.kv.limits import QUOTA_BYTES_MIN, RULES, KvLimits
+from paxoskv.kv.limits import COUNT_MAX, LEASES_DEFAULT, QUOTA_BYTES_MIN, RULES, SESSIONS_DEFAULT, KvLimits
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX
 from paxoskv.net.tls import Files
 from paxoskv.node.config_fields import ConfigFields
@@ -50,7 +50,7 @@ class NodeConfig(ConfigFields):
     def __post_init__(self) -> None:
         for name, setting in settings().items():
             if (value := getattr(self, name)) is not None:
-                setting.check(value)
+                object.__setattr__(self, name, setting.checked(value))
         self._check_membership()
         self._fill_in("listen_client", f"127.0.0.1:{CLIENT_PORT_BASE + self._port_offset}")
         self._fill_in("listen_peer", self.cluster.get(self.node, ""))
@@ -307,6 +307,19 @@ def misspelt(environ: Mapping[str, str]) -> Iterator[str]:
     for name in sorted(environ.keys() - known):
         if name.startswith(VARIABLE_PREFIX) and (meant := get_close_matches(name, known, 1, _MISSPELT_CUTOFF)):
             yield f"{name} is ignored: the setting is called {meant[0]}"
+
+
+def unset_limits(values: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a warning for each limit whose value means "not set".
+
+    values: what the operator has given, without the settings that a joining node inherits.
+    """
+    for name, default in ("leases_max", LEASES_DEFAULT), ("sessions_max", SESSIONS_DEFAULT):
+        if values.get(name) == default:
+            yield (
+                f'{name} = {default} means "not set", so the cluster raises the limit to {COUNT_MAX:,}. Remove the'
+                f" setting. To get this limit, run `paxoskv limit set {name} {default}`"
+            )
 
 
 def _require(values: Mapping[str, Any]) -> None:

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, NoReturn
 
 from paxoskv.errors import PaxoskvError
 from paxoskv.internal.durations import parse_seconds
-from paxoskv.internal.textfiles import NotText, quotes_hint, to_utf8
+from paxoskv.internal.textfiles import NotText, to_utf8, toml_hint
 from paxoskv.internal.untrusted import shown
 from paxoskv.kv.members import NODE_MAX
 from paxoskv.net.addresses import split_address
@@ -75,8 +75,7 @@ class Setting:
             value = parse_seconds(text) if self.is_time else self.kind(text)
         except ValueError:
             self._refuse(text)
-        self.check(value)
-        return value
+        return self.checked(value)
 
     def from_toml(self, value: object) -> Any:
         """Return the setting's value for a typed value from a TOML file. Raises: ConfigError."""
@@ -86,17 +85,17 @@ class Setting:
             value = float(value)
         if type(value) is not self.kind:
             self._refuse(value)
-        self.check(value)
-        return value
+        return self.checked(value)
 
-    def check(self, value: Any) -> None:
-        """Raises: ConfigError if `value`, of the right type, is not allowed."""
-        if self.choices and value not in self.choices:
-            self._refuse(value)
+    def checked(self, value: Any) -> Any:
+        """Return a value of the right type, and a choice in lower case. Raises: ConfigError if it is not allowed."""
+        if self.choices:
+            return choice if (choice := str(value).lower()) in self.choices else self._refuse(value)
         if self.least is not None and self.most is not None:
             measure = len(value) if isinstance(value, str | dict) else value
             if not self.least <= measure <= self.most:
                 self._refuse(value)
+        return value
 
     def expected(self) -> str:
         """Describe the valid values, for messages."""
@@ -139,7 +138,7 @@ def read_toml(file: Path, settings: Iterable[Setting]) -> dict[str, Any]:
     try:
         content = tomllib.loads(text)
     except (ValueError, RecursionError) as error:  # also numbers with thousands of digits, and very deep nesting (H18)
-        raise ConfigError(f"{file} is not TOML: {error}{quotes_hint(text)}") from None
+        raise ConfigError(f"{file} is not TOML: {error}{toml_hint(error, text)}") from None
     known = {setting.key: setting for setting in settings}
     if unknown := sorted(content.keys() - known.keys()):
         raise ConfigError(f"{file}: unknown setting {unknown[0]}; the settings are {', '.join(known)}")

@@ -16,7 +16,7 @@ from paxoskv import node
 from paxoskv.cli.common.envfiles import check_variables
 from paxoskv.cli.common.failures import Failure, UsageFailure
 from paxoskv.cli.common.output import print_message
-from paxoskv.node.config import ConfigError, NodeConfig, given, made, misspelt, settings
+from paxoskv.node.config import ConfigError, NodeConfig, given, made, misspelt, settings, unset_limits
 from paxoskv.node.process.joining import join, must_rejoin
 from paxoskv.node.process.preflight import check_settings, wait_for_certificates
 from paxoskv.node.process.service_manager import announced
@@ -108,7 +108,7 @@ def node_command(file: Path | None, **flags: str | bool | None) -> int:
             values = given(flags, os.environ, file)
     finally:  # a stray character explains an invalid setting best
         check_variables(os.environ, values.get("directory"))
-    for line in misspelt(os.environ):
+    for line in (*misspelt(os.environ), *unset_limits(values)):
         print_message(f"warning: {line}")
     while True:
         with _as_failures():

@@ -20,7 +20,7 @@ from paxoskv.client.recipes.settings import layout
 from paxoskv.client.results import Entry
 from paxoskv.client.typed import is_data
 from paxoskv.errors import PermissionDenied, TooLarge
-from paxoskv.internal.textfiles import NotText, json_hint, quotes_hint, to_utf8, unique_fields
+from paxoskv.internal.textfiles import NotText, json_hint, to_utf8, toml_hint, unique_fields
 from paxoskv.internal.untrusted import shown
 from paxoskv.kv.limits import ITEMS_MAX
 
@@ -32,6 +32,7 @@ _OF_EXPORTS = frozenset({"key", "key_base64", "value", "value_base64", "entries"
 _OTHER_FORMATS = {
     "YAML": (r"\.ya?ml\b", r"---|- |[\w.-]+:(\s|$)"),
     "INI": (r"\.(ini|cfg)\b", r";|\[[A-Za-z][\w .:-]*\]$"),
+    "a .properties file": (r"\.properties\b", r"!|[\w-]+(\.[\w-]+)+="),
     "a .env file": (r"\.env\b", r"(export +)?\w+=|export "),
 }
 """The patterns of their file names, and of their first lines."""
@@ -107,7 +108,7 @@ def read_settings(file: BinaryIO, path: str = "") -> SettingsFile:
     try:
         return SettingsFile(json.loads(text, object_pairs_hook=unique_fields) if is_json else tomllib.loads(text))
     except (ValueError, RecursionError) as error:
-        hint = json_hint(error) if isinstance(error, json.JSONDecodeError) else quotes_hint(text)
+        hint = json_hint(error) if isinstance(error, json.JSONDecodeError) else toml_hint(error, text)
         if text.lstrip().startswith(("//", "/*", "```")):
             hint += ": remove the comment or the code fence at its start"
         if other := _name_format(path, text):

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from paxoskv.node.config import load, settings
 
 
@@ -30,3 +32,12 @@ def test_the_help_names_bounds_and_defaults(call):
     text = " ".join(call("node", "--help").out.decode().split())
     assert "Maximum slots in flight (1 to 64; default: 16)." in text
     assert "(1 to 100 characters; default: paxoskv)." in text
+
+
+@pytest.mark.parametrize(("name", "number"), [("leases_max", 50_000), ("sessions_max", 10_000)])
+def test_a_limit_that_means_not_set_gets_a_warning_unless_it_is_inherited(call, monkeypatch, tmp_path, name, number):
+    monkeypatch.setattr("paxoskv.cli.admin.node.node.run", lambda config, ports: 0)
+    monkeypatch.setattr("paxoskv.cli.admin.node.join", lambda values, *_: {name: number, **values})
+    words, flag = ("node", "--node", "1", "--dir", str(tmp_path), "--cluster", "1=127.0.0.1:1"), settings()[name].flag
+    assert f"`paxoskv limit set {name} {number}`" in call(*words, flag, str(number)).err
+    assert call(*words, flag, str(number - 1)).err == call(*words).err == ""
