@@ -86,24 +86,25 @@ def quotes_hint(text: str) -> str:
 def json_hint(error: json.JSONDecodeError) -> str:
     """Return a hint for what people and chat programs commonly add to JSON, or "" for any other error."""
     before, rest = error.doc[: error.pos].rstrip(), error.doc[error.pos : error.pos + 100]
-    if rest.startswith("```"):
-        return "; remove the lines with ```"
     if rest.startswith(("#", "//", "/*")):
         return "; JSON has no comments"
     if re.match(r",\s*[]}]", before[-1:] + rest) or re.match(r",\s*[]}]", rest):  # Pythons differ in the position
         return "; remove the comma before the closing bracket"
-    return _space_hint(rest[:1]) or quotes_hint(error.doc)
+    return _stray_hint(rest) or quotes_hint(error.doc)
 
 
 def toml_hint(error: Exception, text: str) -> str:
     """Return a hint for what word processors and web pages put into TOML, or "" for any other error."""
     place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))  # Only Python 3.14 and later have attributes.
     rest = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :] if place else ""
-    return _space_hint(rest[:1]) or quotes_hint(text)
+    return _stray_hint(rest) or quotes_hint(text)
 
 
-def _space_hint(char: str) -> str:
-    """Name the character at which a parser has stopped, if it looks like a space or is invisible."""
+def _stray_hint(rest: str) -> str:
+    """Name what a parser has stopped at, if it is a code fence, an unusual space or an invisible character."""
+    if rest.startswith("```"):
+        return "; remove the lines with ```"
+    char = rest[:1]
     if char.isascii() or unicodedata.category(char) not in ("Zs", "Cf"):
         return ""
     remedy = "replace it with an ordinary space" if char.isspace() else "remove it"

@@ -110,7 +110,7 @@ def read_settings(file: BinaryIO, path: str = "") -> SettingsFile:
     except (ValueError, RecursionError) as error:
         hint = json_hint(error) if isinstance(error, json.JSONDecodeError) else toml_hint(error, text)
         if text.lstrip().startswith(("//", "/*", "```")):
-            hint += ": remove the comment or the code fence at its start"
+            hint = ": remove the comment or the code fence at its start"
         if other := _name_format(path, text):
             hint += f". {other}"
         raise WrongFile(f"invalid {'JSON' if is_json else 'TOML'}: {error}{hint}") from None
