@@ -50,7 +50,8 @@ class Roles(State):
         self._become_follower(now, out)
 
     def _become_candidate(self, now: float, out: Effects) -> None:
-        round_ = max(self._plausibility.highest_round, self.promised.round) + 1  # a promise may have come with a state
+        # A copied snapshot can carry a higher promise than any message has shown.
+        round_ = max(self._plausibility.highest_round, self.promised.round) + 1
         self._plausibility.highest_round = round_
         candidate = Candidate(Ballot(round_, self.node), self._quorums)
         self._await_promises(candidate, now, out)

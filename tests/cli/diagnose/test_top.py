@@ -26,11 +26,11 @@ def test_a_sample_tells_rates_times_and_what_is_wrong() -> None:
     assert problem == "warning: The node at 127.0.0.1:7303 does not answer"
 
 
-async def test_programs_get_a_sample_a_line(shell: Shell) -> None:
+async def test_top_prints_one_json_sample_per_line_or_plain_text(shell: Shell) -> None:
     play(shell.nodes, "leader", "follower", "follower")
     outcome = await shell("top", "-o", "json", "--limit", "2", "--interval", "0.1")
     samples = [json.loads(line) for line in outcome.out.splitlines()]
     assert (outcome.code, [one["leader"] for one in samples]) == (0, [1, 1])
     assert samples[0]["time"] < samples[1]["time"]
-    outcome = await shell("top", "--limit", "1")  # no terminal is there to fill
+    outcome = await shell("top", "--limit", "1")  # Without a terminal, `top` prints plain text.
     assert outcome.out.startswith(b"All is well: node 1 leads, 3 of 3 nodes answer\n")
