@@ -5,6 +5,7 @@ Among five nodes, four promises elect a leader and two votes choose a value, or 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from random import Random
 
 import pytest
@@ -135,7 +136,7 @@ def connected_flags(out: Effects) -> set[bool]:
     return {beat.message.connected for beat in out.send_now if isinstance(beat.message, Heartbeat)}
 
 
-def exchange_heartbeats(replica: Replica, *peers: int) -> None:
+def exchange_heartbeats(replica: Replica, peers: Iterable[int]) -> None:
     """Complete a heartbeat round trip with each of `peers`, begun at NOW."""
     for beat in replica.on_timer(NOW).send_now:
         if isinstance(beat.message, Heartbeat) and beat.to in peers:
@@ -149,7 +150,7 @@ def test_a_node_starts_a_pre_vote_only_if_it_reaches_quorums_of_both_phases(phas
     """P20: it must be able both to win and to choose values. That takes four nodes here, counting itself."""
     for reached in (3, 4):
         replica = new_replica(phase2)
-        exchange_heartbeats(replica, *range(2, reached + 1))
+        exchange_heartbeats(replica, peers=range(2, reached + 1))
         pre_votes = [
             envelope for envelope in replica.on_timer(NOW + 0.2).send_now if isinstance(envelope.message, PreVote)
         ]
@@ -161,7 +162,7 @@ def test_a_leader_needs_contact_with_a_phase_2_quorum(phase1: int, phase2: int) 
     """P20: `reached` counts the leader too. `reached_s` returns the time of its last contact with a quorum."""
     for reached in (phase2 - 1, phase2):
         replica, out, is_enough = new_replica(phase2), Effects(), reached == phase2
-        exchange_heartbeats(replica, *range(2, reached + 1))
+        exchange_heartbeats(replica, peers=range(2, reached + 1))
 
         # A candidate never claims such contact.
         replica._become_candidate(NOW, Effects())
@@ -188,7 +189,7 @@ def test_a_follower_is_connected_if_it_could_be_elected_and_choose_values(phase1
     needed = max(phase1, phase2)
     for reached in (needed - 1, needed):
         replica = new_replica(phase2)
-        exchange_heartbeats(replica, *range(2, reached + 1))
+        exchange_heartbeats(replica, peers=range(2, reached + 1))
         assert connected_flags(replica.on_timer(NOW + 0.06)) == {reached == needed}
 
 

@@ -6,6 +6,8 @@ The window limits the slots in flight, and `has_room` says whether a client's va
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import pytest
 
 from paxoskv.paxos import log as log_module
@@ -50,7 +52,7 @@ class LeadingNode:
         self.vote(accept)
         return accept.slot
 
-    def receive_votes(self, *voters: int, slot: int, ballot: Ballot = OUR_BALLOT) -> bool:
+    def receive_votes(self, voters: Iterable[int], slot: int, ballot: Ballot = OUR_BALLOT) -> bool:
         """Deliver an Accepted from each voter. Return whether the last one lets the first open slot be committed."""
         return [self.leader.on_accepted(voter, Accepted(ballot=ballot, slot=slot)) for voter in voters][-1]
 
@@ -80,7 +82,7 @@ def test_recovery_respects_the_window_and_blocks_new_values_until_it_is_through(
     assert not node.leader.has_room()
 
     # Slot 1 is chosen. The free place goes to the third recovered value, and not to a client.
-    node.receive_votes(1, 2, slot=1)
+    node.receive_votes(voters=[1, 2], slot=1)
     node.commit_chosen_slots()
     assert node.propose_recovered_and_noop() == [3]
     assert not node.leader.has_room()
@@ -107,7 +109,7 @@ def test_a_leader_proposes_again_the_chosen_slots_that_it_cannot_read() -> None:
     assert node.propose_recovered_and_noop() == [2, 3, 4]
     assert node.leader.barrier_slot == 4
     for slot in (2, 3, 4):
-        assert node.receive_votes(1, 2, slot=slot)
+        assert node.receive_votes(voters=[1, 2], slot=slot)
         assert node.commit_chosen_slots() == [slot]
 
 
@@ -122,12 +124,12 @@ def test_the_window_bounds_the_slots_in_flight() -> None:
     assert not node.leader.has_room()
 
     # A quorum for slot 2 frees nothing while slot 1 is open.
-    node.receive_votes(1, 2, slot=2)
+    node.receive_votes(voters=[1, 2], slot=2)
     assert node.commit_chosen_slots() == []
     assert not node.leader.has_room()
 
     # A quorum for slot 1 frees both.
-    node.receive_votes(1, 2, slot=1)
+    node.receive_votes(voters=[1, 2], slot=1)
     assert node.commit_chosen_slots() == [1, 2]
     assert node.leader.has_room()
 
@@ -158,9 +160,9 @@ def test_a_quorum_of_distinct_voters_chooses() -> None:
     """P11: repeated votes of node 2 count once."""
     node = LeadingNode()
     node.propose_recovered_and_noop()
-    assert not node.receive_votes(2, slot=1)
-    assert not node.receive_votes(2, 2, slot=1)
-    assert node.receive_votes(3, slot=1)
+    assert not node.receive_votes(voters=[2], slot=1)
+    assert not node.receive_votes(voters=[2, 2], slot=1)
+    assert node.receive_votes(voters=[3], slot=1)
     assert node.commit_chosen_slots() == [1]
 
 
@@ -168,8 +170,8 @@ def test_our_own_vote_counts_like_any_other_when_it_is_durable() -> None:
     """P64: the vote of node 1 counts only when its own Accepted arrives, which follows the sync."""
     node = LeadingNode()
     node.propose_recovered_and_noop()
-    assert not node.receive_votes(2, slot=1)
-    assert node.receive_votes(1, slot=1)
+    assert not node.receive_votes(voters=[2], slot=1)
+    assert node.receive_votes(voters=[1], slot=1)
 
 
 @pytest.mark.parametrize("ballot", [OLD_BALLOT, Ballot(round=6, node=1), Ballot(round=5, node=2)])
@@ -177,8 +179,8 @@ def test_a_vote_of_another_ballot_does_not_count(ballot: Ballot) -> None:
     """P11: a value is chosen only by a quorum of votes in one ballot."""
     node = LeadingNode()
     node.propose_recovered_and_noop()
-    node.receive_votes(1, slot=1)
-    assert not node.receive_votes(2, slot=1, ballot=ballot)
+    node.receive_votes(voters=[1], slot=1)
+    assert not node.receive_votes(voters=[2], slot=1, ballot=ballot)
     assert node.commit_chosen_slots() == []
 
 
@@ -186,12 +188,12 @@ def test_votes_in_slots_that_are_not_in_flight_mean_nothing() -> None:
     """P31: late and stray votes are harmless."""
     node = LeadingNode()
     node.propose_recovered_and_noop()
-    node.receive_votes(1, 2, slot=1)
+    node.receive_votes(voters=[1, 2], slot=1)
     node.commit_chosen_slots()
 
     # Slot 1 is already chosen, and slot 99 was never proposed.
-    assert not node.receive_votes(2, 3, slot=1)
-    assert not node.receive_votes(2, 3, slot=99)
+    assert not node.receive_votes(voters=[2, 3], slot=1)
+    assert not node.receive_votes(voters=[2, 3], slot=99)
     assert node.commit_chosen_slots() == []
 
 
@@ -201,11 +203,11 @@ def test_slots_are_chosen_in_order() -> None:
     node.propose(b"x")
 
     # Slot 2 gets its quorum first, and has to wait.
-    assert not node.receive_votes(1, 2, slot=2)
+    assert not node.receive_votes(voters=[1, 2], slot=2)
     assert node.commit_chosen_slots() == []
 
     # Both are committed when slot 1 has one.
-    assert node.receive_votes(1, 3, slot=1)
+    assert node.receive_votes(voters=[1, 3], slot=1)
     assert node.commit_chosen_slots() == [1, 2]
 
 
@@ -216,7 +218,7 @@ def test_only_what_is_overdue_is_repeated_and_only_to_those_who_did_not_vote() -
     node.propose_recovered_and_noop()
     node.now = 10.5
     node.propose(b"late")
-    node.receive_votes(2, slot=1)
+    node.receive_votes(voters=[2], slot=1)
 
     # Only slot 1 is overdue, and only node 3 gets it again.
     out = Effects()
@@ -263,7 +265,7 @@ def test_a_large_recovered_value_is_sent_only_to_a_peer_that_asks_for_it() -> No
     ]
 
     # After its vote, a duplicate of that request is ignored.
-    node.receive_votes(3, slot=7)
+    node.receive_votes(voters=[3], slot=7)
     node.leader.on_lacks(3, Lacks(ballot=OUR_BALLOT, slot=7), node.out)
     assert len(node.out.send_now) == 1
 

@@ -7,6 +7,7 @@ leads, and NO_BALLOT otherwise. It says `connected` if the sender reaches a quor
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from random import Random
 
 import pytest
@@ -66,7 +67,7 @@ def role_of(replica: Replica) -> Role:
     return replica.role
 
 
-def exchange_heartbeats(replica: Replica, now: float, *peers: int) -> None:
+def exchange_heartbeats(replica: Replica, now: float, peers: Iterable[int]) -> None:
     """Complete a heartbeat round trip with each of `peers`."""
     beats = sent(replica.on_timer(now), Heartbeat)
     for envelope in beats:
@@ -88,7 +89,7 @@ def start_pre_vote(replica: Replica, now: float) -> int:
 
 def make_candidate(replica: Replica) -> tuple[Ballot, Effects]:
     """Let the replica win a pre-vote at NOW + 0.2. Return its ballot and the effects of that step."""
-    exchange_heartbeats(replica, NOW, 2)
+    exchange_heartbeats(replica, NOW, peers=[2])
     out = replica.on_message(sender=2, message=PreVoteReply(attempt=start_pre_vote(replica, NOW + 0.2)), now=NOW + 0.2)
     assert role_of(replica) is Role.CANDIDATE
     return replica.promised, out
@@ -128,7 +129,7 @@ def test_a_node_that_reaches_nobody_starts_no_pre_vote() -> None:
 
 def test_a_node_that_reaches_a_quorum_and_hears_no_leader_sends_a_pre_vote_to_all() -> None:
     replica = new_replica()
-    exchange_heartbeats(replica, NOW, 3)
+    exchange_heartbeats(replica, NOW, peers=[3])
     out = replica.on_timer(NOW + 0.2)
     assert [envelope.to for envelope in sent(out, PreVote)] == [2, 3]
     assert replica.promised == NO_BALLOT, "a pre-vote raises no ballot"
@@ -137,7 +138,7 @@ def test_a_node_that_reaches_a_quorum_and_hears_no_leader_sends_a_pre_vote_to_al
 def test_duplicate_and_stale_pre_vote_replies_make_no_candidate() -> None:
     """P19, P31: among five nodes, two distinct peers must answer the current attempt."""
     replica = new_replica(nodes=5)
-    exchange_heartbeats(replica, NOW, 2, 3)
+    exchange_heartbeats(replica, NOW, peers=[2, 3])
     attempt = start_pre_vote(replica, NOW + 0.2)
 
     # Node 2 answers twice, and nodes 3 and 4 answer other attempts.
@@ -161,7 +162,7 @@ def test_a_lagging_node_delays_its_pre_vote_once_and_then_starts_it() -> None:
     """P20b: an up-to-date peer should win, but the lagging node may be the only one that reaches a quorum."""
     for ahead, is_laggard in ((4, False), (5, True)):
         replica = new_replica()
-        exchange_heartbeats(replica, NOW, 2)
+        exchange_heartbeats(replica, NOW, peers=[2])
 
         # Node 2 reports that it is ahead. More than the window of four slots counts as lagging.
         replica.on_message(
@@ -178,12 +179,12 @@ def test_a_lagging_node_delays_its_pre_vote_once_and_then_starts_it() -> None:
 def test_a_node_campaigns_only_if_it_could_also_finish_phase_2() -> None:
     """With phase-1 quorums of 2 and phase-2 quorums of 4, one peer is enough to win and too few to lead."""
     replica = new_replica(nodes=5, phase2=4)
-    exchange_heartbeats(replica, NOW, 2)
+    exchange_heartbeats(replica, NOW, peers=[2])
     assert sent(replica.on_timer(NOW + 0.2), PreVote) == []
 
     # Three peers are enough for both phases.
     other = new_replica(nodes=5, phase2=4)
-    exchange_heartbeats(other, NOW, 2, 3, 4)
+    exchange_heartbeats(other, NOW, peers=[2, 3, 4])
     assert len(sent(other.on_timer(NOW + 0.2), PreVote)) == 4
 
 
@@ -271,7 +272,7 @@ def test_a_node_with_a_stalled_disk_does_not_campaign() -> None:
 
     # This vote is never reported as synced.
     replica.on_message(sender=2, message=Accept(ballot=LOW, slot=1, value=b"x", commit_slot=0), now=NOW - 1)
-    exchange_heartbeats(replica, NOW, 2)
+    exchange_heartbeats(replica, NOW, peers=[2])
     assert sent(replica.on_timer(NOW + 0.3), PreVote) == []
 
 
@@ -335,7 +336,7 @@ def test_a_heartbeat_ack_with_a_higher_promise_deposes_the_leader() -> None:
 def test_a_node_that_promised_another_candidate_delays_its_own_pre_vote() -> None:
     """P19: that candidate gets time to win before it is outbid."""
     replica = new_replica()
-    exchange_heartbeats(replica, NOW, 2)
+    exchange_heartbeats(replica, NOW, peers=[2])
     replica.on_message(sender=2, message=Prepare(ballot=LOW, from_slot=1), now=NOW + 0.1)
     assert sent(replica.on_timer(NOW + 0.2), PreVote) == []
 
@@ -483,7 +484,7 @@ def test_a_leader_whose_disk_stands_still_steps_down() -> None:
 
     # For over eight seconds, the links work and node 2 reports that it is able to lead.
     for ms in range(200, 8_800, 10):
-        exchange_heartbeats(replica, NOW + ms / 1000, 2, 3)
+        exchange_heartbeats(replica, NOW + ms / 1000, peers=[2, 3])
         replica.on_message(sender=2, message=Ability(disk=DiskState(), able=(2,)), now=NOW + ms / 1000)
     assert role_of(replica) is Role.FOLLOWER
 
@@ -536,7 +537,7 @@ def test_an_unanswered_accept_is_repeated_to_a_peer_within_reach() -> None:
     ballot, _ = make_leader(replica)
 
     # Nobody has voted for the opening no-op, and only node 2 answers heartbeats.
-    exchange_heartbeats(replica, NOW + 0.3, 2)
+    exchange_heartbeats(replica, NOW + 0.3, peers=[2])
     accepts = sent(replica.on_timer(NOW + 0.41), Accept)
     assert accepts == [Envelope(to=2, message=Accept(ballot=ballot, slot=1, value=NOOP, commit_slot=0))]
 
@@ -595,7 +596,7 @@ def test_a_candidate_whose_process_is_gone_is_awaited_no_more() -> None:
 
 def test_a_peer_whose_process_is_gone_is_not_heard() -> None:
     replica = new_replica()
-    exchange_heartbeats(replica, NOW, 2, 3)
+    exchange_heartbeats(replica, NOW, peers=[2, 3])
     replica.on_peer_down(3, NOW)
     assert (replica.hears(2, NOW), replica.hears(3, NOW)) == (True, False)
 

@@ -271,7 +271,7 @@ class Cluster:
         """Make `node` the leader of all nodes that it can reach, by dropping the PreVotes of the others."""
         for leader in self.leaders():
             if leader != node:
-                self.carry_out(self.nodes[leader], self.replica(leader).step_down(self.local_s(leader)))
+                self.step_down(leader)
         deadline_s = self.now + 4 * TIMEOUT_S
         while self.leaders() != [node] or not self.replica(node).can_propose():
             assert self.now < deadline_s, f"node {node} was not elected; leaders {self.leaders()}"
@@ -291,7 +291,7 @@ class Cluster:
         others = [packet for packet in self.wire if not isinstance(packet.message, Heartbeat | HeartbeatAck)]
         self.wire.clear()
         if self.replica(node).role is not Role.FOLLOWER:
-            self.carry_out(self.nodes[node], self.replica(node).step_down(self.local_s(node)))
+            self.step_down(node)
         deadline_s = self.now + 4 * TIMEOUT_S
         while self.replica(node).role is not Role.CANDIDATE:
             assert self.now < deadline_s, f"node {node} did not become a candidate"
@@ -317,6 +317,18 @@ class Cluster:
             elif not isinstance(message, PreVote):
                 left.append(packet)
         return left
+
+    def step_down(self, node: NodeId) -> None:
+        """Let a leader or a candidate give up, as it does before a clean stop."""
+        self.carry_out(self.nodes[node], self.replica(node).step_down(self.local_s(node)))
+
+    def hand_over(self, node: NodeId, successor: NodeId) -> None:
+        """Let the leader `node` begin a transfer of its leadership. Its messages stay on the wire."""
+        self.carry_out(self.nodes[node], self.replica(node).hand_over(successor, self.local_s(node)))
+
+    def bar_from_leading(self, node: NodeId) -> None:
+        """Forbid `node` to lead, as when its state differs from that of the majority. It still votes."""
+        self.carry_out(self.nodes[node], self.replica(node).bar(True, self.local_s(node)))
 
     def propose(self, node: NodeId, value: Value) -> Slot:
         """Propose at a leader; its messages lie on the wire. Returns the slot."""
@@ -344,6 +356,14 @@ class Cluster:
     def fill_disk(self, node: NodeId, is_full: bool = True) -> None:
         """From now on the disk of this node takes no votes, or takes them again."""
         self.carry_out(self.nodes[node], self.replica(node).on_disk_full(is_full, self.local_s(node)))
+
+    def notice_damage(self, node: NodeId, slots: Collection[Slot]) -> None:
+        """Tell the running `node` that its records of `slots` are damaged."""
+        self.carry_out(self.nodes[node], self.replica(node).on_damaged(slots, self.local_s(node)))
+
+    def notice_dead_peer(self, node: NodeId, peer: NodeId) -> None:
+        """Tell `node` that the port of `peer` refuses connections, so that it need not wait for a timeout."""
+        self.carry_out(self.nodes[node], self.replica(node).on_peer_down(peer, self.local_s(node)))
 
     def hold_disk(self, node: NodeId) -> None:
         """From now on nothing of this node becomes durable, until `release_disk` or `sync`."""

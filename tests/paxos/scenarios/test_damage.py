@@ -5,6 +5,8 @@ A node's `known_slot` says how far it knows the log to be chosen. Its commit slo
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import pytest
 
 from paxoskv.paxos import log
@@ -17,7 +19,7 @@ from tests.paxos.world import Cluster
 pytestmark = pytest.mark.core
 
 
-def restart_with_damaged_slots(cluster: Cluster, node: int, *slots: int) -> None:
+def restart_with_damaged_slots(cluster: Cluster, node: int, slots: Iterable[int]) -> None:
     """The records of `slots` turn out to be damaged at the node's next start."""
     cluster.crash(node)
     cluster.nodes[node].journal.damaged |= set(slots)
@@ -42,7 +44,7 @@ def test_a_damaged_chosen_record_is_fetched_and_the_rest_read_from_the_journal()
     elect_node_1_and_write(cluster)
 
     # Node 3 finds slots 4 and 5 damaged.
-    restart_with_damaged_slots(cluster, 3, 4, 5)
+    restart_with_damaged_slots(cluster, node=3, slots=[4, 5])
     assert cluster.commit_slots()[3] == 3, "it can apply only the slots before the damage"
     assert cluster.replica(3).log.known_slot == 7, "its journal says that slots up to 7 are chosen"
 
@@ -70,7 +72,7 @@ def test_a_node_fails_reads_while_it_repairs_its_journal() -> None:
     elect_node_1_and_write(cluster)
 
     # Node 3 finds slot 4 damaged. It knows the leader, but still fails a read at once.
-    restart_with_damaged_slots(cluster, 3, 4)
+    restart_with_damaged_slots(cluster, node=3, slots=[4])
     cluster.now += 0.05
     cluster.run_timers()
     for packet in cluster.take(Heartbeat, frm=1, to=3):
@@ -91,7 +93,7 @@ def test_a_node_recovers_when_all_its_chosen_records_are_damaged() -> None:
     elect_node_1_and_write(cluster)
 
     # Node 3 finds slots 1 to 8 damaged, and fetches them from its peers.
-    restart_with_damaged_slots(cluster, 3, *range(1, 9))
+    restart_with_damaged_slots(cluster, node=3, slots=range(1, 9))
     cluster.tick(0.5)
     assert_repaired(cluster, node=3)
 
@@ -102,7 +104,7 @@ def test_a_repairing_node_votes_in_new_slots_meanwhile() -> None:
 
     # Node 3 is dead, so every write needs node 2, which finds slot 4 damaged.
     cluster.crash(3)
-    restart_with_damaged_slots(cluster, 2, 4)
+    restart_with_damaged_slots(cluster, node=2, slots=[4])
 
     # Its requests for that slot are lost, so it cannot finish the repair.
     for _ in range(20):
@@ -132,7 +134,7 @@ def damage_the_only_live_copy_of_slot_2(cluster: Cluster) -> None:
     cluster.write(1, b"chosen", b"a", b"b", b"c")
     assert cluster.nodes[2].journal.commit_slot == 3
     cluster.crash(1)
-    restart_with_damaged_slots(cluster, 2, 2)
+    restart_with_damaged_slots(cluster, node=2, slots=[2])
     cluster.heal()
 
 
@@ -182,7 +184,7 @@ def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_f
 
     # The leader dies, and node 2 finds slot 2 damaged.
     cluster.crash(1)
-    restart_with_damaged_slots(cluster, 2, 2)
+    restart_with_damaged_slots(cluster, node=2, slots=[2])
     cluster.heal()
 
     # The Promise of node 2 says nothing about slot 3, so node 3 cannot lead yet.
@@ -205,7 +207,7 @@ def test_no_leader_is_elected_if_every_copy_of_a_chosen_slot_is_damaged() -> Non
 
     # Node 1 returns, but its copy of slot 2 is damaged too.
     cluster.start(1)
-    restart_with_damaged_slots(cluster, 1, 2)
+    restart_with_damaged_slots(cluster, node=1, slots=[2])
     cluster.tick(5.0)
     assert cluster.leaders() == []
     assert cluster.chosen[2] == b"chosen"
@@ -269,7 +271,7 @@ def test_a_repair_survives_a_crash_at_any_point(synced: int) -> None:
     elect_node_1_and_write(cluster)
 
     # Node 3 repairs four slots, but only the first `synced` disk writes become durable.
-    restart_with_damaged_slots(cluster, 3, 2, 4, 5, 7)
+    restart_with_damaged_slots(cluster, node=3, slots=[2, 4, 5, 7])
     cluster.hold_disk(3)
     cluster.tick(0.4)
     cluster.sync(3, synced)
@@ -285,7 +287,7 @@ def test_a_repair_survives_a_change_of_leader() -> None:
     elect_node_1_and_write(cluster)
 
     # Node 3 finds slot 4 damaged. Run until it asks for that slot.
-    restart_with_damaged_slots(cluster, 3, 4)
+    restart_with_damaged_slots(cluster, node=3, slots=[4])
     while not cluster.on_wire(CatchUp, frm=3):
         cluster.now += 0.01
         cluster.run_timers()
@@ -324,7 +326,7 @@ def test_a_late_accept_does_not_replace_a_damaged_chosen_value() -> None:
 
     # The record of node 2 is damaged when the old Accept arrives. Node 2 does not vote for it.
     cluster.crash(3)
-    restart_with_damaged_slots(cluster, 2, slot)
+    restart_with_damaged_slots(cluster, node=2, slots=[slot])
     cluster.put(late)
     cluster.settle()
     assert slot in cluster.replica(2).damaged_slots
@@ -348,7 +350,7 @@ def test_phase_1_needs_a_majority_of_intact_records_for_an_open_slot() -> None:
 
     # Nodes 2, 3 and 4 remain. They are a majority, but the vote of node 2 is damaged.
     cluster.crash(1)
-    restart_with_damaged_slots(cluster, 2, slot)
+    restart_with_damaged_slots(cluster, node=2, slots=[slot])
     cluster.crash(5)
     cluster.tick(1.0)
     assert cluster.leaders() == [], "only nodes 3 and 4 can report on the slot"
@@ -386,7 +388,7 @@ def test_damage_found_later_is_repaired_by_peers(monkeypatch: pytest.MonkeyPatch
 
     # Node 3 finds three old records damaged while it runs.
     cluster.nodes[3].journal.damaged = {2, 3, 5}
-    cluster.carry_out(cluster.nodes[3], cluster.replica(3).on_damaged(slots=[2, 3, 5], now=cluster.now))
+    cluster.notice_damage(3, slots=[2, 3, 5])
     assert cluster.replica(3).damaged_slots == [2, 3, 5]
 
     # It cannot reach the leader, so it has to get them from node 2.
@@ -404,7 +406,7 @@ def test_a_leader_repairs_its_journal_without_resigning(monkeypatch: pytest.Monk
 
     # The leader finds slot 3 damaged, and has to fetch it from a follower.
     cluster.nodes[1].journal.damaged = {3}
-    cluster.carry_out(cluster.nodes[1], cluster.replica(1).on_damaged(slots=[3], now=cluster.now))
+    cluster.notice_damage(1, slots=[3])
     cluster.tick(0.5)
     assert cluster.leaders() == [1]
     assert_repaired(cluster, node=1)
@@ -435,7 +437,7 @@ def test_a_repair_lost_in_a_crash_is_done_again(monkeypatch: pytest.MonkeyPatch)
     # Node 3 repairs slot 3, but the new record is never synced.
     cluster.hold_disk(3)
     cluster.nodes[3].journal.damaged = {3}
-    cluster.carry_out(cluster.nodes[3], cluster.replica(3).on_damaged(slots=[3], now=cluster.now))
+    cluster.notice_damage(3, slots=[3])
     cluster.tick(0.2)
     assert cluster.replica(3).damaged_slots == []
 
@@ -451,7 +453,7 @@ def test_a_repair_handles_further_damage_found_while_reading_the_journal() -> No
     elect_node_1_and_write(cluster)
 
     # Node 3 finds slot 4 damaged at its start. Slot 6 goes bad after that check.
-    restart_with_damaged_slots(cluster, 3, 4)
+    restart_with_damaged_slots(cluster, node=3, slots=[4])
     cluster.nodes[3].journal.damaged.add(6)
     cluster.tick(1.0)
     assert_repaired(cluster, node=3)
@@ -574,7 +576,7 @@ def test_five_nodes_need_a_full_phase_1_quorum_of_undamaged_reports(phase2: int,
     assert cluster.chosen[slot] == b"last"
 
 
-def choose_value_known_only_to_node_1(cluster: Cluster, *voters: int) -> int:
+def choose_value_known_only_to_node_1(cluster: Cluster, voters: Iterable[int]) -> int:
     """Node 1 and `voters` choose "x". Only node 1 learns that, and then restarts. Return the slot."""
     cluster.elect(1)
     slot = cluster.propose(1, b"x")
@@ -594,7 +596,7 @@ def test_a_leader_recovers_a_damaged_chosen_value_from_the_votes_of_its_peers(
 ) -> None:
     """P5: no peer knows that the slot is chosen, so an ordinary catch-up cannot supply it."""
     cluster = Cluster(nodes)
-    slot = choose_value_known_only_to_node_1(cluster, *voters)
+    slot = choose_value_known_only_to_node_1(cluster, voters=voters)
 
     # The record is damaged after the start, and node 1 leads again.
     cluster.nodes[1].journal.damaged.add(slot)
@@ -612,7 +614,7 @@ def test_a_leader_recovers_a_damaged_chosen_value_from_the_votes_of_its_peers(
 def test_a_damaged_chosen_value_is_not_guessed_from_too_few_votes() -> None:
     """P2b: the peers that answer must include one that voted for the chosen value."""
     cluster = Cluster()
-    slot = choose_value_known_only_to_node_1(cluster, 3)
+    slot = choose_value_known_only_to_node_1(cluster, voters=[3])
 
     # The record of node 1 is damaged, and the only other voter, node 3, dies.
     cluster.nodes[1].journal.damaged.add(slot)
@@ -659,7 +661,7 @@ def test_a_late_accept_does_not_replace_a_learned_value_whose_record_is_damaged(
 
     # Its vote for the second old Accept also records that the slot is chosen. Then the no-op's record is damaged.
     cluster.hand(next_one)
-    restart_with_damaged_slots(cluster, 3, slot)
+    restart_with_damaged_slots(cluster, node=3, slots=[slot])
     assert cluster.replica(3).log.known_slot == slot
 
     # The first old Accept arrives. Node 3 must not take its value for the chosen one.

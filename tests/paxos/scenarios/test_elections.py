@@ -248,7 +248,7 @@ def test_a_paused_leader_wakes_up_deposed() -> None:
 def test_a_leader_that_steps_down_is_replaced_within_an_election_timeout() -> None:
     cluster = Cluster()
     cluster.elect(1)
-    cluster.carry_out(cluster.nodes[1], cluster.replica(1).step_down(cluster.now))
+    cluster.step_down(1)
     cluster.tick_until("a successor", leader_in=[1, 2, 3], within_s=TIMEOUT_S)
 
 
@@ -259,7 +259,7 @@ def test_a_leader_known_to_be_dead_is_replaced_within_an_election_timeout() -> N
 
     # The followers find that its port refuses connections.
     for node in (2, 3):
-        cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(1, cluster.now))
+        cluster.notice_dead_peer(node, peer=1)
     cluster.tick_until("a successor", leader_in=[2, 3], within_s=TIMEOUT_S)
 
 

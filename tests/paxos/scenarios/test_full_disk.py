@@ -35,7 +35,7 @@ def test_a_leader_whose_disk_is_full_makes_way_soon_and_does_not_come_back() -> 
 
     # Node 1 wins none of the later elections.
     for node in (2, 3):
-        cluster.carry_out(cluster.nodes[node], cluster.replica(node).step_down(cluster.now))
+        cluster.step_down(node)
         cluster.tick(1.0)
         assert cluster.leaders() in ([2], [3])
 
@@ -80,8 +80,7 @@ def test_followers_with_full_disks_do_not_vote_for_a_new_write() -> None:
     cluster = Cluster()
     cluster.elect(1)
     set_disks_full(cluster, 2, 3)
-    slot, effects = cluster.replica(1).propose(b"a", cluster.now)
-    cluster.carry_out(cluster.nodes[1], effects)
+    slot = cluster.propose(1, b"a")
     cluster.settle()
 
     # Neither follower stores a vote, so the slot is not chosen.
@@ -99,13 +98,12 @@ def test_a_value_in_flight_when_the_disks_fill_up_is_chosen_under_the_next_leade
 
     # The followers' disks are full, so a proposal stays open.
     set_disks_full(cluster, 2, 3)
-    _, effects = cluster.replica(1).propose(b"in flight", cluster.now)
-    cluster.carry_out(cluster.nodes[1], effects)
+    cluster.propose(1, b"in flight")
     cluster.settle()
 
     # The leader's disk fills up too, and it steps down. The next leader gets the value chosen.
     set_disks_full(cluster, 1)
-    cluster.carry_out(cluster.nodes[1], cluster.replica(1).step_down(cluster.now))
+    cluster.step_down(1)
     cluster.tick(3.0)
     (leader,) = cluster.leaders()
     assert b"in flight" in cluster.chosen.values()

@@ -6,6 +6,8 @@ acceptor that does not have the value answers Lacks.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import pytest
 
 from paxoskv.paxos import acceptor
@@ -33,7 +35,7 @@ def settle_and_list_large_values(cluster: Cluster) -> list[bytes]:
     return values
 
 
-def propose_large_value_and_crash(cluster: Cluster, *voters: int) -> int:
+def propose_large_value_and_crash(cluster: Cluster, voters: Iterable[int]) -> int:
     """Node 1 proposes a large value, for which `voters` vote, and dies; return its slot."""
     cluster.elect(1)
     slot = cluster.propose(1, LARGE)
@@ -49,7 +51,7 @@ def test_a_candidate_recovers_its_own_large_value_without_receiving_it() -> None
     cluster = Cluster()
 
     # Nodes 1 and 2 vote for a large value, and node 1 dies.
-    slot = propose_large_value_and_crash(cluster, 2)
+    slot = propose_large_value_and_crash(cluster, voters=[2])
 
     # Both Prepares of node 2 list that vote.
     cluster.campaign(2)
@@ -67,7 +69,7 @@ def test_a_value_that_both_survivors_hold_does_not_travel_at_all() -> None:
     cluster = Cluster()
 
     # Nodes 2 and 3 vote for a large value, and the leader dies.
-    slot = propose_large_value_and_crash(cluster, 2, 3)
+    slot = propose_large_value_and_crash(cluster, voters=[2, 3])
 
     # Node 3 recovers the slot, and no message carries the value.
     cluster.campaign(3)
@@ -80,7 +82,7 @@ def test_a_promise_carries_a_large_value_that_the_candidate_lacks() -> None:
     cluster = Cluster()
 
     # Nodes 1 and 2 vote for a large value, and node 1 dies.
-    slot = propose_large_value_and_crash(cluster, 2)
+    slot = propose_large_value_and_crash(cluster, voters=[2])
 
     # Node 3 gets the value in the Promise of node 2, and does not send it back.
     cluster.campaign(3)
@@ -188,7 +190,7 @@ def test_a_value_that_arrives_in_pieces_keeps_phase_1_alive() -> None:
     cluster = Cluster()
 
     # Node 2 campaigns. The Promise of node 3 carries a large value, and is delayed.
-    propose_large_value_and_crash(cluster, 3)
+    propose_large_value_and_crash(cluster, voters=[3])
     cluster.campaign(2)
     cluster.deliver(Prepare)
     promise = cluster.take(Promise, to=2, frm=3)
@@ -216,7 +218,7 @@ def test_a_value_that_arrives_in_pieces_keeps_phase_1_alive() -> None:
 
 def test_a_candidate_that_died_is_not_waited_for() -> None:
     cluster = Cluster()
-    propose_large_value_and_crash(cluster, 3)
+    propose_large_value_and_crash(cluster, voters=[3])
 
     # Node 3 promises node 2, and waits for it to finish phase 1.
     cluster.campaign(2)

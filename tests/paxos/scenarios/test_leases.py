@@ -188,7 +188,7 @@ def test_followers_neither_consent_nor_campaign_during_the_leader_lease() -> Non
     # The followers believe that the leader is dead. Without a lease, they would campaign at once.
     cluster.isolate(1)
     for node in (2, 3):
-        cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(1, cluster.local_s(node)))
+        cluster.notice_dead_peer(node, peer=1)
 
     # During the lease, they do not campaign, and do not answer a PreVote.
     cluster.tick(LEASE.length_s - 0.1)
@@ -229,7 +229,7 @@ def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grant
 def test_the_lease_ends_with_the_leadership(how: str) -> None:
     cluster = cluster_with_lease_at_node_1()
     if how == "steps down":
-        cluster.carry_out(cluster.nodes[1], cluster.replica(1).step_down(cluster.local_s(1)))
+        cluster.step_down(1)
     elif how == "promised another":
         cut_from_leader_for_one_lease(cluster, node=3)
         cluster.heal()
@@ -308,7 +308,7 @@ def test_a_lease_is_safe_at_the_largest_allowed_clock_drift(rates: dict[int, flo
     # The followers believe that the leader is dead, and campaign as early as they may.
     cluster.isolate(1)
     for node in (2, 3):
-        cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(1, cluster.local_s(node)))
+        cluster.notice_dead_peer(node, peer=1)
 
     # `Cluster` fails the test if one of them leads while node 1 has its lease.
     cluster.tick_until("another leader", leader_in=[2, 3])
@@ -321,7 +321,7 @@ def test_the_lease_check_catches_clocks_that_drift_more_than_allowed() -> None:
     # The followers believe that the leader is dead, and their fast clocks end the lease too early.
     cluster.isolate(1)
     for node in (2, 3):
-        cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(1, cluster.local_s(node)))
+        cluster.notice_dead_peer(node, peer=1)
     with pytest.raises(AssertionError, match="leads while node 1 has a lease"):
         cluster.tick_until("another leader", leader_in=[2, 3])
 
@@ -362,9 +362,7 @@ def test_no_node_leads_during_the_lease_of_another_under_random_faults(seed: int
                 cluster.cut_one_way(node, rng.randrange(1, nodes + 1))
             case 4:
                 for other in cluster.nodes:
-                    cluster.carry_out(
-                        cluster.nodes[other], cluster.replica(other).on_peer_down(node, cluster.local_s(other))
-                    )
+                    cluster.notice_dead_peer(other, peer=node)
             case _:
                 cluster.heal()
         cluster.tick(rng.uniform(0.0, 0.5))

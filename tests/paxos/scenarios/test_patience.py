@@ -70,7 +70,7 @@ def test_a_leader_with_slow_links_does_not_resign_for_a_node_that_cannot_lead(ob
 
     # Node 2 is barred from leading because its state is wrong, or its disk does not sync.
     if obstacle == "state":
-        cluster.carry_out(cluster.nodes[2], cluster.replica(2).bar(is_barred=True, now=cluster.now))
+        cluster.bar_from_leading(2)
     else:
         cluster.hold_disk(2)
     cluster.propose(1, b"v")
@@ -179,15 +179,15 @@ def test_a_leader_says_why_it_has_resigned():
     cluster = SlowCluster()
 
     # Node 1 hands the leadership to node 2.
-    cluster.carry_out(cluster.nodes[1], cluster.replica(1).hand_over(successor=2, now=cluster.now))
+    cluster.hand_over(1, successor=2)
     cluster.tick(0.2)
 
     # Node 2 steps down to stop.
-    cluster.carry_out(cluster.nodes[2], cluster.replica(2).step_down(cluster.now))
+    cluster.step_down(2)
 
     # Node 3 is elected, and then barred from leading because its state is wrong.
     cluster.elect(3)
-    cluster.carry_out(cluster.nodes[3], cluster.replica(3).bar(is_barred=True, now=cluster.now))
+    cluster.bar_from_leading(3)
     assert [reason.split(" under ")[0] for reason in cluster.resignations] == [
         "node 2 campaigns",
         "this node is stopping",

@@ -115,8 +115,7 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
 
     # Node 2 learns from node 1 that slot 2 is chosen.
     cluster.cut(1, 3)
-    step_down = cluster.replica(1).step_down(cluster.now)
-    cluster.carry_out(cluster.nodes[1], step_down)
+    cluster.step_down(1)
     cluster.run_timers()
     cluster.deliver(Heartbeat, frm=1, to=2)
     cluster.deliver(CatchUp, to=1)

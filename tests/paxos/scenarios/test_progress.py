@@ -122,8 +122,8 @@ def test_a_leader_stays_if_the_only_able_node_must_not_lead():
 
     # Both followers are barred from leading, as they would be if their state were wrong.
     cluster.cut(1, 3)
-    cluster.carry_out(cluster.nodes[2], cluster.replica(2).bar(is_barred=True, now=cluster.now))
-    cluster.carry_out(cluster.nodes[3], cluster.replica(3).bar(is_barred=True, now=cluster.now))
+    cluster.bar_from_leading(2)
+    cluster.bar_from_leading(3)
     cluster.tick(1)
 
     # The leader's disk fills up, and nobody can take over.
@@ -224,7 +224,7 @@ def test_a_node_that_is_not_able_refuses_a_transfer():
     cluster.tick(1)
 
     # The leader tries to hand over to node 2, which declines.
-    cluster.carry_out(cluster.nodes[1], cluster.replica(1).hand_over(successor=2, now=cluster.now))
+    cluster.hand_over(1, successor=2)
     assert "a disk that takes votes" in cluster.replica(2).why_not_leading(cluster.now)
     assert_node_1_stays_leader_and_serves_reads(cluster)
 
@@ -240,7 +240,7 @@ def test_a_candidate_stops_waiting_for_a_hung_disk_once_another_node_is_able():
     cluster.hold_disk(2)
 
     # Node 1 campaigns again. It has the promise of node 3, and keeps waiting for that of node 2.
-    cluster.carry_out(cluster.nodes[1], cluster.replica(1).step_down(cluster.now))
+    cluster.step_down(1)
     cluster.tick(Timing().hung_s + 2)
     assert cluster.replica(1).role is Role.CANDIDATE
 
@@ -260,7 +260,7 @@ def test_a_leader_with_a_full_disk_stays_if_a_successor_would_need_a_dead_node()
     # Node 3 dies just then, and both others notice at once.
     cluster.crash(3)
     for node in (1, 2):
-        cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(3, cluster.now))
+        cluster.notice_dead_peer(node, peer=3)
     assert_node_1_stays_leader_and_serves_reads(cluster)
 
 

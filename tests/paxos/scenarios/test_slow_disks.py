@@ -19,7 +19,7 @@ def cluster_led_by_node_1(nodes=3, seed=1):
     return cluster
 
 
-def hold_disks_and_propose(cluster, *nodes):
+def hold_disks_and_propose(cluster, nodes):
     """Stop the syncs of `nodes`, and let node 1 propose "slow". Return the slot."""
     for node in nodes:
         cluster.hold_disk(node)
@@ -46,7 +46,7 @@ def test_a_leader_stays_and_serves_reads_if_no_other_node_would_do_better(slow):
     cluster = cluster_led_by_node_1()
 
     # A majority of the disks hang, including the leader's. Reads need no disk.
-    slot, ballot = hold_disks_and_propose(cluster, *slow), cluster.replica(1).ballot
+    slot, ballot = hold_disks_and_propose(cluster, nodes=slow), cluster.replica(1).ballot
     cluster.tick(Timing().hung_s + 1)
     token = cluster.read(3)
     cluster.settle()
@@ -64,7 +64,7 @@ def test_a_leader_whose_disk_alone_is_slow_serves_without_it_until_it_hangs(node
     cluster = cluster_led_by_node_1(nodes)
 
     # The leader's disk stops, but the followers' votes are enough for writes.
-    hold_disks_and_propose(cluster, 1)
+    hold_disks_and_propose(cluster, nodes=[1])
     cluster.tick(Timing().hung_s)
     slot, token = cluster.propose(1, b"still quick"), cluster.read(1)
     cluster.settle()
@@ -79,7 +79,7 @@ def test_a_leader_whose_backlog_holds_up_writes_makes_way_for_better_disks(slow,
     cluster = cluster_led_by_node_1()
 
     # Writes queue up behind the leader's disk.
-    hold_disks_and_propose(cluster, *slow)
+    hold_disks_and_propose(cluster, nodes=slow)
     cluster.propose(1, b"more")
     cluster.replica(1).is_backlogged = True
 
@@ -96,7 +96,7 @@ def test_a_leader_with_a_backlog_stays_if_a_successor_would_need_its_disk():
     cluster.tick(1)
 
     # Writes queue up behind its disk, but resigning would not help.
-    hold_disks_and_propose(cluster, 1)
+    hold_disks_and_propose(cluster, nodes=[1])
     cluster.replica(1).is_backlogged = True
     cluster.tick(TIMEOUT_S + 0.15)
     assert cluster.leaders() == [1]
@@ -107,7 +107,7 @@ def test_a_leader_with_a_hung_disk_makes_way_for_a_quorum_that_it_cannot_see():
 
     # The leader cannot reach node 3, and its disk stops. It stays while the disk is merely slow.
     cluster.cut(1, 3)
-    hold_disks_and_propose(cluster, 1)
+    hold_disks_and_propose(cluster, nodes=[1])
     cluster.tick(3)
     assert cluster.leaders() == [1]
 
@@ -159,11 +159,11 @@ def test_a_slow_leader_stays_if_its_successor_does_not_take_over():
     ballot = cluster.replica(1).ballot
 
     # No disk syncs.
-    hold_disks_and_propose(cluster, 1, 2, 3)
+    hold_disks_and_propose(cluster, nodes=[1, 2, 3])
     cluster.tick(2)
 
     # Node 2 therefore declines a transfer, and node 1 goes on under its ballot.
-    cluster.carry_out(cluster.nodes[1], cluster.replica(1).hand_over(successor=2, now=cluster.now))
+    cluster.hand_over(1, successor=2)
     cluster.tick(2 * TIMEOUT_S)
     assert cluster.replica(1).can_propose()
     assert [cluster.replica(node).ballot for node in cluster.nodes] == [ballot] * 3
@@ -174,7 +174,7 @@ def test_a_proposal_that_has_only_just_been_sent_does_not_make_the_followers_loo
     cluster = cluster_led_by_node_1()
 
     # Only the leader's disk is slow.
-    hold_disks_and_propose(cluster, 1)
+    hold_disks_and_propose(cluster, nodes=[1])
     cluster.tick(TIMEOUT_S + 0.15)
 
     # Writes queue up behind it. The leader resigns, although no follower has answered its newest proposal.
@@ -188,11 +188,11 @@ def test_one_slow_sync_raises_the_estimated_sync_time_only_while_slots_are_open(
     cluster = cluster_led_by_node_1()
 
     # One sync takes 0.3 s. With no slot open, the estimate ignores it as an outlier.
-    hold_disks_and_propose(cluster, 1)
+    hold_disks_and_propose(cluster, nodes=[1])
     cluster.tick(0.3)
     cluster.release_disk(1)
     assert [cluster.replica(node).sync_s(cluster.now) for node in (1, 2)] == [0, 0]
 
     # With a slot open, the leader expects the next sync to take as long.
-    hold_disks_and_propose(cluster, 1)
+    hold_disks_and_propose(cluster, nodes=[1])
     assert cluster.replica(1).sync_s(cluster.now) == pytest.approx(0.3)

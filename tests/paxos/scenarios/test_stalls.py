@@ -86,7 +86,7 @@ def test_a_recent_stall_does_not_delay_the_replacement_of_a_leader_known_to_be_d
     # The followers find that the leader's port refuses connections, and wait only for its lease.
     cluster.crash(1)
     for node in (2, 3):
-        cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(1, cluster.now))
+        cluster.notice_dead_peer(node, peer=1)
     cluster.tick_until("a successor", within_s=TIMEOUT_S, leader_in=[2, 3])
 
 

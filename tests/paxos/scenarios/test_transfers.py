@@ -29,17 +29,12 @@ def cluster_led_by_node_1(nodes: int = 3, **more: object) -> Cluster:
     return cluster
 
 
-def hand_over(cluster: Cluster, successor: int, leader: int = 1) -> None:
-    """Let the leader begin a transfer. Its messages stay on the wire."""
-    cluster.carry_out(cluster.nodes[leader], cluster.replica(leader).hand_over(successor, cluster.local_s(leader)))
-
-
 @pytest.mark.parametrize("successor", [2, 3])
 @pytest.mark.parametrize("lease", [NO_LEASES, LEASE], ids=["no leases", "leases"])
 def test_the_successor_leads_before_any_time_has_passed(successor: int, lease: LeaseTerms) -> None:
     """A transfer needs no election timeout and no pre-vote, and does not wait for a lease to end."""
     cluster = cluster_led_by_node_1(lease=lease)
-    hand_over(cluster, successor)
+    cluster.hand_over(1, successor)
     cluster.settle()
     assert cluster.leaders() == [successor]
     assert cluster.replica(successor).can_propose()
@@ -53,7 +48,7 @@ def test_a_successor_that_is_slow_is_not_outbid(exits: bool) -> None:
     cluster = cluster_led_by_node_1(nodes=5)
 
     # All nodes promise the successor, but their Promises are delayed.
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.deliver(TimeoutNow)
     cluster.deliver(Prepare)
     promises = cluster.take(Promise)
@@ -62,7 +57,7 @@ def test_a_successor_that_is_slow_is_not_outbid(exits: bool) -> None:
     if exits:
         cluster.crash(1)
         for node in (2, 3, 4, 5):
-            cluster.carry_out(cluster.nodes[node], cluster.replica(node).on_peer_down(1, cluster.local_s(node)))
+            cluster.notice_dead_peer(node, peer=1)
 
     # Nobody else takes over while the successor is paused.
     cluster.pause(2)
@@ -80,12 +75,12 @@ def test_a_former_leader_knows_no_leader_until_it_hears_its_successor() -> None:
     cluster = cluster_led_by_node_1()
 
     # Node 2 takes over from node 1.
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.settle()
     assert cluster.replica(2).leader == 2
 
     # It hands over to node 3, and promises its ballot. It must not fall back to naming node 1 as the leader.
-    hand_over(cluster, successor=3, leader=2)
+    cluster.hand_over(2, successor=3)
     cluster.deliver(TimeoutNow, to=3)
     cluster.deliver(Prepare, to=2)
     assert cluster.replica(2).leader is None
@@ -94,14 +89,14 @@ def test_a_former_leader_knows_no_leader_until_it_hears_its_successor() -> None:
 def test_a_non_voter_cannot_be_the_successor() -> None:
     """P17: node 4 has no vote, so the leader ignores the request and keeps taking writes."""
     cluster = cluster_led_by_node_1(nodes=4, members=(1, 2, 3))
-    hand_over(cluster, successor=4)
+    cluster.hand_over(1, successor=4)
     assert cluster.replica(1).successor is None
     assert cluster.replica(1).can_propose()
 
 
 def test_nothing_new_is_proposed_while_the_successor_is_awaited() -> None:
     cluster = cluster_led_by_node_1()
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     assert not cluster.replica(1).can_propose()
     assert cluster.replica(1).successor == 2
 
@@ -112,7 +107,7 @@ def test_proposals_in_flight_are_chosen_before_the_transfer() -> None:
 
     # The leader holds back its TimeoutNow while a slot is open.
     slot = cluster.propose(1, b"in flight")
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     assert not cluster.on_wire(TimeoutNow)
 
     # It sends it as soon as the slot is chosen.
@@ -131,7 +126,7 @@ def test_the_successor_recovers_a_proposal_that_is_still_in_flight() -> None:
     # A slot stays open, because one Accept and the other follower's vote are lost.
     slot = cluster.propose(1, b"still open")
     cluster.drop(Accept, to=3)
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.deliver(Accept, to=2)
     cluster.drop(Accepted, to=1)
 
@@ -152,7 +147,7 @@ def test_if_nobody_takes_over_the_leader_goes_on_under_its_ballot() -> None:
     # The successor is unreachable, so the transfer times out.
     cluster.cut(1, 2)
     cluster.cut(2, 3)
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.tick(TIMING.repeat_s + 0.02)
     assert cluster.replica(1).successor is None
     assert (cluster.leaders(), cluster.replica(1).ballot) == ([1], ballot)
@@ -171,7 +166,7 @@ def test_a_successor_that_cannot_lead_does_not_campaign(trouble: str) -> None:
 
     # Node 2 has a full disk, reaches no peer, or misses the last chosen slot.
     if trouble == "a full disk":
-        cluster.carry_out(cluster.nodes[2], cluster.replica(2).on_disk_full(is_full=True, now=cluster.local_s(2)))
+        cluster.fill_disk(2)
     elif trouble == "no quorum":
         cluster.cut_one_way(frm=2, to=1)
         cluster.cut(2, 3)
@@ -186,7 +181,7 @@ def test_a_successor_that_cannot_lead_does_not_campaign(trouble: str) -> None:
     assert (cluster.replica(2).why_not_leading(cluster.local_s(2)) is None) == (trouble == "slots behind")
 
     # In each case, it declines.
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.deliver(TimeoutNow, to=2)
     assert cluster.replica(2).role is Role.FOLLOWER
     assert cluster.leaders() == [1]
@@ -202,7 +197,7 @@ def test_a_lagging_successor_catches_up_and_is_asked_again() -> None:
     cluster.settle()
 
     # At the first TimeoutNow, it only fetches that value.
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.settle()
     assert cluster.leaders() == [1]
 
@@ -216,7 +211,7 @@ def test_a_read_during_a_failed_transfer_is_answered_afterwards() -> None:
 
     # The successor is unreachable. The read waits, because a leader sends no heartbeats during a transfer.
     cluster.isolate(2)
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     token = cluster.read(1)
     cluster.settle()
     assert token not in cluster.reads_done
@@ -241,7 +236,7 @@ def test_a_late_timeout_now_message_is_ignored() -> None:
     ballot = cluster.replica(1).ballot
 
     # The TimeoutNow is delayed until the transfer has failed.
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     late = cluster.take(TimeoutNow)
     let_transfer_time_out(cluster)
 
@@ -258,7 +253,7 @@ def test_the_leader_gives_up_its_lease_when_it_sends_timeout_now() -> None:
     """P24. The successor may lead at any time from now on."""
     cluster = cluster_led_by_node_1(lease=LEASE)
     assert cluster.has_lease(1)
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     assert cluster.on_wire(TimeoutNow)
     assert not cluster.has_lease(1)
 
@@ -274,7 +269,7 @@ def test_acks_from_before_a_transfer_do_not_restore_the_lease() -> None:
     acks = cluster.take(HeartbeatAck, to=1)
 
     # They arrive after the transfer has begun.
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.put(acks)
     cluster.deliver(HeartbeatAck, to=1)
     assert not cluster.has_lease(1)
@@ -283,7 +278,7 @@ def test_acks_from_before_a_transfer_do_not_restore_the_lease() -> None:
 def test_a_leader_sends_no_heartbeat_while_it_waits_for_its_successor() -> None:
     """P24: a heartbeat would start a new lease, during which the followers could not promise the successor."""
     cluster = cluster_led_by_node_1(lease=LEASE)
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.wire.clear()
 
     # Neither a read nor the timer causes one.
@@ -298,7 +293,7 @@ def test_a_leader_regains_its_lease_after_a_failed_transfer_despite_a_late_timeo
     cluster = cluster_led_by_node_1(lease=LEASE)
 
     # The TimeoutNow is delayed, the transfer fails, and new heartbeats renew the lease.
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     late = cluster.take(TimeoutNow)
     let_transfer_time_out(cluster)
     assert cluster.has_lease(1)
@@ -320,13 +315,13 @@ def test_a_restarted_successor_waits_for_a_full_lease() -> None:
 
     # Just after its restart, node 2 declines a transfer.
     cluster.restart(2)
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.settle()
     assert cluster.leaders() == [1]
 
     # One lease later, it takes over.
     cluster.tick(LEASE.length_s + 0.01)
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
     cluster.settle()
     assert cluster.leaders() == [2]
 
@@ -343,7 +338,7 @@ def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed:
         leader = next(node for node in cluster.leaders() if cluster.replica(node).can_propose())
         for _ in range(rng.randrange(4)):
             cluster.propose(leader, b"%d" % rng.getrandbits(40))
-        hand_over(cluster, rng.choice([node for node in cluster.nodes if node != leader]), leader)
+        cluster.hand_over(leader, successor=rng.choice([node for node in cluster.nodes if node != leader]))
 
         # Reorder, lose and duplicate messages, and keep some copies for later.
         for _ in range(min(len(cluster.wire), rng.randrange(40))):
@@ -367,17 +362,17 @@ def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed:
 
 def test_a_successor_takes_over_although_it_has_seen_the_leader_exit():
     cluster = cluster_led_by_node_1()
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
 
     # Node 2 notices that the leader's process is gone before the TimeoutNow arrives.
-    cluster.carry_out(cluster.nodes[2], cluster.replica(2).on_peer_down(1, cluster.local_s(2)))
+    cluster.notice_dead_peer(2, peer=1)
     cluster.settle()
     assert cluster.leaders() == [2]
 
 
 def test_a_stall_of_the_machine_does_not_count_against_the_successor() -> None:
     cluster = cluster_led_by_node_1()
-    hand_over(cluster, successor=2)
+    cluster.hand_over(1, successor=2)
 
     # No node runs for longer than a transfer may take. The leader does not abandon the transfer.
     stall_s = TIMING.repeat_s + TICK_S
