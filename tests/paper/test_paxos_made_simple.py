@@ -161,9 +161,14 @@ def test_p2b_later_leaders_propose_the_chosen_value() -> None:
     """P2b: once a value is chosen, no leader proposes a different value in a higher ballot."""
     cluster = Cluster()
     cluster.elect(1)
-    cluster.write(1, b"v")
 
-    # "v" is chosen in slot 2. Record all Accepts during four elections, with a restart after each.
+    # Nodes 1 and 2 choose "v" in slot 2. The leader restarts before any node has learned that.
+    cluster.propose(1, b"v")
+    cluster.deliver(Accept, to=2)
+    cluster.wire.clear()
+    cluster.restart(1)
+
+    # Record all Accepts during four elections, with a restart after each.
     issued = []
     for leader in (2, 3, 1, 3):
         cluster.campaign(leader)
@@ -175,8 +180,8 @@ def test_p2b_later_leaders_propose_the_chosen_value() -> None:
         cluster.restart(leader % 3 + 1)
         cluster.tick(0.5)
 
-    # No later leader has proposed another value in that slot.
-    assert all(message.value == b"v" for message in issued if message.slot == 2)
+    # That slot was proposed again, and never with another value.
+    assert {message.value for message in issued if message.slot == 2} == {b"v"}
     assert cluster.chosen[2] == b"v"
 
 

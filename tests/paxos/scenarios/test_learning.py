@@ -163,7 +163,7 @@ def test_late_accepts_change_no_slot_that_is_known_to_be_chosen(monkeypatch: pyt
     assert cluster.commit_slots()[1] == cluster.commit_slots()[5]
 
 
-def test_a_leader_that_knows_less_gets_past_slots_that_others_know_to_be_chosen() -> None:
+def test_writes_go_on_after_electing_a_node_that_forgot_that_a_slot_is_chosen() -> None:
     cluster = Cluster()
     cluster.elect(2)
 

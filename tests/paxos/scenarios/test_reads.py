@@ -250,13 +250,14 @@ def test_no_read_hangs_whatever_is_lost(reader: int, lost: type[Message]) -> Non
     cluster.elect(1)
     cluster.run_timers()
 
-    # Begin five reads. After each, drop the messages of type `lost` that are on the wire.
+    # Begin five reads while every message of type `lost` is dropped.
     reads = []
     for _ in range(5):
         reads.append(cluster.read(reader))
-        for packet in cluster.on_wire(lost):
-            cluster.wire.remove(packet)
-        cluster.settle()
+        while cluster.wire:
+            packet = cluster.wire.pop(0)
+            if not isinstance(packet.message, lost):
+                cluster.hand(packet)
         cluster.now += 0.01
 
     # Soon after an election timeout, each read has succeeded or failed.
