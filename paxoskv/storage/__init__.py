@@ -22,6 +22,7 @@ A record is reported as written only once it is on disk (P64). Faults are handle
 - If the journal of a running node is removed or replaced, it exits within a second. It rewrites removed checkpoints.
 - If the log of a killed node is gone, the node starts only if the database provably has all of its commits (P66).
   A refusal makes the marker a separate file, so that no SQLite tool can write through it.
+- A log from another copy of the directory is removed if it is provably stale, and otherwise refused (P69).
 - If part of the journal is unreadable, the next start copies the rest to a new file and treats the lost votes as
   damaged (P5). The journal is refused if the promise or the latest votes are lost.
 - After an I/O error the node writes and sends nothing more, and the next start copies the journal to a new file (P6).
@@ -36,7 +37,7 @@ Where to start reading: `journal` (the interface) and `writer` (the only task th
 - Below them: `connection` (SQLite settings and errors), `records` (tables and checksums), `peer_table` (what is known
   of peers), `wal` (the format of SQLite's log), `hashing`, `errors` (classified by remedy).
 - Startup, in order: `lockfile`, `directory` (and quarantine), `precheck` (before SQLite opens the files), `creation`,
-  `identity`, `recovery` and `scan` (reading and verifying).
+  `clean_stop` (recognizes a log from another copy), `identity`, `recovery` and `scan` (reading and verifying).
 - While running: `inspection` (rereading), `files` (reserved space, vanished files).
 - Checkpoints: `checkpoints`, `pieces`, `folder`.
 - Damaged disks: `salvage` (reads what remains), `sectors` (finds unreadable parts), `scratch` (room for copies).

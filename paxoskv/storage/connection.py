@@ -94,6 +94,11 @@ class Connection:
         """Whether the disk has failed (P6)."""
         return isinstance(self._failure, JournalFailed)
 
+    @property
+    def is_usable(self) -> bool:
+        """Whether it still runs statements."""
+        return self.is_open and self._failure is None
+
     async def query(self, sql: str, parameters: Iterable[Any] = ()) -> Sequence[Row]:
         """Run one SQL statement as a transaction of its own, and return its rows.
 

@@ -20,6 +20,7 @@ from paxoskv.storage.pieces import Head
 from paxoskv.storage.precheck import JOURNAL_NAME, PAGE_BYTES
 from paxoskv.storage.records import (
     PEER_COLUMNS,
+    READ_META,
     SAVE_META,
     TABLES,
     VOTE_COLUMNS,
@@ -199,7 +200,7 @@ def _copy_rows(journal: Path, old: sqlite3.Connection, draft: Path) -> None:
     """
     old.text_factory = bytes
     try:
-        facts = old.execute("SELECT name, payload, checksum FROM meta").fetchall()
+        facts = old.execute(READ_META).fetchall()
         peers = old.execute(f"SELECT {PEER_COLUMNS} FROM peers").fetchall()
     except sqlite3.DatabaseError as error:
         raise corrupt(journal, "the promise or the peer records cannot be read from the disk") from error

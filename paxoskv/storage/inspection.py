@@ -9,7 +9,7 @@ from itertools import islice
 from paxoskv.paxos.ballot import Slot
 from paxoskv.storage.connection import Connection
 from paxoskv.storage.identity import IDENTITY_SEAL
-from paxoskv.storage.records import Row, Seal, checked_payload, decode_vote
+from paxoskv.storage.records import READ_META, Row, Seal, checked_payload, decode_vote
 from paxoskv.storage.recovery import SLOT_MAX, Reader
 
 ROWS_MAX = 32
@@ -19,7 +19,6 @@ BYTES_MAX = 256 << 10
 LOST_MAX = 1024
 """The most missing rows that one step reports. The others are found in the next pass."""
 
-_META = "SELECT name, payload, checksum FROM meta"
 _MEND_META = "UPDATE meta SET payload = ?, checksum = ? WHERE name = ? AND payload IS ? AND checksum IS ?"
 _ADD_META = "INSERT OR IGNORE INTO meta(name, payload, checksum) VALUES (?, ?, ?)"
 
@@ -54,7 +53,7 @@ class Inspector:
         good: returns the current correct rows. A row is replaced only if it is still the damaged one: the writer may
         have written a newer one meanwhile, and a promise is never lowered (P1a). Raises: StorageError.
         """
-        found = {row[0].decode(errors="replace"): row[1:] for row in await self._connection.query(_META)}
+        found = {row[0].decode(errors="replace"): row[1:] for row in await self._connection.query(READ_META)}
         damaged = [name for name in good() if not self._is_sound(name, found.get(name))]
         for name in damaged:
             row = found.get(name)

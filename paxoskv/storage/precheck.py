@@ -10,6 +10,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
+from paxoskv.storage.clean_stop import Origin, read_stop
 from paxoskv.storage.directory import (
     check_finished,
     check_quarantine,
@@ -22,7 +23,16 @@ from paxoskv.storage.directory import (
 )
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed, NotBootstrapped, SQLiteTooOld, StorageError
 from paxoskv.storage.sectors import can_read, is_readable, read_or_zeros, replace_unreadable
-from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, REMEDY, Log, check_wal, is_first_cycle, read_log
+from paxoskv.storage.wal import (
+    FRAME_HEADER_BYTES,
+    REMEDY,
+    Log,
+    check_wal,
+    has_frame,
+    is_first_cycle,
+    read_cycle,
+    read_log,
+)
 
 JOURNAL_NAME = "journal.db"
 WAL_NAME = "journal.db-wal"
@@ -36,7 +46,6 @@ SQLITE_VERSION_MIN = (3, 31, 0)
 
 _MAGIC = b"SQLite format 3\0"
 _WAL_VERSIONS = b"\2\2"
-_WAL_BYTES_MIN = HEADER_BYTES + FRAME_HEADER_BYTES + PAGE_BYTES
 
 _META_PAGE = 2  # the root of the table `meta`
 _SCHEMA_COOKIE = slice(40, 44)  # of the database's first page: every VACUUM raises it
@@ -102,6 +111,7 @@ def check_files(directory: Path) -> bool:
             # SQLite would fail on an unreadable sector anywhere in the file.
             replace_unreadable(wal, partial(_check_end, wal))
         _check_header(journal)
+        _clear_leftovers(directory)
         try:
             if has_lost_log(directory):
                 raise _lost_log(directory)
@@ -153,6 +163,44 @@ def _check_end(wal: Path, copy: Path) -> None:
         raise JournalCorrupt(f"{wal}: the disk cannot read what may be its last commit. {REMEDY}")
 
 
+def find_leftovers(directory: Path) -> dict[Path, Origin]:
+    """Return the marker and the log, in that order, if they come from another copy of the directory (P69).
+
+    Raises: OSError.
+    """
+    present = [path for path in (directory / MARK_NAME, directory / WAL_NAME) if path.exists()]
+    stop = read_stop(directory / JOURNAL_NAME) if present else None
+    if stop is None:
+        return {}
+    origins = {
+        path: stop.origin(read_cycle(path), partial(_meta_page, path))
+        for path in present
+        if has_frame(path, PAGE_BYTES) and _can_read_all(path)
+    }
+    of_empty = next(iter(origins.values()), Origin.OWN)  # a file without a frame is judged like the other one
+    return {path: origin for path in present if (origin := origins.get(path, of_empty)) is not Origin.OWN}
+
+
+def _clear_leftovers(directory: Path) -> None:
+    """Remove a log and a marker that are proved to be stale, and refuse others. Raises: JournalCorrupt; OSError."""
+    leftovers = find_leftovers(directory)
+    if Origin.FOREIGN in leftovers.values():
+        raise JournalCorrupt(
+            f"{directory} is a mix of two copies: {JOURNAL_NAME} does not belong with"
+            f" {' and '.join(path.name for path in leftovers)}. Open it with no SQLite tool and no earlier version."
+            " Copy the directory of the stopped node again, into an empty directory. If the original is gone, replace"
+            " this node by a new one, or use `paxoskv recover` if a majority of the nodes has this error"
+        )
+    for path in leftovers:
+        path.unlink()
+        sync(directory)  # a crash must not leave an empty marker alone
+        logger.warning("removed a stale file that an earlier copy of the directory has left", extra={"file": path.name})
+
+
+def _meta_page(log: Path) -> bytes | None:
+    return read_log(log, PAGE_BYTES).pages.get(_META_PAGE)
+
+
 # The marker `journal.open` says that a write-ahead log must exist, and what it held (P66). It is one of three things:
 #
 # - A hard link to the log. It outlives an SQLite tool that merges and removes the log, but it also receives whatever a
@@ -195,7 +243,7 @@ def has_lost_log(directory: Path) -> bool:
     mark, wal, journal = directory / MARK_NAME, directory / WAL_NAME, directory / JOURNAL_NAME
     if not mark.exists():
         return False
-    if _size(wal) < _WAL_BYTES_MIN:
+    if not has_frame(wal, PAGE_BYTES):
         own = _own_log(mark)
         return own is None or not _is_merged(own, journal)
     if mark.samefile(wal):
@@ -224,7 +272,7 @@ def can_replace_log(directory: Path) -> bool:
 def _lost_log(directory: Path) -> JournalCorrupt:
     """Return the error for a lost log, with the remedy that applies. Raises: OSError."""
     mark, wal = directory / MARK_NAME, directory / WAL_NAME
-    if _size(wal) < _WAL_BYTES_MIN:
+    if not has_frame(wal, PAGE_BYTES):
         problem = f"{wal} is missing or cut short although the journal was not closed"
     else:
         problem = f"{wal} or {JOURNAL_NAME} has changed since the node last ran"

@@ -23,7 +23,7 @@ Row = tuple[Any, ...]
 """Columns as SQLite returns them, not yet validated."""
 
 META = "CREATE TABLE meta(name TEXT PRIMARY KEY, payload BLOB, checksum INTEGER) WITHOUT ROWID"
-"""Holds the rows `identity`, `promise` and `compaction`, which are created with the journal, and the NOTES."""
+"""Holds the rows `identity`, `promise` and `compaction`, which are created with the journal, `stop` and the NOTES."""
 
 ADDRESSES, ANNOUNCEMENTS, CONFIRMED = NOTES = ("addresses", "announcements", "confirmed")
 """The names of optional rows in `meta`. They may be lost without harm, and earlier versions ignore them."""
@@ -42,6 +42,7 @@ TABLES = (META, PEERS, VOTES)
 PEER_COLUMNS = "node, incarnation, seq, checksum"
 DROP_PEER = "DELETE FROM peers WHERE node = ? AND checksum IS ?"
 
+READ_META = "SELECT name, payload, checksum FROM meta"
 SAVE_META = "INSERT OR REPLACE INTO meta(name, payload, checksum) VALUES (?, ?, ?)"
 
 
@@ -76,7 +77,7 @@ class VoteRecord(NamedTuple):
 
 
 class PromiseRecord(NamedTuple):
-    """The promise, and the sequence number of its transaction."""
+    """The promise, and the sequence number of its transaction. A clean stop stores a negative number (P69)."""
 
     ballot: Ballot
     seq: int

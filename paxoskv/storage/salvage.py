@@ -16,9 +16,18 @@ from pathlib import Path
 from typing import Self, TypeVar
 
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot
+from paxoskv.storage.clean_stop import Origin
 from paxoskv.storage.connection import existing_uri
 from paxoskv.storage.errors import JournalCorrupt
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, can_replace_log, has_lost_log
+from paxoskv.storage.precheck import (
+    JOURNAL_NAME,
+    MARK_NAME,
+    PAGE_BYTES,
+    WAL_NAME,
+    can_replace_log,
+    find_leftovers,
+    has_lost_log,
+)
 from paxoskv.storage.records import VOTE_COLUMNS, Row, Seal, VoteRecord, decode_compaction, decode_promise, decode_vote
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 
@@ -69,6 +78,10 @@ class SalvagedJournal:
         self._seal = Seal(cluster)
         self.lacks_latest = ""
         journal, wal = directory / JOURNAL_NAME, directory / WAL_NAME
+        for path, origin in find_leftovers(directory).items():
+            path.unlink()
+            if origin is Origin.FOREIGN:
+                self.lacks_latest = f"{path.name} comes from another copy of the directory, and was ignored"
         if has_lost_log(directory):
             self.lacks_latest = f"{WAL_NAME} is {'cut short or overwritten' if wal.exists() else 'missing'}"
             if can_replace_log(directory):

@@ -25,11 +25,20 @@ FRAME_HEADER_BYTES = 24
 _MAGICS = {0x377F0682: "<", 0x377F0683: ">"}
 """Magic number -> byte order in which the checksums read their words."""
 _MASK = 0xFFFFFFFF
-_CYCLE = slice(12, 16)  # of a log's header: how often the log was reused from its beginning
 
 Sums = tuple[int, int]
 
 REMEDY = "Votes of this node are lost: it must not vote again under this identity. Replace it by a new node"
+
+
+class Cycle(NamedTuple):
+    """One use of a log from its beginning.
+
+    log_id: the random first salt with which the log was created. number: how often the log was reused before.
+    """
+
+    log_id: int
+    number: int
 
 
 class Commit(NamedTuple):
@@ -82,17 +91,23 @@ class _Frame(NamedTuple):
     summed: bytes
 
 
+def has_frame(path: Path, page_bytes: int) -> bool:
+    """Whether a log exists and is long enough for a frame. If not, a power loss may have torn its header harmlessly.
+
+    Raises: OSError.
+    """
+    return path.exists() and path.stat().st_size >= HEADER_BYTES + FRAME_HEADER_BYTES + page_bytes
+
+
 def check_wal(path: Path, page_bytes: int) -> int:
     """Refuse a log in which a durable transaction is damaged. Changes nothing, and accepts a missing log.
 
     Returns the offset at which the frames that SQLite accepts end. Raises: JournalCorrupt; OSError.
     """
-    if not path.exists():
+    if not has_frame(path, page_bytes):
         return 0
     with path.open("rb") as file:
         header = file.read(HEADER_BYTES)
-        if len(header) < HEADER_BYTES:
-            return 0  # no frame was ever written
         if not _is_intact(header):
             raise JournalCorrupt(f"{path}: its header is damaged, and every commit in it unreadable. {REMEDY}")
         broken, after_end, end = False, False, HEADER_BYTES
@@ -110,13 +125,13 @@ def check_wal(path: Path, page_bytes: int) -> int:
 
 def read_log(path: Path, page_bytes: int) -> Log:
     """Read a log into memory. Raises: OSError."""
+    if not has_frame(path, page_bytes):
+        return Log([], False, None)
     commits: list[Commit] = []
     pending: dict[int, bytes] = {}
     ended = last_durable = None
     with path.open("rb") as file:
         header = file.read(HEADER_BYTES)
-        if len(header) < HEADER_BYTES:
-            return Log([], False, None)
         broken = is_damaged = not _is_intact(header)
         for frame, follows in _frames(file, header, page_bytes):
             if broken and ended and follows:
@@ -133,9 +148,20 @@ def read_log(path: Path, page_bytes: int) -> Log:
 
 def is_first_cycle(path: Path) -> bool:
     """Whether a log has an intact header, and was never reused from its beginning. Raises: OSError."""
+    cycle = read_cycle(path)
+    return cycle is not None and cycle.number == 0
+
+
+def read_cycle(path: Path) -> Cycle | None:
+    """Return the current cycle of a log, or None if there is no intact header. Raises: OSError."""
+    if not path.exists():
+        return None
     with path.open("rb") as file:
         header = file.read(HEADER_BYTES)
-    return len(header) == HEADER_BYTES and _is_intact(header) and not any(header[_CYCLE])
+    if len(header) < HEADER_BYTES or not _is_intact(header):
+        return None
+    number, salt = struct.unpack_from(">II", header, 12)
+    return Cycle((salt - number) & _MASK, number)  # each cycle adds 1 to both
 
 
 def _is_intact(header: bytes) -> bool:

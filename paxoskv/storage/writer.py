@@ -39,7 +39,7 @@ SLOW_S = 0.1
 is moved only when it is full, and not in idle moments."""
 
 CLOSE_TIMEOUT_S = 5.0
-CLOSE_SYNCS = 8
+CLOSE_SYNCS = 12
 """Closing gets the time for this many syncs, if that is longer."""
 
 _RECORD_BYTES = 100

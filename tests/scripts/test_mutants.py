@@ -48,6 +48,7 @@ SAFETY_RULES = {
         65,
         66,
         67,
+        69,
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""

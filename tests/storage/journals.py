@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
@@ -16,6 +17,7 @@ from paxoskv.paxos.ballot import Ballot, Slot, Vote
 from paxoskv.paxos.effects import SavePromise, SaveVote, Write
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.journal import Journal
+from paxoskv.storage.salvage import SalvagedJournal
 from paxoskv.storage.writer import JournalWriter
 
 CLUSTER = "5eed"
@@ -38,6 +40,15 @@ async def opened(directory: Path, ballast_bytes: int = 0) -> AsyncIterator[Journ
         yield journal
     finally:
         await journal.close()
+
+
+@asynccontextmanager
+async def opened_by_0_8(directory: Path) -> AsyncIterator[Journal]:
+    """Version 0.8.0 starts and writes as this one does, but does not record its stop."""
+    async with opened(directory) as journal:
+        yield journal
+        await journal.unmark()
+        await journal._connection.close()
 
 
 async def written(directory: Path, *writes: Write) -> None:
@@ -63,6 +74,15 @@ async def slots_in(directory: Path) -> set[int]:
     async with opened(directory) as journal:
         found = journal.recovered
         return set(range(1, found.commit_slot + 1)) | set(found.open_votes)
+
+
+def salvaged(directory: Path) -> tuple[set[int], str]:
+    """Return the slots that `recover` reads from a copy, and its warning."""
+    copy = shutil.copytree(directory, directory.with_name("salvaged"))
+    with SalvagedJournal(copy, CLUSTER) as remains:
+        found = {slot for slot, record in remains.votes(0) if record}, remains.lacks_latest
+    shutil.rmtree(copy)
+    return found
 
 
 class Disk:

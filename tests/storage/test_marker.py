@@ -16,7 +16,7 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, mark_open
 from paxoskv.storage.salvage import SalvagedJournal
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES
-from tests.storage.journals import CLUSTER, NODE, opened, slots_in, vote, written
+from tests.storage.journals import CLUSTER, NODE, opened, opened_by_0_8, salvaged, slots_in, vote, written
 
 pytestmark = pytest.mark.core
 
@@ -78,15 +78,6 @@ def empty(directory):
 
 def remove(directory):
     (directory / WAL_NAME).unlink()
-
-
-def salvaged(directory):
-    """Return the slots that `recover` reads from a copy, and its warning."""
-    copy = shutil.copytree(directory, directory.with_name("salvaged"))
-    with SalvagedJournal(copy, CLUSTER) as remains:
-        found = {slot for slot, record in remains.votes(0) if record}, remains.lacks_latest
-    shutil.rmtree(copy)
-    return found
 
 
 async def assert_refused(directory, match=NO_COPY):
@@ -169,7 +160,7 @@ async def test_no_copy_is_advised_once_a_vacuum_has_moved_the_rows(tmp_path, val
 @needs_link
 async def test_the_marker_of_an_older_copy_replaces_no_later_votes(tmp_path, is_stopped):
     """Copying `journal.db*` over an older copy of the directory leaves that copy's marker."""
-    async with opened(tmp_path / "live") as journal:
+    async with opened_by_0_8(tmp_path / "live") as journal:
         await journal.write([vote(1)])
         stale = (tmp_path / "live" / MARK_NAME).read_bytes()
         await journal.checkpoint()

@@ -14,7 +14,7 @@ from paxoskv.storage import sectors
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
-from tests.storage.journals import CLUSTER, NODE, opened, vote
+from tests.storage.journals import CLUSTER, NODE, opened, salvaged, slots_in, vote, written
 
 pytestmark = pytest.mark.core
 
@@ -119,6 +119,15 @@ async def test_a_log_that_is_gone_is_missed(crashed: Path, bytes_left: int | Non
     for opener in (Journal.open, Journal.create, Journal.open):
         with pytest.raises(JournalCorrupt, match="missing or cut short although the journal was not closed"):
             await opener(crashed, CLUSTER, NODE)
+
+
+@pytest.mark.parametrize("size", [HEADER_BYTES, HEADER_BYTES + FRAME_BYTES - 1])
+async def test_a_power_loss_while_a_new_log_gets_its_header_loses_nothing(tmp_path: Path, size: int) -> None:
+    directory = tmp_path / "node"
+    await written(directory, vote(1))
+    (directory / "journal.db-wal").write_bytes(bytes(size))
+    assert salvaged(directory) == ({1}, "")
+    assert await slots_in(directory) == {1}
 
 
 async def test_after_an_orderly_end_no_log_is_missed(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import shutil
@@ -17,9 +18,13 @@ from paxoskv import testing
 from paxoskv.backup.founding import GAP, found_node
 from paxoskv.backup.reader import open_backup
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.process.offline import identity_of
 from paxoskv.node.process.rescue import rescue
+from paxoskv.paxos.ballot import Ballot
+from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage import sectors
 from paxoskv.storage.checkpoints import NEWEST, OLDER
+from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from tests.backup.making import machine_of, sent, write
 from tests.cli.conftest import Call
@@ -215,6 +220,23 @@ def test_the_votes_of_a_removed_log_are_found_in_the_marker(call: Call, crashed:
     found = call("recover", str(directory), str(tmp_path / "backup"), "-o", "json")
     assert (found.code, found.document["keys"]) == (5, 20), found
     assert "the votes in journal.open were saved" in found.document["missing"]
+    assert picture(directory) == before
+
+
+def test_the_log_of_an_earlier_copy_misleads_neither_command(call: Call, crashed: Path, tmp_path: Path) -> None:
+    async def promise_and_stop(directory: Path) -> None:
+        journal = await Journal.open(directory, identity_of(directory / JOURNAL_NAME).cluster, 1)
+        await journal.write([SavePromise(Ballot(987654321, 1))])
+        await journal.close()
+
+    source, directory = (shutil.copytree(crashed, tmp_path / name) for name in ("source", "node1"))
+    asyncio.run(promise_and_stop(source))
+    before = picture(shutil.copytree(source, directory, dirs_exist_ok=True))
+    found = call("inspect", str(directory))
+    assert found.code == 0, found
+    assert b"987654321" in found.out
+    found = call("recover", str(directory), str(tmp_path / "backup"), "-o", "json")
+    assert (found.code, found.document["keys"]) == (0, 20), found
     assert picture(directory) == before
 
 

@@ -1,0 +1,230 @@
+"""A log that an earlier copy of the directory has left is never laid over the database of a stopped node (P69)."""
+
+import os
+import shutil
+import subprocess
+from itertools import pairwise
+from random import Random
+
+import pytest
+
+from paxoskv.paxos.effects import SavePromise
+from paxoskv.storage import precheck
+from paxoskv.storage.clean_stop import SAVE_STOP, STOPS_MAX, CleanStop, Origin, read_stop
+from paxoskv.storage.errors import DirectoryUnusable, JournalCorrupt
+from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, find_leftovers
+from paxoskv.storage.records import NOTES
+from paxoskv.storage.wal import Cycle
+from paxoskv.verification.verifier.exhaustive.crash import read_files, torn, write_files
+from tests.storage.journals import (
+    B2,
+    B3,
+    FULL,
+    Disk,
+    opened,
+    opened_by_0_8,
+    salvaged,
+    slots_in,
+    sqlite_error,
+    vote,
+    written,
+)
+
+SLOTS = set(range(1, 9))
+
+
+@pytest.fixture
+def source(tmp_path):
+    return tmp_path / "source"
+
+
+@pytest.fixture
+def target(tmp_path):
+    return tmp_path / "target"
+
+
+def copy(source, target):
+    shutil.copytree(source, target, dirs_exist_ok=True)
+
+
+def cp(source, target):
+    subprocess.run(["cp", "-a", f"{source}/.", target], check=True)
+
+
+async def first_pass(source, target, copier=copy, value_bytes=500, opener=opened):
+    """Write SLOTS and stop. The directory is copied halfway, when its log holds only votes."""
+    async with opener(source) as journal:
+        for slot in sorted(SLOTS):
+            await journal.write([vote(slot, bytes(value_bytes))])
+            if slot == 2:
+                await journal.checkpoint()
+            if slot == 4:
+                copier(source, target)
+
+
+async def assert_whole(directory, slots=SLOTS):
+    assert salvaged(directory) == (slots, "")
+    assert await slots_in(directory) == slots
+
+
+async def assert_refused_unchanged(directory, slots=SLOTS):
+    before = read_files(directory)
+    with pytest.raises(JournalCorrupt, match=r"mix of two copies.*into an empty directory"):
+        await slots_in(directory)
+    assert read_files(directory) == before
+    found, warning = salvaged(directory)
+    assert found == slots
+    assert "another copy" in warning
+
+
+@pytest.mark.parametrize("value_bytes", [1, 900, 3 * PAGE_BYTES])
+@pytest.mark.parametrize("copier", [copy, cp])
+async def test_a_move_in_two_passes_keeps_every_vote(source, target, copier, value_bytes, caplog):
+    await first_pass(source, target, copier, value_bytes)
+    copier(source, target)
+    await assert_whole(target)
+    assert "removed a stale file" in caplog.text
+
+
+@pytest.mark.parametrize("name", [MARK_NAME, pytest.param(WAL_NAME, marks=pytest.mark.linux)])
+@pytest.mark.parametrize("spoil", [os.unlink, lambda path: os.truncate(path, 0)], ids=["missing", "empty"])
+async def test_either_file_is_enough_to_prove_that_both_are_stale(source, target, name, spoil):
+    await first_pass(source, target)
+    copy(source, target)
+    spoil(target / name)
+    await assert_whole(target)
+
+
+async def test_a_start_that_dies_between_the_two_removals_can_be_repeated(source, target, monkeypatch):
+    def die(directory):
+        raise OSError("the power has failed")
+
+    await first_pass(source, target)
+    copy(source, target)
+    os.truncate(target / MARK_NAME, 0)
+    monkeypatch.setattr(precheck, "sync", die)
+    with pytest.raises(DirectoryUnusable):
+        await slots_in(target)
+    monkeypatch.undo()
+    await assert_whole(target)
+
+
+async def test_a_left_over_log_with_a_damaged_header_is_refused(source, target):
+    await first_pass(source, target)
+    (source / MARK_NAME).touch()
+    (source / WAL_NAME).write_bytes(bytes(2 * PAGE_BYTES))
+    await assert_refused_unchanged(source)
+
+
+@pytest.mark.parametrize(("restarts", "check"), [(STOPS_MAX - 1, assert_whole), (STOPS_MAX, assert_refused_unchanged)])
+async def test_restarts_between_the_passes_lose_nothing(source, target, restarts, check):
+    await first_pass(source, target)
+    for _ in range(restarts):
+        await written(source)
+    copy(source, target)
+    await check(target)
+
+
+@pytest.mark.parametrize("openers", [(opened_by_0_8, opened), (opened, opened_by_0_8)], ids=["upgrade", "rollback"])
+async def test_a_change_of_version_between_the_passes_is_refused(source, target, openers):
+    await first_pass(source, target, opener=openers[0])
+    async with openers[1](source) as journal:
+        await journal.write([vote(9)])
+    copy(source, target)
+    await assert_refused_unchanged(target, {*SLOTS, 9})
+
+
+async def test_a_newer_log_beside_an_older_database_is_not_removed(source, target):
+    await written(source, vote(1))
+    older = (source / JOURNAL_NAME).read_bytes()
+    await first_pass(source, target)
+    (target / JOURNAL_NAME).write_bytes(older)
+    await assert_refused_unchanged(target, {1})
+
+
+async def test_the_log_of_a_killed_node_counts_when_it_is_copied_over_a_stopped_one(source, target):
+    await written(source, vote(1))
+    copy(source, target)
+    await first_pass(source, target, opener=opened_by_0_8)
+    await assert_whole(target, {1, 2, 3, 4})
+
+
+async def test_no_crash_in_a_start_a_checkpoint_or_a_stop_looks_like_a_mix(source, target, monkeypatch):
+    """Each statement's log is paired with the database before it, after it, and with torn ones in between."""
+    await written(source, vote(1))
+    states, random = [], Random(1)
+    Disk(monkeypatch).before = lambda sql: states.append(read_files(source))
+    async with opened(source) as journal:
+        close = journal._connection.close
+        monkeypatch.setattr(journal._connection, "close", lambda: states.append(read_files(source)) or close())
+        await journal.write([vote(2, bytes(2 * PAGE_BYTES))])
+    states.append(read_files(source))
+    for files, later in pairwise(states):
+        old, new = files[JOURNAL_NAME], later[JOURNAL_NAME]
+        for database in {old, new, *(torn(old, new, random) for _ in range(30))}:
+            write_files(target, {**files, JOURNAL_NAME: database})
+            assert find_leftovers(target) == {}
+
+
+@pytest.mark.parametrize(
+    ("cycle", "meta_page", "origin"),
+    [
+        (Cycle(7, 3), None, Origin.STALE),
+        (Cycle(7, 3), b"\0\0\0\7\0\0\0\3", Origin.OWN),
+        (Cycle(7, 4), None, Origin.OWN),
+        (Cycle(8, 0), None, Origin.OWN),
+        (Cycle(8, 0), b"an earlier record", Origin.FOREIGN),
+        (Cycle(8, 1), b"\0\0\0\7\0\0\0\3", Origin.FOREIGN),
+    ],
+)
+def test_only_its_stop_and_the_next_start_continue_a_closed_database(cycle, meta_page, origin):
+    assert CleanStop(b"\0\0\0\7\0\0\0\3", is_closed=True).origin(cycle, lambda: meta_page) is origin
+
+
+async def test_the_record_shares_one_page_with_the_promise_beside_the_largest_notes(source):
+    """SQLite keeps up to 1,002 bytes of a row in its page."""
+    for _ in range(STOPS_MAX):
+        await written(source)
+    async with opened(source) as journal:
+        for name in NOTES:
+            await journal.save_note(name, bytes(989 - len(name)))
+    page = (source / JOURNAL_NAME).read_bytes()[PAGE_BYTES : 2 * PAGE_BYTES]
+    assert read_stop(source / JOURNAL_NAME).payload in page
+    assert b"promise" in page
+
+
+async def test_a_stop_keeps_the_promise_and_the_sequence_number(source):
+    async with opened(source) as before:
+        await before.write([SavePromise(B2)])
+    async with opened(source) as journal:
+        assert (journal.recovered.promised, journal.seq) == (B2, before.seq)
+
+
+async def test_a_stop_does_not_undo_a_promise_that_overtakes_it(source, monkeypatch):
+    async with opened(source) as journal:
+        Disk(monkeypatch).before = lambda sql: journal.write([SavePromise(B3)]) if sql == SAVE_STOP else None
+    monkeypatch.undo()
+    async with opened(source) as journal:
+        assert journal.recovered.promised == B3
+
+
+async def test_a_full_disk_does_not_fail_a_stop(source, monkeypatch, caplog):
+    async with opened(source) as journal:
+        await journal.write([vote(1)])
+        Disk(monkeypatch).errors.append(sqlite_error(*FULL))
+    assert "could not record the stop" in caplog.text
+    await assert_whole(source, {1})
+
+
+def test_a_database_that_cannot_be_opened_is_not_taken_for_one_without_a_record(tmp_path):
+    with pytest.raises(OSError, match="unable to open"):
+        read_stop(tmp_path / JOURNAL_NAME)
+
+
+async def test_damage_never_changes_the_record(source):
+    await written(source, vote(1))
+    path, random = source / JOURNAL_NAME, Random(1)
+    intact, stop = path.read_bytes(), read_stop(path)
+    for at in (at for at in range(2 * PAGE_BYTES) if intact[at]):
+        path.write_bytes(intact[:at] + random.randbytes(1) + intact[at + 1 :])
+        assert read_stop(path) in (None, stop, CleanStop(stop.payload, is_closed=False))
