@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from scripts.measure import distance, loads, locks, page, recovery, size, whole_run
+from scripts.measure import distance, loads, locks, overload, page, recovery, size, whole_run
 from scripts.measure.meters import require_proc
 from scripts.measure.results import Table
 from scripts.measure.rigs import OPERATIONS, Work
@@ -43,7 +43,7 @@ output_option = click.option(
 
 @click.group()
 def main() -> None:
-    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare`."""
+    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare` and `overload`."""
     require_proc()
 
 
@@ -126,6 +126,38 @@ def size_command(keys: int, has_rival: bool, rounds: int | None, etcd: str, pare
 def distance_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
     """Measure long and bad links, slow syncs and a silent leader, in about 12 minutes. --scene chooses some of them."""
     _show(distance.measure(rounds=rounds or distance.ROUNDS, etcd=etcd if has_rival else None, **options), output)
+
+
+@main.command("overload")
+@click.option(
+    "--row",
+    "rows",
+    type=Work.parse,
+    multiple=True,
+    default=overload.ROWS,
+    show_default=True,
+    metavar="put:CLIENTS[:BYTES]",
+    help="Repeatable. A load that keeps the cluster fully busy.",
+)
+@click.option(
+    "--times",
+    type=click.IntRange(1, 100),
+    multiple=True,
+    default=overload.TIMES,
+    show_default=True,
+    help="Repeatable. Multiplies the clients of each row.",
+)
+@click.option("--rival/--no-rival", "has_rival", default=True, help="Whether etcd takes turns.")
+@click.option("--rounds", type=click.IntRange(1, 100), default=1, show_default=True)
+@click.option(
+    "--seconds", type=click.FloatRange(0.05, 600), default=overload.SECONDS, show_default=True, help="Of each turn."
+)
+@etcd_option
+@dir_option
+@output_option
+def overload_command(has_rival: bool, etcd: str, output: str, **options: Any) -> None:
+    """Measure too many writers, whose puts time out after 5 s, beside a lease. It takes about 4 minutes."""
+    _show(overload.measure(etcd=etcd if has_rival else None, **options), output)
 
 
 @main.command("page")

@@ -1,5 +1,5 @@
 // Load puts a closed-loop load on servers of etcd's v3 API. It has the flags and the dialogue of load.py.
-// Any failed call or wrong answer ends it with exit code 1.
+// Any failed call or wrong answer ends it with exit code 1, except for a put that has a timeout.
 package main
 
 import (
@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	"go.etcd.io/etcd/pkg/logutil"
 	"go.etcd.io/etcd/pkg/transport"
 )
 
@@ -28,12 +29,14 @@ var (
 	connections = flag.Int("connections", 8, "clients of etcd that the goroutines share")
 	valueSize   = flag.Int("value-size", 256, "bytes of a value")
 	keys        = flag.Int("keys", 10000, "number of keys; a range reads all of them")
+	timeout     = flag.Float64("timeout", 0, "seconds for a put; with it, failed puts are counted")
 	caFile      = flag.String("ca", "", "the CA's certificate; with it, the clients use TLS")
 	certFile    = flag.String("cert", "", "the certificate of the clients, which names their user")
 	keyFile     = flag.String("key", "", "the key of that certificate")
 
-	ctx   = context.Background()
-	value string
+	ctx    = context.Background()
+	value  string
+	failed int64
 )
 
 const (
@@ -49,8 +52,16 @@ var operations = map[string]func(c *clientv3.Client, number int) error{
 func key(number int) string { return fmt.Sprintf("%s%08d", prefix, number%*keys) }
 
 func put(c *clientv3.Client, number int) error {
-	_, err := c.Put(ctx, key(number), value)
-	return err
+	if *timeout == 0 {
+		_, err := c.Put(ctx, key(number), value)
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, time.Duration(*timeout*float64(time.Second)))
+	defer cancel()
+	if _, err := c.Put(limited, key(number), value); err != nil {
+		atomic.AddInt64(&failed, 1)
+	}
+	return nil
 }
 
 func get(c *clientv3.Client, number int) error { return read(c, 1, key(number)) }
@@ -152,6 +163,11 @@ func prepare() (pool []*clientv3.Client) {
 	rand.Read(noise)
 	value = string(noise)
 	config := clientv3.Config{Endpoints: strings.Split(*endpoints, ",")}
+	if *timeout != 0 { // The client would log each failed put.
+		quiet := logutil.DefaultZapLoggerConfig
+		quiet.OutputPaths = nil
+		config.LogConfig = &quiet
+	}
 	if *caFile != "" {
 		var err error
 		config.TLS, err = transport.TLSInfo{TrustedCAFile: *caFile, CertFile: *certFile, KeyFile: *keyFile}.ClientConfig()
@@ -225,6 +241,7 @@ func main() {
 		sort.Float64s(latencies)
 		check(json.NewEncoder(os.Stdout).Encode(map[string]float64{
 			"ops":     float64(len(latencies) * opsPerCall),
+			"failed":  float64(atomic.SwapInt64(&failed, 0)),
 			"seconds": elapsed.Seconds(),
 			"p50_ms":  latencies[len(latencies)/2],
 			"p99_ms":  latencies[len(latencies)*99/100],

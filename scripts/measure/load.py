@@ -1,8 +1,8 @@
 """A closed-loop load from paxoskv's client, or from that of the bare pipeline. `load.go` does the same with etcd's.
 
 It prints "ready" when it has connected. For each line "SECONDS CALLS" on stdin it then works until one of the two is
-used up, and prints one line of JSON. A failed call ends it. It uses only the public API of paxoskv, so the interpreter
-of any build can run it.
+used up, and prints one line of JSON. A failed call ends it, unless --timeout is given. It uses only the public API of
+paxoskv, so the interpreter of any build can run it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 import uvloop
 
-from paxoskv import Client, Watch, connect, tls_context
+from paxoskv import Client, OutcomeUnknown, Overloaded, Unavailable, Watch, connect, tls_context
 
 if TYPE_CHECKING:
     from paxoskv.cli.verification import bench_operations
@@ -42,7 +42,8 @@ TIMEOUT_S = 300.0
 class Load:
     """Repeats an operation of `paxoskv bench`. For "watch" that is a put, which all watchers receive."""
 
-    def __init__(self, op: str, keys: int, value_bytes: int) -> None:
+    def __init__(self, op: str, keys: int, value_bytes: int, may_fail: bool) -> None:
+        self._counted_errors = (Unavailable, Overloaded, OutcomeUnknown) if may_fail else ()
         self._op, self._keys, self._value_bytes = op, bench_operations.Keys(keys), value_bytes
         self._value = os.urandom(value_bytes)
         checks: dict[str, Callable[[Any], bool]] = {
@@ -74,14 +75,19 @@ class Load:
     async def turn(self, clients: list[bench_operations.Call], seconds: float, calls: int) -> dict[str, float]:
         """Let each client repeat its call, and return the figures."""
         latencies_s: list[float] = []
+        failed = 0
         tickets, began_s = iter(range(calls)), time.perf_counter()
 
         async def repeat(call: bench_operations.Call) -> None:
+            nonlocal failed
             asked_s = time.perf_counter()
             for _ in tickets:
-                result = await call()
-                if self._is_right and not self._is_right(result):
-                    raise SystemExit(f"a {self._op} had a wrong result")
+                try:
+                    result = await call()
+                    if self._is_right and not self._is_right(result):
+                        raise SystemExit(f"a {self._op} had a wrong result")
+                except self._counted_errors:
+                    failed += 1
                 now_s = time.perf_counter()
                 latencies_s.append(now_s - asked_s)
                 if (asked_s := now_s) - began_s >= seconds:
@@ -96,6 +102,7 @@ class Load:
         latencies_s.sort()
         return {
             "ops": ops,
+            "failed": failed,
             "seconds": took_s,
             "p50_ms": 1000 * latencies_s[count // 2],
             "p99_ms": 1000 * latencies_s[count * 99 // 100],
@@ -110,13 +117,14 @@ class Load:
 
 async def main(given: argparse.Namespace) -> None:
     """Connect, and obey the lines on stdin until it ends."""
-    load = Load(given.op, given.keys, given.value_size)
+    load = Load(given.op, given.keys, given.value_size, may_fail=bool(given.timeout))
+    timeout_s = given.timeout or TIMEOUT_S
     context = tls_context(given.ca, given.cert, given.key) if given.ca else None
     async with AsyncExitStack() as stack:
         pool: list[Any] = [
             await bare.Client().connect(given.bare_port)
             if given.bare_port
-            else await stack.enter_async_context(connect(given.endpoints, timeout_s=TIMEOUT_S, ssl=context))
+            else await stack.enter_async_context(connect(given.endpoints, timeout_s=timeout_s, ssl=context))
             for _ in range(given.connections)
         ]
         if given.op in ("get", "range"):
@@ -143,5 +151,6 @@ if __name__ == "__main__":
         parser.add_argument(name)
     for name in ("--bare-port", "--clients", "--connections", "--keys", "--value-size"):
         parser.add_argument(name, type=int)
+    parser.add_argument("--timeout", type=float)
     gc.set_threshold(50_000, 20, 50)  # as `paxoskv bench` does
     uvloop.run(main(parser.parse_args()))

@@ -36,6 +36,11 @@ def processor_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)  # the clock that clock_getcpuclockid(3) names
 
 
+def written_bytes(pid: int) -> int:
+    """Return what a process has passed to write(2) and writev(2), with which uvloop and Go send."""
+    return int(dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())["wchar"])
+
+
 def settle(pids: Sequence[int]) -> None:
     """Wait until processes have finished what a load left them, such as a checkpoint or a follower's backlog."""
     for _ in range(round(SETTLING_S_MAX / QUIET_S)):

@@ -44,6 +44,8 @@ class Work(NamedTuple):
     value_bytes: int = USUAL_BYTES
     is_secured: bool = False
     """The cluster uses TLS, and enforces permissions."""
+    timeout_s: float = 0.0
+    """If set, a put may fail or time out after so long. It is then counted, and does not end the load."""
 
     @classmethod
     def parse(cls, text: str) -> Work:
@@ -71,23 +73,32 @@ class Work(NamedTuple):
         """Return the flags of load.py and load.go. The keys hold at most 10 MB, but there are at least 50."""
         keys = 1_000 if self.op == "range" else max(50, min(10_000, 10_000_000 // max(1, self.value_bytes)))
         connections = min(8, -(-self.clients // CLIENTS_PER_CONNECTION))
-        flags = {"op": self.op, "clients": self.clients, "value-size": self.value_bytes}
+        flags = {"op": self.op, "clients": self.clients, "value-size": self.value_bytes, "timeout": self.timeout_s}
         return [f"--{name}={value}" for name, value in {**flags, "keys": keys, "connections": connections}.items()]
 
 
 class Rig:
-    """servers: their processes, the leader first. counts_load: the meter can read the load's process too."""
+    """servers: their processes, the leader first. counts_load: the meter can read the load's process too.
+
+    leader_http: where the leader serves etcd's API.
+    """
 
     def __init__(
-        self, servers: Sequence[int], load: subprocess.Popen[str], meter: Stopwatch, counts_load: bool = True
+        self,
+        servers: Sequence[int],
+        load: subprocess.Popen[str],
+        meter: Stopwatch,
+        counts_load: bool = True,
+        leader_http: str = "",
     ) -> None:
-        self._servers, self._load, self._meter = servers, load, meter
+        self._servers, self.load, self._meter = servers, load, meter
+        self.leader_http = leader_http
         self._counted = [*servers, load.pid] if counts_load else [*servers]
         _read_line(load)
 
     def warm_up(self, seconds: float, calls: int) -> None:
         """Take a turn that does not count, and start the meter."""
-        self._run(seconds, calls)
+        self.run(seconds, calls)
         self._meter.start(self._counted)
 
     def turn(self, seconds: float, calls: int) -> Figures:
@@ -97,7 +108,7 @@ class Rig:
         """
         os.sync()  # the writes of the previous turn must not slow this one down
         before = {pid: self._meter.read(pid) for pid in self._counted}
-        seen = self._run(seconds, calls)
+        seen = self.run(seconds, calls)
         costs = {pid: (self._meter.read(pid) - used) / seen["ops"] for pid, used in before.items()}
         figures = {
             "ops_per_s": seen["ops"] / seen["seconds"],
@@ -105,13 +116,14 @@ class Rig:
             "p99_ms": seen["p99_ms"],
             "servers": sum(costs[pid] for pid in self._servers),
             "leader": costs[self._servers[0]],
-            "client": costs.get(self._load.pid, 0.0),
+            "client": costs.get(self.load.pid, 0.0),
         }
         return {name: float(f"{value:.5g}") for name, value in figures.items()}
 
-    def _run(self, seconds: float, calls: int) -> Figures:
-        print(seconds, calls, file=self._load.stdin, flush=True)
-        seen: Figures = json.loads(_read_line(self._load))
+    def run(self, seconds: float, calls: int) -> Figures:
+        """Load the servers, wait until they are quiet, and return what the load has reported."""
+        print(seconds, calls, file=self.load.stdin, flush=True)
+        seen: Figures = json.loads(_read_line(self.load))
         settle(self._servers)
         return seen
 
@@ -133,7 +145,13 @@ def paxoskv_rig(parent: Path, work: Work, python: str, uses_etcd_api: bool, coun
         endpoints = [http_endpoint(node, made.base_port) for node in NODES]
         own_load = [*meter.wrapper, python, str(HERE / "load.py"), f"--endpoints={made.endpoints}"]
         with _process(*(_go_load(endpoints) if uses_etcd_api else own_load), *flags) as load:
-            yield Rig(pids, load, meter, counts_load=not (counts and uses_etcd_api))
+            yield Rig(
+                pids,
+                load,
+                meter,
+                counts_load=not (counts and uses_etcd_api),
+                leader_http=http_endpoint(leader, made.base_port),
+            )
 
 
 @contextmanager
@@ -148,7 +166,7 @@ def etcd_rig(parent: Path, work: Work, binary: str, spreads: bool) -> Iterator[R
         plain = running.endpoints if spreads else [running.leader]
         endpoints = [running.etcd.tls_endpoints[one] for one in plain] if work.is_secured else plain
         load = stack.enter_context(_process(*_go_load(endpoints), *work.flags(), *login))
-        yield Rig(_leader_first(running), load, Stopwatch())
+        yield Rig(_leader_first(running), load, Stopwatch(), leader_http=running.leader)
 
 
 @contextmanager

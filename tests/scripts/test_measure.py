@@ -80,7 +80,7 @@ def test_the_page_its_chart_and_the_readme_show_the_stored_results(stored):
 
 
 def test_every_command_and_every_row_is_on_the_page(stored):
-    assert set(stored.tables) == set(main.commands) - {"page", "bare"}
+    assert set(stored.tables) == set(main.commands) - {"page", "bare", "overload"}
     for name in page.COMPARED:
         assert list(stored.tables[name].rows) == [str(Work.parse(row)) for row in COMPARISONS[name].rows.split()]
 
@@ -350,3 +350,17 @@ def test_single_figures_are_measured(measure, arguments):
 def test_tls_with_users_is_measured_beside_etcd(measure):
     (row,) = measure("compare", "--row=get:8:tls", "--seconds=0.1").values()
     assert row["ratio"]["etcd"]["ops_per_s"]["median"] > 0
+
+
+@needs_go
+def test_overload_reports_the_rate_the_bytes_and_the_renewals_of_both_stores(measure):
+    rows = measure("overload", "--row=put:1:100000", "--times=3", "--seconds=0.2")
+    assert all(name.startswith("put, 3 clients, 100 kB: ") for name in rows)
+    for side in ("paxoskv", "etcd"):
+        rate, failed, sent_kb, renewal_ms = (row[side]["value"]["median"] for row in rows.values())
+        assert min(rate, renewal_ms) > 0 == failed
+        assert sent_kb >= 100
+
+
+def test_overload_refuses_other_operations():
+    assert "only with puts" in CliRunner().invoke(main, ["overload", "--row=get:1"]).output
