@@ -10,8 +10,11 @@ BYTES_MIN, BYTES_START, BYTES_MAX = 1 << 20, 6 << 20, 64 << 20
 IDLE_S = 2.0
 """After this long without an open write, what was learned about the cluster is out of date."""
 
+QUEUED_S = 0.5
+"""If writes spend this long in queues, the limit falls below BYTES_START, because many senders share the cluster."""
+
 _CAUTIOUS_GROWTH = 1 / 32
-_FIRST_ANSWER_S_MAX = 0.25
+_ANSWER_STEP_S = 0.5
 
 
 class ByteLimit:
@@ -35,7 +38,8 @@ class ByteLimit:
         self.answer_s = 0.0
         self._fastest_s = math.inf
         self._growth = 1.0
-        self._refused_s = self._sampled_s = -math.inf
+        self._is_reduced = False  # No write that was sent since `_reduced_s` has been answered.
+        self._reduced_s = self._sampled_s = -math.inf
 
     def fits(self, size_bytes: int) -> bool:
         """Whether there is room for a write. A single write always fits."""
@@ -49,24 +53,40 @@ class ByteLimit:
 
     def on_refused(self, now_s: float) -> None:
         """A node had no room for an open write. Refusals count as one until a later write is answered."""
-        if not self.is_recovering or self._sampled_s > self._refused_s:
-            self.size_bytes = max(BYTES_MIN, min(self.size_bytes, self.open_bytes) / 2)
-        self.is_recovering, self._refused_s, self._growth = self.open_bytes > 0, now_s, _CAUTIOUS_GROWTH
+        if not (self.is_recovering and self._is_reduced):
+            self._reduce(min(self.size_bytes, self.open_bytes) / 2, now_s)
+        self.is_recovering, self._growth = self.open_bytes > 0, _CAUTIOUS_GROWTH
+
+    def on_timed_out(self, sent_s: float, now_s: float) -> None:
+        """An open write has reached its deadline. It may still take up room in a node."""
+        self._sample(2 * (now_s - sent_s), sent_s, now_s)
+        if now_s - sent_s > QUEUED_S:
+            self._reduce(BYTES_MIN, now_s)
 
     def on_answered(self, size_bytes: int, sent_s: float, now_s: float, is_wanted: bool) -> None:
         """Adapt to the time that a write has taken. is_wanted: other writes are waiting for room."""
-        if sent_s <= self._refused_s:
-            return
         took_s = now_s - sent_s
+        self._sample(took_s, sent_s, now_s)
         self._fastest_s = min(self._fastest_s, took_s)
-        if sent_s >= self._sampled_s:
-            # This is done once in a round trip, and by a bounded step, so that a single outage changes little.
-            self.answer_s = min(max(took_s, 0.9 * self.answer_s), 2 * self.answer_s or _FIRST_ANSWER_S_MAX)
-            self._sampled_s = now_s
-        if took_s > 2 * self._fastest_s and self.size_bytes >= BYTES_START:
-            self.size_bytes = max(BYTES_START, self.size_bytes - size_bytes / 4)
+        if sent_s <= self._reduced_s:
+            return
+        self._is_reduced = False
+        queued_s = took_s - 2 * self._fastest_s  # It is normal for a write to wait for one earlier batch.
+        least_bytes = BYTES_MIN if queued_s > QUEUED_S else BYTES_START
+        if queued_s > 0 and self.size_bytes >= least_bytes:
+            self.size_bytes = max(least_bytes, self.size_bytes - size_bytes / 2)
         elif is_wanted:
-            self.size_bytes = min(BYTES_MAX, self.size_bytes + size_bytes * self._growth)
+            growth = _CAUTIOUS_GROWTH if queued_s > 0 else self._growth
+            self.size_bytes = min(BYTES_MAX, self.size_bytes + size_bytes * growth)
+
+    def _reduce(self, size_bytes: float, now_s: float) -> None:
+        self.size_bytes, self._is_reduced, self._reduced_s = max(BYTES_MIN, size_bytes), True, now_s
+
+    def _sample(self, took_s: float, sent_s: float, now_s: float) -> None:
+        """Update `answer_s` once in a round trip, and by a bounded step, so that a single outage changes little."""
+        if sent_s >= self._sampled_s:
+            self.answer_s = min(max(took_s, 0.9 * self.answer_s), max(2 * self.answer_s, _ANSWER_STEP_S))
+            self._sampled_s = now_s
 
     def on_ended(self, size_bytes: int, now_s: float) -> None:
         """Stop counting a write, whatever its outcome."""

@@ -194,9 +194,14 @@ class PeerLink:
             write = self._stream.send_at_once if at_once else None  # None selects the lane's usual way to write.
             self._lane.send(parcel, key, write)
 
-    def offer(self, payload: bytes) -> bool:
-        """Send a message of the node as bulk if there is room; return whether there was."""
-        if self._lane is None or self._stream is None or not self._lane.has_room():
+    def offer(self, payload: bytes, allowed_bytes: int = 0) -> bool:
+        """Send a message of the node as bulk if there is room; return whether there was.
+
+        allowed_bytes: a backlog that still counts as room, even if the link is too slow to send it soon.
+        """
+        if self._lane is None or self._stream is None:
+            return False
+        if not self._lane.has_room() and self._lane.backlog_bytes > min(allowed_bytes, self._queue_bytes_max):
             return False
         self._lane.send_message(payload, self._stream.send)
         return True

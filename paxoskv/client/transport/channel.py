@@ -35,7 +35,7 @@ _REFUSALS_BEFORE_LEAVING = 3
 
 _HELPLESS = (protocol.UNAVAILABLE, protocol.DISK_FULL)
 
-_TIMER_RESOLUTION_S = 0.001
+TIMER_RESOLUTION_S = 0.001
 
 _SUSPICIOUS = 0.6
 """After this share of the longest silence, the client asks another node who leads. With the usual second, a node that
@@ -98,7 +98,7 @@ class Channel(Listener):
         connection = self.connection
         if connection is None or not self._open or not self._awaits_answer(connection):
             return False
-        return self._loop.time() + _TIMER_RESOLUTION_S - connection.heard_s >= _SUSPICIOUS * self._silence_s
+        return self._loop.time() + TIMER_RESOLUTION_S - connection.heard_s >= _SUSPICIOUS * self._silence_s
 
     def take_number(self) -> int:
         """Return the number of a new request."""
@@ -458,7 +458,7 @@ class Channel(Listener):
     def _on_timer(self) -> None:
         """Leave a node that has been silent for too long, fail the overdue requests, and set the next timer."""
         self._timer = None
-        now_s = self._loop.time() + _TIMER_RESOLUTION_S
+        now_s = self._loop.time() + TIMER_RESOLUTION_S
         self._look_for_outage(now_s)
         connection = self.connection
         if connection is not None and self._awaits_answer(connection):

@@ -17,6 +17,7 @@ from itertools import count
 
 from msgspec import Struct
 
+from paxoskv.client.transport.channel import TIMER_RESOLUTION_S
 from paxoskv.errors import Unavailable
 from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.net.byte_limit import ByteLimit
@@ -30,6 +31,7 @@ class Place(Struct, eq=False):
 
     number: int
     size_bytes: int
+    joined_s: float
     deadline_s: float
     lane: Lane
     turn: asyncio.Future[bool] | None = None
@@ -44,13 +46,14 @@ class Lane:
         self.waiting: OrderedDict[Place, None] = OrderedDict()
 
     def is_too_late(self, place: Place, now_s: float) -> bool:
-        """Whether a write would probably time out after it was sent, while a later one has much more time.
+        """Whether a write would probably time out after it was sent, because it has used up its time here.
 
         Under lasting overload, the oldest write is always close to its deadline. If it were sent all the same, every
-        write would end with an unknown outcome.
+        write would end with an unknown outcome. The margin is wider if a later write with more time wants the room.
         """
-        newest = next(reversed(self.waiting))
-        return place.deadline_s - now_s < min(3 * self.limit.answer_s, (newest.deadline_s - now_s) / 2)
+        left_s, answer_s = place.deadline_s - now_s, self.limit.answer_s
+        newest_left_s = next(reversed(self.waiting)).deadline_s - now_s
+        return left_s < min(answer_s, now_s - place.joined_s) or left_s < min(3 * answer_s, newest_left_s / 2)
 
 
 class Window:
@@ -82,7 +85,7 @@ class Window:
 
     def join(self, size_bytes: int, deadline_s: float) -> Place:
         """Return a write's place, which it must `leave` in the end. Unless `sent_s` is set, it has to `wait`."""
-        place = Place(next(self._numbers), size_bytes, deadline_s, self._lane_of(size_bytes))
+        place = Place(next(self._numbers), size_bytes, self._loop.time(), deadline_s, self._lane_of(size_bytes))
         if not self._waiters and self._free and self._fits(place):
             self._open(place)
         return place
@@ -112,6 +115,8 @@ class Window:
         else:
             if is_answered:
                 lane.limit.on_answered(place.size_bytes, place.sent_s, now_s, bool(lane.waiting))
+            elif now_s + TIMER_RESOLUTION_S >= place.deadline_s:
+                lane.limit.on_timed_out(place.sent_s, now_s)
             lane.limit.on_ended(place.size_bytes, now_s)
             self._free += 1
         if self._waiters:

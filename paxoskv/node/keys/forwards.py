@@ -16,7 +16,6 @@ from paxoskv.net.byte_limit import ByteLimit
 from paxoskv.node.answers import Waiter, bytes_allowed
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import WAIT_S_MAX, WAITED_RETRY_MS, Proposals
-from paxoskv.node.keys.queues import LARGE_SHARE
 from paxoskv.node.keys.retry_times import RETRY_S_MAX, RetryTimes
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Forwarded, Marked
@@ -99,7 +98,8 @@ class Forwards:
     def _send(self, leader: int, command: bytes, waiter: Waiter) -> bool:
         """Forward a command, or else fail it and return False."""
         self._number += 1
-        if not self._mesh.forward(leader, self._number, command):
+        # Large commands may fill the link. As much again is allowed for small ones, or renewals would be refused.
+        if not self._mesh.forward(leader, self._number, command, 2 * self._limit.open_bytes):
             waiter.unavailable(f"the leader, node {leader}, cannot be reached from here, or its queue is full")
             return False
         self.bytes_in_flight += len(command)
@@ -117,7 +117,7 @@ class Forwards:
         if link is None or not link.is_up:  # It fails at once, so that its client can try another node.
             return False
         is_paused = self._clock() < self._resume_s
-        return is_paused or not self._limit.fits(len(one.command)) or not link.has_room(LARGE_SHARE)
+        return is_paused or not self._limit.fits(len(one.command)) or not link.has_room()
 
     def _take_large(self) -> _Queued:
         one = self._large.popleft()
@@ -140,7 +140,8 @@ class Forwards:
         now = self._clock()
         match forwarded.answer:
             case protocol.OK, *_:
-                self._limit.on_answered(entry.size_bytes, entry.since_s, now, is_wanted=bool(self._large))
+                is_wanted = bool(self._large) and not self._limit.fits(len(self._large[0].command))
+                self._limit.on_answered(entry.size_bytes, entry.since_s, now, is_wanted)
             case protocol.OVERLOADED, _, int(retry_ms), *_:
                 self._limit.on_refused(now)
                 self._resume_s = now + min(retry_ms / 1000, RETRY_S_MAX)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from random import Random
 
 from paxoskv.paxos.replica import Role
@@ -17,6 +17,8 @@ from paxoskv.verification.simulator.workloads.client import Program
 from paxoskv.verification.simulator.workloads.replacement import Rejoins, Replacement
 from paxoskv.verification.simulator.workloads.rude import RudeClient
 from paxoskv.verification.simulator.world import Act, World
+
+DEMANDING_HOST = 90
 
 
 class Scene:
@@ -125,6 +127,18 @@ class Scene:
         spare = len(quorums.members) - quorums.larger
         lost = sum(bool(other.disk.ruined) for other in self.cluster.nodes.values() if other is not node)
         return lost < spare or rng.random() < 0.05
+
+    def demand(self, program: Coroutine[object, object, None]) -> None:
+        """Start the client that demands progress."""
+
+        def on_exit(error: BaseException | None) -> None:
+            self.demanding = None
+            if error is not None:
+                self.world.fail("bug", f"the impatient client ended: {error!r}")
+
+        self.demanding = process = Process(self.world, self.network, DEMANDING_HOST, "impatient client")
+        process.on_exit = on_exit
+        process.start(program)
 
     def rude(self, rng: Random) -> None:
         """Start a rude client."""

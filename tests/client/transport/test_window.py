@@ -114,7 +114,14 @@ async def test_under_lasting_overload_the_writes_that_are_sent_still_have_time_t
     model = Model(0.1, writes_max=8)
     ends = await asyncio.gather(*(model.write(size_bytes, 5.0, at / 100) for at in range(2000)))
     assert ends.count("done") >= 200
-    assert "unknown" not in ends[:1900], "the last ones take their chance, because no later write needs the room"
+    assert "unknown" not in ends[:1900], "the last ones have a narrower margin, because no later write needs the room"
+
+
+async def test_the_end_of_a_burst_is_not_sent_just_before_its_deadline() -> None:
+    model = Model(0.03)
+    ends = await asyncio.gather(*(model.write(MB, 5.0, at / 1000) for at in range(500)))
+    assert ends.count("done") >= 160
+    assert ends.count("unknown") <= 6
 
 
 async def upload(kv: Client, node: FakeNode) -> asyncio.Future[list[object]]:

@@ -30,12 +30,12 @@ class ForwardsHarness:
         self.now = 100.0
         self.mesh = FakeMesh()
         self.has_room = True
-        self.mesh.links[2] = SimpleNamespace(is_up=True, has_room=lambda share: self.has_room)
+        self.mesh.links[2] = SimpleNamespace(is_up=True, has_room=lambda: self.has_room)
         self.mesh.forward = self._send
         notices = SimpleNamespace(on_forwarded=lambda peer, forwarded: None)
         self.forwards = Forwards(configured(bytes_in_flight_max=bytes_max), self.mesh, notices, lambda: self.now)
 
-    def _send(self, leader: int, number: int, command: bytes) -> bool:
+    def _send(self, leader: int, number: int, command: bytes, allowed_bytes: int) -> bool:
         if self.is_up:
             self.sent.append((leader, number, command))
         return self.is_up

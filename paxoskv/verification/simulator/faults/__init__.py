@@ -3,7 +3,8 @@
 `catalogue` holds the list; each family adds to it when it is imported, which happens here.
 
 Where to start reading: `catalogue`, then by target: `links`, `bandwidth`, `partitions`, `processes`, `disks`,
-`elections`, `members`, `rival_leaders`, `slowness`, `wrong_states`, `copies` (late duplicates) and `strangers`.
+`elections`, `members`, `rival_leaders`, `slowness`, `overload`, `wrong_states`, `copies` (late duplicates) and
+`strangers`.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from paxoskv.verification.simulator.faults import (
     elections,
     links,
     members,
+    overload,
     partitions,
     processes,
     rival_leaders,
@@ -33,6 +35,7 @@ __all__ = [
     "elections",
     "links",
     "members",
+    "overload",
     "partitions",
     "processes",
     "rival_leaders",

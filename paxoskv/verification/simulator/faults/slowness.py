@@ -13,12 +13,10 @@ from paxoskv.errors import PaxoskvError
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES
-from paxoskv.verification.simulator.machines.process import Process
 from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
 from paxoskv.verification.simulator.scene import Scene
 
 SLOWNESS = "slowness"
-HOST = 90
 ROUND_TRIPS_S = (0.0, 0.002, 0.03, 0.15)
 SYNCS_S = (0.0, 0.0, 0.25, 0.5, 1.0, 2.0)
 WEATHERS = ("lost packets", "full queues", "uneven syncs")
@@ -46,16 +44,7 @@ def slow_plan(usual: Plan) -> Plan:
 @fault(SLOWNESS, "S3 S18 I14", "links are long, disks are slow, and progress is demanded; only if named alone")
 def slowness(scene: Scene, rng: Random) -> None:
     """Nothing may fail or be elected. Then one leader is killed, and the next one may be cut off beside a full disk."""
-    process = Process(scene.world, scene.network, HOST, "impatient client")
-
-    def on_exit(error: BaseException | None) -> None:
-        scene.demanding = None
-        if error is not None:
-            scene.world.fail("bug", f"the impatient client ended: {error!r}")
-
-    process.on_exit = on_exit
-    scene.demanding = process
-    process.start(_Demands(scene, rng).run())
+    scene.demand(_Demands(scene, rng).run())
 
 
 class _Demands:

@@ -80,7 +80,7 @@ def with_bulk(plan: Plan, rng: Random, is_alone: bool) -> Plan:
     """Return the plan with large values and clients that write many. is_alone: there are no other faults."""
     scale = rng.choice(_SCALES)
     limit = VALUE_BYTES_MAX // scale
-    scaled = {name: max(1, _real(name) // scale) for name in SCALED}
+    scaled = scaled_knobs(scale)
     load = {
         "workers": max(1, rng.choice((4, 16)) // plan.programs),
         "think_s": rng.choice((0.02, 0.2)),
@@ -103,6 +103,11 @@ def with_bulk(plan: Plan, rng: Random, is_alone: bool) -> Plan:
     times = {"election_timeout_s": timeout_s, "heartbeat_s": timeout_s / 8, "election_jitter_s": timeout_s / 2}
     knobs = {**scaled, TICK: plan.knobs[TICK]}
     return replace(plan, settings={**plan.settings, **times}, knobs=knobs, events=(begin,))
+
+
+def scaled_knobs(scale: int) -> dict[str, int]:
+    """Return the byte constants of the production code, divided by `scale`."""
+    return {name: max(1, _real(name) // scale) for name in SCALED}
 
 
 def _change(plan: Plan, rng: Random) -> FaultEvent:

@@ -11,6 +11,7 @@ from random import Random
 from typing import Any
 
 from paxoskv.verification.simulator.faults import CATALOGUE
+from paxoskv.verification.simulator.faults.overload import OVERLOAD, overload_plan
 from paxoskv.verification.simulator.faults.slowness import SLOWNESS, slow_plan
 from paxoskv.verification.simulator.plans.bulk import BANDWIDTH, perhaps_with_bulk
 from paxoskv.verification.simulator.plans.changing_members import MADE, RUINOUS, perhaps_with_members
@@ -45,6 +46,8 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
     """
     if tuple(kinds) == (SLOWNESS,):
         return slow_plan(draw(seed, nodes))
+    if tuple(kinds) == (OVERLOAD,):
+        return overload_plan(draw(seed, nodes))
     rng = Random(f"{seed}/plan")
     nodes = nodes or rng.choice((3, 3, 3, 5))
     safety_s = rng.choice(SAFETY_S)
@@ -215,7 +218,7 @@ def _events(rng: Random, safety_s: float, kinds: Sequence[str]) -> tuple[FaultEv
     eager = rng.choice((0.5, 1.0, 2.5)) * (1 if share < 0.4 else 0.5)
     events = []
     for kind in kinds:
-        if kind not in (BANDWIDTH, LONG_SLOTS, SLOWNESS, *MADE) and rng.random() < share:
+        if kind not in (BANDWIDTH, LONG_SLOTS, OVERLOAD, SLOWNESS, *MADE) and rng.random() < share:
             per_s = CATALOGUE[kind].per_minute / 60 * eager * rng.choice((0.3, 1.0, 2.0))
             at_s = rng.expovariate(per_s)
             while at_s < safety_s:

@@ -1,0 +1,27 @@
+"""The limit on open bytes falls when a cluster is shared by many senders, and recovers afterwards."""
+
+import pytest
+
+from paxoskv.net.byte_limit import BYTES_MIN, BYTES_START, IDLE_S, ByteLimit
+
+MB = 1_000_000
+
+
+@pytest.mark.parametrize(("took_s", "size_bytes"), [(0.4, BYTES_START), (2.0, BYTES_MIN)])
+def test_only_long_queues_push_the_limit_below_its_start(took_s, size_bytes):
+    limit = ByteLimit()
+    limit.on_answered(MB, 0.0, 0.1, is_wanted=True)
+    for sent_s in range(1, 20):
+        limit.on_answered(MB, sent_s, sent_s + took_s, is_wanted=True)
+    assert limit.size_bytes == size_bytes
+
+
+@pytest.mark.parametrize(("timeout_s", "size_bytes"), [(0.01, BYTES_START), (5.0, BYTES_MIN)])
+def test_a_long_timeout_lowers_the_limit_until_the_sender_has_been_idle(timeout_s, size_bytes):
+    limit = ByteLimit()
+    limit.on_sent(MB, 0.0)
+    limit.on_timed_out(0.0, timeout_s)
+    limit.on_ended(MB, timeout_s)
+    assert limit.size_bytes == size_bytes
+    limit.on_sent(MB, timeout_s + IDLE_S + 1)
+    assert limit.size_bytes == BYTES_START

@@ -1,0 +1,21 @@
+"""The simulator demands that a burst of large puts keeps its rate, is sent about once, and ends no lock (I15)."""
+
+import pytest
+
+from paxoskv.net.byte_limit import ByteLimit
+from paxoskv.verification.simulator import run_seed
+from paxoskv.verification.simulator.faults import overload
+
+
+@pytest.mark.parametrize("seed", [pytest.param(1, id="through followers"), pytest.param(6, id="at a small leader")])
+def test_ten_times_the_load_harms_nobody(seed):
+    result = run_seed(seed, 3, (overload.OVERLOAD,))
+    assert (result.violation, result.faults) == ("", {overload.OVERLOAD: 1})
+
+
+def test_a_run_sees_clients_that_send_everything_at_once(monkeypatch):
+    monkeypatch.setattr(overload, "BURST_S", 0.5)
+    monkeypatch.setattr(overload, "RATE_SHARE_MIN", 0)
+    monkeypatch.setattr(ByteLimit, "fits", lambda limit, size_bytes: True)
+    monkeypatch.setattr(ByteLimit, "on_refused", lambda limit, now_s: None)
+    assert "values were sent for each" in run_seed(6, 3, (overload.OVERLOAD,)).violation
