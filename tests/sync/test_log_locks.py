@@ -20,6 +20,7 @@ from paxoskv.client.threads import start_real_thread
 
 green = sys.modules[sys.argv[2]]
 halves = []
+time.sleep(0.001)  # This creates the hub. Two threads that import its modules at once can deadlock.
 
 class Slow(logging.Handler):
     '''Lets others run in the middle of a record, as a handler with a slow socket does.'''
