@@ -15,7 +15,7 @@ This module exports the client (`paxoskv.client`) and its errors (`paxoskv.error
 - Clients: `client`, `sync` and `cli`, with their defaults in `client_config`, and `ops` for transactions.
 - `embedded`, which implements `serve`: a client with a node of its own.
 - Support for users' tests: `testing` and `pytest_plugin`.
-- `verification`, which implements the commands `simulate`, `check` and `verify`.
+- `verification`, which implements the commands `simulate`, `check` and `verify`. `proof` keeps one of its old names.
 - Shared code: `errors`, `version`, `launcher`, and the small modules in `internal`.
 
 To see how they work together, follow one put and one get: the docstring of `paxoskv.node` lists their stations.

@@ -66,9 +66,15 @@ def check_command(history: str, html: Path | None, budget: int | None, as_json: 
 
     \b
     type   invoke, then ok, fail (not applied) or info (outcome unknown)
-    f      put, get, delete, cas (value: [expected, new]), append, incr
-           or txn (see paxoskv.verification.checker.events)
+    f      put, get, delete, cas (value: [expected, new]), append, incr or txn
     time   nanoseconds of one clock
+
+    A txn has the key null. It runs "then" if each key in "if" has the given value, and otherwise "else". Its steps
+    are get, put, delete, append and incr. Only get and incr have a result. Numbers are in quotes. Its values are:
+
+    \b
+    invoke  {"if": [["b", null]], "then": [["put", "b", "2"], ["get", "b"]], "else": []}
+    ok      {"succeeded": true, "results": [null, "2"]}
 
     A process runs one operation at a time, and uses a new number after info. Keys start absent; null is the
     value of an absent key. A cas that fails found an unexpected value, unless the event has an "error".
