@@ -6,21 +6,7 @@ answers and run its parent's jobs a second time. An exit would cut off running j
 leases expire. Python's public hooks run too early or too late for some of this, and uWSGI and the forked children of
 `multiprocessing` skip some of them. That is why this module uses private names of Python, uWSGI and gevent.
 
-Importing a client and calling `connect` add nothing. Later calls add the following. Hooks stay until the process ends.
-
-- An open client has sockets, and a short-lived thread for each lookup of a host name.
-- All open blocking clients share one daemon thread, with an asyncio loop and its three file descriptors. An exit hook
-  closes them after the program's own exit handlers, and leaves the daemon threads that wait in their calls asleep. A
-  fork hook gives a child its own loop.
-- A blocking scheduler or `run_forever` has two exit hooks, which let running jobs end before Python closes its pools.
-- In uWSGI's master, a scheduler sets a fork hook, and a property `post_fork_hook` that keeps the program's own hook.
-- Under gevent, a fork hook suspends a scheduler's runs in a child. A `stop` or `close` in a signal handler returns at
-  once while a job runs: a greenlet finishes the call, and an exit hook waits for that greenlet.
-- A job that is a plain function, a backup, and the validation of blocking settings each run in a daemon thread.
-- Under gevent and eventlet, the first real thread that may log replaces the locks of `logging`: see `logs`.
-- `Scheduler.run_forever` in the main thread handles SIGTERM until the stop begins, unless the program has a handler.
-  Fork hooks remove ours in a child.
-- `serve` has the node's process, a socket to it, and two threads that watch it. Fork hooks close the socket in a child.
+The last section of `docs/frameworks.md` lists everything that is added, and when. Keep that list complete.
 """
 
 from __future__ import annotations
