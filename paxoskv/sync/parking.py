@@ -55,17 +55,20 @@ class Listeners:
     """The threads and greenlets that wait for a loss. One whose wait has timed out still counts, as it may poll."""
 
     def __init__(self) -> None:
-        self._events: WeakKeyDictionary[object, asyncio.Event] = WeakKeyDictionary()
+        self._waits: WeakKeyDictionary[object, tuple[int, asyncio.Event]] = WeakKeyDictionary()
 
     def add(self, lost: asyncio.Event) -> None:
         """Record that the caller waits for this event."""
-        self._events[_current()] = lost
+        self._waits[_current()] = os.getpid(), lost
 
     def holders(self) -> list[object]:
-        """Return those that have neither lost nor released what they hold."""
-        listeners = [one for reference in self._events.keyrefs() if (one := reference()) is not None]
+        """Return those of this process that have neither lost nor released what they hold."""
+        waits = {one: self._waits[one] for reference in self._waits.keyrefs() if (one := reference()) is not None}
         # A job's own `is_set` would record that its work has seen the loss.
-        return [one for one in listeners if not asyncio.Event.is_set(self._events[one])]
+        return [one for one, (pid, lost) in waits.items() if pid == os.getpid() and not asyncio.Event.is_set(lost)]
+
+
+LISTENERS = Listeners()
 
 
 class Exit:

@@ -16,7 +16,7 @@ from paxoskv.client import host
 from paxoskv.client.caller import BLOCKED, acting_holder
 from paxoskv.client.threads import Outcome, RealLock, new_wakeup, start_thread, wait_for
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
-from paxoskv.sync.parking import Exit, Listeners, staying_awake
+from paxoskv.sync.parking import LISTENERS, Exit, staying_awake
 
 LINGER_S = 2.0
 """How long running tasks may take to finish when the loop is stopped."""
@@ -86,7 +86,6 @@ class LoopThread:
         self._ended: Future[None] = Outcome()
         self._thread_id = 0
         self._exit: Exit | None = None
-        self.listeners = Listeners()
         created: Outcome[asyncio.AbstractEventLoop] = Outcome()
         try:
             self._join = start_thread(partial(self._run, created), f"paxoskv {what}")
@@ -169,7 +168,7 @@ class LoopThread:
         """Call `wait`, which returns True once `lost` is set. The exit lets a daemon thread have that result once."""
         if self._exit is not None and self._exit.has_told_caller():
             return self.call(wait)
-        self.listeners.add(lost)
+        LISTENERS.add(lost)
         try:
             with staying_awake():
                 is_told = self.call(wait)
