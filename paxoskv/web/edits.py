@@ -15,8 +15,10 @@ from paxoskv.kv.operations import (
     EQUAL,
     GREATER,
     KEEP_LEASE,
+    LEASE,
     LESS,
     MODIFIED,
+    NOT_EQUAL,
     Compare,
     Operation,
     delete,
@@ -40,21 +42,35 @@ class Changed(Exception):
     """The key has changed since the user saw it."""
 
 
+class Permanent(Exception):
+    """The key has no TTL or lease to keep, so the change would make it permanent."""
+
+
 def may_change(node: NodeApi, caller: Caller, key: bytes) -> bool:
     """Whether a caller may edit a key. The check that it is unchanged also needs the read permission."""
     rights, user, end = node.state.rights, node.user_of(caller), key + b"\0"
     return user is not None and rights.allows_all(user, ((READ, key, end), (WRITE, key, end)))
 
 
-async def change(node: NodeApi, caller: Caller, key: bytes, value: bytes | None, modified: int | None) -> int:
+async def change(
+    node: NodeApi, caller: Caller, key: bytes, value: bytes | None, modified: int | None, must_expire: bool = False
+) -> int:
     """Set a key, keeping its lease, or delete it if `value` is None. Return the revision.
 
     modified: the key's revision when the user saw it, 0 if it was absent, or None to skip the check.
-    Raises: Changed, Refusal.
+    must_expire: write only if the key has a TTL or a lease. The write itself checks that, because either can end at any
+    moment.
+    Raises: Changed, Permanent, Refusal.
     """
     operation = delete(key) if value is None else put_with(key, value, options=KEEP_LEASE)
     seen = [] if modified is None else [(MODIFIED, EQUAL, key, None, modified)]
-    return await _if_as_seen(node, caller, seen, operation)
+    if not must_expire:
+        return (await _if_as_seen(node, caller, seen, operation)).revision
+    result = await _if_as_seen(node, caller, seen, txn([(LEASE, NOT_EQUAL, key, None, 0)], [operation]))
+    _, ((expires, _),) = result.values
+    if not expires:
+        raise Permanent("nothing was changed, because the key would never expire")
+    return result.revision
 
 
 async def delete_folder(node: NodeApi, caller: Caller, prefix: bytes, revision: int | None) -> int:
@@ -65,7 +81,7 @@ async def delete_folder(node: NodeApi, caller: Caller, prefix: bytes, revision: 
     """
     end = protocol.prefix_end(prefix)
     seen = [] if revision is None else [(MODIFIED, LESS, prefix, end, revision + 1)]
-    return await _if_as_seen(node, caller, seen, delete_range(prefix, end))
+    return (await _if_as_seen(node, caller, seen, delete_range(prefix, end))).revision
 
 
 async def change_job(node: NodeApi, caller: Caller, name: bytes, action: Action, schedule: str | None) -> int:
@@ -78,16 +94,16 @@ async def change_job(node: NodeApi, caller: Caller, name: bytes, action: Action,
     if action in NEED_IDLE:
         seen.append((MODIFIED, EQUAL, name + LINE, protocol.prefix_end(name + LINE), 0))
     operations = [delete(key) if value is None else put_with(key, value) for key, value in writes.items()]
-    return await _if_as_seen(node, caller, seen, *operations)
+    return (await _if_as_seen(node, caller, seen, *operations)).revision
 
 
-async def _if_as_seen(node: NodeApi, caller: Caller, seen: Sequence[Compare], *operations: Operation) -> int:
-    """Run operations if the compares hold, and return the revision. Raises: Changed, Refusal."""
+async def _if_as_seen(node: NodeApi, caller: Caller, seen: Sequence[Compare], *operations: Operation) -> WriteResult:
+    """Run operations if the compares hold. Raises: Changed, Refusal."""
     result = await write(node, caller, txn(seen, operations))
     is_as_seen, *_ = result.values
     if not is_as_seen:
         raise Changed("it was changed meanwhile")
-    return result.revision
+    return result
 
 
 async def write(node: NodeApi, caller: Caller, command: Operation, timeout_s: float = TIMEOUT_S) -> WriteResult:

@@ -13,6 +13,7 @@ from base64 import b64decode, urlsafe_b64encode
 from binascii import Error as BadBase64
 from typing import Any
 
+from paxoskv.kv import lines
 from paxoskv.kv.records import CREATED, LEASE, MODIFIED, VALUE, VERSION, Record, is_deadline
 from paxoskv.web.reading import State
 
@@ -31,6 +32,10 @@ _KEPT_BELOW = 0x10000
 
 ESCAPED_BYTES_MAX = 4096
 """The limit for showing binary data. More would not be useful, and escaping is slow."""
+
+_IN_LINE = re.compile(rb"/\.(?:%b)/[^/]+\Z" % b"|".join(lines.KINDS))
+_HELD_BY_LEASE = re.compile(rb"/\.(?:barrier|partitioner|queue/claims)/|/[0-9a-f]{16}\Z")
+"""The other recipes' keys that stand for a client if they have a lease. The last form is that of a registration."""
 
 
 class BadId(ValueError):
@@ -90,7 +95,18 @@ def version(state: State, key: bytes, record: Record | None, value_bytes: int) -
         "modified": record[MODIFIED],
         "modified_s": state.time_s(record[MODIFIED]),
         "version": record[VERSION],
+        "expiry": "TTL" if is_deadline(record[LEASE]) else "lease" if record[LEASE] else None,
+        "is_holder": is_holder(key, record[LEASE]),
     }
+
+
+def is_holder(key: bytes, lease: int) -> bool:
+    """Whether a key looks like that of a holder, a waiter or a registration, which must not outlive its client."""
+    if _IN_LINE.search(key):
+        return True
+    if not lease or is_deadline(lease):
+        return False
+    return bool(_HELD_BY_LEASE.search(key) or (lines.is_random(lease) and lines.etcd_lock_name(key, lease)))
 
 
 # Renders arbitrary key and value bytes as harmless, readable text

@@ -10,6 +10,8 @@ from typing import Any
 from paxoskv.client.admin import advice
 from paxoskv.client.admin.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
 from paxoskv.client.transport.probe import Destination
+from paxoskv.kv.job_reports import BAD_STATES
+from paxoskv.kv.jobs import State
 from paxoskv.node.api import NodeApi
 from paxoskv.web.logins import Logins
 
@@ -75,23 +77,34 @@ class Members:
 # Builds the page's summary of the cluster
 
 
-def overview(survey: Survey, node: int, has_bad_jobs: bool = False) -> dict[str, Any]:
-    """Return the overview that the page of `node` shows.
+def overview(survey: Survey, node: int, jobs: Mapping[State, int] | None = None) -> dict[str, Any]:
+    """Return the overview that the page of `node` shows. jobs: how many jobs are in each state.
 
     failure_tolerance: the number of arbitrary voters that can fail now without stopping the cluster, or None if it is
     unknown. failure_tolerance_max: the same if all voters were healthy and connected.
     """
-    found = advice.problems(survey)
+    found, of_jobs = advice.problems(survey), _job_problems(jobs or {})
     return {
         "node": node,
-        "verdict": advice.verdict(survey, found, has_bad_jobs),
+        "verdict": advice.verdict(survey, found + of_jobs if found else [], bool(of_jobs)),
         "summary": _summary(survey),
         "failure_tolerance": survey.failure_tolerance,
         "failure_tolerance_max": survey.failure_tolerance_max,
-        "problems": [problem._asdict() for problem in found],
+        "problems": [one._asdict() for one in found] + [one._asdict() | {"view": "jobs"} for one in of_jobs],
         "members": [_member(row, survey, found) for row in survey.rows],
         "reasons": next((row.get("reasons", []) for row in survey.rows if row["node"] == node), []),
     }
+
+
+def _job_problems(jobs: Mapping[State, int]) -> list[advice.Problem]:
+    """Return a problem for each bad state of jobs. It names no job, because the overview needs no login."""
+    found = []
+    for state, count in jobs.items():
+        if count and state in BAD_STATES:
+            one, several = ("has", "have") if state == "failed" else ("is", "are")
+            what = f"1 job {one} {state}" if count == 1 else f"{count:,} jobs {several} {state}"
+            found.append(advice.Problem(advice.WARNING, what, ""))
+    return found
 
 
 def _summary(survey: Survey) -> str:
@@ -105,7 +118,7 @@ def _summary(survey: Survey) -> str:
     keys = newest["keys"]
     size = f"{keys:,} {'key' if keys == 1 else 'keys'}, revision {newest['revision']:,}"
     pair = (advice.pair_of_voters(survey) or "").replace("a", "A", 1)
-    return ". ".join(filter(None, (leads, members, size, advice.quota_use(survey), pair))) + "."
+    return ". ".join(filter(None, (leads, members, advice.quota_use(survey), size, pair))) + "."
 
 
 def _member(row: Mapping[str, Any], survey: Survey, found: list[advice.Problem]) -> dict[str, Any]:

@@ -154,6 +154,12 @@ class Tab:
         """Wait until a text is not shown any more."""
         await self.until(f"!document.querySelector({json.dumps(where)})?.innerText.includes({json.dumps(text)})")
 
+    async def has_in_sight(self, selector: str) -> None:
+        """Wait until the middle of an element is in the window, and nothing covers it."""
+        middle = "(({ x, y, width, height }) => [x + width / 2, y + height / 2])(one.getClientRects()[0])"
+        found = f"document.querySelector({json.dumps(selector)})"
+        await self.until(f"((one) => one.contains(document.elementFromPoint(...{middle})))({found})")
+
     async def click(self, selector: str, text: str = "", times: int = 1) -> None:
         """Click with the mouse on the first such element that has a text, once it stands still and is not covered.
 

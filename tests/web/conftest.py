@@ -16,6 +16,7 @@ from paxoskv.client.admin import users
 from paxoskv.kv import rights
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET
 from paxoskv.net import passwords
+from paxoskv.web.entries import to_id
 from tests.cluster.clusters import Cluster
 from tests.security import security as security
 from tests.support import LOOPBACK, PortLease
@@ -51,6 +52,11 @@ class Stage(NamedTuple):
             await tab.go(self.address(place), size)
             yield tab
             assert [one for one in tab.complaints if "Failed to load resource" not in one] == []
+
+
+def place_of(key: str | bytes) -> str:
+    """Return the place that shows a key."""
+    return f"#keys?key={to_id(key.encode() if isinstance(key, str) else key)}"
 
 
 async def log_in(tab: Tab, user: str) -> None:

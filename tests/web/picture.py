@@ -12,7 +12,7 @@ from tests.manual import ROOT
 from tests.web.conftest import Stage, standing
 
 FILE = ROOT / "docs" / "page.png"
-SIZE = (1120, 760)
+SIZE = (1120, 810)
 DATABASE = {"host": "db1.example", "port": 5432}
 
 

@@ -6,7 +6,8 @@ from random import Random
 
 import pytest
 
-from paxoskv.web.entries import BadId, exact, from_id, name, readable, to_id
+from paxoskv.kv.records import DEADLINE
+from paxoskv.web.entries import BadId, exact, from_id, is_holder, name, readable, to_id
 
 
 @pytest.mark.parametrize(
@@ -81,3 +82,22 @@ def test_a_key_comes_back_as_it_left(key: bytes) -> None:
 def test_a_malformed_id_is_refused(text: str) -> None:
     with pytest.raises(BadId):
         from_id(text)
+
+
+@pytest.mark.parametrize(
+    ("key", "lease", "expected"),
+    [
+        (b"a/.lock/7", 0, True),
+        (b"a/.job/7", 7, True),
+        (b"a/.job.done/last", 0, False),
+        (b"a/.queue/claims/1", 7, True),
+        (b"a/.queue/claims/1", DEADLINE + 1, False),
+        (b"a/.partitioner/parts/x", 7, True),
+        (b"a/0123456789abcdef", 7, True),
+        (b"a/0123456789abcdef", 0, False),
+        (b"etcd/123456789a", 0x123456789A, True),
+        (b"jobs/7", 7, False),
+    ],
+)
+def test_the_keys_of_holders_are_told_from_data(key: bytes, lease: int, expected: bool) -> None:
+    assert is_holder(key, lease) is expected

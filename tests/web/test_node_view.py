@@ -86,3 +86,11 @@ def test_the_overview_names_a_leader_whose_disk_hangs():
     shown = overview(Survey((row,)), 1)
     assert (shown["verdict"], shown["members"][0]["state"]) == ("The cluster takes no writes", "leads")
     assert shown["summary"].startswith("Node 1 has led for 2 minutes.")
+
+
+def test_bad_jobs_are_counted_as_problems_beside_a_dead_node():
+    facts = {"keys": 1, "revision": 1, "leader_for_s": 1.0}
+    survey = Survey((answering(1, **facts), answering(2, **facts), gone(3, node=3)))
+    shown = overview(survey, 1, {"waiting": 5, "failed": 2, "hung": 0, "overdue": 1})
+    assert [one["what"] for one in shown["problems"][1:]] == ["2 jobs have failed", "1 job is overdue"]
+    assert shown["verdict"] == "It works, with 3 things to look at"

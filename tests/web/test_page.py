@@ -39,7 +39,7 @@ async def test_keys_stay_text_whatever_they_are_made_of(stage: Stage) -> None:
             await tab.click(".keys a", name)
             await tab.sees(name, "#entry h2")
         assert await tab.run("document.querySelectorAll('main :is(img, script)').length") == 0
-        assert await tab.run("document.title") == "paxoskv"
+        assert (await tab.run("document.title")).startswith("Keys · ")
 
 
 async def test_a_direction_mark_is_escaped_in_folders_json_and_differences(stage: Stage) -> None:
@@ -225,7 +225,7 @@ async def test_the_page_shows_the_holder_of_a_lock_and_since_when(stage: Stage) 
         async with paxoskv.Lock(stage.kv, "deploy", value="ana@build-7"):
             await tab.sees("ana@build-7", ".holders")
             if found := await tab.run("document.querySelector('.holder time') !== null"):
-                await tab.until("/since .* ago/.test(document.querySelector('.holder').innerText)")
+                await tab.until("/held for [0-9]+ s/.test(document.querySelector('.holder').innerText)")
         await tab.misses("ana@build-7")
         return found
 

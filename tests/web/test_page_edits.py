@@ -36,7 +36,11 @@ async def test_a_new_key_whose_name_is_changed_leaves_the_other_one_alone(stage:
         await tab.replace("#draft textarea", "mine")
         await tab.click("#draft .main")
         await tab.sees("old", "#draft .theirs")
+        await tab.sees("a key with this name already exists", "#conflict")
+        await tab.click("#draft input")
+        await tab.press("Enter")  # This must not overwrite it.
         await tab.replace("#draft input", "new/b")
+        await tab.misses("already exists")
         await tab.click("#draft .main")
         await tab.sees("mine", "#entry pre")
         assert (await value(stage, "new/a"), await value(stage, "new/b")) == (b"old", b"mine")
@@ -137,9 +141,9 @@ async def test_a_concurrent_change_is_shown_before_it_can_be_overwritten(stage: 
         await tab.replace("#draft textarea", "mine <b>soon</b>")
         await stage.kv.put("race/a", "theirs")
         await tab.click("#draft .main", "Save")
-        await tab.sees("theirs", "#draft .theirs")
+        await tab.sees("theirs", "#draft ins")
         assert await value(stage, "race/a") == b"theirs"
-        await tab.click("#draft .main", "Overwrite")
+        await tab.click("#draft .danger", "Overwrite")
         await tab.sees("mine <b>soon</b>", "#entry pre")
 
 
@@ -159,9 +163,9 @@ async def test_a_key_that_always_changes_can_be_edited(stage: Stage) -> None:
             await tab.click("#edit")
             await tab.replace("#draft textarea", "mine")
             for button in ("Save", "Overwrite"):
-                await tab.sees(button, "#draft .main")
+                await tab.sees(button, "#draft .actions")
                 await stage.kv.put("busy/a", "busy")  # the click may come before the next change
-                await tab.click("#draft .main", button)
+                await tab.click("#draft button", button)
             await tab.sees("Force overwrite", "#draft")
             stop.set()
             await changing

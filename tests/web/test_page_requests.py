@@ -75,6 +75,7 @@ async def test_a_change_needs_all_its_fields_and_touches_only_its_own_keys():
             ("key", {"id": b"a/1", "modified": None}),
             ("key", {"id": b"a/1", "modified": True, "value": "v"}),
             ("key", {"id": 1, "modified": None, "value": "v"}),
+            ("key", {"id": b"a/1", "modified": None, "value": "v", "must_expire": 1}),
             ("key", {"id": b"a/1", "modified": None, "restore": 99}),
             ("folder", {"id": b"a/"}),
             ("folder", {"id": b"a/", "modified": True}),
@@ -84,6 +85,9 @@ async def test_a_change_needs_all_its_fields_and_touches_only_its_own_keys():
         assert (await served.request("POST", "/page/key", json=[])).status == 400
         assert (await served.post("/page/key", id=b"a/1", modified=None, restore=1)).status == 404
         assert (await served.post("/page/key", id=b"a/1", modified=0, value="v")).status == 409
+        for key, modified, status in ((b"a/1", 0, 409), (b"a/1", None, 412), (b"b", 0, 412)):
+            answer = await served.post("/page/key", id=key, modified=modified, value="v", must_expire=True)
+            assert answer.status == status
         assert (await served.post("/page/key", id=b"b", modified=0, value="")).json == {"revision": seen + 1}
         assert (await served.post("/page/folder", id=b"a/", modified=seen)).json == {"revision": seen + 2}
         assert [row["text"] for row in (await served.get("/page/keys")).json["rows"]] == ["a0", "b"]

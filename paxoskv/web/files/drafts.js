@@ -2,12 +2,15 @@
 
 import { showChange } from "./answers.js";
 import { confirmed } from "./dialog.js";
+import { h } from "./draw.js";
+import { expiryOf, put } from "./expiry.js";
 import { toId } from "./ids.js";
 import { isJson, jsonError } from "./json.js";
 import { changed, go, model } from "./model.js";
-import { ask, send } from "./node.js";
+import { ask } from "./node.js";
 
 export const NEW = "new";
+const EXCERPT = 60; // characters on each side of an error
 
 // id: the key's, or NEW. name: the name of a new key. user: the author. was: the key when editing began. theirs: the
 // key after another user's change made saving fail. conflicts: how often that happened.
@@ -57,20 +60,28 @@ export function dropUntyped(openId) {
   for (const draft of drafts) if (draft.id !== openId && !isTyped(draft)) drafts.delete(draft);
 }
 
+function keyOf({ id, name }) {
+  return id === NEW ? toId(name) : id;
+}
+
+// The version that made saving fail, unless the user has chosen another name since.
+export function conflictOf(draft) {
+  return draft.theirs?.id === keyOf(draft) ? draft.theirs : null;
+}
+
 // Save the draft if the key is unchanged, or in any case if isForced.
 export async function save(draft, isForced = false) {
   if (draft.isSaving) return;
   const { value } = draft;
-  const id = draft.id === NEW ? toId(draft.name) : draft.id;
-  // If the name was edited, the revision that was seen belongs to another key.
-  const seen = [draft.theirs, draft.was].find((one) => one?.id === id);
-  if (!(await acceptsJson(seen, value))) return;
+  const id = keyOf(draft);
+  const seen = conflictOf(draft) ?? draft.was;
+  if (!(await acceptsJson(seen.exists ? seen : draft.was, value))) return;
   type(draft, { isSaving: true, complaint: null });
   try {
-    const { revision } = await send("key", { id, value, modified: isForced ? null : seen?.exists ? seen.modified : 0 });
-    await finish(draft, { id, value_text: value, exists: true, modified: revision });
+    const { revision } = await put({ id, value, modified: isForced ? null : seen.exists ? seen.modified : 0 }, seen);
+    await finish(draft, { id, value_text: value, exists: true, modified: revision, ...expiryOf(seen) });
   } catch (error) {
-    if (error.status === 409) await compare(draft, id);
+    if (error.status === 409) await compare(draft, id, seen);
     else
       draft.complaint =
         error.status === 0 ? `${error.message}. Perhaps it was saved: saving again does no harm.` : error.message;
@@ -80,10 +91,23 @@ export async function save(draft, isForced = false) {
 
 // Ask before valid JSON is replaced with something else. Return whether to save.
 async function acceptsJson(old, value) {
-  const error = old?.exists && isJson(old.value_text) && jsonError(value);
+  const typed = value.replaceAll("\r\n", "\n"); // as the field counts it
+  const error = old.exists && isJson(old.value_text) && jsonError(typed);
   if (!error) return true;
-  const text = `The current value is valid JSON, but the new one is not: ${error}`;
-  return confirmed({ title: "Save invalid JSON?", text, yes: "Save anyway", no: "Cancel" });
+  const text = ["The old value is valid JSON, but yours is not. ", showError(typed, error)];
+  if (await confirmed({ title: "Save invalid JSON?", text, yes: "Save anyway", no: "Cancel" })) return true;
+  Object.assign(model, { focus: "#draft textarea", caret: error.at });
+  return false;
+}
+
+function showError(text, { at, expected }) {
+  const lines = text.slice(0, at).split("\n");
+  const before = [...lines.slice(-2).join("\n")].slice(-EXCERPT); // a missing comma belongs to the line before
+  const [wrong = " ", ...after] = text.slice(at).split("\n", 1)[0];
+  return [
+    `Expected ${expected} at line ${lines.length}, column ${[...lines.at(-1)].length + 1}:`,
+    h("code", { class: "excerpt" }, before.join(""), h("mark", {}, wrong), after.slice(0, EXCERPT).join("")),
+  ];
 }
 
 async function finish(draft, saved) {
@@ -96,14 +120,15 @@ async function finish(draft, saved) {
 }
 
 // Show the other user's value before it can be overwritten.
-async function compare(draft, id) {
+async function compare(draft, id, seen) {
   try {
     const theirs = await ask(`key?id=${id}`);
-    if (theirs.exists && theirs.value_text === draft.value)
-      await finish(draft, theirs); // an earlier answer was lost
-    else Object.assign(draft, { theirs, conflicts: draft.conflicts + 1 });
+    Object.assign(theirs, expiryOf(theirs, seen)); // a key that has expired no longer says that it had a TTL
+    if (theirs.exists && theirs.value_text === draft.value) return await finish(draft, theirs); // an answer was lost
+    Object.assign(draft, { theirs, conflicts: conflictOf(draft) ? draft.conflicts + 1 : 1 });
+    if (model.place.key === draft.id) model.focus = "#conflict";
   } catch (error) {
-    draft.complaint = `Not saved, since somebody else has changed it. What it holds now is not known: ${error.message}`;
+    draft.complaint = `Not saved: the key has changed, and its new value could not be read. ${error.message}`;
   }
 }
 

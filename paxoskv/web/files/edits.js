@@ -3,6 +3,7 @@
 import { showChange } from "./answers.js";
 import { confirmed } from "./dialog.js";
 import { h } from "./draw.js";
+import { expiryOf, put } from "./expiry.js";
 import { bytes, many } from "./format.js";
 import { toText } from "./ids.js";
 import { model, say } from "./model.js";
@@ -14,7 +15,10 @@ export function isEditable({ exists, value_text: text }) {
 }
 
 export async function remove(entry) {
-  const text = [bytes(entry.key), " will be deleted. You can restore it from its history for a while."];
+  const undo = entry.is_holder
+    ? "A client may still rely on it, and you cannot restore it."
+    : `You can restore it from its history for a while${entry.expiry ? `, but without its ${entry.expiry}` : ""}.`;
+  const text = [bytes(entry.key), " will be deleted. ", undo];
   if (!(await confirmed({ title: "Delete this key?", text, yes: "Delete", no: "Cancel" }))) return;
   if (await changeKey(entry, { value: null })) say("Deleted");
 }
@@ -38,20 +42,21 @@ export async function unlock(lock, { id, modified }, who) {
   }
 }
 
-export async function restore(entry, revision) {
-  if (await changeKey(entry, { restore: revision })) say("The old version was restored");
+export async function restore(entry, version) {
+  const write = (request) => put(request, expiryOf(version, entry));
+  if (await changeKey(entry, { restore: version.revision }, write)) say("The old version was restored");
 }
 
-async function changeKey(entry, what) {
-  const isDone = await change("key", { id: entry.id, modified: entry.exists ? entry.modified : 0, ...what });
+async function changeKey(entry, what, write) {
+  const isDone = await change("key", { id: entry.id, modified: entry.exists ? entry.modified : 0, ...what }, write);
   if (isDone) model.focus = "#entry";
   return isDone;
 }
 
 // Change a key or a folder if it is unchanged, or if the user confirms anyway. Return whether it was changed.
-async function change(kind, request) {
+async function change(kind, request, write = (sent) => send(kind, sent)) {
   try {
-    const { revision } = await send(kind, request).catch((error) => again(error, kind, request));
+    const { revision } = await write(request).catch((error) => again(error, kind, request, write));
     await showChange(revision);
     return true;
   } catch (error) {
@@ -60,14 +65,14 @@ async function change(kind, request) {
   }
 }
 
-async function again(error, kind, request) {
+async function again(error, kind, request, write) {
   const question = {
     title: `This ${kind} has changed`,
-    text: "Somebody else has written to it in the meantime.",
+    text: "It is no longer as you saw it. If you continue, that change will be lost.",
     yes: "Continue",
     no: "Cancel",
   };
   if (error.status !== 409) throw error;
   if (!(await confirmed(question))) throw new Error("Nothing was changed");
-  return send(kind, { ...request, modified: null });
+  return write({ ...request, modified: null });
 }

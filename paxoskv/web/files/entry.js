@@ -5,9 +5,10 @@ import { copy } from "./copy.js";
 import { h } from "./draw.js";
 import { draftOf, edit, NEW } from "./drafts.js";
 import { isEditable, remove } from "./edits.js";
-import { ago, bytes, count, duration, many, pending, size } from "./format.js";
+import { expiryOf } from "./expiry.js";
+import { ago, bytes, count, duration, leaseEnd, many, pending, size } from "./format.js";
 import { showForm } from "./form.js";
-import { historyQuestions, showHistory } from "./history.js";
+import { historyQuestions, lastVersion, showHistory } from "./history.js";
 import { toText } from "./ids.js";
 import { formatted } from "./json.js";
 import { showHowToAllow, who } from "./login.js";
@@ -26,7 +27,7 @@ export function showEntry(place) {
     { class: "head" },
     key !== NEW &&
       name &&
-      h("button", { type: "button", onclick: () => copy(name, "The name is copied") }, "Copy name"),
+      h("button", { type: "button", onclick: () => copy(name, "The name was copied") }, "Copy name"),
     h("a", { href: address({ ...place, key: null, version: null, before: null }) }, "Close"),
   );
   const panel = (...shown) =>
@@ -42,7 +43,7 @@ export function showEntry(place) {
     );
   return panel(
     h("h2", {}, bytes(entry.key)),
-    draft ? showForm(draft, entry) : [value(entry), actions(entry)],
+    draft ? showForm(draft, entry) : [value(entry), actions(place, entry)],
     facts(entry),
     showHistory(place, entry),
   );
@@ -52,7 +53,7 @@ function value(entry) {
   if (!entry.exists) return h("p", {}, "This key does not exist.");
   return [
     h("pre", { class: "value", tabindex: "0" }, (!model.isRaw && json(entry)) || bytes(entry.value)),
-    entry.is_cut && h("p", { class: "quiet" }, "Only the beginning is shown: Download has all of it."),
+    entry.is_cut && h("p", { class: "quiet" }, "Only the beginning is shown. Download the value to see all of it."),
   ];
 }
 
@@ -60,8 +61,11 @@ function json({ value_text }) {
   return value_text && formatted(value_text);
 }
 
-function actions(entry) {
+function actions(place, entry) {
   const { id, exists, value_text, may_change } = entry;
+  const last = exists ? entry : lastVersion(place);
+  const was = { ...entry, ...expiryOf(last) };
+  const mayEdit = may_change && isEditable(entry) && last && (exists || !last.is_holder);
   const button = (label, onclick, more) => h("button", { type: "button", onclick, ...more }, label);
   const format = () => {
     model.isRaw = !model.isRaw;
@@ -71,8 +75,8 @@ function actions(entry) {
     h(
       "p",
       { class: "actions" },
-      may_change && isEditable(entry) && button(exists ? "Edit" : "Create", () => edit(entry), { id: "edit" }),
-      exists && value_text !== null && button("Copy", () => copy(value_text, "The value is copied")),
+      mayEdit && button(exists ? "Edit" : "Create", () => edit(was), { id: "edit" }),
+      exists && value_text !== null && button("Copy", () => copy(value_text, "The value was copied")),
       exists && h("a", { class: "button", href: `page/value?id=${id}`, download: true }, "Download"),
       may_change && exists && button("Delete", () => remove(entry), { id: "delete", class: "danger" }),
       exists && json(entry) && button("Formatted", format, { class: "toggle", "aria-pressed": String(!model.isRaw) }),
@@ -101,13 +105,7 @@ function facts(entry) {
     version > 1 && ["Created", when(entry.created_s, entry.created)],
     ["Size", size(entry.value_bytes)],
     expires_ms !== null && ["Expires", `in ${duration(expires_ms / 1000)}`],
-    lease && [
-      "Lease",
-      [
-        `ends in ${duration(lease_ms / 1000)} unless it is renewed for ${duration(lease_ttl_ms / 1000)}: `,
-        h("a", { href: "#leases" }, `lease ${lease}`),
-      ],
-    ],
+    lease && ["Lease", [h("a", { href: "#leases" }, lease), ` ${leaseEnd(lease_ms, lease_ttl_ms)}`]],
   ];
   return h(
     "dl",

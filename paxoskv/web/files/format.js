@@ -4,6 +4,7 @@ import { h } from "./draw.js";
 import { toText } from "./ids.js";
 
 const TAIL = 12;
+const UNITS_S = { day: 86400, hour: 3600, minute: 60, second: 1 };
 
 // A value from the node: strings, alternately plain and escaped. <bdi> isolates its text direction.
 export function bytes(parts, attributes = {}) {
@@ -74,15 +75,32 @@ export function duration(seconds) {
   return `${Math.round(seconds / 86400)} days`;
 }
 
+// "every 86400 s" becomes "every day". A period is never rounded.
+export function scheduleInWords(schedule) {
+  return schedule?.replace(/^every (\d+) s\b/, (_, seconds) => {
+    const [unit, length] = Object.entries(UNITS_S).find(([, one]) => seconds % one === 0);
+    return `every ${seconds / length === 1 ? unit : many(seconds / length, unit)}`;
+  });
+}
+
+export function leaseEnd(leftMs, ttlMs = null) {
+  return `ends in ${duration(leftMs / 1000)} unless it is renewed${ttlMs ? ` (TTL ${duration(ttlMs / 1000)})` : ""}`;
+}
+
 const clock = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 
 // A relative time, with the exact time as a tooltip. Both arguments are Unix times of the node.
 export function ago(timeS, nowS) {
   if (timeS === null || timeS === undefined) return null;
+  return moment(timeS, nowS - timeS < 1 ? "just now" : `${duration(nowS - timeS)} ago`);
+}
+
+// The time that has passed, in the same way.
+export function elapsed(timeS, nowS) {
+  return moment(timeS, duration(nowS - timeS));
+}
+
+function moment(timeS, text) {
   const date = new Date(timeS * 1000);
-  return h(
-    "time",
-    { datetime: date.toISOString(), title: clock.format(date) },
-    nowS - timeS < 1 ? "now" : `${duration(nowS - timeS)} ago`,
-  );
+  return h("time", { datetime: date.toISOString(), title: clock.format(date) }, text);
 }

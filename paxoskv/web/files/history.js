@@ -1,11 +1,12 @@
 // The versions of a key, the latest first; one of them opens to show what it changed, and can be brought back.
 
 import { answerTo } from "./answers.js";
-import { difference } from "./difference.js";
+import { showDifference } from "./difference.js";
 import { h } from "./draw.js";
 import { restore } from "./edits.js";
+import { HOLDER } from "./expiry.js";
 import { ago, bytes, count, pending } from "./format.js";
-import { formatted } from "./json.js";
+import { paged } from "./paging.js";
 import { address, query } from "./place.js";
 
 const NOW = "now";
@@ -23,26 +24,24 @@ export function historyQuestions(place) {
   return questions;
 }
 
+// The newest version with a value on this page of the history: {} if there is none, and null until that is known.
+export function lastVersion(place) {
+  const { data } = answerTo(listQuestion(place));
+  return data && (data.changes.find((change) => change.exists) ?? {});
+}
+
 export function showHistory(place, entry) {
   const { data, error } = answerTo(listQuestion(place));
-  const older =
-    data?.next &&
-    h("a", { class: "button", href: address({ ...place, before: data.next, version: null }) }, "Older versions");
-  const latest =
-    place.before &&
-    h("a", { class: "button", href: address({ ...place, before: null, version: null }) }, "Latest versions");
-  return [
+  const rows = data?.changes.map((change) => version(place, entry, change, data.now_s));
+  return paged(
+    { ...place, version: null },
+    "before",
+    data?.next,
     h("h3", {}, "History"),
-    data?.changes.length > 0 &&
-      h(
-        "ol",
-        { class: "history" },
-        data.changes.map((change) => version(place, entry, change, data.now_s)),
-      ),
-    data?.changes.length === 0 && h("p", { class: "quiet" }, "No changes remain in the history."),
+    rows?.length > 0 && h("ol", { class: "history" }, rows),
+    rows?.length === 0 && h("p", { class: "quiet" }, "No changes remain in the history."),
     !data && pending(error),
-    (older || latest) && h("p", { class: "actions" }, latest, older),
-  ];
+  );
 }
 
 function version(place, entry, change, nowS) {
@@ -56,6 +55,7 @@ function version(place, entry, change, nowS) {
       { href, "aria-expanded": String(isOpen) },
       h("span", { class: "quiet when" }, ago(change.time_s, nowS) ?? `revision ${count(change.revision)}`),
       change.exists ? bytes(change.value) : h("span", { class: "gone" }, change.has_expired ? "expired" : "deleted"),
+      change.expiry && h("span", { class: "quiet expiry" }, `with a ${change.expiry}`),
     ),
     isOpen && opened(place, entry, change),
   );
@@ -73,37 +73,22 @@ function opened(place, entry, change) {
     "div",
     { class: "version" },
     h("p", { class: "choice" }, compare("What it changed", undefined), !isPresent && compare("Compared with now", NOW)),
-    then && other.data && (isAgainstNow ? lines(then, other.data) : lines(other.data, then)),
+    then && other.data && (isAgainstNow ? showDifference(then, other.data) : showDifference(other.data, then)),
     then &&
       !other.data &&
       other.error && [
-        h("p", { class: "quiet" }, other.error.status === GONE ? "The version before is gone." : other.error.message),
+        h("p", { class: "quiet" }, other.error.status === GONE ? "The previous version is gone." : other.error.message),
         h("pre", {}, bytes(then.value ?? [])),
       ],
-    entry.may_change &&
-      change.exists &&
-      !isPresent &&
-      h(
-        "p",
-        { class: "actions" },
-        h(
-          "button",
-          { type: "button", class: "restore", onclick: () => restore(entry, change.revision) },
-          "Restore this version",
-        ),
-      ),
+    entry.may_change && change.exists && !isPresent && restoring(entry, change),
   );
 }
 
-function lines(before, after) {
-  const text = (entry) =>
-    entry.exists ? (entry.value_text === null ? null : (formatted(entry.value_text) ?? entry.value_text)) : "";
-  if (text(before) === null || text(after) === null)
-    return h("p", { class: "quiet" }, "These cannot be compared here: one is too long or is not text.");
-  const marks = { "+": "ins", "-": "del", " ": "span" };
+function restoring(entry, change) {
+  if (change.is_holder) return h("p", { class: "quiet" }, HOLDER);
   return h(
-    "pre",
-    { class: "difference" },
-    difference(text(before), text(after)).map(({ sign, line }) => h(marks[sign], {}, `${sign} ${line}\n`)),
+    "p",
+    { class: "actions" },
+    h("button", { type: "button", class: "restore", onclick: () => restore(entry, change) }, "Restore this version"),
   );
 }

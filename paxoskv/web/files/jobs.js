@@ -3,11 +3,12 @@
 import { answerTo, showChange } from "./answers.js";
 import { confirmed } from "./dialog.js";
 import { h } from "./draw.js";
-import { ago, bytes, duration, name, pending, process, prose } from "./format.js";
-import { mayRead, showLoginFirst, showReadOnly, who } from "./login.js";
+import { ago, bytes, duration, name, pending, process, prose, scheduleInWords } from "./format.js";
+import { mayRead, showLoginFirst, showReadOnly } from "./login.js";
 import { say } from "./model.js";
 import { send } from "./node.js";
-import { address, query } from "./place.js";
+import { paged } from "./paging.js";
+import { query } from "./place.js";
 import { searchFor } from "./search.js";
 
 const COLORS = { failed: "error", hung: "error", overdue: "error", paused: "warning" };
@@ -42,18 +43,19 @@ export const jobsQuestions = (place) => (mayRead() ? [question(place)] : []);
 
 export function showJobs(place) {
   const { data, error } = answerTo(question(place));
-  const rows = data?.jobs.map((job) => showJob(job, data.now_s));
-  const more = data?.next && h("a", { class: "button", href: address({ ...place, after: data.next }) }, "Continue");
   return [
     h("h1", {}, "Jobs"),
     h("p", { class: "quiet" }, "When each periodic job runs, and how it last ended."),
-    mayRead() ? [searchFor(place, "Search the names of jobs"), !data && pending(error)] : showLoginFirst(),
-    data && [
-      rows.length > 0 && !who().may_write && showReadOnly("There are no buttons"),
-      h("ul", { class: "holders" }, rows),
-      rows.length === 0 && h("p", { class: "quiet", role: "status" }, "No job was found."),
-      more && h("p", { class: "actions" }, more),
-    ],
+    mayRead() ? searchFor(place, "Search the names of jobs") : showLoginFirst(),
+    mayRead() && paged(place, "after", data?.next, data ? listed(data) : pending(error)),
+  ];
+}
+
+function listed({ jobs, now_s }) {
+  if (jobs.length === 0) return h("p", { class: "quiet", role: "status" }, "No job was found.");
+  return [
+    showReadOnly("You cannot manage these jobs"),
+    h("ul", { class: "holders" }, jobs.map((job) => showJob(job, now_s))),
   ];
 }
 
@@ -64,15 +66,15 @@ function showJob(job, nowS) {
   const showRun = (label, run) => run && line(label, ago(run.started_s, nowS), took(run), ", on ", process(run));
   const button = (label) => h("button", { type: "button", onclick: () => act(job, label) }, label);
   const mark = h("span", { class: `state ${COLORS[state] ?? ""}` }, state);
-  const next = next_s && (next_s > nowS ? `, next in ${duration(next_s - nowS)}` : [", due ", ago(next_s, nowS)]);
+  const next = next_s && (next_s > nowS ? `, next run in ${duration(next_s - nowS)}` : [", due ", ago(next_s, nowS)]);
   return h(
     "li",
     { key: `${id} ${schedule}` },
     h("p", { class: "what" }, h("b", {}, name(job.name)), mark, error && h("bdi", {}, error)),
-    line(schedule, next || null),
-    showRun("The attempt began ", job.attempt),
-    showRun("Last success ", job.last_success),
-    showRun("Last failure ", job.last_failure),
+    line(scheduleInWords(schedule), next || null),
+    showRun("This run began ", job.attempt),
+    showRun("Last succeeded ", job.last_success),
+    showRun("Last failed ", job.last_failure),
     job.may_change && h("div", { class: "actions" }, [is_paused ? "Resume" : "Pause", "Rerun", "Forget"].map(button)),
   );
 }

@@ -9,6 +9,7 @@ import { ago, below, bytes, many, name, pending, size } from "./format.js";
 import { toId, toText } from "./ids.js";
 import { mayRead, showLoginFirst, showReadOnly, who } from "./login.js";
 import { searchFor } from "./search.js";
+import { paged } from "./paging.js";
 import { address, query } from "./place.js";
 
 const LATEST = "latest";
@@ -98,7 +99,10 @@ function typed(place) {
 
 function list(place) {
   const { data, error } = answerTo(listQuestion(place));
-  if (!data) return pending(error);
+  return [paged(place, "after", data?.next, data ? listed(place, data) : pending(error)), data && deleting(place, data)];
+}
+
+function listed(place, data) {
   const rows =
     place.order === LATEST
       ? data.changes.map((one) => changeRow(place, one, data))
@@ -106,8 +110,6 @@ function list(place) {
   return [
     rows.length > 0 && h("ul", { class: "keys" }, rows),
     h("p", { class: "quiet", role: "status" }, told(place, data)),
-    pages(place, data),
-    deleting(place, data),
   ];
 }
 
@@ -184,15 +186,5 @@ function told({ text, order, after }, { rows, changes, next, total, is_partial, 
     return changes.length ? "The latest changes that the history still has." : "The history has no changes here.";
   const more = is_partial ? " so far" : next ? " on this page" : "";
   if (text) return rows.length || is_partial ? `${many(rows.length, "key")} found${more}` : "No name contains this.";
-  return rows.length ? `${many(total, "key")} in all` : after ? "There are no more." : "There are no keys here.";
-}
-
-function pages(place, { next }) {
-  if (!next && !place.after) return null;
-  return h(
-    "p",
-    { class: "actions" },
-    place.after && h("a", { class: "button", href: address({ ...place, after: null }) }, "First page"),
-    next && h("a", { class: "button", id: "next", href: address({ ...place, after: next }) }, "Continue"),
-  );
+  return rows.length ? `${many(total, "key")} in all` : after ? "There are no more keys." : "There are no keys here.";
 }

@@ -2,8 +2,9 @@
 
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
-import { ago, duration, many, name, pending, process } from "./format.js";
+import { ago, leaseEnd, many, name, pending, process } from "./format.js";
 import { mayRead, showLoginFirst } from "./login.js";
+import { paged } from "./paging.js";
 import { address, query } from "./place.js";
 
 const leasesQuestion = ({ after }) => `leases${query({ after })}`;
@@ -17,22 +18,14 @@ export function showLeases(place) {
   return [
     h("h1", {}, "Leases"),
     h("p", { class: "quiet" }, "Keys that are attached to a lease are deleted when it ends."),
-    !mayRead() && showLoginFirst(),
-    mayRead() && !data && pending(error),
-    data && [
-      h("ul", { class: "holders" }, data.leases.map((lease) => showLease(lease, data.now_s))),
-      h(
-        "p",
-        { class: "quiet", role: "status" },
-        data.leases.length ? `${many(data.total, "lease")} in all` : "There are no leases.",
-      ),
-      data.next &&
-        h(
-          "p",
-          { class: "actions" },
-          h("a", { class: "button", href: address({ ...place, after: data.next }) }, "Continue"),
-        ),
-    ],
+    mayRead() ? paged(place, "after", data?.next, data ? listed(data) : pending(error)) : showLoginFirst(),
+  ];
+}
+
+function listed({ leases, total, now_s }) {
+  return [
+    h("ul", { class: "holders" }, leases.map((lease) => showLease(lease, now_s))),
+    h("p", { class: "quiet", role: "status" }, total ? `${many(total, "lease")} in all` : "There are no leases."),
   ];
 }
 
@@ -45,10 +38,10 @@ function showLease({ lease, ttl_ms, left_ms, keys, first, user, origin }, nowS) 
       "p",
       { class: "what" },
       h("b", {}, `Lease ${lease}`),
-      user && h("span", { class: "quiet" }, "of ", h("bdi", {}, user)),
-      origin && h("span", { class: "quiet" }, process(origin), ", since ", ago(origin.since_s, nowS)),
+      user && h("span", { class: "quiet" }, "owned by ", h("bdi", {}, user)),
+      origin && h("span", { class: "quiet" }, process(origin), ", granted ", ago(origin.since_s, nowS)),
     ),
-    h("p", {}, `Ends in ${duration(left_ms / 1000)} unless it is renewed for ${duration(ttl_ms / 1000)}`),
+    h("p", {}, `It ${leaseEnd(left_ms, ttl_ms)}.`),
     h(
       "p",
       { class: "attached" },

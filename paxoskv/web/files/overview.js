@@ -4,6 +4,7 @@ import { answerTo } from "./answers.js";
 import { chart } from "./chart.js";
 import { h } from "./draw.js";
 import { count, duration, prose, size } from "./format.js";
+import { address } from "./place.js";
 import { leader, silentS } from "./state.js";
 
 const milliseconds = (value) => `${count(value)} ms`;
@@ -26,7 +27,7 @@ export function showOverview() {
       { id: "members", class: "members" },
       data.members.map((member) => memberRow(member, data)),
     ),
-    h("h2", {}, "The last minutes"),
+    h("h2", {}, "The last few minutes"),
     elsewhere(data),
     h("div", { id: "charts", class: "charts" }, curves(data.recent)),
     h(
@@ -45,12 +46,13 @@ function reasonRow({ reason, about, ago_s, count: times }) {
 
 function survives({ failure_tolerance: count }) {
   if (count === null || leader() === null) return "";
-  if (count === 0) return "If a node fails now, it may stop.";
-  return `It would survive the loss of any ${count === 1 ? "one node" : `${count} nodes`} now.`;
+  if (count === 0) return "If a node fails now, the cluster may stop.";
+  return `The cluster would survive the loss of any ${count === 1 ? "one node" : `${count} nodes`} now.`;
 }
 
-function problem({ severity, what, remedy }) {
-  return h("li", { class: severity }, h("strong", {}, prose(what)), prose(remedy));
+function problem({ severity, what, remedy, view }) {
+  const link = view && h("a", { href: address({ view }) }, `Show the ${view}`);
+  return h("li", { class: severity }, h("strong", {}, prose(what)), prose(remedy), link);
 }
 
 function memberRow(member, found) {
@@ -80,7 +82,7 @@ function elsewhere({ node, members }) {
   return h(
     "p",
     { class: "quiet" },
-    `As node ${node} has seen them. Most clients ask `,
+    `These charts are for node ${node}. Most requests go to `,
     leader.http ? h("a", { href: leader.http }, name) : name,
     ".",
   );

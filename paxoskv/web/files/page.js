@@ -1,6 +1,6 @@
 // The main module. The URL decides which requests are sent, and the page is drawn from the model.
 
-import { follow } from "./answers.js";
+import { answerTo, follow } from "./answers.js";
 import { drawDialog } from "./dialog.js";
 import { draw, h } from "./draw.js";
 import { add, draftOf, dropUntyped, NEW } from "./drafts.js";
@@ -13,8 +13,9 @@ import { locksQuestions, showLocks } from "./locks.js";
 import { loginButton, noticeUser, who } from "./login.js";
 import { changed, drawWith, model } from "./model.js";
 import { showOverview } from "./overview.js";
+import { showTop } from "./paging.js";
 import { address, placeIn } from "./place.js";
-import { showState, showTrouble } from "./state.js";
+import { showState, showTrouble, where } from "./state.js";
 
 const SETTLE_MS = 100;
 const TICK_MS = 1000;
@@ -34,6 +35,9 @@ function show() {
   if (place.key === NEW && who().may_write && !draftOf(NEW)) add(toText(place.prefix) ?? "");
   ask();
   const had = document.activeElement;
+  document.title = `${view.title} · ${where()} · paxoskv`;
+  draw(part("where"), where());
+  draw(part("version"), answerTo("overview").data?.version);
   draw(part("state"), showState(), loginButton());
   draw(
     part("views"),
@@ -56,12 +60,19 @@ function ask() {
 function moveFocus(had) {
   const wanted = model.focus && document.querySelector(model.focus);
   if (wanted) {
+    focus(wanted, model.caret);
     model.focus = null;
-    wanted.focus({ preventScroll: true });
-    const { top } = wanted.getBoundingClientRect();
-    if (top < 0 || top > innerHeight) wanted.scrollIntoView();
   } else if (!had.isConnected && document.activeElement === document.body)
     (part("entry") ?? part("main")).focus({ preventScroll: true });
+  model.caret = null;
+}
+
+function focus(element, caret) {
+  if (caret !== null) element.setSelectionRange(caret, caret);
+  element.focus({ preventScroll: caret === null });
+  element.closest("form")?.scrollIntoView({ block: "nearest" });
+  const { top } = element.getBoundingClientRect();
+  if (top < part("trouble").offsetHeight || top > innerHeight) element.scrollIntoView();
 }
 
 // The user has followed a link or gone back. The old view stays until the responses arrive, usually at once.
@@ -72,6 +83,8 @@ function arrive() {
   dropUntyped(model.place.key);
   if (model.place.key !== before.key) model.focus = model.place.key ? "#entry" : `[data-id="${before.key}"]`;
   else model.focus = model.place.prefix === before.prefix ? null : ".keys a";
+  if (model.place.view !== before.view) scrollTo(0, 0);
+  showTop(before, model.place);
   ask();
   setTimeout(changed, SETTLE_MS);
 }
@@ -95,6 +108,10 @@ function press(event) {
 }
 
 drawWith(show);
+// The warning stays at the top of the window, so the style sheet needs its height to keep other things below it.
+new ResizeObserver(([{ target }]) =>
+  document.documentElement.style.setProperty("--trouble", `${target.offsetHeight}px`),
+).observe(part("trouble"));
 addEventListener("hashchange", arrive);
 part("skip").addEventListener("click", (event) => {
   event.preventDefault(); // the address names a view

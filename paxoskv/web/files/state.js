@@ -5,12 +5,21 @@ import { h } from "./draw.js";
 import { duration } from "./format.js";
 import { address } from "./place.js";
 
+const ID_CHARS = 8;
+const list = new Intl.ListFormat("en");
+
 export function silentS() {
   return answerTo("who").silentS; // the quickest to answer
 }
 
 export function leader() {
   return answerTo("overview").data?.members.find(({ role }) => role === "leader")?.node ?? null;
+}
+
+// The host and the start of the cluster's id, which tell one cluster from another.
+export function where() {
+  const cluster = answerTo("overview").data?.cluster;
+  return cluster ? `${location.host} · cluster ${cluster.slice(0, ID_CHARS)}` : location.host;
 }
 
 // This node's number, and the cluster's health in one word.
@@ -53,5 +62,8 @@ function trouble() {
     return `This node has not answered for ${duration(silentS())}. What you see is from before that.${why}`;
   if (data && leader() === null)
     return "No leader is known here. What you see may be old, and nothing can be saved until there is one.";
-  return null;
+  const silent = data?.members.filter(({ role }) => role === null).map(({ node }) => String(node)) ?? [];
+  if (silent.length === 0) return null;
+  const subject = silent.length === 1 ? `Node ${silent[0]} does` : `Nodes ${list.format(silent)} do`;
+  return h("a", { href: address({ view: "overview" }) }, `${subject} not answer.`);
 }

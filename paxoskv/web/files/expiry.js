@@ -1,0 +1,29 @@
+// A write keeps the TTL or lease that its key has now. If that is gone, the user decides whether to write without it.
+
+import { confirmed } from "./dialog.js";
+import { send } from "./node.js";
+
+const PERMANENT = 412;
+
+export const HOLDER =
+  "This key looks like that of a lock, a claim or a registration. " +
+  "It cannot be brought back here, because it would outlive its client.";
+
+// What several versions of a key say about its expiry. Any of them may be missing.
+export function expiryOf(...versions) {
+  return { expiry: versions.find((one) => one?.expiry)?.expiry, is_holder: versions.some((one) => one?.is_holder) };
+}
+
+// Set or restore a key, given the result of `expiryOf`. Throws as `send` does, and if the user cancels.
+export async function put(request, { expiry, is_holder }) {
+  try {
+    return await send("key", { ...request, must_expire: Boolean(expiry || (is_holder && !request.modified)) });
+  } catch (error) {
+    if (error.status !== PERMANENT) throw error;
+  }
+  if (is_holder) throw new Error(HOLDER);
+  const text = `This key had a ${expiry}, but has none now. If you write it here, it will never expire.`;
+  if (!(await confirmed({ title: "Make this key permanent?", text, yes: "Make permanent", no: "Cancel" })))
+    throw new Error("Nothing was changed");
+  return send("key", request);
+}
