@@ -190,7 +190,7 @@ class Writer:
         """
         # The window needs the command's size. A write that has to wait drops the command, whose numbers will change.
         session = self._session or _NO_SESSION
-        command = session.command(session.begun + 1, encode, args)
+        command = encode(*(session.id, session.begun + 1, session.acked) + args)  # noqa: RUF005 - `command`, inlined
         place = None if len(command) < TINY_BYTES and self._window.try_acquire() else self._join(command, deadline_s)
         reply = None
         try:
