@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
-from paxoskv.client.admin.outcomes import request_change
+from paxoskv.client.admin.outcomes import REHEARSAL, request_change
 from paxoskv.client.store import Store
 from paxoskv.internal.untrusted import Fields
 from paxoskv.kv.members import FORMER, LEARNER, VOTER
@@ -75,9 +75,8 @@ async def change(
     Raises: BadRequest for an invalid change; Unavailable, also if the cluster would stall with these members;
     OutcomeUnknown.
     """
-    fields = kind, node, address, other, int(is_rehearsal)
-    send = Store._read if is_rehearsal else request_change
-    found: Membership = await send(kv, _membership, protocol.CHANGE, *fields)
+    request = _membership, protocol.CHANGE, kind, node, address, other
+    found: Membership = await (kv._read(*request, REHEARSAL) if is_rehearsal else request_change(kv, *request))
     return found
 
 

@@ -2,37 +2,52 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from paxoskv.errors import HOW_TO_SETTLE, OutcomeUnknown
+from msgspec.structs import astuple
+
+from paxoskv.client.transport.request import Parse, Request
+from paxoskv.errors import HOW_TO_SETTLE, OutcomeUnknown, PaxoskvError, Unavailable
 
 if TYPE_CHECKING:
     from paxoskv.client.store import Store
-    from paxoskv.client.transport.request import Parse
+    from paxoskv.client.transport.answers import Refusal
 
-_LAST_SHARE = 0.1
-"""A refused change is not sent again in this last part of its timeout. A late answer would leave it in doubt."""
-_POLL_S = 0.005
+REAL, REHEARSAL = 0, 1
+"""The last field of a request for a change."""
+
+
+class _NotYet(Unavailable):
+    """The change was not made, for a reason that may pass."""
+
+
+class _FirstAttempt(Request):
+    """A request that is not repeated after a refusal, unless its outcome is in doubt already."""
+
+    def turn_down(self, refusal: Refusal) -> PaxoskvError | None:
+        return super().turn_down(refusal) or (None if self.uncertain else _NotYet(refusal.message))
 
 
 async def request_change(kv: Store, parse: Parse, kind: int, *fields: object) -> Any:
-    """Send a change that needs no session. Raises: OutcomeUnknown if an attempt got no answer, and none succeeded."""
+    """Send a change that needs no session. Raises: OutcomeUnknown if an attempt got no answer, and none succeeded.
+
+    A change that has to wait is only rehearsed meanwhile. The client loses answers when it tries other nodes or reaches
+    its deadline, and that must not turn a clear refusal into an unknown outcome.
+    """
     deadline_s, channel = kv._deadline_s(), kv._state.channel
-    request = channel.request(parse, deadline_s, True, kind, *fields)
-    outcome = channel.perform(request)
+
+    def request(mode: int) -> Request:
+        return channel.request(parse, deadline_s, mode == REAL, kind, *fields, mode)
+
     try:
-        await asyncio.wait([outcome], timeout=(1 - _LAST_SHARE) * (deadline_s - kv._state.now_s()))
-        while not outcome.done():
-            if request.last_refusal and not request.in_flight:
-                raise request.give_up(request.last_refusal.message)
-            await asyncio.wait([outcome], timeout=_POLL_S)
-        return outcome.result()
+        with suppress(_NotYet):
+            return await channel.perform(_FirstAttempt(*astuple(request(REAL))))
+        await channel.perform(request(REHEARSAL))
+        return await channel.perform(request(REAL))
     except OutcomeUnknown as error:
         raise OutcomeUnknown(str(error).replace(HOW_TO_SETTLE, "The command is safe to repeat")) from None
-    finally:
-        outcome.cancel()
 
 
 def cause_of(error: Exception) -> str:
