@@ -350,7 +350,12 @@ def test_the_image_runs_any_command() -> None:
     installed = re.search(r"pip install .*'\.\[(.*)\]'", (DEPLOY / "Containerfile").read_text(encoding="utf-8"))
     extras = tomllib.loads((DEPLOY.parent / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     assert installed is not None
-    assert set(installed[1].split(",")) == extras["optional-dependencies"].keys() - {"dev", "mutants", "testing"}
+    assert set(installed[1].split(",")) == extras["optional-dependencies"].keys() - {
+        "core-tests",
+        "dev",
+        "mutants",
+        "testing",
+    }
 
 
 def test_the_trial_in_namespaces_says_what_it_lacks_before_it_makes_anything() -> None:
