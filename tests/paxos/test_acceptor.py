@@ -220,7 +220,10 @@ def test_a_chosen_value_proposed_again_is_accepted_without_a_new_promise() -> No
 
 
 def test_a_late_accept_with_another_value_than_the_chosen_one_is_rejected() -> None:
-    """P14, P31: it comes from a deposed leader, because its ballot is below that of the chosen vote."""
+    """P14, P31: this node has promised only LOW, but has learned a value that the others chose under HIGH.
+
+    So the leader of LOW is deposed, and the rejection names HIGH to tell it that.
+    """
     log = Log()
     log.record(1, Vote(HIGH, b"chosen"))
     log.choose()

@@ -217,11 +217,12 @@ def test_one_damaged_record_does_not_keep_all_that_follow_it_in_memory(monkeypat
 
 
 def test_the_limit_on_slots_ahead_counts_from_the_last_slot_known_to_be_chosen() -> None:
-    """Damage keeps the commit slot at 3, but the node must still vote at the far end of the log."""
-    log = Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=SLOT_AHEAD_MAX * 2)
+    """A node votes at most SLOT_AHEAD_MAX slots ahead. Damage that holds its commit slot back must not stop it."""
+    known_slot = 2 * SLOT_AHEAD_MAX
+    log = Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=known_slot)
     assert log.has_room(slot=4)
-    assert log.has_room(slot=3 * SLOT_AHEAD_MAX)
-    assert not log.has_room(slot=3 * SLOT_AHEAD_MAX + 1)
+    assert log.has_room(slot=known_slot + SLOT_AHEAD_MAX)
+    assert not log.has_room(slot=known_slot + SLOT_AHEAD_MAX + 1)
 
 
 def test_choosing_moves_the_known_slot_when_it_is_passed() -> None:

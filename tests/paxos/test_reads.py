@@ -122,8 +122,12 @@ def test_a_read_waits_for_the_slot_noted_when_its_round_began() -> None:
     """P23: the read must see every slot that was committed at that time."""
     reads = leader_reads()
     reads.add(token=1)
-    reads.on_round(number=7, commit_slot=8, now=10.0)
-    reads.on_ack(sender=2, msg=ack(round_number=7))
+
+    # The round begins at commit slot 8, and node 2 completes its quorum.
+    reads.on_round(number=1, commit_slot=8, now=10.0)
+    reads.on_ack(sender=2, msg=ack(round_number=1))
+
+    # A real commit slot never falls. Slot 7 is passed only to show that the read has noted slot 8.
     assert release_confirmed(reads, commit_slot=7) == Effects()
     assert release_confirmed(reads, commit_slot=8).reads_ready == [1]
 

@@ -857,7 +857,9 @@ def test_the_largest_allowed_jump_of_a_ballots_round_is_promised() -> None:
 
 @pytest.mark.parametrize("message", [Lacks(ballot=Ballot(round=1, node=1), slot=1), ReadIndex(request=1)])
 def test_a_former_leader_ignores_requests_for_a_leader(message):
-    assert new_replica(promised=Ballot(round=1, node=1)).on_message(sender=2, message=message, now=NOW) == Effects()
+    """`Lacks` asks the leader for the value of a slot, and `ReadIndex` asks it to confirm a read."""
+    restarted = new_replica(promised=Ballot(round=1, node=1))  # It has led under this ballot, and now follows.
+    assert restarted.on_message(sender=2, message=message, now=NOW) == Effects()
 
 
 def test_a_node_says_why_it_would_not_lead():

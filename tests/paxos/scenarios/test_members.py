@@ -139,9 +139,11 @@ def test_a_successor_that_does_not_know_of_the_change_yet_finds_what_the_new_mem
 
 def test_promises_requested_before_a_change_takes_effect_report_the_new_members_votes() -> None:
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+
+    # The members become (1, 2, 4, 5, 6). They choose "x" without node 2, and then leader 1 crashes.
     slot = choose_x_after_unnoticed_change(cluster)
 
-    # Nodes 2 and 3 have missed the change, and elect node 2.
+    # Nodes 2 and 3 do not know that the change is chosen, and elect node 2.
     cluster.keep_links((2, 3))
     cluster.campaign(2)
     cluster.deliver(Prepare, to=3)
@@ -206,15 +208,18 @@ def test_late_parts_of_an_earlier_promise_do_not_end_the_leadership_at_a_change(
 def test_a_repeated_prepare_finds_the_values_that_the_new_members_chose() -> None:
     """P2c: the Prepare that is sent when a change takes effect must cover all slots of the new members."""
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+
+    # The members become (1, 2, 4, 5, 6). They choose "x" without node 2, and then leader 1 crashes.
     slot = choose_x_after_unnoticed_change(cluster)
 
-    # Nodes 2 and 3 have missed the change, and elect node 2.
+    # Nodes 2 and 3 do not know that the change is chosen, and elect node 2.
     cluster.keep_links((2, 3))
     cluster.campaign(2)
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
 
-    # It sends the new members one Prepare in advance, and another when the change takes effect.
+    # It sends the new members one Prepare when it finds the change, and another when the change takes effect.
+    # Both rounds are taken off the wire.
     cluster.heal()
     while cluster.replica(2).members == (1, 2, 3):
         cluster.hand(cluster.wire.pop(0))

@@ -3,6 +3,9 @@
 A node is "able" if its disk takes votes and it reaches enough such nodes to be elected and to choose values. Nodes tell
 each other in `Ability` reports. A leader that is not able resigns only if another node is able. Otherwise it stays and
 serves reads. In a `SlowCluster`, node 1 leads at first.
+
+A `Case` lists the disks, from node 1 on, and the cut links. A `Run` causes these faults while it keeps writing. Its
+`problem()` is None if the writes go on under a stable ballot.
 """
 
 import itertools
@@ -94,7 +97,8 @@ def test_a_full_leader_stays_and_refuses_writes_if_its_followers_do_not_reach_ea
 def test_a_hung_leader_goes_on_writing_if_its_followers_do_not_reach_each_other():
     """The two followers' votes are a quorum, and only the leader reaches both of them."""
     run = Run(Case(disks=(HUNG, GOOD, GOOD), cuts=both_ways((2, 3))))
-    assert (run.problem(), run.cluster.resignations) == (None, [])
+    assert run.problem() is None
+    assert run.cluster.resignations == []
 
 
 def test_a_leader_stays_if_the_nodes_with_room_could_not_be_elected():
@@ -477,11 +481,14 @@ def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
 
 
 def test_a_leader_with_slow_links_does_not_resign_for_followers_whose_slow_disks_are_idle():
-    """An idle disk looks healthy, so a follower has to remember that its recent syncs were slow."""
+    """An idle disk looks healthy, so a follower has to remember that its recent syncs were slow.
+
+    Otherwise it would report that it is able, and the leader would resign for a node that is no faster.
+    """
     cluster = SlowCluster(nodes=4)
     cluster.fill_disk(4)  # A full disk makes all nodes exchange Ability reports.
 
-    # Nodes 2 and 3 have two slow syncs in a row.
+    # Nodes 2 and 3 take two election timeouts to sync a vote, twice in a row.
     for value in (b"a", b"b"):
         cluster.hold_disk(2)
         cluster.hold_disk(3)
