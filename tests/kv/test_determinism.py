@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import os
+import pickle
 import subprocess
 import sys
 from dataclasses import fields, replace
+from itertools import count
 from pathlib import Path
 from random import Random
 
 import pytest
 
-from paxoskv.kv import commands
+from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.commands import EXPECT_VALUE, REVISION
-from paxoskv.kv.limits import RULES
+from paxoskv.kv.gate import FEATURES
+from paxoskv.kv.limits import RULES, KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
 from tests.kv.driver import Driver
-from tests.kv.logs import LIMITS, random_log
+from tests.kv.logs import LIMITS, governed_log, random_log, recipe_command
 from tests.kv.replays import history, replay
 
 REPOSITORY = Path(__file__).parents[2]
@@ -38,12 +41,37 @@ def test_two_replicas_agree_in_every_slot() -> None:
         assert history(one) == history(other)
 
 
+def crowded_log() -> list[bytes]:
+    """Return a log with many features, roles, keys of one lease, and keys that expire together.
+
+    Random logs seldom have two of those, and a set of one item has only one order.
+    """
+    names = "abcdefgh"
+    keys = [name.encode() for name in names]
+    seqs = count(1)
+
+    def header() -> tuple[int, int, int]:
+        seq = next(seqs)
+        return 1, seq, seq - 1
+
+    def put_all(lease: int) -> bytes:
+        return commands.write(*header(), ops.txn((), [ops.put(key, b"v", lease) for key in keys]))
+
+    batch = [commands.open_session()]
+    for name in names:
+        actions = (rights.ADD_USER, name, b"v", b"s"), (rights.ADD_ROLE, name), (rights.COPY, name, 1)
+        batch += [commands.govern(*header(), action) for action in (*actions, (rights.GIVE, "a", name))]
+    batch += [put_all(lease=0), commands.grant(*header(), 1000, 7), put_all(lease=7), commands.revoke(*header(), 7)]
+    batch += [commands.put_expiring(*header(), key, b"v", 1000) for key in keys]
+    return [commands.encode_batch(0, batch, sorted(FEATURES)), commands.encode_batch(2000, [])]
+
+
 SCRIPT = """
+import pickle, sys
 from paxoskv.kv.queries import Query
-from tests.kv.logs import governed_log, random_log, recipe_command
 from tests.kv.replays import history, replay
-for log in (*map(random_log, range(5)), governed_log(0), governed_log(1, command=recipe_command)):
-    machine, replies = replay(log)
+for log, limits in pickle.load(sys.stdin.buffer):
+    machine, replies = replay(log, limits)
     print(machine.digest(), machine.query(Query(b"", b"")).records, replies, machine.list_leases(0, 99),
           history(machine), list(machine.snapshot()))
 """
@@ -52,9 +80,12 @@ for log in (*map(random_log, range(5)), governed_log(0), governed_log(1, command
 @pytest.mark.core
 def test_the_hash_seed_has_no_influence() -> None:
     """P44: the same bytes come out of processes that hash differently."""
+    logs = *map(random_log, range(5)), governed_log(0), governed_log(1, command=recipe_command)
+    cases = [*((log, LIMITS) for log in logs), (crowded_log(), KvLimits())]
     runs = [
         subprocess.run(
             [sys.executable, "-c", SCRIPT],
+            input=pickle.dumps(cases),
             cwd=REPOSITORY,
             env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(REPOSITORY)},
             capture_output=True,
@@ -63,7 +94,7 @@ def test_the_hash_seed_has_no_influence() -> None:
         )
         for hash_seed in ("0", "1", "4242")
     ]
-    assert runs[0].stdout.count(b"\n") == 7
+    assert runs[0].stdout.count(b"\n") == len(cases)
     assert runs[0].stdout == runs[1].stdout == runs[2].stdout
 
 
