@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import random
+import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -25,7 +25,6 @@ from scripts.upgrade import PREVIOUS_RELEASE
 ROOT = Path(__file__).parents[2]
 LOGS = ROOT / "build/release"
 RECORD_NAME = "attempts.jsonl"
-INTERRUPTED = 130
 
 # The commands find the seed of their attempt in the shell variable SEED.
 PYTEST = "-m pytest -n 4 --dist worksteal -o faulthandler_timeout=600 --durations=20 --hypothesis-seed=$SEED"
@@ -66,7 +65,7 @@ BUSY = {
     "memory": f"{MEMORY} && {MEMORY} --tls",
     "previous": "python -m scripts.release.previous",
     "mutants": "make mutants",
-    "fuzz": "make fuzz FUZZ_INPUTS=300000",
+    "fuzz": "python -m scripts.fuzz --jobs 2 --inputs 300000 --seed $SEED",
 }
 """Each of these has the machine to itself."""
 STEPS = SIMULATED | WAITING | BUSY
@@ -86,18 +85,20 @@ def runs_of(step: str) -> list[Attempt]:
 
 def run_step(step: str, command: str, commit: str) -> None:
     """Run a command with its output in a new log, and record the attempt. A seed is kept until it has passed."""
-    seed = attempts.seed_to_repeat(runs_of(step)) or random.randrange(10**7, 10**9)
+    runs = runs_of(step)
+    seed = attempts.seed_to_repeat(runs) or random.randrange(10**7, 10**9)
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
-    line = f"trap 'exit {INTERRUPTED}' INT; SEED={seed}; {command}"
+    # After Ctrl-C, the shell waits for the command and then dies of SIGINT. No exit code can be mistaken for that.
+    line = f"trap 'trap - INT; kill -INT $$' INT; SEED={seed}; {command}"
     began_s = time.monotonic()
-    with tempfile.NamedTemporaryFile(dir=LOGS, prefix=f"{step}-{seed}-", suffix=".log", delete=False) as log:
+    with (LOGS / f"{step}-{len(runs) + 1}-{seed}.log").open("a") as log:
         click.echo(f"{step}: SEED={seed}; {command} > {log.name}")
         attempt = Attempt(__version__, step, commit, seed, "started", Path(log.name).name)
         attempts.append(LOGS / RECORD_NAME, attempt)
         code = subprocess.call(
             line, shell=True, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
         )
-    if code != INTERRUPTED:
+    if code != -signal.SIGINT:
         attempts.append(LOGS / RECORD_NAME, replace(attempt, result="failed" if code else "passed"))
         click.echo(f"{step}: {'FAILED' if code else 'passed'} after {time.monotonic() - began_s:.0f} s")
 
@@ -130,13 +131,15 @@ def explain(step: str, cause: str) -> None:
 
 
 def print_summary(steps: Sequence[str]) -> None:
-    """Print every failure, the commit at which each step has passed, and the files that have changed since."""
+    """Print all failed and interrupted runs, the commit at which each step has passed, and what has changed since."""
     passed_at: dict[str, list[str]] = {}
     for step in steps:
         runs = runs_of(step)
         for failure in (one for one in runs if one.result == "failed"):
             cause = failure.cause or f"NOT EXPLAINED, see {LOGS / failure.log}"
             click.echo(f"{step} failed at {failure.commit} with seed {failure.seed}: {cause}")
+        for run in (one for one in runs if one.result == "started"):
+            click.echo(f"{step} was interrupted at {run.commit}. Look for a failure or a hang in {LOGS / run.log}")
         if attempts.has_passed(runs):
             passed_at.setdefault(runs[-1].commit, []).append(step)
     for commit, passed in passed_at.items():

@@ -71,12 +71,15 @@ def test_a_failure_fails_the_release_until_its_step_has_passed_and_it_is_explain
     assert "a stray file" in clone.output
 
 
-@pytest.mark.parametrize(("ending", "result", "code"), [("false", "failed", 1), ("kill -INT $$", "started", 0)])
+@pytest.mark.parametrize(
+    ("ending", "result", "code"), [("false", "failed", 1), ("exit 130", "failed", 1), ("kill -INT $$", "started", 0)]
+)
 def test_a_step_repeats_its_seed_until_it_passes_and_keeps_every_log(clone, ending, result, code):
     release.STEPS["verify"] = f"echo $SEED >>ran; echo first; {ending}"
     _, [seed] = clone.release("--only", "verify")
     release.STEPS["verify"] = "echo $SEED >>ran; echo later"
     assert clone.release("--only", "verify") == (code, [seed])
+    assert f"verify-1-{seed}.log" in clone.output, "the summary still names the first attempt"
     _, [fresh] = clone.release("--only", "verify")
     assert fresh != seed
     assert [(str(run.seed), run.result, (release.LOGS / run.log).read_text()) for run in release.runs_of("verify")] == [
