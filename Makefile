@@ -97,7 +97,7 @@ network: $(INSTALLED)  ## try a deployment with TLS and users in network namespa
 	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh
 
 seeds: $(INSTALLED)  ## run the release's simulations with fresh seeds; logs in build/release
-	@exec $(BIN)/python -m scripts.release --only seeds slowness deploys progress
+	@exec $(BIN)/python -m scripts.release --only seeds slowness overload deploys progress
 
 release: $(INSTALLED)  ## every check that a release needs; a second run repeats only what has not passed
 	@exec $(BIN)/python -m scripts.release

@@ -41,6 +41,7 @@ CROWD = "tests/cluster/test_crowd.py"
 SIMULATED = {
     "deploys": "nice -n 19 python -m scripts.deploy.seeds 100 --first-seed $SEED",
     "slowness": "nice -n 19 paxoskv simulate --seeds 60 --faults slowness --first-seed $SEED",
+    "overload": "nice -n 19 paxoskv simulate --seeds 20 --faults overload --first-seed $SEED",
     "progress": f"{PROGRESS} 3 && {PROGRESS} 5 --sample 2000 --seed $SEED",
     "seeds": "nice -n 19 paxoskv simulate --seeds 1000 --first-seed $SEED",
 }
