@@ -178,7 +178,8 @@ class ProtocolMismatch(PaxoskvError):
 class AnotherCluster(ProtocolMismatch):
     """The node belongs to another cluster, in which this client's sessions and revisions are meaningless.
 
-    If that cluster has the token of the old one, only a watch can notice it. Other calls then go on, in a new session.
+    If that cluster has the token of the old one, only a watch can notice it. The client's watches then end with this
+    error and its leases are lost, but its other calls go on, in a new session.
     """
 
 

@@ -3,6 +3,10 @@
 The cluster is upgraded, downgraded and upgraded again. Then all nodes are killed before another downgrade and upgrade,
 and the upgrade is finished. Meanwhile clients write, count, take a lock in turns, and watch leases and keys with a TTL
 run out. The released command line takes a backup and reads the status at every stage.
+
+The nodes use TLS unless you pass `--no-tls`. The released `status` connects to them directly, and the other clients go
+through proxies that speak TLS for them. With `--round-trip-ms 150`, the messages between the nodes are delayed as on
+a long link.
 """
 
 from __future__ import annotations

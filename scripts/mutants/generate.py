@@ -1,6 +1,10 @@
 """Let mutmut generate mutants and run the tests that reach each: python -m scripts.mutants.generate --help
 
 mutmut takes its files and tests only from pyproject.toml, so it runs in a copy of the checkout.
+
+The command prints the share of mutants that survive, including those that no test reaches. A busy machine can make
+a test time out, so a mutant that only causes a timeout is tested again, alone and with a longer limit. `make mutants`
+does the same.
 """
 
 from __future__ import annotations
