@@ -33,7 +33,8 @@ GIVE_BACK_S = 2.0
 """The least time between two attempts to return free pages, each of which takes milliseconds."""
 
 _BUFFER_BYTES = 4 << 20
-_M_ARENA_MAX = -8
+_MAPPED_BYTES_MIN, _MAPPINGS_MAX = 64 << 10, 1 << 15  # Linux allows a process about twice as many mappings
+_M_MMAP_THRESHOLD, _M_ARENA_MAX = -3, -8
 _RESIDENT, _DATA, _ADDRESSES = "RssAnon", "VmData", "VmSize"
 
 log = logging.getLogger(__name__)
@@ -100,6 +101,7 @@ class Gauge:
     def __init__(self, found: list[Limit]) -> None:
         self._limits = found
         self._give_back_s = -math.inf
+        self._maps_buffers = False
         tightest = min(found, key=lambda one: one.size_bytes)
         self.safe_quota_bytes, self.limits_resident = safe_quota(tightest.size_bytes), tightest.is_shared
 
@@ -114,8 +116,21 @@ class Gauge:
     def _measure(self) -> float:
         """A tenth of each limit is kept for checkpoints, reads and deletes."""
         used = sizes(Path("/proc/self/status")) if any(limit.field for limit in self._limits) else {}
+        if not self._maps_buffers:
+            self._contain_heap(used)
         spare = (size - size // 10 - MARGIN_BYTES - used[field] for size, _, field in self._limits if field in used)
         return min(spare, default=math.inf)
+
+    def _contain_heap(self, used: dict[str, int]) -> None:
+        """Stop large buffers from growing the heap once half of a resource limit is used.
+
+        Such a limit counts the whole heap up to its last live block, so a short peak would count for good. From now on,
+        a buffer that finds no gap in the heap gets a mapping of its own, which is slower but ends when it is freed.
+        """
+        for size, _, field in self._limits:
+            if field in (_DATA, _ADDRESSES) and used.get(field, 0) > size // 2:
+                self._maps_buffers = True
+                _set_heap_option(_M_MMAP_THRESHOLD, max(_MAPPED_BYTES_MIN, size // _MAPPINGS_MAX))
 
     def _give_back(self) -> None:
         """Return glibc's free pages to the kernel. It keeps those between live objects otherwise."""
@@ -134,8 +149,12 @@ def tune_heap() -> None:
     some free memory too. Returning each buffer to the kernel and faulting it in again doubles the cost of a backup.
     """
     expect_buffers(_BUFFER_BYTES)
+    _set_heap_option(_M_ARENA_MAX, 1)
+
+
+def _set_heap_option(option: int, value: int) -> None:
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
-        mallopt(_M_ARENA_MAX, 1)
+        mallopt(option, value)
 
 
 async def exhaustion(found: list[Limit]) -> NodeFailure:

@@ -2,7 +2,10 @@
 
 import asyncio
 import math
+import platform
 import resource
+import subprocess
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -140,6 +143,26 @@ def test_free_pages_are_given_back_before_memory_counts_as_short_but_not_at_ever
     assert [gauge.spare_bytes(), gauge.spare_bytes(wanted_bytes=5)] == [1, 1]
     clock.monotonic = lambda: memory.GIVE_BACK_S
     assert [gauge.spare_bytes(), gauge.spare_bytes(wanted_bytes=5)] == [1, 2]
+
+
+PEAK = """
+import resource
+from paxoskv.node.runtime import memory
+
+resource.setrlimit(resource.RLIMIT_DATA, (300 << 20, 300 << 20))
+memory.tune_heap()
+gauge, buffers = memory.Gauge(memory.limits()), []
+while gauge.spare_bytes() > 0:
+    buffers += [bytes(100_000) for _ in range(10)]
+survivor = bytes(1_400_000)
+buffers.clear()
+print(gauge.spare_bytes())
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs the heap of glibc")
+def test_a_peak_of_buffers_does_not_use_up_a_resource_limit_for_good():
+    assert int(subprocess.check_output([sys.executable, "-c", PEAK])) > 80 * MIB
 
 
 @pytest.mark.parametrize("idle_s", [0, 7.7])
