@@ -260,7 +260,7 @@ class ServerCall(http2.Stream):
         peer.request_bytes += size
         peer.server.request_bytes += size
         is_full = peer.server.request_bytes > peer.server.request_bytes_max
-        if peer.request_bytes <= (RESERVED_BYTES if is_full else CONNECTION_BYTES_MAX):
+        if self._fits_reserve() if is_full else peer.request_bytes <= CONNECTION_BYTES_MAX:
             return True
         if is_full:
             peer.server.make_room_for(peer)
@@ -271,6 +271,12 @@ class ServerCall(http2.Stream):
         if on_cancel is not None:
             on_cancel()
         return False
+
+    def _fits_reserve(self) -> bool:
+        """The reserves of many connections add up, so only small calls get them beyond twice the limit (P70)."""
+        server = self.peer.server
+        is_allowed = self._charged_bytes <= 2 * _CALL_BYTES or server.request_bytes <= 2 * server.request_bytes_max
+        return is_allowed and self.peer.request_bytes <= RESERVED_BYTES
 
     def on_data(self, data: bytes, is_last: int) -> None:
         size = len(data)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
+from paxoskv.net import short_reads
 from paxoskv.net.tls import HANDSHAKE_TIMEOUT_S, LiveServer
 from paxoskv.net.tls_transport import TlsTransport
 
@@ -44,6 +45,7 @@ class TlsServer:
     make: creates the protocol of a connection. has_room: whether a new connection may take a file descriptor.
     timeout_s: the limit for a handshake. admits: whether there is memory for a connection.
     on_connected: called with each connection whose handshake has succeeded. may_grow: see `TlsTransport`.
+    is_crowded: whether a new connection has to save memory with `short_reads`.
     """
 
     def __init__(
@@ -57,12 +59,13 @@ class TlsServer:
         timeout_s: float = HANDSHAKE_TIMEOUT_S,
         admits: Callable[[socket.socket], bool] = lambda sock: True,
         may_grow: Callable[[], bool] = lambda: True,
+        is_crowded: Callable[[], bool] = lambda: False,
     ) -> None:
         self._sock = sock
         self._make = make
         self._tls = tls
         self._has_room = has_room
-        self._admits, self._may_grow = admits, may_grow
+        self._admits, self._may_grow, self._is_crowded = admits, may_grow, is_crowded
         self._timeout_s = timeout_s
         self._on_connected = on_connected
         self._loop = asyncio.get_running_loop()
@@ -176,13 +179,12 @@ class TlsServer:
     async def _handshake(self, stranger: socket.socket) -> None:
         with suppress(OSError):  # a TLS or network error, already reported to the other side and the log
             transport = TlsTransport(self._make(), self._may_grow)
-            await self._loop.connect_accepted_socket(
-                lambda: transport,
-                stranger,
-                ssl=self._tls,
-                ssl_handshake_timeout=self._timeout_s,
-                ssl_shutdown_timeout=_NEVER_S,  # `TlsTransport` ends a connection that does not close
-            )
+            # `TlsTransport` ends a connection that does not close.
+            timeouts = {"ssl_handshake_timeout": self._timeout_s, "ssl_shutdown_timeout": _NEVER_S}
+            if self._is_crowded():
+                await short_reads.accept(transport, stranger, self._tls, **timeouts)
+            else:
+                await self._loop.connect_accepted_socket(lambda: transport, stranger, ssl=self._tls, **timeouts)
             self._on_connected(transport)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from paxoskv.internal.sockets import STUCK_S, StallTimer
+from paxoskv.net.short_reads import READ_BYTES
 
 PIECE_BYTES = 96 << 10
 """The most that is encrypted at a time. A connection keeps about this much, and smaller pieces cost more time."""
@@ -143,6 +144,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         return self._closing is not None or self._tls.is_closing()
 
     def pause_reading(self) -> None:
+        if set_limits := getattr(self._tls, "set_read_buffer_limits", None):
+            set_limits(high=READ_BYTES)  # it would go on reading 256 KiB into a buffer that never shrinks
         self._tls.pause_reading()
 
     def resume_reading(self) -> None:

@@ -16,7 +16,7 @@ Where to start reading: `server` (the port) and `site` (the routes).
 The port also serves `paxoskv.etcd`: `server` finds the gRPC connections, and `gateway` translates JSON. `websocket`
 and `grpc_over_http1` are further ways to the same `calls`.
 
-aiohttp (`http1`) and the site are imported for the first HTTP/1 request.
+aiohttp (`http1`, `connection`) and the site are imported for the first HTTP/1 request.
 """
 
 from __future__ import annotations

@@ -42,6 +42,12 @@ def address_of(request: web.Request) -> str:
     return f"{host}:{port}"
 
 
+def token_in(headers: Mapping[str, str]) -> str:
+    """Return the token in the headers of a request, or ""."""
+    token = headers.get("Grpc-Metadata-Token") or headers.get("Token") or headers.get("Authorization", "")
+    return token.removeprefix("Bearer ")
+
+
 class HttpCall:
     """A `paxoskv.etcd.context.Call`.
 

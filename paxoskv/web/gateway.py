@@ -24,11 +24,12 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.backlog import SMALL_BYTES
 from paxoskv.internal.scheduler import Budget
 from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
+from paxoskv.web.connection import connection_of
 
 BODY_BYTES_MAX = 3 << 20
 """The largest request fits, in base64."""
 BODIES_BYTES_MAX = 256 << 20
-"""Of all open requests together (P33)."""
+"""Of all complete requests that are still open (P33)."""
 BODY_S = 30.0
 _SMALL_BYTES = 1 << 10
 _SLICE_S, _INFLATE_S = 0.002, 0.01
@@ -46,6 +47,7 @@ _STATUSES = {
     Code.UNAVAILABLE: 503,
     Code.DEADLINE_EXCEEDED: 504,
 }
+_DAMAGED = "the request is damaged"
 _DECODER = json.JSONDecoder()
 _NOT_SPACE = re.compile(r"\S")
 
@@ -92,12 +94,24 @@ class Gateway:
     @asynccontextmanager
     async def body_of(self, request: web.Request) -> AsyncIterator[bytearray]:
         """Read a whole request, and count its memory until the end of the block. Raises: RpcError."""
-        body = bytearray()
+        inflater = _inflater(request.headers["Content-Encoding"]) if "Content-Encoding" in request.headers else None
+        body, counted_bytes = await _read(request), 0
         try:
-            await self._read(request, body)
+            counted_bytes += self._count(body)
+            if inflater is not None:
+                await self._budget.reserve(_INFLATE_S)
+                body = _inflated(inflater, body)
+                counted_bytes += self._count(body)
             yield body
         finally:
-            self._bodies_bytes -= len(body)
+            self._bodies_bytes -= counted_bytes
+
+    def _count(self, body: bytearray) -> int:
+        """Count a body, and return its size. Raises: RpcError."""
+        if self._bodies_bytes + len(body) > min(BODIES_BYTES_MAX, self.api.grpc.request_bytes_max):
+            raise errors.too_many_requests()
+        self._bodies_bytes += len(body)
+        return len(body)
 
     async def _send_large(
         self, request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes | Parts
@@ -109,25 +123,31 @@ class Gateway:
                 await call.write(response, text)
         return response
 
-    async def _read(self, request: web.Request, body: bytearray) -> None:
-        inflater = _inflater(request.headers["Content-Encoding"]) if "Content-Encoding" in request.headers else None
-        try:
-            async with asyncio.timeout(None if request.content.is_eof() else BODY_S):  # a timer is costly
-                async for received in request.content.iter_any():
-                    chunk = received
-                    if inflater is not None and not inflater.eof:
-                        await self._budget.reserve(_INFLATE_S)
-                        chunk = inflater.decompress(received, BODY_BYTES_MAX + 1 - len(body))
-                    body += chunk
-                    self._bodies_bytes += len(chunk)
-                    if len(body) > BODY_BYTES_MAX:
-                        raise errors.too_large()
-                    if self._bodies_bytes > min(BODIES_BYTES_MAX, self.api.grpc.request_bytes_max):
-                        raise errors.too_many_requests()
-        except TimeoutError:  # the node itself may have been paused, so the client should try again
-            raise errors.own(Code.UNAVAILABLE, f"the request was not complete after {BODY_S:g} s") from None
-        except (ConnectionError, zlib.error):
-            raise errors.own(Code.INVALID_ARGUMENT, "the request is damaged") from None
+
+async def _read(request: web.Request) -> bytearray:
+    """Return the body of a request as it was sent. Raises: RpcError."""
+    try:
+        async with asyncio.timeout(None if request.content.is_eof() else BODY_S):  # a timer is costly
+            return await connection_of(request).read_body(request, BODY_BYTES_MAX)
+    except TimeoutError:  # the node itself may have been paused, so the client should try again
+        raise errors.own(Code.UNAVAILABLE, f"the request was not complete after {BODY_S:g} s") from None
+    except web.HTTPRequestEntityTooLarge:
+        raise errors.too_large() from None
+    except web.HTTPTooManyRequests:
+        raise errors.too_many_requests() from None
+    except ConnectionError:
+        raise errors.own(Code.INVALID_ARGUMENT, _DAMAGED) from None
+
+
+def _inflated(inflater: zlib._Decompress, body: bytearray) -> bytearray:
+    """Decode a compressed body. Raises: RpcError."""
+    try:
+        plain = inflater.decompress(body, BODY_BYTES_MAX + 1)
+    except zlib.error:
+        raise errors.own(Code.INVALID_ARGUMENT, _DAMAGED) from None
+    if len(plain) > BODY_BYTES_MAX:
+        raise errors.too_large()
+    return bytearray(plain)
 
 
 def _inflater(encoding: str) -> zlib._Decompress | None:

@@ -20,6 +20,7 @@ from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.server import MESSAGE_BYTES_MAX
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
+from paxoskv.web.connection import connection_of
 from paxoskv.web.gateway import Gateway, disconnecting
 
 ROUTE = r"/{service:\w+\.[\w.]+}/{call:\w+}"
@@ -50,7 +51,10 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
     call = HttpCall(request, method.path, gateway.api.grpc, is_json=False)
     try:
         if method.has_requests:
-            call.read_more = partial(_read, request, Inbox(STREAMED_BYTES_MAX, lambda size: None))
+            connection = connection_of(request)
+            connection.take(request, 0)  # from now on, a part of the stream cannot be discarded
+            inbox = Inbox(STREAMED_BYTES_MAX, partial(connection.take, request))
+            connection.free_stream, call.read_more = inbox.buffer.clear, partial(_read, request, inbox)
             return await _serve(gateway, method, call, request)
         async with gateway.body_of(request) as body:
             inbox = Inbox(MESSAGE_BYTES_MAX, lambda size: None)

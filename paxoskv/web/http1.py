@@ -5,19 +5,17 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable
-from typing import Any, Protocol
+from typing import Protocol
 
-from aiohttp import EMPTY_PAYLOAD, StreamReader, web
-from aiohttp.http import HttpProcessingError, RawRequestMessage
+from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from paxoskv.etcd import errors
 from paxoskv.grpc.status import Code
-from paxoskv.internal.untrusted import prose
 from paxoskv.web import grpc_over_http1
 from paxoskv.web.allowed_hosts import AllowedHosts
+from paxoskv.web.connection import MALFORMED, Connection, Host, connection_of
 from paxoskv.web.gateway import failure
-from paxoskv.web.page import BODY_BYTES_MAX
 
 log = logging.getLogger(__name__)
 
@@ -43,37 +41,13 @@ HEADERS = {
     "Server": "paxoskv",
 }
 
-_MALFORMED = (HttpProcessingError, web.RequestPayloadError)
 
-
-class Answers(Protocol):
+class Answers(Host, Protocol):
     """The routes to serve; see `Site`."""
 
     def routes(self) -> Iterable[web.RouteDef]: ...
 
     async def close(self) -> None: ...
-
-
-class _Connection(web.RequestHandler):
-    """aiohttp's protocol, except that a malformed request fails at once and is not logged as an error of the node."""
-
-    _body: StreamReader = EMPTY_PAYLOAD
-    """The body of the newest request."""
-
-    def data_received(self, data: bytes) -> None:
-        super().data_received(data)
-        if messages := getattr(self, "_messages", None):  # private, so a later aiohttp may lack it
-            message, body = messages[-1]
-            if isinstance(message, RawRequestMessage):
-                self._body = body
-            elif not self._body.is_eof():  # aiohttp queues the error behind the request that waits for this body
-                self._body.set_exception(web.RequestPayloadError(message.message))
-
-    def log_exception(self, *args: Any, **kw: Any) -> None:
-        if isinstance(error := kw.get("exc_info"), _MALFORMED):
-            log.debug("malformed HTTP request", extra={"reason": prose(str(error))})
-        else:
-            super().log_exception(*args, **kw)
 
 
 class Http1:
@@ -90,7 +64,7 @@ class Http1:
     async def start(cls, site: Answers, hosts: AllowedHosts, wants_certificate: bool) -> Http1:
         """Set up aiohttp. hosts, wants_certificate: see `_guard`."""
         surplus: set[object] = set()
-        app = web.Application(middlewares=[_guard(hosts, wants_certificate, surplus)], client_max_size=BODY_BYTES_MAX)
+        app = web.Application(middlewares=[_guard(hosts, wants_certificate, surplus)])
         app.on_response_prepare.append(_add_headers)
         app.add_routes(site.routes())
         runner = web.AppRunner(app, handler_cancellation=True, shutdown_timeout=END_S)
@@ -105,10 +79,11 @@ class Http1:
     def accept(self, transport: asyncio.Transport, has_room: bool) -> asyncio.Protocol:
         """Return the protocol for a new connection. Without room, it serves a probe or gets an error (H7)."""
         loop = asyncio.get_running_loop()
-        protocol = _Connection(
+        protocol = Connection(
+            self._site,
             self._server,
             loop=loop,
-            access_log=None,  # type: ignore[arg-type]  # aiohttp documents None
+            access_log=None,
             keepalive_timeout=IDLE_S,
             tcp_keepalive=False,  # it is on already, and aiohttp's call fails on macOS if the client has just left
             auto_decompress=False,  # aiohttp would inflate even a refused body, all in one turn of the loop (P42)
@@ -137,13 +112,13 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        if (refusal := hosts.refusal(request.headers)) is not None and not _is_program(request):
-            log.warning("request refused", extra={"remote": request.remote, "reason": refusal})
-            await asyncio.sleep(REFUSAL_PAUSE_S)
-            return _refused(request, refusal)
-        if wants_certificate and request.path not in OPEN and not request.get_extra_info("peercert"):
-            return _refused(request, f"without a certificate only {', '.join(OPEN)} answer")
         try:
+            if (refusal := hosts.refusal(request.headers)) is not None and not _is_program(request):
+                log.warning("request refused", extra={"remote": request.remote, "reason": refusal})
+                await asyncio.sleep(REFUSAL_PAUSE_S)
+                return _refused(request, refusal)
+            if wants_certificate and request.path not in OPEN and not request.get_extra_info("peercert"):
+                return _refused(request, f"without a certificate only {', '.join(OPEN)} answer")
             if surplus and request.protocol in surplus:
                 response = await handler(request) if request.path in OPEN else _no_room(request)
                 response.force_close()
@@ -151,7 +126,7 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
             return await handler(request)
         except web.HTTPException:
             raise
-        except _MALFORMED:
+        except MALFORMED:
             return web.Response(status=400, text="the body of the request is malformed\n")
         except Exception as error:
             log.error(
@@ -160,6 +135,8 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
             return web.Response(
                 status=500, text=f"internal error, {type(error).__name__}: see the log\n", headers=HEADERS
             )
+        finally:
+            connection_of(request).end(request)
 
     return middleware
 

@@ -12,8 +12,10 @@ from typing import Any
 
 from aiohttp import web
 
+from paxoskv.internal import backlog
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.tls import BadCertificates, Files, LiveServer, server_side
+from paxoskv.net.uploads import Uploads
 from paxoskv.node.config import NO_HTTP, is_loopback
 from paxoskv.node.runtime.ports import bind
 from paxoskv.node.settings import parse_address
@@ -46,6 +48,13 @@ async def waiting_port(values: Mapping[str, Any]) -> AsyncIterator[None]:
 
 class _Site:
     """The routes of a node that has not joined yet."""
+
+    def __init__(self) -> None:
+        self.uploads = Uploads(backlog.BYTES_MIN)
+
+    def is_stranger(self, headers: Mapping[str, str]) -> bool:
+        """No route needs a login."""
+        return False
 
     async def close(self) -> None:
         """Nothing is open."""

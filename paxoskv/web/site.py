@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from ssl import SSLContext
 
 from aiohttp import web
@@ -12,8 +12,11 @@ from paxoskv.etcd import errors
 from paxoskv.etcd.api import Api
 from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION, alarms
 from paxoskv.etcd.messages import AlarmType
+from paxoskv.internal import backlog
+from paxoskv.net.uploads import Uploads
 from paxoskv.node.api import NodeApi
 from paxoskv.web import grpc_over_http1, health, metrics, websocket
+from paxoskv.web.calls import token_in
 from paxoskv.web.gateway import Gateway, failure, json_response
 from paxoskv.web.node_view import NodeView
 from paxoskv.web.page import Page
@@ -26,11 +29,20 @@ class Site:
         self._dialling = dialling
         self.view: NodeView | None = None
         self.gateway: Gateway | None = None
+        self.uploads = Uploads(backlog.BYTES_MIN)
 
     def open(self, node: NodeApi, api: Api) -> None:
         """Answer for `node` from now on."""
         self.gateway = Gateway(api)
         self.view = NodeView(node, self._dialling)
+        self.uploads = node.uploads
+
+    def is_stranger(self, headers: Mapping[str, str]) -> bool:
+        """Whether the cluster requires a login, and a request has no valid token."""
+        if self.view is None:
+            return False
+        node = self.view.node
+        return node.is_stranger(node.logins.of_token("", token_in(headers), may_last=True))
 
     async def close(self) -> None:
         """Stop querying the other members."""

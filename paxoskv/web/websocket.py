@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
 from typing import Any
@@ -15,12 +16,17 @@ from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.scheduler import Budget
 from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
+from paxoskv.web.connection import connection_of
 from paxoskv.web.gateway import METHODS, Gateway, disconnecting, documents, failure, parse, stream_failure
 
 _BEARER = "Bearer"
 """Clients that cannot set headers offer this subprotocol, and their token as a second one."""
 _BYTE_S = 1e-6
 _FINAL, _LENGTH_16, _LENGTH_64 = 0x80, 126, 127
+_FRAME_HEAD_BYTES = 6
+_DATA = (WSMsgType.TEXT, WSMsgType.BINARY)
+
+_Receive = Callable[[], Awaitable[bytes | None]]
 
 
 async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
@@ -28,7 +34,7 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
     method = METHODS.get(request.match_info["method"])
     if method is None:
         return failure(RpcError(Code.NOT_FOUND, "Not Found"))
-    socket = web.WebSocketResponse(protocols=[_BEARER], compress=False, max_msg_size=STREAMED_BYTES_MAX)
+    socket = web.WebSocketResponse(protocols=[_BEARER], compress=False, autoping=False, max_msg_size=STREAMED_BYTES_MAX)
     if not method.has_responses or not socket.can_prepare(request):
         raise web.HTTPMethodNotAllowed("GET", ["POST"], text="use POST, or WebSocket for a method that streams\n")
     scheme, _, token = request.headers.get("Sec-WebSocket-Protocol", "").partition(",")
@@ -37,7 +43,8 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
     try:
         with disconnecting(request):
             writer = await socket.prepare(request)
-            await _serve(gateway, method, call, socket, writer)
+            connection_of(request).free_stream = partial(setattr, socket, "_parser", None)  # as `close` does
+            await _serve(gateway, method, call, socket, writer, partial(_receive, request, socket))
             await socket.close()
     finally:
         call.cancel()
@@ -50,16 +57,17 @@ async def _serve(
     call: HttpCall,
     socket: web.WebSocketResponse,
     writer: AbstractStreamWriter,
+    receive: _Receive,
 ) -> None:
     budget = gateway.api.grpc.budget
-    call.read_more = partial(_read, method, call, socket, budget)
+    call.read_more = partial(_read, method, call, receive, budget)
     reader: asyncio.Task[None] | None = None
     try:
         if not method.has_requests:
             if (only := await call.read_more()) is None:
                 return
             call.requests.appendleft(only)
-            reader = asyncio.create_task(_ignore_requests(socket), name="WebSocket reader")
+            reader = asyncio.create_task(_ignore_requests(receive), name="WebSocket reader")
         gateway.begin(method, call)
         async with aclosing(documents(method, call, await call.next_response(), budget)) as texts:
             async for text in texts:
@@ -71,21 +79,33 @@ async def _serve(
             reader.cancel()
 
 
-async def _read(
-    method: Method[Any, Any], call: HttpCall, socket: web.WebSocketResponse, budget: Budget
-) -> bytes | None:
+async def _receive(request: web.Request, socket: web.WebSocketResponse) -> bytes | None:
+    """Wait for the next message. Return None once the socket closes.
+
+    Pings are answered here. If aiohttp did that, their bytes would add up to what looks like an unfinished request.
+    """
+    while (message := await socket.receive()).type in (*_DATA, WSMsgType.PING, WSMsgType.PONG):
+        data: bytes = message.data.encode() if message.type == WSMsgType.TEXT else message.data
+        connection_of(request).take(request, _FRAME_HEAD_BYTES + len(data))
+        if message.type in _DATA:
+            return data
+        if message.type == WSMsgType.PING:
+            await socket.pong(data)
+    return None
+
+
+async def _read(method: Method[Any, Any], call: HttpCall, receive: _Receive, budget: Budget) -> bytes | None:
     """Wait for the next request. Return None once the socket closes. Raises: RpcError."""
-    message = await socket.receive()
-    if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
+    if (data := await receive()) is None:
         return None
-    await budget.reserve(len(message.data) * _BYTE_S)
-    call.requests.extend(parse(method, message.data.encode() if message.type == WSMsgType.TEXT else message.data))
+    await budget.reserve(len(data) * _BYTE_S)
+    call.requests.extend(parse(method, data))
     return call.take()
 
 
-async def _ignore_requests(socket: web.WebSocketResponse) -> None:
-    """aiohttp answers pings and the closing handshake only while somebody reads."""
-    async for _ in socket:
+async def _ignore_requests(receive: _Receive) -> None:
+    """Pings and the closing handshake are answered only while somebody reads."""
+    while await receive() is not None:  # noqa: ASYNC110 - other work runs between the messages
         await asyncio.sleep(0)
 
 

@@ -231,6 +231,32 @@ async def test_hundreds_of_clients_that_close_their_side_and_do_not_read_end_no_
         assert "short of memory" not in served.node.said()
 
 
+UNFINISHED = {
+    own: frame(protocol.encode(protocol.WRITE, 2, VALUE))[:-1],
+    gateway: http("POST /v3/kv/put", VALUE)[:-1],
+    websocket: b"\x82\xff" + (250_000).to_bytes(8) + bytes(250_000),
+}
+
+
+@pytest.mark.parametrize("way", [own, *(pytest.param(way, marks=pytest.mark.long) for way in (gateway, websocket))])
+async def test_hundreds_of_unfinished_uploads_leave_memory_and_room_for_a_large_put(serving, way):
+    """P70."""
+
+    def upload():
+        socks = []
+        for _ in range(350):
+            socks.append(served.ask(way, b"small"))
+            assert socks[-1].recv(1)
+        for sock in socks:
+            with suppress(OSError):  # the node may close a stream
+                sock.sendall(UNFINISHED[way])
+
+    async with serving(limit_mib=300) as served:
+        await asyncio.to_thread(upload)
+        await served.kv.put("beside", VALUE)
+        assert "short of memory" not in served.node.said()
+
+
 @pytest.mark.long
 async def test_a_steady_reader_gets_its_whole_answer_before_the_connection_closes(serving):
     def read_slowly(way):

@@ -42,26 +42,20 @@ async def test_json_is_written_and_read_as_etcd_does(http):
 async def test_open_bodies_share_one_limit_and_each_gives_its_memory_back(http, monkeypatch):
     """P33."""
 
-    async def slow():
-        yield b" " * 600
-        await may_end.wait()
-        yield b'{"key":"aw=="}'
-
     async def status_of(body):
         async with http.post("/v3/kv/range", data=body) as answer:
             return answer.status
 
-    async def is_refused():
-        return await status_of(large) == 429
+    async def is_served():
+        return await status_of(large) == 200
 
     monkeypatch.setattr("paxoskv.web.gateway.BODIES_BYTES_MAX", 1000)
-    may_end, large = asyncio.Event(), b'{"key":"aw=="}'.ljust(600)
+    large = b'{"key":"aw=="}'.ljust(600)
     for body, status in ((large, 200), (b"{".ljust(600), 400), (2 * large, 429), (large, 200)):
         assert await status_of(body) == status
-    first = asyncio.create_task(status_of(slow()))
-    await eventually(is_refused, 20)
-    may_end.set()
-    assert (await first, await status_of(large)) == (200, 200)
+    async with http.post("/v3/watch", data=b'{"create_request":{"key":"aw=="}}'.ljust(600)):
+        assert await status_of(large) == 429
+    await eventually(is_served, 20)
 
 
 async def test_a_body_that_is_late_may_be_sent_again(http, monkeypatch):

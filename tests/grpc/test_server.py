@@ -329,6 +329,15 @@ async def test_unfinished_requests_of_one_client_do_not_lock_others_out(server):
     assert (greedy.pipe.is_closing(), modest.pipe.is_closing()) == (True, False)
 
 
+async def test_the_reserves_of_many_connections_do_not_add_up_without_limit(server):
+    """P70."""
+    server.request_bytes_max = 500_000
+    for _ in range(20):
+        await Raw(server).feed(HELLO + opening(1, b"/t/unread") + frame(DATA, 0, 1, bytes(10_000)) * 20)
+    assert server.request_bytes <= 2 * server.request_bytes_max
+    assert await Peer(server).is_served()
+
+
 @pytest.mark.parametrize("window", [0, 100_004], ids=["nothing", "all but the last byte"])
 async def test_the_client_that_leaves_the_most_responses_unread_is_disconnected(server, window):
     server.backlog.bytes_max = 500_000

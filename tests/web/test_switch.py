@@ -39,6 +39,17 @@ async def test_the_protocol_gets_all_bytes_however_the_first_ones_are_split(sent
     assert (connection.chosen, connection.undecided, connection.transport.abort.called) == ([is_grpc], set(), False)
 
 
+@on_virtual_time
+async def test_uploads_that_wait_for_the_server_are_bounded_and_a_probe_may_still_wait(monkeypatch):
+    """P70."""
+    monkeypatch.setattr(server, "WAITING_BYTES_MAX", 20_000)
+    connections = [Connection(asyncio.Future()) for _ in range(4)]
+    for connection, size_bytes in zip(connections, (10_000, 10_000, 10_000, 100), strict=True):
+        connection.undecided.update(other.switch for other in connections)
+        connection.switch.data_received(b"POST ".ljust(size_bytes))
+    assert [connection.transport.abort.called for connection in connections] == [False, False, True, False]
+
+
 @pytest.mark.parametrize(("sent", "open_s"), [(b"", SILENT_S), (b"PR", SILENT_S), (PREFACE, HELD_S)])
 @on_virtual_time
 async def test_a_connection_that_is_silent_or_held_is_closed_in_time_and_forgotten(sent, open_s):

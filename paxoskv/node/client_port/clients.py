@@ -16,6 +16,7 @@ from paxoskv.internal.packing import pack
 from paxoskv.internal.sockets import STUCK_S, keep_queue_short
 from paxoskv.internal.untrusted import shown
 from paxoskv.kv.commands import is_renewal
+from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, NOT_HTTP, frame
@@ -26,7 +27,9 @@ from paxoskv.net.stream import HELLO_TIMEOUT_S, Act, FrameStream, act_on_all
 from paxoskv.node.answers import Caller, Refusal, Waiter
 from paxoskv.node.api import Events, NodeApi
 from paxoskv.node.client_port.bundles import Bundles
+from paxoskv.node.client_port.large_writes import LargeWrites
 from paxoskv.node.client_port.reads import Request
+from paxoskv.node.client_port.request_reader import RequestReader
 from paxoskv.node.client_port.requests import Requests
 
 log = logging.getLogger(__name__)
@@ -67,6 +70,7 @@ class ClientStream(FrameStream):
         self._counts = clients.api.counts
         self.traffic = self._counts.traffic
         self._clients = clients
+        self.reader: RequestReader = RequestReader(self, clients.api.uploads)
         self._kinds: dict[int, int] = {}
         self._welcomed = False
         self._in_flight = 0
@@ -104,6 +108,8 @@ class ClientStream(FrameStream):
             # with the number that the client has given the request.
             self._in_flight += 1
             _kind, number, command = writes[0]
+            if len(command) >= LARGE_BYTES:
+                return self._on_large_write(command, Waiter(self, number))
             return self._clients.api.prepare_write(self.caller, command, Waiter(self, number))
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
@@ -113,6 +119,35 @@ class ClientStream(FrameStream):
         if type(fields[0]) is tuple and self._bundled_bytes:
             return self._on_each(fields)
         return self._on_request(fields)
+
+    def _on_large_write(self, command: bytes, waiter: Waiter) -> Act | None:
+        """Return the action for a write that may have to wait. One that will be denied takes no place in the queue."""
+        if self._clients.large_writes.may_pass(len(command)) or self.is_stranger():
+            return self._clients.api.prepare_write(self.caller, command, waiter)
+        return partial(self._clients.large_writes.add, self, command, waiter)
+
+    def write_now(self, command: bytes, waiter: Waiter) -> None:
+        """Carry out a write that has waited. Errors have the same effect as in `data_received` (P38)."""
+        try:
+            act = self._clients.api.prepare_write(self.caller, command, waiter)
+        except Exception as error:  # noqa: BLE001 - it is logged
+            self._on_unforeseen(error)
+            return
+        if act is not None:
+            act()
+
+    def is_stranger(self) -> bool:
+        """Whether the client has yet to log in."""
+        return self._clients.api.is_stranger(self.caller)
+
+    def may_upload(self, size_bytes: int) -> bool:
+        """Whether to keep a large request that begins to arrive."""
+        return self._clients.large_writes.expects_room(self, size_bytes)
+
+    def on_discarded(self, kind: int, number: int, size_bytes: int) -> None:
+        """Refuse a request whose bytes were not kept."""
+        self._in_flight += 1
+        self._clients.large_writes.refuse(self, size_bytes, self.waiter(kind if kind in protocol.KINDS else 0, number))
 
     @property
     def is_writable(self) -> bool:
@@ -187,6 +222,7 @@ class ClientStream(FrameStream):
 
     def on_closed(self, reason: str) -> None:
         self._held.clear()
+        self.reader.close()
         self._clients.forget(self)
         if self._transport:
             self._clients.api.backlog.forget(self._transport)
@@ -317,6 +353,8 @@ class ClientStream(FrameStream):
         # `answer` counts requests by their kind. It assumes a write, the common case, unless another is recorded here.
         if kind != protocol.WRITE:
             self._kinds[fields[1]] = kind if type(kind) is int and kind in protocol.KINDS else 0
+        elif _is_large_write(fields) and self._in_flight <= self._clients.requests_max:
+            return self._on_large_write(fields[2], Waiter(self, fields[1]))
         if self._in_flight > self._clients.requests_max and not self._may_exceed(fields):
             reason = f"more than {self._clients.requests_max} requests on one connection"
             Waiter(self, fields[1]).fail(protocol.OVERLOADED, reason)
@@ -334,6 +372,10 @@ class ClientStream(FrameStream):
         return bool(request[0] == protocol.CANCEL)
 
 
+def _is_large_write(write: Request) -> bool:
+    return len(write) == 3 and type(write[2]) is bytes and len(write[2]) >= LARGE_BYTES and type(write[0]) is int
+
+
 def _encode_events(events: Events) -> bytes:
     return protocol.encode_part(protocol.EVENTS, events.last, events.changes)
 
@@ -345,6 +387,7 @@ class Clients:
         self.api = api
         self.requests = Requests(api)
         self.bundles = Bundles(api, self.requests.reads)
+        self.large_writes = LargeWrites(api.uploads, api.bytes_in_flight, api.config.bytes_in_flight_max)
         self.requests_max = api.config.requests_in_flight_max
         self.misdirected = Server(
             lambda call, *_: call.fail(RpcError(Code.UNIMPLEMENTED, NOT_HTTP)), (), api.backlog, api.scheduler
@@ -365,6 +408,7 @@ class Clients:
     def forget(self, stream: ClientStream) -> None:
         """A connection is gone."""
         self._streams.pop(stream, None)
+        self.large_writes.forget(stream)
         self.api.forget_watches(stream)
 
     def welcome(self, *more: Any) -> bytes:

@@ -17,6 +17,8 @@ from paxoskv.node.runtime.memory import Gauge
 
 CONNECTION_BYTES, RESIDENT_CONNECTION_BYTES = 300 << 10, 50 << 10
 """What an idle TLS connection takes, and the part of it that is resident. The rest is an unused buffer for reading."""
+UPLOADER_BYTES = 600 << 10
+"""What a TLS connection adds for good when it receives a large request in long reads."""
 HTTP_SERVER_BYTES, RESIDENT_HTTP_SERVER_BYTES = 24 << 20, 15 << 20
 """This is reserved until the first HTTP request has loaded aiohttp."""
 SPARE_PLACES = 32
@@ -48,6 +50,10 @@ class Admission:
     def has_room(self) -> bool:
         """Whether a connection may take more memory than an idle one."""
         return self._gauge.spare_bytes() > reserved_bytes(self._gauge.limits_resident)
+
+    def is_crowded(self) -> bool:
+        """Whether it would take more than a quarter of the safe quota if every connection received a large request."""
+        return (len(self._regular) + len(self._spare)) * UPLOADER_BYTES > self._gauge.safe_quota_bytes // 4
 
     def admits(self, sock: socket.socket) -> bool:
         """Return whether a new connection is served. If so, it counts until it is closed."""

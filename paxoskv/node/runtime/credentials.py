@@ -152,7 +152,13 @@ class Credentials:
         if whom == "peers":  # their connections are tracked only after they have identified themselves
             return server(partial(has_files_left, SPARE_OF_PEERS), timeout_s=ANSWER_S_MAX)
         admission = Admission(memory.Gauge(memory.limits()))
-        return server(has_files_left, self._tls_connections.add, admits=admission.admits, may_grow=admission.has_room)
+        return server(
+            has_files_left,
+            self._tls_connections.add,
+            admits=admission.admits,
+            may_grow=admission.has_room,
+            is_crowded=admission.is_crowded,
+        )
 
     async def watch(self, check_s: float = CHECK_S) -> None:
         """Load renewed files, and close connections whose certificates are no longer valid, until cancelled.
