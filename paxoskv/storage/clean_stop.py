@@ -40,8 +40,8 @@ STOPS_MAX = 16
 SAVE_STOP = (
     "INSERT OR REPLACE INTO meta(name, payload, checksum)"
     " SELECT * FROM (VALUES ('stop', ?, ?), ('promise', ?, ?), ('compaction', ?, ?))"
-    " WHERE (SELECT payload FROM meta WHERE name = 'promise') = ?"
-    " AND (SELECT payload FROM meta WHERE name = 'compaction') = ?"
+    " WHERE (SELECT CAST(payload AS BLOB) FROM meta WHERE name = 'promise') = ?"
+    " AND (SELECT CAST(payload AS BLOB) FROM meta WHERE name = 'compaction') = ?"
 )
 """Writes nothing if another task has changed a row since it was read, because a promise is never lowered (P1a)."""
 

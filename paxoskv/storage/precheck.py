@@ -276,16 +276,16 @@ def _lost_log(directory: Path) -> JournalCorrupt:
         problem = f"{wal} is missing or cut short although the journal was not closed"
     else:
         problem = f"{wal} or {JOURNAL_NAME} has changed since the node last ran"
+    recopy = "If this directory was copied over an earlier copy, copy the original again, into an empty directory"
     if can_replace_log(directory):
         return JournalCorrupt(
-            f"{problem}. Its commits are still in {MARK_NAME}, unless that file and {JOURNAL_NAME} come from different"
-            f" copies of the directory. If they belong together, close any SQLite tool that has {JOURNAL_NAME} open,"
-            f" copy {mark} to {wal} with the same owner, and start the node again"
+            f"{problem}. {recopy}. Otherwise the commits are still in {MARK_NAME}: close any SQLite tool that has"
+            f" {JOURNAL_NAME} open, copy {mark} to {wal} with the same owner, and start the node again"
         )
     return JournalCorrupt(
         f"{problem}, so the latest votes may be lost. A likely cause is an SQLite tool that has opened {JOURNAL_NAME}."
-        " If the file was only moved, put it back. Otherwise replace this node by a new one, which needs a running"
-        " majority. Only if a majority of the nodes has this error, stop all nodes and use `paxoskv recover`"
+        f" If the file was only moved, put it back. {recopy}. Otherwise replace this node by a new one, which needs a"
+        " running majority. Only if a majority of the nodes has this error, stop all nodes and use `paxoskv recover`"
     )
 
 

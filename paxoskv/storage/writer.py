@@ -339,14 +339,17 @@ class JournalWriter:
         work = self._start()
         self._idle_timer.cancel()
         self._wake()
+        began_s = self._clock()
         try:
-            async with asyncio.timeout(timeout_s):
-                await self._journal.unmark()
+            async with asyncio.timeout(timeout_s) as deadline:
+                await self._journal.unmark()  # Its sync shows how slow the disk is now, even on an idle node.
+                timeout_s = max(timeout_s, CLOSE_SYNCS * (self._clock() - began_s))
+                deadline.reschedule(began_s + timeout_s)
                 await asyncio.shield(work)
                 await self._journal.close()
         except TimeoutError as error:
             raise JournalFailed(
-                f"the disk did not take the journal's last {self.backlog_records} records within {timeout_s} s; "
+                f"the disk did not take the journal's last {self.backlog_records} records within {timeout_s:.3g} s; "
                 "none of them was acknowledged. Check the disk"
             ) from error
         finally:

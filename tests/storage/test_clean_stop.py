@@ -12,6 +12,7 @@ from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage import precheck
 from paxoskv.storage.clean_stop import SAVE_STOP, STOPS_MAX, CleanStop, Origin, read_stop
 from paxoskv.storage.errors import DirectoryUnusable, JournalCorrupt
+from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, find_leftovers
 from paxoskv.storage.records import NOTES
 from paxoskv.storage.wal import Cycle
@@ -204,8 +205,36 @@ async def test_a_stop_does_not_undo_a_promise_that_overtakes_it(source, monkeypa
     async with opened(source) as journal:
         Disk(monkeypatch).before = lambda sql: journal.write([SavePromise(B3)]) if sql == SAVE_STOP else None
     monkeypatch.undo()
+    assert read_stop(source / JOURNAL_NAME).is_closed
     async with opened(source) as journal:
         assert journal.recovered.promised == B3
+
+
+async def test_a_stop_is_recorded_after_a_flipped_bit_has_turned_the_rows_into_text(source):
+    async with opened(source) as journal:
+        await journal._connection.query("UPDATE meta SET payload = CAST(payload AS TEXT)")
+    assert read_stop(source / JOURNAL_NAME).is_closed
+
+
+@pytest.mark.parametrize("tidy", [Journal.shrink, lambda journal: journal.trim(8)], ids=["shrink", "trim"])
+async def test_a_kill_after_a_start_on_a_full_disk_does_not_look_like_a_mix(source, target, monkeypatch, tidy):
+    await written(source, *map(vote, range(1, 10)))
+    monkeypatch.setattr("paxoskv.storage.journal.WAL_BYTES_MAX", 0)
+    Disk(monkeypatch).errors.append(sqlite_error(*FULL))
+    async with opened(source) as journal:
+        await tidy(journal)
+        await journal.save_note(NOTES[0], b"note")
+        copy(source, target)
+    assert await slots_in(target) == {*SLOTS, 9}
+
+
+@pytest.mark.linux
+async def test_a_stale_marker_that_no_record_explains_is_refused_with_the_advice_to_copy_again(source, target):
+    await first_pass(source, target, value_bytes=1, opener=opened_by_0_8)
+    copy(source, target)
+    (target / WAL_NAME).unlink()
+    with pytest.raises(JournalCorrupt, match=r"copy the original again, into an empty directory\. Otherwise"):
+        await slots_in(target)
 
 
 async def test_a_full_disk_does_not_fail_a_stop(source, monkeypatch, caplog):

@@ -157,6 +157,18 @@ async def test_a_write_lost_to_a_full_disk_at_close_is_not_covered_by_a_later_ti
     assert reports.tickets == []
 
 
+async def test_a_slow_disk_gets_the_time_to_close_although_no_write_has_measured_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop, syncs = asyncio.get_running_loop(), []
+    monkeypatch.setattr(loop, "time", lambda: 2.0 * len(syncs))
+    async with opened(tmp_path) as journal:
+        monkeypatch.setattr("paxoskv.storage.precheck.sync", syncs.append)
+        Disk(monkeypatch).before = syncs.append
+        await Reports().writer(journal).close()
+    assert loop.time() > writer_module.CLOSE_TIMEOUT_S
+
+
 async def test_a_failed_disk_keeps_its_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P6: SQLite would move it into the database as it closes: copies of what may never have been written."""
     log = tmp_path / "journal.db-wal"
