@@ -1,4 +1,9 @@
-"""How node 1 of five decides whether it is able to lead, from its disk, its links and its peers' reports (P68)."""
+"""How node 1 of five decides whether it is able to lead, from its disk, its links and its peers' reports (P68).
+
+`view_of_node_1` takes one word for each node from 1 on, and the other nodes are unreachable. A word is the state of
+that node's disk. A "silent" node answers heartbeats but sends no report. So does a "rival", but its heartbeats imply a
+good disk. A "cut" node reports a good disk but answers no heartbeat. No peer calls itself able at first.
+"""
 
 import pytest
 
@@ -64,6 +69,8 @@ def test_being_able_and_being_unable_both_need_proof(nodes, phase2, verdict):
     """Node 1 is able if its own disk and those of a quorum are known to work, and unable if bad disks rule that out.
 
     A slow disk or a missing report proves neither. `nodes` describes the nodes from 1 on.
+
+    Quorums are three nodes if `phase2` is None. If it is 2, an election needs four, and a full disk can still promise.
     """
     abilities = view_of_node_1(nodes, phase2)
     assert abilities.is_able(NOW, is_campaigning=False) == (verdict == "able")
@@ -82,6 +89,7 @@ def test_a_campaign_counts_slow_disks_but_no_hung_ones():
 
 
 def test_a_successor_is_another_voter_that_has_not_declined_itself():
+    """A report lists the nodes that its sender knows to be able. `successor` picks one to take over from node 1."""
     abilities = view_of_node_1("good silent good silent")
 
     # Node 2 names no usable node: 1 is ourselves, 3 does not call itself able, and 6 is no member.
@@ -95,7 +103,10 @@ def test_a_successor_is_another_voter_that_has_not_declined_itself():
 
 @pytest.mark.parametrize(("trip_s", "full"), [(0.0, ()), (0.3, (2,))])
 def test_a_disk_report_expires_later_on_a_slow_link(trip_s, full):
-    """After one second, the report of node 2 has expired on a fast link, but not with round trips of 0.3 s."""
+    """After one second, the report of node 2 has expired on a fast link, but not with round trips of 0.3 s.
+
+    `full()` lists the nodes whose disks are reported as full. READY is the good disk of node 1.
+    """
     abilities = view_of_node_1("good full", trip_s=trip_s)
     abilities.update(READY, NOW + 1)
     assert abilities.full() == full

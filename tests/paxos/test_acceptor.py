@@ -3,6 +3,14 @@
 It does no I/O, but fills an `Effects`: `persist` holds the records to store, `send_now` the messages that leave at
 once, and `send_synced` those that wait until the records are synced. A log's `faulty` slots have damaged records. Its
 `known_slot` says how far slots are known to be chosen, even if they cannot be read.
+
+The ballots LOW < MID < HIGH belong to nodes 2, 1 and 3. `send_prepare` and `send_accept` come from the ballot's owner,
+and return (not rejected, effects). The default value is "x". A long Promise is split into `parts` that share one
+`answer` number, which counts up from `first_answer + 1`. Slots up to `commit_slot` are chosen, and those up to
+`compacted_slot` remain only in a snapshot.
+
+An AcceptAgain is an Accept without the value: it refers to the value of the earlier ballot `of`. An acceptor that does
+not have that value answers Lacks. `send_accept_again` proposes the value of LOW under MID.
 """
 
 from __future__ import annotations
@@ -110,10 +118,13 @@ def test_a_promise_leaves_out_votes_below_the_slot_asked_for() -> None:
 
 
 def test_a_large_promise_travels_in_parts_of_one_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P32: a part is limited in bytes and in votes, but holds at least one vote."""
+    """P32: a part is limited in bytes and in votes, but holds at least one vote.
+
+    Slots 1 and 2 fill the five bytes. Slot 4 is too large to share a part, and slots 5 to 7 reach the three votes.
+    """
     monkeypatch.setattr(acceptor_module, "PART_BYTES_MAX", 5)
     monkeypatch.setattr(acceptor_module, "PART_VOTES_MAX", 3)
-    sizes = {1: 3, 2: 2, 3: 1, 4: 9, 5: 0, 6: 0, 7: 0, 8: 0}
+    sizes = {1: 3, 2: 2, 3: 1, 4: 9, 5: 0, 6: 0, 7: 0, 8: 0}  # The bytes of the value in each slot.
     log = Log(commit_slot=0, open_votes={slot: Vote(LOW, b"x" * size) for slot, size in sizes.items()})
     _, out = send_prepare(Acceptor(node=1, log=log, promised=LOW, first_answer=0), MID)
     parts = [envelope.message for envelope in out.send_synced if isinstance(envelope.message, Promise)]
@@ -165,6 +176,7 @@ def test_a_vote_of_a_higher_ballot_replaces_the_older_one() -> None:
 
 
 def test_a_stored_vote_also_records_the_commit_slot() -> None:
+    """A restart then knows which slots are chosen, without a separate disk write for each commit."""
     log = Log()
     acceptor = Acceptor(node=1, log=log, promised=MID, first_answer=0)
     send_accept(acceptor, MID, slot=1)
@@ -246,6 +258,10 @@ VOTES_ON_DISK = ((3, Vote(LOW, b"c")), (4, Vote(LOW, b"d")))
 
 
 def test_an_evicted_vote_is_read_back_and_compared_before_accepting() -> None:
+    """A restarted acceptor has "c" and "d", chosen under LOW, in VOTES_ON_DISK. Node 3 proposes both again.
+
+    Each proposal causes a Load, which reads the node's own journal from that slot to the commit slot.
+    """
     # The chosen slots 3 and 4 are only on disk, so the acceptor loads them instead of answering.
     acceptor, out = restarted_acceptor_after(
         Accept(ballot=HIGH, slot=3, value=b"c", commit_slot=0), AcceptAgain(ballot=HIGH, slot=4, of=LOW, commit_slot=0)
@@ -264,6 +280,7 @@ def test_an_evicted_vote_is_read_back_and_compared_before_accepting() -> None:
 
 
 def test_accept_again_that_does_not_match_the_vote_on_disk_asks_for_the_value() -> None:
+    """A restarted acceptor has "c" in slot 3, chosen under LOW, only on disk. `on_read_back` delivers that vote."""
     # The proposal refers to its value by a ballot that differs from that of the stored vote.
     acceptor, _ = restarted_acceptor_after(AcceptAgain(ballot=HIGH, slot=3, of=NO_BALLOT, commit_slot=0))
     out = Effects()
@@ -324,7 +341,10 @@ def test_an_accept_for_a_trimmed_slot_is_acknowledged(by_reference: bool) -> Non
 
 @pytest.mark.parametrize("slot", [2 + SLOT_AHEAD_MAX, 1 << 63])
 def test_an_absurd_slot_gets_no_vote_and_no_answer(slot: int) -> None:
-    """H14: a later leader would have to fill every slot up to it. The ballot itself is valid."""
+    """H14: a later leader would have to fill every slot up to it. The ballot itself is valid.
+
+    An acceptor votes at most SLOT_AHEAD_MAX slots beyond the last chosen one.
+    """
     log = Log()
     is_valid, out = send_accept(Acceptor(node=1, log=log, promised=MID, first_answer=0), MID, slot)
     assert is_valid
@@ -429,6 +449,7 @@ def test_recall_answers_only_for_open_and_undamaged_slots() -> None:
 
 
 def test_accept_again_on_a_full_disk_raises_the_promise_but_gets_no_vote():
+    """A full disk keeps a reserve for promises. The acceptor does not ask for a value that it could not store."""
     log, out = Log(), Effects()
     log.on_disk(is_full=True)
     acceptor = Acceptor(node=1, log=log, promised=MID, first_answer=0)

@@ -2,6 +2,10 @@
 
 The candidate is node 1. `recovered` returns the votes to propose after a commit slot, or None if the promises do not
 suffice yet. In a Promise, `faulty` lists damaged records, and `known_slot` covers chosen slots that cannot be read.
+
+There are three nodes by default. `promise({slot: vote})` builds a Promise for the candidate's ballot, which is round 5
+of node 1. A long Promise comes in `parts` that share one `answer` number. `on_promise` returns whether a message is
+progress, and `best_informed` returns the highest reported commit slot and its node.
 """
 
 from __future__ import annotations
@@ -139,7 +143,10 @@ def test_an_incomplete_promise_does_not_block_the_next_one() -> None:
 
 
 def test_the_value_of_a_slot_is_that_of_the_highest_ballot() -> None:
-    """P2c: the order of the reports does not matter. Each value here is the text of its ballot."""
+    """P2c: the order of the reports does not matter. Each value here is the text of its ballot.
+
+    `safe_vote` takes one {slot: vote} for each acceptor. HIGH is round 3 of node 3, and prints as "3.3".
+    """
     for votes in ([LOW, HIGH], [HIGH, LOW]):
         assert safe_vote([{1: Vote(ballot, str(ballot).encode())} for ballot in votes], slot=1).value == b"3.3"
 
@@ -179,7 +186,10 @@ def test_a_damaged_record_counts_for_the_ballot_but_not_for_its_slot() -> None:
 
 @pytest.mark.parametrize(("nodes", "needed"), [(1, 1), (2, 1), (3, 2), (4, 2), (5, 3), (6, 3)])
 def test_recovering_a_slot_needs_enough_undamaged_reports_to_meet_every_quorum(nodes: int, needed: int) -> None:
-    """P5: all nodes promise, but only some have an intact record of slot 1. `needed` are enough, one fewer is not."""
+    """P5: all nodes promise, but only some have an intact record of slot 1. `needed` are enough, one fewer is not.
+
+    Every majority must include an intact record. With an even number of nodes, half of them ensure that.
+    """
     for enough in (False, True):
         candidate, intact = new_candidate(nodes), needed if enough else needed - 1
         for node in range(1, nodes + 1):
@@ -262,7 +272,10 @@ def test_a_chosen_slot_without_any_vote_is_not_filled_as_a_gap() -> None:
 
 
 def test_a_candidate_waits_only_for_disks_that_would_complete_a_quorum():
-    """The answer to a heartbeat can show that a peer has promised in memory, and is still syncing."""
+    """The answer to a heartbeat can show that a peer has promised in memory, and is still syncing.
+
+    `awaited_disks` takes the reachable peers, and returns those whose syncs are worth waiting for.
+    """
     candidate = new_candidate(nodes=5)
     candidate.on_promise(sender=1, msg=promise())
 

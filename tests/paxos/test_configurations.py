@@ -1,4 +1,8 @@
-"""Which configuration rules which slot (P17)."""
+"""Which configuration rules which slot (P17).
+
+A configuration is a set of voters. Its `listeners`, such as learners, receive all messages but have no vote. The
+FOUNDING voters are nodes 1, 2 and 3.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +20,15 @@ FOUNDING = Quorums.of([1, 2, 3])
 
 @given(st.integers(1, 6), st.lists(st.booleans(), max_size=40))
 def test_a_change_of_members_takes_effect_alpha_slots_after_its_own(alpha: int, log: list[bool]) -> None:
-    """`log` says for each slot whether it holds a change of members."""
+    """`log` says for each slot whether it holds a change of members.
+
+    `after` applies one slot. It adds a change to the `known` configurations, unless the previous one is still pending.
+    """
     # Apply the log. Keep the state after each slot, and a plain table of the expected members of every slot.
     quorums_of = dict.fromkeys(range(1, len(log) + 2 * alpha + 2), FOUNDING)
     states = [Configurations((Configuration(first_slot=1, quorums=FOUNDING),), alpha)]
     for slot, is_change in enumerate(log, 1):
-        members = [slot, 100, 101]
+        members = [slot, 100, 101]  # Each change gets a different set.
         states.append(after(states[-1], slot, change(members) if is_change else b"x"))
         if len(states[-1].known) > len(states[-2].known):
             quorums_of.update((later, Quorums.of(members)) for later in quorums_of if later >= slot + alpha)

@@ -1,6 +1,12 @@
 """Which peers node 1 can reach, judged by the answers to its numbered rounds of heartbeats.
 
 `quorum_peers` is the number of peers that make a quorum together with node 1.
+
+The peers are nodes 2 and 3 by default. `begin_round` sends heartbeats, and returns the number that an `ack` echoes.
+`hears` says whether one peer has answered lately, and `reaches` whether a quorum has. Lately means within the election
+timeout of 0.4 s, but `hears` has more "patience" with a slow link. `on_down` reports that a peer has died.
+
+A leader also sends rounds to confirm reads. Those go only to the fastest quorum, or to all peers if none is known.
 """
 
 from __future__ import annotations
@@ -30,7 +36,7 @@ def ack(number: int) -> HeartbeatAck:
 
 
 def test_a_round_is_a_heartbeat_to_every_peer_under_a_new_number() -> None:
-    """P23: no number is used twice."""
+    """P23: no number is used twice. `connected` is False, because no quorum has answered yet."""
     links, out = new_connectivity(), Effects()
     assert links.begin_round(OUR_BALLOT, commit_slot=7, quorum_peers=1, now=T0, out=out) == FIRST_ROUND + 1
     beat = Heartbeat(ballot=OUR_BALLOT, commit_slot=7, round=FIRST_ROUND + 1, connected=False)
@@ -39,6 +45,7 @@ def test_a_round_is_a_heartbeat_to_every_peer_under_a_new_number() -> None:
 
 
 def test_a_heartbeat_is_due_after_its_interval_or_at_once_after_hurry() -> None:
+    """A node calls `hurry` when it has news for its peers, for example that it has stepped down."""
     links = new_connectivity()
     assert links.is_due(T0)
     links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())
@@ -91,7 +98,10 @@ def test_the_connected_flag_says_whether_a_quorum_is_reached() -> None:
 
 
 def test_an_ack_with_an_unknown_round_number_is_ignored() -> None:
-    """P31: each process starts at a random round number, so answers from before a restart match no round."""
+    """P31: each process starts at a random round number, so answers from before a restart match no round.
+
+    The only round so far has the number FIRST_ROUND + 1.
+    """
     links = new_connectivity()
     links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())
     for number in (0, 1, FIRST_ROUND, FIRST_ROUND + 2, 1 << 62):
@@ -119,6 +129,7 @@ def test_a_distant_peer_is_heard_however_many_rounds_begin_meanwhile() -> None:
 
 
 def test_rounds_are_forgotten_after_the_longest_patience() -> None:
+    """An older answer proves nothing even on the slowest link. `began_s` returns when a remembered round began."""
     links = new_connectivity()
     first = links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())
     later = links.begin_round(
@@ -251,7 +262,10 @@ def test_an_ack_from_a_non_member_proves_a_link_but_not_a_quorum() -> None:
 
 
 def test_a_slow_link_keeps_timeouts_long_until_a_fast_quorum_answers() -> None:
-    """P67: `has_quick_links` says whether the normal election timeout applies."""
+    """P67: `has_quick_links` says whether the normal election timeout applies.
+
+    `round_trip_s` is the round trip to the nearest quorum, or 0 while no peer is heard.
+    """
     links = new_connectivity()
 
     # Node 3 answers after a whole second, and then all peers are silent. The timeout stays long.
@@ -271,6 +285,7 @@ def test_a_slow_link_keeps_timeouts_long_until_a_fast_quorum_answers() -> None:
 
 
 def test_only_a_follower_sends_fewer_heartbeats_on_slow_links() -> None:
+    """TCP gets few packets through a lossy link, so a follower changes to the longer `idle_follower_s`."""
     # A leader's heartbeats carry its ballot, and those of a follower carry NO_BALLOT.
     for ballot in (OUR_BALLOT, NO_BALLOT):
         links = new_connectivity()
@@ -287,7 +302,10 @@ def test_only_a_follower_sends_fewer_heartbeats_on_slow_links() -> None:
 
 
 def test_a_follower_with_quick_links_is_a_rival_for_two_timeouts() -> None:
-    """P67: a rival is a follower that could take over. A leader must not resign for one that has long been silent."""
+    """P67: a rival is a follower that could take over. A leader must not resign for one that has long been silent.
+
+    A follower offers that with a heartbeat that has no ballot and says `connected`.
+    """
     links = new_connectivity()
     links.on_heartbeat(2, Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=1, connected=True), T0)
     assert [links.rival(T0 + timeouts * TIMING.election_timeout_s) for timeouts in (1.9, 2.1)] == [2, None]

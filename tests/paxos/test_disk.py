@@ -1,6 +1,8 @@
 """How a node notices that its own disk is slow or has stopped (P18).
 
 `issue` begins a write and returns its ticket. `on_written` reports that all writes up to a ticket are synced.
+
+A disk is stalled if writes wait and none has finished for TIMEOUT_S, which is 0.4 s.
 """
 
 from __future__ import annotations
@@ -95,7 +97,10 @@ def test_a_finished_write_reports_the_highest_durable_commit_slot() -> None:
 
 
 def test_slowness_is_lasting_only_after_two_recent_syncs_or_while_one_hangs():
-    """`lasting_sync_s` estimates the time of a sync, and ignores a single slow one in the past."""
+    """`lasting_sync_s` estimates the time of a sync, and ignores a single slow one in the past.
+
+    `sync_s` counts that one too.
+    """
     disk = DiskProgress(TIMEOUT_S)
 
     # A sync that is still running counts.

@@ -1,6 +1,11 @@
 """When node 1 may campaign: it must hear no leader, wait for a random time, and win a pre-vote (P19 to P21).
 
 As in Raft, a pre-vote asks the peers for their consent before any ballot is raised.
+
+Node 1 is one of three by default, and starts at T0. `hear_leader(node, ballot, now)` records a leader's message, and
+returns True if that is a new leader to follow. `lost_leader` gives up a leader that has been silent for too long, and
+`on_gone` one that has died or resigned. Each pre-vote has a random `attempt` number, which is never 0. LONG_S exceeds
+every timeout.
 """
 
 from __future__ import annotations
@@ -27,7 +32,7 @@ def new_election(nodes: int = 3, seed: int = 1) -> Election:
 
 
 def test_a_new_node_waits_before_its_first_pre_vote() -> None:
-    """A node that has just started listens first, for a random time."""
+    """A node that has just started listens first, for a random time. That is one to two heartbeat intervals."""
     election = new_election()
     assert not election.may_start_pre_vote(T0)
     assert election.may_start_pre_vote(T0 + 2 * TIMING.heartbeat_s)
@@ -88,6 +93,7 @@ def test_a_silent_leader_is_given_up_once_after_a_random_timeout() -> None:
 
 
 def test_a_leader_known_to_be_gone_need_not_be_waited_for() -> None:
+    """The node skips the election timeout, and waits at most one heartbeat interval."""
     election = new_election()
     election.hear_leader(2, LOW, T0)
 
@@ -146,6 +152,7 @@ def test_hearing_a_new_leader_cancels_the_pre_vote() -> None:
 
 
 def test_an_unanswered_pre_vote_is_repeated() -> None:
+    """`repeat_s` is the time after which a message counts as lost."""
     election = new_election()
     election.start_pre_vote(T0)
     assert not election.may_start_pre_vote(T0 + TIMING.repeat_s - 0.001)
@@ -172,6 +179,7 @@ def test_the_wait_after_a_loss_is_random_grows_and_is_bounded() -> None:
 
 
 def test_hearing_a_new_leader_resets_the_backoff() -> None:
+    """`back_off` records a lost election. The first wait is at most one heartbeat interval."""
     election = new_election()
 
     # Nine lost elections raise the backoff to its maximum.
@@ -231,7 +239,10 @@ def test_a_candidate_that_makes_progress_is_awaited_until_it_is_silent_or_gone()
 
 
 def test_a_node_defers_to_a_better_informed_peer_only_once() -> None:
-    """P20b: if a lagging node always deferred, there would be no leader when only it reaches a quorum."""
+    """P20b: if a lagging node always deferred, there would be no leader when only it reaches a quorum.
+
+    A lagging node calls `defer` to let its peers campaign first. It returns whether the node waits.
+    """
     election = new_election()
     now = T0 + LONG_S
 

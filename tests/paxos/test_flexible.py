@@ -1,6 +1,8 @@
 """Flexible Paxos: each decision uses the quorum size of the right phase, and never a plain majority.
 
 Among five nodes, four promises elect a leader and two votes choose a value, or the other way round.
+
+`each_size` runs a test both ways. The tested node is node 1, and `exchange_heartbeats` lets it reach the given peers.
 """
 
 from __future__ import annotations
@@ -87,6 +89,7 @@ def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, ph
 
 @each_size
 def test_a_phase_2_quorum_chooses(phase1: int, phase2: int) -> None:
+    """`on_accepted` returns whether the slot has a quorum, and `take_chosen` whether it can be committed."""
     log, chosen = Log(), []
     leader = Leader(OUR_BALLOT, peers=(2, 3, 4, 5), quorums=quorums(phase2), window=4, log=log, recovered=[])
     accept = leader.propose(b"x", NOW, Effects())
@@ -100,7 +103,11 @@ def test_a_phase_2_quorum_chooses(phase1: int, phase2: int) -> None:
 
 @each_size
 def test_a_phase_2_quorum_confirms_a_read(phase1: int, phase2: int) -> None:
-    """P23: it intersects every quorum that could have elected another leader."""
+    """P23: it intersects every quorum that could have elected another leader.
+
+    `finish_rounds` and `release` put the tokens of confirmed reads into `reads_ready`. Nothing else delays this read:
+    the leader's opening no-op (`barrier_slot`) is committed, and the members stay the same up to slot `open_to`.
+    """
     reads = LeaderReads(node=1, ballot=OUR_BALLOT, quorums=quorums(phase2), barrier_slot=1)
     out = Effects()
     reads.add(token=1)
@@ -147,7 +154,10 @@ def exchange_heartbeats(replica: Replica, peers: Iterable[int]) -> None:
 
 @each_size
 def test_a_node_starts_a_pre_vote_only_if_it_reaches_quorums_of_both_phases(phase1: int, phase2: int) -> None:
-    """P20: it must be able both to win and to choose values. That takes four nodes here, counting itself."""
+    """P20: it must be able both to win and to choose values. That takes four nodes here, counting itself.
+
+    After 0.2 s, its initial wait is over, and it sends a PreVote to all four peers or to none.
+    """
     for reached in (3, 4):
         replica = new_replica(phase2)
         exchange_heartbeats(replica, peers=range(2, reached + 1))
@@ -159,7 +169,10 @@ def test_a_node_starts_a_pre_vote_only_if_it_reaches_quorums_of_both_phases(phas
 
 @each_size
 def test_a_leader_needs_contact_with_a_phase_2_quorum(phase1: int, phase2: int) -> None:
-    """P20: `reached` counts the leader too. `reached_s` returns the time of its last contact with a quorum."""
+    """P20: `reached` counts the leader too. `reached_s` returns the time of its last contact with a quorum.
+
+    That time says how fresh the leader's data is, so it is None until the opening no-op in slot 1 is applied.
+    """
     for reached in (phase2 - 1, phase2):
         replica, out, is_enough = new_replica(phase2), Effects(), reached == phase2
         exchange_heartbeats(replica, peers=range(2, reached + 1))
@@ -185,7 +198,10 @@ def test_a_leader_needs_contact_with_a_phase_2_quorum(phase1: int, phase2: int) 
 
 @each_size
 def test_a_follower_is_connected_if_it_could_be_elected_and_choose_values(phase1: int, phase2: int) -> None:
-    """Its heartbeats say `connected` only if it reaches the larger of the two quorums, counting itself."""
+    """Its heartbeats say `connected` only if it reaches the larger of the two quorums, counting itself.
+
+    The next heartbeats are due after 0.05 s.
+    """
     needed = max(phase1, phase2)
     for reached in (needed - 1, needed):
         replica = new_replica(phase2)

@@ -2,6 +2,10 @@
 
 A new leader first proposes the values that phase 1 has recovered, and then a no-op, whose slot is its `barrier_slot`.
 The window limits the slots in flight, and `has_room` says whether a client's value may be proposed.
+
+`LeadingNode` is node 1 of three, just elected in round 5. Its window is three slots, and its clock shows 10.0.
+`propose_recovered_and_noop` and `commit_chosen_slots` return the slots that they have handled. `receive_votes` returns
+whether the first open slot now has a quorum. `repeat` resends the proposals that were last sent by `before_s`.
 """
 
 from __future__ import annotations
@@ -135,6 +139,7 @@ def test_the_window_bounds_the_slots_in_flight() -> None:
 
 
 def test_a_leader_stops_proposing_when_its_memory_for_open_votes_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The leader has to keep its own vote too. The five bytes of one open value exceed the limit of two."""
     monkeypatch.setattr(log_module, "OPEN_BYTES_MAX", 2)
     node = LeadingNode()
     node.propose_recovered_and_noop()
@@ -271,6 +276,7 @@ def test_a_large_recovered_value_is_sent_only_to_a_peer_that_asks_for_it() -> No
 
 
 def test_a_large_new_value_is_sent_once_and_repeated_only_by_reference() -> None:
+    """A peer that has missed the value asks for it. `of` is NO_BALLOT, because no earlier ballot has proposed it."""
     node = LeadingNode()
     node.propose_recovered_and_noop()
     node.propose(large(b"x"))
@@ -298,6 +304,7 @@ def test_a_request_for_a_value_of_another_ballot_or_not_in_flight_is_ignored(lac
 
 
 def test_the_estimated_time_of_a_slot_is_the_age_of_the_oldest_open_one():
+    """The leader uses this estimate, `slot_s`, to pace its proposals."""
     node = LeadingNode(commit_slot=6)
 
     # The no-op is proposed at time 10.0, and a value at 10.25. Both stay open.

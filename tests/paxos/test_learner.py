@@ -2,6 +2,13 @@
 
 `on_commit` is a leader's notice that all slots up to a commit slot are chosen. `note` records a peer's commit slot. A
 CatchUp requests chosen values, a Learn carries them, and a Load reads them from the node's own journal.
+
+The learner is NODE (1). LEADER (3) has the ballot CURRENT, and PEER (2) had the lower ballot OLD. `learner_with` takes
+its open votes by slot. `learner_with_chosen_slots(n)` has committed "v1" to "vn". `learner_with_damage` knows that the
+slots up to `known_slot` are chosen, but has committed only those before the first `faulty` record.
+
+`Effects` collects the newly `chosen` slots, the messages to send, and the records to `persist`. A request counts as
+lost after REPEAT_S.
 """
 
 from __future__ import annotations
@@ -71,7 +78,10 @@ def test_a_commit_notice_of_a_lower_ballot_still_chooses_its_own_votes() -> None
 
 
 def test_commit_notices_are_kept_for_only_a_few_ballots() -> None:
-    """P33: the memory for notices is bounded, and keeps those that arrived last."""
+    """P33: the memory for notices is bounded, and keeps those that arrived last.
+
+    `_told` holds one notice for each ballot.
+    """
     learner, log = learner_with({2: Vote(OLD, b"b")})
 
     # Notices of a hundred ballots arrive, and then one for our vote in slot 2.
@@ -129,6 +139,7 @@ def test_lag_is_the_distance_to_the_best_informed_peer() -> None:
 
 
 def test_learned_values_are_stored_and_committed_and_the_rest_is_requested() -> None:
+    """The sender has nine slots, and sends two. Each stored vote also records our commit slot before it."""
     learner, log = learner_with(votes={})
     votes = ((1, Vote(OLD, b"a")), (2, Vote(CURRENT, b"b")))
     out = Effects()
@@ -229,7 +240,8 @@ def test_a_catch_up_request_for_unknown_slots_or_an_empty_range_gets_no_answer(q
 
 
 def test_slots_that_left_memory_are_read_from_the_journal(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "TAIL_SLOTS", 2)
+    """The Load makes the I/O layer send them to PEER. It ends at slot 5, the last that we know to be chosen."""
+    monkeypatch.setattr(log_module, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
     learner, _ = learner_with_chosen_slots(5)
     out = Effects()
     learner.on_catch_up(PEER, CatchUp(from_slot=2, to_slot=9), out)
@@ -238,7 +250,7 @@ def test_slots_that_left_memory_are_read_from_the_journal(monkeypatch: pytest.Mo
 
 def test_a_compacted_slot_is_answered_with_where_the_journal_begins(monkeypatch: pytest.MonkeyPatch) -> None:
     """P15: a Learn without votes tells the peer that it needs a snapshot."""
-    monkeypatch.setattr(log_module, "TAIL_SLOTS", 2)
+    monkeypatch.setattr(log_module, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
     learner, log = learner_with_chosen_slots(5)
     log.trim(slot=4)
 
@@ -334,6 +346,7 @@ def test_a_catch_up_request_for_damaged_slots_gets_no_answer() -> None:
 
 
 def test_a_peer_is_asked_at_once_for_what_our_own_journal_cannot_read() -> None:
+    """`lose` marks a record as damaged, and `on_lost` tells the learner. Only PEER has reported slot 3."""
     learner, log = learner_with_damage(faulty=[2], known_slot=5)
     learner.note(PEER, commit_slot=3)
 
@@ -350,7 +363,10 @@ def test_a_peer_is_asked_at_once_for_what_our_own_journal_cannot_read() -> None:
 
 
 def test_peers_with_the_highest_commit_slot_are_asked_first() -> None:
-    """`teachers` lists the other nodes that can supply a slot."""
+    """`teachers` lists the other nodes that can supply a slot.
+
+    The lower node number breaks a tie. Node 5 knows too little, and NODE is the learner itself.
+    """
     learner, _ = learner_with_chosen_slots(1)
     for node, commit_slot in ((PEER, 5), (LEADER, 9), (4, 9), (5, 3), (NODE, 9)):
         learner.note(node, commit_slot)
@@ -359,7 +375,10 @@ def test_peers_with_the_highest_commit_slot_are_asked_first() -> None:
 
 
 def test_nothing_is_learned_that_the_disk_would_have_no_room_for() -> None:
-    """P9: a learned value has to be stored, unless the node's own journal already has it."""
+    """P9: a learned value has to be stored, unless the node's own journal already has it.
+
+    The slots up to 3 are chosen, and the damaged slot 2 is repaired first, while the disk still has room.
+    """
     learner, log = learner_with_damage(faulty=[2], known_slot=3)
     learner.on_learn(
         PEER, Learn(commit_slot=9, compacted_slot=0, votes=((2, Vote(OLD, b"b")),)), now=10.0, out=Effects()
@@ -379,6 +398,7 @@ def test_nothing_is_learned_that_the_disk_would_have_no_room_for() -> None:
 
 
 def test_the_votes_after_a_gap_are_not_scanned_again_for_each_part() -> None:
+    """The learner scans its votes to find the end of a gap. A scan for each Learn would make a catch-up slow."""
     # The learner lacks slots 1 to 9, and has votes in slots 10 to 1000.
     vote = Vote(CURRENT, b"a")
     learner, log = learner_with(dict.fromkeys(range(10, 1001), vote))
@@ -402,6 +422,7 @@ def test_the_votes_after_a_gap_are_not_scanned_again_for_each_part() -> None:
 
 @pytest.mark.parametrize(("fate", "asked_next"), [("sends", PEER), ("is silent", LEADER), ("dies", LEADER)])
 def test_missing_slots_are_fetched_from_one_peer_for_as_long_as_it_sends(fate, asked_next):
+    """Two peers would send the same slots twice. `on_arriving` reports that data from a node is coming in."""
     learner, _ = learner_with(votes={})
 
     # The learner asks PEER, which then keeps sending, is silent, or dies.

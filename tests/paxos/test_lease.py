@@ -2,6 +2,11 @@
 
 `LeaderLease` says whether the leader may answer reads locally. It counts from `began_s`, when an acknowledged round of
 heartbeats was sent. `Hold` is the acceptor's side: while it is on, the acceptor promises no other candidate.
+
+The leader is node 1 of three by default. Its ballot has round 3, its opening no-op is in NOOP_SLOT, and `ack()` answers
+its heartbeat number 7. Under TERMS, a hold lasts 0.4 s, and clocks may drift by 25 %. The leader therefore relies on
+only 0.4 * 0.75 / 1.25 = 0.24 s, which is LEADER_LEASE_S. A leader gives up its lease when it hands over to a successor.
+`on_given_up` tells an acceptor that, and returns False if the message is outdated.
 """
 
 from __future__ import annotations
@@ -118,6 +123,7 @@ def test_no_lease_before_the_leaders_opening_noop_is_chosen() -> None:
 
 
 def test_an_acceptor_withholds_promises_for_one_lease_after_its_start_and_after_each_ack() -> None:
+    """A starting acceptor has forgotten what it acknowledged, so it assumes that a leader relies on it."""
     hold = Hold(TERMS, now=10.0)
     assert hold.is_on(now=10.39)
     assert not hold.is_on(now=10.41)

@@ -2,6 +2,10 @@
 
 `record` stores a vote, and `choose` commits the next slot. `settle` says how far the journal on disk has recorded slots
 as chosen. `faulty` slots have damaged records, and `known_slot` says how far slots are chosen even if unreadable.
+
+`chosen_log(n)` has committed "v1" to "vn". Only the newest chosen slots, the "tail", stay in `votes`. `chosen_from`
+returns them for a lagging peer, or None if they have left memory. `has_room` says whether the node may vote in a slot.
+Slots up to `compacted_slot` are trimmed from the journal, because a snapshot covers them.
 """
 
 from __future__ import annotations
@@ -59,6 +63,7 @@ def test_open_votes_lie_above_the_commit_slot_and_from_the_slot_asked_for() -> N
 
 
 def test_a_recovered_log_knows_its_open_votes_and_its_damage() -> None:
+    """The damaged slot 7 counts as the highest, because it may have held a vote."""
     log = Log(commit_slot=4, open_votes={6: vote("f")}, faulty=[7, 5], compacted_slot=2)
     assert log.highest_slot == 7
     assert log.faulty == [5, 7]
@@ -71,6 +76,7 @@ def test_a_recovered_log_knows_its_open_votes_and_its_damage() -> None:
 def test_recovery_refuses_votes_below_the_commit_slot_and_compaction_above_it(
     commit_slot: int, slot: int, compacted: int
 ) -> None:
+    """An open vote in `slot` must be above the commit slot. In the last case, an unchosen slot is compacted."""
     with pytest.raises(AssertionError):
         Log(commit_slot, {slot: vote("x")}, faulty=(), compacted_slot=compacted)
 
@@ -82,7 +88,7 @@ def test_a_vote_heals_a_damaged_slot() -> None:
 
 
 def test_chosen_slots_are_served_from_memory_in_pieces() -> None:
-    """P32: an answer holds as many values as fit into `bytes_max`, and at least one."""
+    """P32: an answer holds as many values as fit into `bytes_max`, and at least one. Each value has two bytes."""
     log = chosen_log(4)
     assert log.chosen_from(from_slot=2, to_slot=9, bytes_max=1000) == (
         (2, vote("v2")),
@@ -167,6 +173,7 @@ def test_open_votes_are_bounded_in_bytes_but_the_next_slot_always_has_room(monke
 
 
 def test_a_replaced_vote_does_not_count_twice_against_the_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each vote has five bytes. One stays below the limit of six, and two would exceed it."""
     monkeypatch.setattr(log_module, "OPEN_BYTES_MAX", 6)
     log = Log()
     log.record(2, vote("12345"))
@@ -175,7 +182,10 @@ def test_a_replaced_vote_does_not_count_twice_against_the_memory_limit(monkeypat
 
 
 def test_a_log_with_damaged_chosen_slots_knows_which_are_still_readable() -> None:
-    """P5: slots up to 9 are chosen; 4, 5 and 8 are damaged, and 11 is a damaged open one."""
+    """P5: slots up to 9 are chosen; 4, 5 and 8 are damaged, and 11 is a damaged open one.
+
+    `is_in_journal` says whether a chosen slot is intact on disk, and still has to be loaded.
+    """
     log = Log(
         commit_slot=3, open_votes={10: vote("j"), 12: vote("l")}, faulty=[4, 5, 8, 11], compacted_slot=0, known_slot=9
     )
@@ -193,7 +203,10 @@ def test_a_log_with_damaged_chosen_slots_knows_which_are_still_readable() -> Non
 
 
 def test_a_new_vote_in_a_slot_known_to_be_chosen_is_not_reported_as_open() -> None:
-    """P5: the slots up to 7 are chosen, but the log is readable only up to slot 3."""
+    """P5: the slots up to 7 are chosen, but the log is readable only up to slot 3.
+
+    `lost_to` finds the end of a run of damaged slots. A log `is_repairing` only while it has unreadable chosen slots.
+    """
     log = Log(commit_slot=3, open_votes={}, faulty=[4, 5, 6], compacted_slot=0, known_slot=7)
     assert log.lost_to(4) == 6
     assert log.highest_slot == 7
@@ -236,6 +249,7 @@ def test_choosing_moves_the_known_slot_when_it_is_passed() -> None:
 
 
 def test_lose_marks_only_chosen_slots_that_still_have_to_be_loaded_as_damaged() -> None:
+    """`lose` reports a record that could not be read. The slots up to 5 are chosen, and those up to 3 are loaded."""
     log = Log(commit_slot=3, open_votes={6: vote("f")}, faulty=[4], compacted_slot=0, known_slot=5)
 
     # Slot 3 is committed, slot 4 is marked already, and slots 6 and 7 are open. That leaves slot 5.
@@ -278,7 +292,10 @@ def test_trimmed_slots_are_still_served_from_memory() -> None:
 
 
 def test_a_snapshot_replaces_all_votes_and_damage_up_to_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`jump` continues the log after a snapshot from a peer."""
+    """`jump` continues the log after a snapshot from a peer.
+
+    `durable_slot` says how far the disk knows slots to be chosen. `chosen_ballot` is the highest ballot of any choice.
+    """
     monkeypatch.setattr(log_module, "OPEN_BYTES_MAX", 5)
     log = Log(commit_slot=3, open_votes={12: vote("12345")}, faulty=[4, 9, 14], compacted_slot=0, known_slot=10)
     log.record(5, vote("12345"))

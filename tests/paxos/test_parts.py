@@ -1,4 +1,9 @@
-"""A large Promise is sent in parts. Each part repeats all fields but the votes, so any order works (P12)."""
+"""A large Promise is sent in parts. Each part repeats all fields but the votes, so any order works (P12).
+
+The fixture `parts` is the Promise of node 2, with one vote in each part, for slots 7, 9 and 11. Node 2 knows that the
+slots up to 6 (KNOWN_SLOT) are chosen, but can supply only those up to 2 (COMMIT_SLOT). Its records of slots 4 and 8 are
+damaged, and slot 1 is compacted.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +48,7 @@ def parts(monkeypatch: pytest.MonkeyPatch) -> list[Promise]:
 
 
 def test_each_part_of_a_promise_has_the_common_fields_and_its_own_votes(parts: list[Promise]) -> None:
+    """`faulty` omits slot 4, which `known_slot` covers. The number `answer` shows that the parts belong together."""
     votes = [((slot, Vote(OLD, b"%d" % slot)),) for slot in (7, 9, 11)]
     assert parts == [
         Promise(
@@ -62,7 +68,10 @@ def test_each_part_of_a_promise_has_the_common_fields_and_its_own_votes(parts: l
 
 @pytest.mark.parametrize("order", [*permutations(range(3))])
 def test_parts_may_come_in_any_order(parts: list[Promise], order: tuple[int, ...]) -> None:
-    """P5, P13: the candidate also learns of the acceptor's damage, whichever part comes first."""
+    """P5, P13: the candidate also learns of the acceptor's damage, whichever part comes first.
+
+    `recovered(n)` returns the votes to propose after slot n, or None if the promises do not suffice yet.
+    """
     candidate = Candidate(OUR_BALLOT, Quorums.of([1, 2, 3]))
     candidate.on_promise(
         sender=1,

@@ -1,4 +1,7 @@
-"""The exact limits beyond which a peer's message is refused as impossible (H14)."""
+"""The exact limits beyond which a peer's message is refused as impossible (H14).
+
+`check_owner` and `check_promise` take the sender first. A check raises `Implausible` if it fails.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +42,7 @@ def test_a_ballot_is_used_by_its_owner_alone(owner: int) -> None:
 
 
 def test_a_ballots_round_may_exceed_the_highest_known_one_only_by_a_limit() -> None:
+    """Otherwise one damaged message could use up all rounds, and no node could outbid it."""
     checks = Plausibility(highest_round=10)
 
     # One round too far is refused, and not remembered.
@@ -54,7 +58,10 @@ def test_a_ballots_round_may_exceed_the_highest_known_one_only_by_a_limit() -> N
 
 @pytest.mark.parametrize(("commit", "known"), [(0, 0), (7, 7), (3, 7)])
 def test_a_promise_is_plausible_for_every_slot_that_an_acceptor_has_room_for(commit: Slot, known: Slot) -> None:
-    """The two limits must agree, or a correct node's Promise would be refused."""
+    """The two limits must agree, or a correct node's Promise would be refused.
+
+    The acceptor knows that the slots up to `known` are chosen, and can read those up to `commit`.
+    """
     # `last` is the highest slot in which an acceptor would vote.
     last = known + SLOT_AHEAD_MAX
     log = Log(commit, open_votes={}, faulty=[commit + 1] if commit < known else [], compacted_slot=0, known_slot=known)

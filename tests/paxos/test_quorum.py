@@ -1,4 +1,7 @@
-"""Quorums: sizes that intersect, and no others."""
+"""Quorums: sizes that intersect, and no others.
+
+`Quorums.of(members, phase2)` picks the smallest phase-1 size that goes with `phase2`, or majorities without it.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +48,16 @@ def test_the_default_phase_1_quorum_is_the_smallest_that_intersects() -> None:
     ],
 )
 def test_quorums_that_could_miss_each_other_are_refused(members: tuple[int, ...], phase1: int, phase2: int) -> None:
+    """The first two cases need not intersect. The rest have an impossible size, or a malformed list of members.
+
+    That list must be ascending, without duplicates, and not empty.
+    """
     with pytest.raises(QuorumError):
         Quorums(members, phase1, phase2)
 
 
 def test_one_node_less_is_no_quorum() -> None:
+    """Among five nodes, a phase-2 quorum of two requires a phase-1 quorum of four."""
     quorums = Quorums.of(range(1, 6), phase2=2)
     assert not quorums.is_phase1({1, 2, 3})
     assert quorums.is_phase1({1, 2, 3, 5})

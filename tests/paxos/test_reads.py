@@ -2,6 +2,13 @@
 
 A read is identified by a token. The leader confirms reads with a numbered round of heartbeats. A follower sends a
 numbered ReadIndex request, and the reply names the slot that it must have committed before it answers.
+
+The leader is node 1 of three by default, and its opening no-op is in NOOP_SLOT, which is 5. `on_round` begins a round
+for the waiting reads. `release_confirmed` returns the reads that may be answered, by default at commit slot 9.
+
+A follower's `ask` sends a request, numbered from `first_request + 1`. `deliver_reply` answers one, given the follower's
+own `commit_slot`. `fail_overdue` fails the reads that were requested by `before_s`, and `fail` fails all. Only one
+round or request is open at a time, unless `round_trip_s` is long.
 """
 
 from __future__ import annotations
@@ -133,6 +140,7 @@ def test_a_read_waits_for_the_slot_noted_when_its_round_began() -> None:
 
 
 def test_a_new_leader_tells_a_follower_to_wait_for_its_opening_noop() -> None:
+    """Until that slot is chosen, the leader's commit slot may lag behind writes that were acknowledged earlier."""
     reads = leader_reads()
     reads.add_request(sender=3, request=77)
     assert reads.wants_round(round_trip_s=0.0, now=10.0)
@@ -333,6 +341,7 @@ def test_a_long_link_gets_more_rounds_the_longer_the_first_one_takes():
 
 
 def test_requests_overlap_on_a_long_link_and_a_reply_serves_no_later_request():
+    """`on_answer` returns whether a reply matches an open request."""
     reads, out = FollowerReads(first_request=100), Effects()
     for token in (1, 2, 3):
         reads.add(token)

@@ -2,6 +2,10 @@
 
 `wanted` lists the slots that must come from a peer. A CatchUp asks a peer that knows the slot to be chosen. If no peer
 does, a Recall asks all of them for their votes, as phase 1 would.
+
+The fixture `repairer` is node 1 of three. Slot n holds "vn" under BALLOT, which is round 1 of node 2. Slots 1 to 8 are
+chosen, as peers 2 and 3 know. Only slots 7, 8 and the open slot 9 are still in memory. A request counts as lost after
+REPEAT_S.
 """
 
 from __future__ import annotations
@@ -85,6 +89,7 @@ def test_damage_that_is_reported_twice_is_queued_for_repair_once(repairer: Repai
 
 
 def test_damage_in_a_compacted_slot_needs_no_repair(repairer: Repairer) -> None:
+    """A snapshot covers the slot, so its record is never read again."""
     repairer._log.compacted_slot = 2
     repairer.on_damaged(slots=[2], now=10.0, out=Effects())
     assert repairer.wanted == []
@@ -243,6 +248,7 @@ def test_a_repair_waits_while_no_peer_has_reported_a_vote() -> None:
 
 
 def test_a_record_found_damaged_while_loading_is_requested_from_a_peer_at_once() -> None:
+    """The node knows that the slots up to 4 are chosen, but has loaded only slot 1. Node 2 has all four."""
     log, out = Log(commit_slot=1, known_slot=4), Effects()
     learner = Learner(node=1, log=log, timing=Timing())
     learner.note(sender=2, commit_slot=4)

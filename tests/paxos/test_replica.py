@@ -3,6 +3,14 @@
 Each step returns `Effects`: `persist` holds the records to store, `send_now` the messages that leave at once, and
 `send_synced` those that wait for the sync. The election timeout is 0.4 s. A heartbeat carries the sender's ballot if it
 leads, and NO_BALLOT otherwise. It says `connected` if the sender reaches a quorum.
+
+`new_replica(log, promised)` starts at NOW, as one of three nodes by default. It may begin a pre-vote after at most
+0.1 s, if a quorum has answered its heartbeats (`exchange_heartbeats`). `make_candidate` and `make_leader` give it that
+role at NOW + 0.2, and return (ballot, effects). A new leader has an open no-op in slot 1, and sends its own votes to
+itself. The ballots LOW < MID < HIGH belong to nodes 2, 2 and 3.
+
+`role_changed` also reports a change of the known leader. A CatchUp requests chosen values, and a Learn carries them. A
+read is identified by a token. `sleep_s` is the time until a node needs its next timer tick.
 """
 
 from __future__ import annotations
@@ -317,6 +325,7 @@ def test_a_higher_ballot_deposes(role: Role, message: Message) -> None:
 
 
 def test_a_rejection_of_our_ballot_deposes_a_rejection_of_another_does_not() -> None:
+    """The first rejection is for a lower ballot than the leader's, as a late answer to an old campaign would be."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
     replica.on_message(sender=3, message=Rejected(ballot=Ballot(round=0, node=1), promised=HIGH), now=NOW + 0.2)
@@ -357,6 +366,7 @@ def test_a_new_leader_says_so_and_opens_its_leadership_with_a_noop() -> None:
 
 
 def test_accepts_leave_before_the_leaders_own_disk_write() -> None:
+    """All nodes can then sync at the same time. The leader's own vote still counts only after its sync."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
     slot, out = replica.propose(b"x", NOW + 0.2)
@@ -474,7 +484,10 @@ def test_a_leader_without_a_quorum_steps_down() -> None:
 
 
 def test_a_leader_whose_disk_stands_still_steps_down() -> None:
-    """P18: a leader resigns for a hung disk if another node can take over."""
+    """P18: a leader resigns for a hung disk if another node can take over.
+
+    A disk counts as hung after 8.4 s without a finished write. `DiskState()` describes a good disk.
+    """
     replica = new_replica()
     ballot, _ = make_leader(replica)
 
@@ -513,7 +526,10 @@ def test_stepping_down_is_told_to_the_others_with_the_next_tick() -> None:
 
 
 def test_a_leader_ignores_the_commit_slots_of_other_nodes() -> None:
-    """A leader commits slots only by counting votes."""
+    """A leader commits slots only by counting votes.
+
+    Both messages say that slot 1 is chosen, and neither has any effect.
+    """
     replica = new_replica()
     make_leader(replica)
     assert (
@@ -533,6 +549,7 @@ def test_a_leader_ignores_the_commit_slots_of_other_nodes() -> None:
 
 
 def test_an_unanswered_accept_is_repeated_to_a_peer_within_reach() -> None:
+    """The Accept was sent at NOW + 0.2, and counts as lost 0.2 s later."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
 
@@ -602,7 +619,10 @@ def test_a_peer_whose_process_is_gone_is_not_heard() -> None:
 
 
 def test_a_heartbeat_announces_only_readable_chosen_slots() -> None:
-    """P5: nobody should ask it for chosen values that it cannot read."""
+    """P5: nobody should ask it for chosen values that it cannot read.
+
+    The slots up to 9 are chosen, but the record of slot 4 is damaged.
+    """
     beats = sent(
         new_replica(Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=9)).on_timer(NOW),
         Heartbeat,
@@ -623,7 +643,10 @@ def test_a_leader_that_leads_no_more_is_forgotten_at_once() -> None:
 
 
 def test_a_follower_gives_up_a_silent_leader_and_fails_its_pending_reads() -> None:
-    """P31: the reads would otherwise wait for a reply that never comes."""
+    """P31: the reads would otherwise wait for a reply that never comes.
+
+    The follower waits for the election timeout and a random time, at most 0.6 s in all.
+    """
     replica = new_replica()
     replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=5, connected=True), now=NOW)
     replica.read(token=11, now=NOW + 0.3)
@@ -665,6 +688,7 @@ def test_accept_again_names_the_leader_and_commits_slots_like_an_accept() -> Non
 
 
 def test_a_leader_whose_process_is_gone_is_forgotten_at_once() -> None:
+    """Node 2 leads, so the death of node 3 changes nothing."""
     replica = new_replica()
     replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=5, connected=True), now=NOW)
     assert not replica.on_peer_down(3, NOW).role_changed
@@ -673,6 +697,7 @@ def test_a_leader_whose_process_is_gone_is_forgotten_at_once() -> None:
 
 
 def test_an_accept_gets_a_vote_names_the_leader_and_commits_earlier_slots() -> None:
+    """The vote is stored before slot 1 is committed, so its record has commit slot 0. `ticket` numbers the write."""
     replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), LOW)
     out = replica.on_message(sender=2, message=Accept(ballot=LOW, slot=2, value=b"b", commit_slot=1), now=NOW)
     assert out == Effects(
@@ -693,7 +718,10 @@ def test_without_a_leader_anybody_who_knows_more_is_asked() -> None:
 
 
 def test_promise_ids_differ_after_a_restart() -> None:
-    """P12, P31: otherwise parts of Promises from before and after a restart could be combined."""
+    """P12, P31: otherwise parts of Promises from before and after a restart could be combined.
+
+    All parts of one Promise share its `answer` number. Each process starts these numbers at random.
+    """
     answers = set()
     for process_seed in (1, 2):
         [envelope] = (
@@ -850,6 +878,7 @@ def test_an_implausible_message_is_refused_and_changes_nothing(message: Message)
 
 
 def test_the_largest_allowed_jump_of_a_ballots_round_is_promised() -> None:
+    """A round may exceed the highest known one, here 0, by ROUND_JUMP_MAX. More counts as a damaged message."""
     replica = new_replica()
     replica.on_message(sender=2, message=Prepare(ballot=Ballot(ROUND_JUMP_MAX, node=2), from_slot=1), now=NOW)
     assert replica.promised == Ballot(ROUND_JUMP_MAX, node=2)
@@ -863,6 +892,10 @@ def test_a_former_leader_ignores_requests_for_a_leader(message):
 
 
 def test_a_node_says_why_it_would_not_lead():
+    """The first node is no voter, and the second has a damaged record of a chosen slot.
+
+    The third hears of five chosen slots that it lacks, which is more than its window of four.
+    """
     learner = Replica(
         Settings(node=4, quorums=Quorums.of([1, 2, 3], None), timing=Timing(), window=4),
         Log(),
@@ -896,7 +929,10 @@ def sleep_s(cluster: Cluster, node: int) -> float:
 
 @pytest.mark.parametrize("timeouts", [0.9, 1.1])
 def test_a_leader_remembers_that_it_was_out_of_touch_even_if_an_answer_precedes_its_tick(timeouts: float) -> None:
-    """P18: clients cannot renew their leases without a quorum, so that time must not count against them."""
+    """P18: clients cannot renew their leases without a quorum, so that time must not count against them.
+
+    These are the leases of keys and locks. `alone_s` is the time at which the leader last regained a lost quorum.
+    """
     cluster = idle_cluster_led_by_node_1()
 
     # Time passes without any timer tick. Then the heartbeats of a read restore contact with a quorum.
@@ -936,7 +972,10 @@ def test_a_follower_read_succeeds_on_very_slow_links() -> None:
 
 @pytest.mark.parametrize(("trip_s", "overlaps"), [(0.02, False), (0.16, True)])
 def test_a_leader_proposes_beside_a_slow_slot_only_if_its_links_are_slow(trip_s: float, overlaps: bool) -> None:
-    """Overlapping slots hide the delay of a network. If the disks are slow instead, more slots would only queue."""
+    """Overlapping slots hide the delay of a network. If the disks are slow instead, more slots would only queue.
+
+    Node 1 leads, and `trip_s` is the round trip of all links. One of more than 0.08 s counts as slow.
+    """
     cluster = SlowCluster()
     cluster.slow_down(trip_s)
     cluster.propose(1, b"v")
@@ -977,7 +1016,10 @@ def test_a_leader_does_not_sleep_during_a_write_or_a_transfer() -> None:
 
 
 def test_a_leader_does_not_sleep_while_members_change() -> None:
-    """P58: its timer fills the slots before the change."""
+    """P58: its timer fills the slots before the change.
+
+    A chosen change takes effect only 64 slots later, so the members are still the old ones.
+    """
     cluster = idle_cluster_led_by_node_1()
     cluster.propose(1, change(members=(1, 2)))
     cluster.settle()
@@ -985,7 +1027,10 @@ def test_a_leader_does_not_sleep_while_members_change() -> None:
 
 
 def test_a_node_knows_how_many_chosen_slots_a_peer_lacks() -> None:
-    """Changes of members use this to judge whether a peer is up to date."""
+    """Changes of members use this to judge whether a peer is up to date.
+
+    This node has five, and the peer reports 2, 5 and 9 in turn.
+    """
     replica = new_replica(Log(commit_slot=5))
     assert replica.behind(2) is None, "the peer has not reported yet"
     for commit_slot, behind in ((2, 3), (5, 0), (9, 0)):

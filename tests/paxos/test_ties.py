@@ -2,6 +2,11 @@
 
 Candidates that campaign at the same time pick the same round, so such ties are common. LOW, MID and HIGH differ only in
 their node.
+
+They are round 7 of nodes 1, 2 and 3. OTHERS lists ballots that differ from MID only in the node or only in the round.
+`new_acceptor` takes a promise and votes by slot. A handler such as `on_accept` takes the sender first, and puts its
+messages and records into an `Effects`. An AcceptAgain refers to its value by the earlier ballot `of`, and Lacks asks
+for that value. `on_commit` is a leader's notice that the slots up to `commit_slot` are chosen.
 """
 
 from __future__ import annotations
@@ -126,6 +131,7 @@ def test_a_value_sent_by_reference_must_match_the_exact_ballot(of: Ballot) -> No
 
 @pytest.mark.parametrize("other", OTHERS)
 def test_a_promise_of_another_ballot_of_the_round_elects_nobody(other: Ballot) -> None:
+    """The candidate is node 2. It has its own promise, so a valid one from node 3 would elect it."""
     candidate = Candidate(MID, THREE_NODES)
     candidate.on_promise(
         sender=2,
@@ -165,6 +171,7 @@ def test_a_vote_above_the_candidates_own_is_reported_though_it_is_of_the_same_ro
 
 @pytest.mark.parametrize("other", OTHERS)
 def test_a_leader_ignores_replies_to_another_ballot_of_its_round(other: Ballot) -> None:
+    """The leader is node 2. `on_accepted` returns whether the slot has a quorum, which needs one more vote."""
     leader = Leader(MID, peers=(1, 3), quorums=THREE_NODES, window=4, log=Log(), recovered=[])
     out = Effects()
     leader.propose(b"x", now=10.0, out=Effects())
@@ -220,7 +227,10 @@ def test_a_learned_value_replaces_a_stale_vote_of_its_round() -> None:
     ],
 )
 def test_an_ack_for_another_ballot_of_the_round_confirms_no_read_and_grants_no_lease(ack: HeartbeatAck) -> None:
-    """The leader has the ballot MID. Each answer is for another ballot, or reports a higher promise."""
+    """The leader has the ballot MID. Each answer is for another ballot, or reports a higher promise.
+
+    A valid answer of node 3 to heartbeat number 7 would complete a quorum, release the read, and grant a lease.
+    """
     # It confirms no read.
     reads, out = LeaderReads(node=2, ballot=MID, quorums=THREE_NODES, barrier_slot=1), Effects()
     reads.add(token=1)
@@ -247,6 +257,7 @@ def test_a_lease_blocks_a_higher_candidate_of_the_promised_round() -> None:
 
 
 def test_of_two_leaders_of_one_round_the_higher_is_followed() -> None:
+    """`hear_leader` returns True if the node begins to follow that leader."""
     election = Election(node=1, quorums=THREE_NODES, timing=Timing(), rng=Random(1), now=100.0)
     assert election.hear_leader(2, MID, now=100.0)
     assert election.hear_leader(3, HIGH, now=100.0)

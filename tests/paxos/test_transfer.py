@@ -1,4 +1,8 @@
-"""The times of a transfer of leadership (P37)."""
+"""The times of a transfer of leadership (P37).
+
+The leader sends TimeoutNow to make its successor campaign. `repeat_s` is half an election timeout, and `slot_s` is the
+time that it takes to get one slot chosen.
+"""
 
 import pytest
 
@@ -11,7 +15,10 @@ TIMING = Timing()
 
 
 def test_heartbeats_pause_only_briefly_after_the_successor_is_announced():
-    """`on_told` records that the TimeoutNow was sent. While `is_silent`, the leader sends no heartbeats."""
+    """`on_told` records that the TimeoutNow was sent. While `is_silent`, the leader sends no heartbeats.
+
+    A heartbeat would start a new read lease, which blocks the successor. A long pause would cause an election.
+    """
     transfer = Transfer(successor=2, timing=TIMING, slot_s=0.0, now=10.0)
     assert not transfer.is_silent(now=10.0)
     transfer.on_told(now=10.0)
@@ -20,6 +27,7 @@ def test_heartbeats_pause_only_briefly_after_the_successor_is_announced():
 
 
 def test_a_transfer_times_out_after_the_repeat_interval_plus_the_time_of_two_slots():
+    """Slow links or disks delay the successor's campaign as they delay slots, so it gets more time."""
     transfer = Transfer(successor=2, timing=TIMING, slot_s=0.1, now=10.0)
     due_s = 10.0 + TIMING.repeat_s + 0.2
     assert [transfer.is_overdue(now) for now in (due_s - 0.01, due_s + 0.01)] == [False, True]

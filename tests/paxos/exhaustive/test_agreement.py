@@ -3,6 +3,9 @@
 A message can be delivered at any time after it was sent, any number of times, or never. That covers loss, duplication
 and reordering. A node can crash between two steps, or in a step before its sync. Only the messages of the two phases
 are delivered. Timers, reads, damaged records and changes of members are left out.
+
+`Bounds` gives the nodes that campaign, in order, and the most slots and crashes. With `learns`, a leader also sends its
+chosen values. A lower limit on the number of states shows that a search has not ended early.
 """
 
 from collections import deque
@@ -295,7 +298,11 @@ def _is_repeated_prepare(message, process):
     ids=repr,
 )
 def test_the_replicas_agree_in_every_state(bounds):
-    """The search fails if two values are chosen in one slot. It returns the number of states that it has visited."""
+    """The search fails if two values are chosen in one slot. It returns the number of states that it has visited.
+
+    It must have seen a leader propose an earlier value again, and a start from a snapshot both keep a chosen vote and
+    drop a losing one.
+    """
     cluster = Cluster(bounds)
     assert cluster.visit_all() > 10_000
     assert cluster.seen == Seen(value_proposed_again=True, start_keeps_votes=True, start_drops_overruled_vote=True), (
@@ -317,6 +324,7 @@ def test_no_crash_in_an_election_breaks_an_invariant(bounds):
 
 
 def test_the_search_catches_a_leader_that_ignores_earlier_votes(monkeypatch):
+    """The planted bug makes a new leader propose a no-op in place of the highest reported vote."""
     monkeypatch.setattr("paxoskv.paxos.candidate.safe_vote", lambda reports, slot: Vote(NO_BALLOT, NOOP))
     with pytest.raises(AssertionError, match=r"two values are chosen|do not share a log|keeps an overruled vote"):
         Cluster(Bounds(campaigns=(1, 2), slots=2, crashes=0)).visit_all()

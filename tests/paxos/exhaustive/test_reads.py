@@ -137,11 +137,15 @@ _encode = Encoder(enc_hook=list).encode  # the hook is for deques
     ids=["two reads", "three reads, the first at the leader", "three reads, the second at the leader"],
 )
 def test_no_read_is_stale_in_any_state(readers):
-    """The search tries every order of events, and fails if a read misses an earlier write. It counts the states."""
+    """The search tries every order of events, and fails if a read misses an earlier write. It counts the states.
+
+    `readers` lists, for each read in turn, the nodes at which it may begin.
+    """
     assert visit_all(State(Cluster(readers)), State.successors) > 1_000
 
 
 def test_the_search_catches_a_leader_that_ignores_a_higher_promise(monkeypatch):
+    """Node 1 has the ballot OLD. In the event "depose", another leader is elected and writes slot 3."""
     # Plant a bug: the leader never sees that a peer has promised a higher ballot.
     on_ack = LeaderReads.on_ack
     monkeypatch.setattr(
