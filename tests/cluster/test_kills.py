@@ -2,6 +2,10 @@
 
 `Workload` runs the clients, and `load.progress(n)` waits for n more acknowledged writes. At the end, `check` asserts
 that every acknowledged write was applied once, that no other data has appeared, and that all replicas are equal.
+
+The fixture `cluster` has three running nodes. Without arguments, its `kill` ends all of them, and `start` starts those
+that are down. `serves` waits until a node answers clients. `agreement` waits until all nodes have applied the same log,
+and returns (slot, digest). `load.account` records what the clients were told.
 """
 
 from __future__ import annotations
@@ -52,6 +56,7 @@ def test_five_nodes_survive_two_kills_refuse_after_three_and_restart_with_every_
         run("put fruit/3 cherry")
 
         # Two nodes are no majority. They refuse writes, and also reads, which could be out of date.
+        # Exit code 3 means "unavailable", and each error suggests what to try next.
         run("cluster kill leader")
         assert "paxoskv doctor" in run("put fruit/4 date --timeout 1", expected_code=3)
         assert "--consistency stale" in run("get fruit/1 --timeout 1", expected_code=3)
@@ -114,7 +119,10 @@ async def test_all_nodes_are_killed_at_once(cluster: Cluster) -> None:
 async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts_again(
     tmp_path: Path, ports: PortLease
 ) -> None:
-    """The missed slots are no longer in the memory of its peers, so they have to come from their journals."""
+    """The missed slots are no longer in the memory of its peers, so they have to come from their journals.
+
+    The flag gives each write a slot of its own. Installing a snapshot would have raised the node's `compacted_slot`.
+    """
     async with Cluster(tmp_path, ports, flags=["--batch-commands-max", "1"]) as cluster:
         async with Workload(cluster) as load:
             await load.progress(MANY_WRITES)
@@ -177,9 +185,9 @@ async def test_a_restart_finds_the_same_data_after_a_kill_and_after_a_clean_stop
         if end == "kill":
             cluster.kill()
         else:
-            assert [await node.stop() for node in cluster] == [0, 0, 0]
+            assert [await node.stop() for node in cluster] == [0, 0, 0]  # The exit codes after SIGTERM.
 
-        # After the restart, the data is the same, and the log continues.
+        # After the restart, the data is the same, and the log has grown by at least the new leader's no-op.
         cluster.start()
         await cluster.all_serve()
         assert {entry.key: entry async for entry in _everything(cluster)} == before

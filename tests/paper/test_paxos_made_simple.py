@@ -2,6 +2,15 @@
 
 Where the paper speaks of a proposal number, we say ballot. To accept a proposal is to vote, and one instance of the
 algorithm is one slot.
+
+The ballots are LOW < MID < HIGH. `new_acceptor` takes an earlier promise. `send_prepare` and `send_accept` return the
+acceptor's answer, and the default slot is 1. Only `ballot` and `votes` of a Promise are from the paper; its other
+fields serve long or damaged logs. `safe_vote` picks the value to propose, from one {slot: vote} for each acceptor.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `tick_until` fails unless one of the given nodes leads in time. `chosen`
+holds what a quorum has voted for, and `commit_slots` how far each node knows that.
 """
 
 from __future__ import annotations
@@ -83,7 +92,7 @@ def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
             if fate < 0.2:
                 continue
             if fate < 0.5:
-                cluster.put([packet])
+                cluster.put([packet])  # It comes up again in the next step.
             if fate > 0.3:
                 cluster.hand(packet)
     assert len(cluster.chosen) > 10
@@ -144,6 +153,7 @@ def new_leader_after_v_is_chosen() -> Cluster:
 
 def test_p2_a_higher_ballot_chooses_the_same_value() -> None:
     """P2: once a value is chosen, no higher ballot chooses a different value."""
+    # Nodes 1 and 2 choose "v" in slot 2. Node 1 dies, and node 3, which has never seen "v", is elected.
     cluster = new_leader_after_v_is_chosen()
     assert cluster.commit_slots()[3] >= 2, "node 3 got slot 2 chosen again under its own ballot"
     assert cluster.chosen[2] == b"v"
@@ -151,6 +161,7 @@ def test_p2_a_higher_ballot_chooses_the_same_value() -> None:
 
 def test_p2a_later_votes_are_for_the_chosen_value() -> None:
     """P2a: once a value is chosen, no acceptor votes for a different value in a higher ballot."""
+    # Nodes 1 and 2 choose "v" in slot 2. Node 1 dies, and node 3, which has never seen "v", is elected.
     cluster = new_leader_after_v_is_chosen()
     for node in (2, 3):
         vote = cluster.nodes[node].journal.votes[2]
@@ -477,7 +488,10 @@ def test_clients_send_commands_to_the_leader() -> None:
 
 
 def test_the_leader_sends_its_own_vote_to_itself_after_the_sync() -> None:
-    """The leader is an acceptor too, and sends itself the same messages as the other nodes."""
+    """The leader is an acceptor too, and sends itself the same messages as the other nodes.
+
+    A step returns the messages that leave at once in `send_now`, and those that wait for the disk in `send_synced`.
+    """
     cluster = Cluster(nodes=1)
     cluster.tick_until("the only node leads", leader=1)
     _, out = cluster.replica(1).propose(b"x", cluster.now)

@@ -2,6 +2,10 @@
 
 Phase 1 reads the votes of a quorum, and phase 2 writes a value to a quorum. As with a compare-and-swap, the write fails
 if another leader has read in between.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `tick_until` fails unless one of the given nodes leads in time.
 """
 
 from __future__ import annotations
@@ -83,7 +87,7 @@ def test_losing_the_majority_stops_the_cluster_but_loses_no_value() -> None:
     cluster.start(2)
     cluster.tick_until("a majority is back", leader_in=[1, 2])
     cluster.write(cluster.leaders()[0], b"after")
-    assert [value for value in cluster.chosen.values() if value] == [b"before", b"after"]
+    assert [value for value in cluster.chosen.values() if value] == [b"before", b"after"]  # No-ops are empty.
 
 
 def test_p1a_an_acceptor_refuses_a_replaced_leader() -> None:
@@ -177,7 +181,7 @@ def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
         Rejected(ballot=old_ballot, promised=new_ballot)
     ]
 
-    # The slot is chosen under the ballot of node 3.
+    # Both leaders have proposed their no-op in slot 1. It is chosen under the ballot of node 3.
     cluster.settle()
     assert cluster.chosen == {1: NOOP}
     assert cluster.oracle.chosen_in[1] == new_ballot
@@ -221,7 +225,7 @@ def test_a_ballot_may_end_without_a_vote() -> None:
         cluster.campaign(node)
         cluster.drop(Prepare)
 
-    # A later election succeeds.
+    # A later election succeeds. `chosen_in` holds the ballot in which each slot was chosen.
     cluster.tick_until("a leader is elected", leader_in=[1, 2, 3])
     assert cluster.chosen == {1: NOOP}
     assert cluster.oracle.chosen_in[1].round > 1

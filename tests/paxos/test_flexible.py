@@ -210,7 +210,10 @@ def test_a_follower_is_connected_if_it_could_be_elected_and_choose_values(phase1
 
 
 def test_a_majority_does_not_elect_where_two_votes_choose() -> None:
-    """P11, P2c: a majority need not intersect a phase-2 quorum of two."""
+    """P11, P2c: a majority need not intersect a phase-2 quorum of two.
+
+    `campaign` stops when the Prepares are sent, and `settle` delivers all remaining messages.
+    """
     cluster = Cluster(nodes=5, phase2=2)
     cluster.elect(1)
 

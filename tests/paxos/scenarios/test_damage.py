@@ -1,6 +1,17 @@
 """A damaged journal record never counts as "no vote", and is repaired from peers (P5, P13, P15).
 
 A node's `known_slot` says how far it knows the log to be chosen. Its commit slot stops before the first damaged record.
+
+A journal records that a slot is chosen only with a later vote. `elect_node_1_and_write` gets "v0" to "v7" chosen in
+slots 2 to 9, and the followers' journals then know that up to slot 7. `assert_repaired` checks that a node has no
+damage left, and that all running nodes have the same commit slot. A CatchUp requests chosen values, and a Learn carries
+them.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `hold_disk` stops a node's syncs.
+`tick_until` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
+`commit_slots` how far each node knows that.
 """
 
 from __future__ import annotations
@@ -115,7 +126,7 @@ def test_a_repairing_node_votes_in_new_slots_meanwhile() -> None:
             if not isinstance(packet.message, CatchUp):
                 cluster.hand(packet)
 
-    # Its vote still gets a new value chosen.
+    # Its vote still gets a new value chosen, while its own commit slot stays before the damage.
     slot = cluster.propose(1, b"new")
     cluster.deliver(Accept, to=2)
     cluster.deliver(Accepted)
@@ -141,6 +152,8 @@ def damage_the_only_live_copy_of_slot_2(cluster: Cluster) -> None:
 def test_a_damaged_chosen_slot_is_never_empty() -> None:
     """P13: if the damaged record of node 2 counted as "no vote", a new leader would fill slot 2 with a no-op."""
     cluster = Cluster()
+
+    # Nodes 1 and 2 choose slots 2 to 5 without node 3. Then node 1 dies, and node 2 finds slot 2 damaged.
     damage_the_only_live_copy_of_slot_2(cluster)
     cluster.tick(2.0)
     assert cluster.leaders() == [], "nodes 2 and 3 together cannot know slot 2"
@@ -157,6 +170,8 @@ def test_a_damaged_chosen_slot_is_never_empty() -> None:
 def test_slots_above_a_damaged_one_are_not_empty_either(candidate: int) -> None:
     """Node 2 knows that slots 2 and 3 are chosen, so it reports no votes there. That must not count as "no vote"."""
     cluster = Cluster()
+
+    # Nodes 1 and 2 choose slots 2 to 5 without node 3. Then node 1 dies, and node 2 finds slot 2 damaged.
     damage_the_only_live_copy_of_slot_2(cluster)
 
     # Both live nodes promise, but that is not enough to lead.
@@ -201,8 +216,10 @@ def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_f
 
 
 def test_no_leader_is_elected_if_every_copy_of_a_chosen_slot_is_damaged() -> None:
-    """Nodes 1 and 2 chose slot 2 without node 3. The cluster stops rather than choose another value there."""
+    """The cluster stops rather than choose another value in that slot."""
     cluster = Cluster()
+
+    # Nodes 1 and 2 choose slots 2 to 5 without node 3. Then node 1 dies, and node 2 finds slot 2 damaged.
     damage_the_only_live_copy_of_slot_2(cluster)
 
     # Node 1 returns, but its copy of slot 2 is damaged too.
@@ -242,7 +259,7 @@ def test_a_node_votes_again_in_its_damaged_slot_if_the_quorum_needs_it() -> None
     cluster = Cluster(nodes=5, phase2=4)
     cluster.elect(2)
 
-    # Slot 2 is chosen. Nodes 2 to 4 never sync the record that says so.
+    # Slot 2 is chosen. Nodes 2 to 4 never sync their next vote, which would record that.
     cluster.hold_disk(2)
     cluster.write(2, b"chosen")
     for node in (2, 3, 4):
@@ -375,7 +392,7 @@ def test_damage_found_later_is_repaired_from_memory() -> None:
     cluster.propose(1, b"open")
     cluster.settle()
 
-    # It rewrites the damaged records, whether chosen or open, and asks no peer.
+    # It rewrites the damaged records, whether chosen or open, and asks no peer. Each carries the commit slot, 9.
     out = cluster.replica(2).on_damaged(slots=[5, 9, 10], now=cluster.now)
     assert [(w.slot, w.commit_slot) for w in out.persist if isinstance(w, SaveVote)] == [(5, 9), (9, 9), (10, 9)]
     assert out.send_now == []
@@ -482,6 +499,8 @@ def crash_all_and_damage_last_vote(cluster: Cluster, damaged: int, leader: int =
 def test_a_cluster_of_two_goes_on_after_one_lost_its_last_vote(damaged: int) -> None:
     """Both nodes must vote to choose a value, so one intact record is enough to recover it."""
     cluster = Cluster(nodes=2)
+
+    # All nodes vote for "last", and crash before they learn the result. Node `damaged` loses that vote.
     slot = crash_all_and_damage_last_vote(cluster, damaged)
     for node in cluster.nodes:
         cluster.start(node)
@@ -495,6 +514,8 @@ def test_a_cluster_of_two_goes_on_after_one_lost_its_last_vote(damaged: int) -> 
 def test_a_cluster_of_four_goes_on_with_one_dead_and_one_that_lost_its_last_vote(gone: int) -> None:
     """A value needs three of four votes, so any two intact records include one of its votes."""
     cluster = Cluster(nodes=4)
+
+    # All nodes vote for "last", and crash before they learn the result. Node `damaged` loses that vote.
     slot = crash_all_and_damage_last_vote(cluster, damaged=2)
     for node in {1, 2, 3, 4} - {gone}:
         cluster.start(node)
@@ -561,6 +582,8 @@ def test_a_slot_known_to_be_chosen_and_lost_does_not_stop_a_cluster_of_two() -> 
 def test_five_nodes_need_a_full_phase_1_quorum_of_undamaged_reports(phase2: int, needed: int) -> None:
     """`needed` is the size of a phase-1 quorum. Fewer intact reports could miss all `phase2` voters of a value."""
     cluster = Cluster(nodes=5, phase2=phase2)
+
+    # All nodes vote for "last", and crash before they learn the result. Node `damaged` loses that vote.
     slot = crash_all_and_damage_last_vote(cluster, damaged=5)
 
     # A phase-1 quorum starts, but it includes the damaged node 5.
@@ -596,6 +619,8 @@ def test_a_leader_recovers_a_damaged_chosen_value_from_the_votes_of_its_peers(
 ) -> None:
     """P5: no peer knows that the slot is chosen, so an ordinary catch-up cannot supply it."""
     cluster = Cluster(nodes)
+
+    # Node 1 and the voters choose "x". Only node 1 learns that. It restarts, so its copy is only on disk.
     slot = choose_value_known_only_to_node_1(cluster, voters=voters)
 
     # The record is damaged after the start, and node 1 leads again.
@@ -614,6 +639,8 @@ def test_a_leader_recovers_a_damaged_chosen_value_from_the_votes_of_its_peers(
 def test_a_damaged_chosen_value_is_not_guessed_from_too_few_votes() -> None:
     """P2b: the peers that answer must include one that voted for the chosen value."""
     cluster = Cluster()
+
+    # Node 1 and the voters choose "x". Only node 1 learns that. It restarts, so its copy is only on disk.
     slot = choose_value_known_only_to_node_1(cluster, voters=[3])
 
     # The record of node 1 is damaged, and the only other voter, node 3, dies.

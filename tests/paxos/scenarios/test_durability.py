@@ -1,4 +1,14 @@
-"""What must survive a crash, and what happens if it does not (P64, P65, P3, P5)."""
+"""What must survive a crash, and what happens if it does not (P64, P65, P3, P5).
+
+The "oracle" watches all nodes, and raises AssertionError at any step that breaks a rule of Paxos. In a `forgetful`
+cluster, a restart erases the node's disk.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `hold_disk` stops a node's syncs.
+`tick_until` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
+`commit_slots` how far each node knows that.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +51,10 @@ def test_a_promise_survives_a_restart() -> None:
 
 
 def test_the_oracle_catches_an_acceptor_that_forgets_its_promise() -> None:
-    """P3: if a restart erases a promise, two leaders get different values accepted in one slot."""
+    """P3: if a restart erases a promise, two leaders get different values accepted in one slot.
+
+    Node 2 promises node 3, restarts, and then votes for a late Accept of the former leader in slot 2.
+    """
     with pytest.raises(AssertionError, match="P2b: slot 2 is chosen"):
         promise_then_restart(Cluster(forgetful=True))
 
@@ -57,7 +70,10 @@ def vote_then_restart(cluster: Cluster) -> None:
 
 
 def test_a_vote_survives_a_restart() -> None:
-    """P64: node 2 is the only surviving voter of slot 2. If it forgot, the new leader 3 would put a no-op there."""
+    """P64: node 2 is the only surviving voter of slot 2. If it forgot, the new leader 3 would put a no-op there.
+
+    Nodes 1 and 2 choose the value without node 3. Then node 1 dies, and node 2 restarts and elects node 3.
+    """
     cluster = Cluster()
     vote_then_restart(cluster)
     assert cluster.chosen[2] == b"chosen"
@@ -65,7 +81,11 @@ def test_a_vote_survives_a_restart() -> None:
 
 
 def test_the_oracle_catches_an_acceptor_that_forgets_its_vote() -> None:
-    """P3: an acceptor that comes back empty must not vote; if it does, a chosen value is overwritten."""
+    """P3: an acceptor that comes back empty must not vote; if it does, a chosen value is overwritten.
+
+    Nodes 1 and 2 choose a value. Node 1 dies, and node 2 restarts and elects node 3, which has never seen the value.
+    The oracle reports either a second proposal (P2b) or a second chosen value (I1).
+    """
     with pytest.raises(AssertionError, match=r"P2b|I1"):
         vote_then_restart(Cluster(forgetful=True))
 
@@ -140,7 +160,7 @@ def test_no_prepare_leaves_before_its_ballot_is_durable() -> None:
     cluster.restart(3)
     assert cluster.replica(3).promised.round == 0
     cluster.elect(3)
-    assert cluster.replica(3).ballot == (1, 3)
+    assert cluster.replica(3).ballot == (1, 3)  # Round 1 of node 3.
 
 
 def test_a_ballot_whose_prepare_left_is_never_used_again() -> None:
@@ -229,7 +249,7 @@ def test_values_survive_a_crash_of_all_nodes() -> None:
     cluster.write(1, b"a", b"b")
     cluster.propose(1, b"open")
 
-    # All nodes crash, and start again.
+    # All nodes crash, and start again. Those Accepts then arrive, so the third value is chosen too.
     for node in cluster.nodes:
         cluster.crash(node)
     for node in cluster.nodes:

@@ -1,4 +1,13 @@
-"""Who leads when links, disks or processes fail, and how soon (P18 to P21). Times in election timeouts."""
+"""Who leads when links, disks or processes fail, and how soon (P18 to P21).
+
+As in Raft, a node must win a pre-vote before it raises its ballot, and a peer that hears a working leader refuses.
+`ballots_used` counts the campaigns of all nodes.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
+given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows that.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +42,7 @@ def test_a_fresh_cluster_finds_a_leader_and_keeps_it(nodes: int, seed: int) -> N
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_dead_leader_is_replaced(seed: int) -> None:
+    """The first leader has used one ballot. The survivors may collide, but need at most three more."""
     cluster = Cluster(seed=seed)
     cluster.elect(1)
     cluster.crash(1)
@@ -188,7 +198,10 @@ def test_a_node_without_a_phase_2_quorum_does_not_campaign() -> None:
 
 
 def test_a_leader_with_a_stuck_disk_gives_up() -> None:
-    """P18: it still sends heartbeats, so the followers would never replace it by themselves."""
+    """P18: it still sends heartbeats, so the followers would never replace it by themselves.
+
+    A disk counts as hung after 21 election timeouts without a finished write.
+    """
     cluster = Cluster()
     cluster.elect(1)
 
@@ -210,6 +223,7 @@ def test_a_leader_with_a_stuck_disk_gives_up() -> None:
 
 
 def test_a_follower_with_a_stuck_disk_hinders_nobody() -> None:
+    """Nodes 1 and 3 are a quorum without node 2."""
     cluster = Cluster()
     cluster.elect(1)
     cluster.hold_disk(2)
@@ -246,6 +260,7 @@ def test_a_paused_leader_wakes_up_deposed() -> None:
 
 
 def test_a_leader_that_steps_down_is_replaced_within_an_election_timeout() -> None:
+    """Its next heartbeat says that it no longer leads, so nobody waits for a timeout. It may win again itself."""
     cluster = Cluster()
     cluster.elect(1)
     cluster.step_down(1)
@@ -361,7 +376,10 @@ def test_an_implausibly_high_ballot_is_refused_and_elections_still_work(message:
 
 @pytest.mark.parametrize("slot", [3 + SLOT_AHEAD_MAX, (1 << 63) - 1])
 def test_an_accept_for_a_slot_far_ahead_gets_no_vote(slot: int) -> None:
-    """H14: after such a vote, the next leader would have to fill every slot up to it with a no-op."""
+    """H14: after such a vote, the next leader would have to fill every slot up to it with a no-op.
+
+    An acceptor votes at most SLOT_AHEAD_MAX slots beyond the last chosen one, which is slot 1 here.
+    """
     cluster = Cluster()
     cluster.elect(1)
     cluster.hand(

@@ -2,6 +2,14 @@
 
 They have voted for the change, but do not know that it is chosen. Their leader can only finish their last slots. It has
 the highest ballot, and yet must not disturb the leader of the current members.
+
+In `cluster_after_unnoticed_change`, leader 1 has changed the members from (1, 2, 3) to (1, 4, 5), or to `members`. The
+new members decide from slot 6 on. Nodes 2 and 3 are cut off from node 1. `elect_node_2_by_former_members` returns the
+second leader's ballot, and `settle_within_each_group` keeps nodes 2 and 3 apart from the rest.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass. `chosen`
+holds what a quorum has voted for, and `commit_slots` how far each node knows that.
 """
 
 from __future__ import annotations
@@ -113,7 +121,11 @@ def test_promises_of_removed_nodes_do_not_depose_the_leader() -> None:
     "commit_slot", [1, 5], ids=["before it knows of the change", "when all former slots are chosen"]
 )
 def test_a_member_that_has_followed_the_leader_of_former_members_comes_back(commit_slot: int) -> None:
-    """`commit_slot` is what the leader of the former members announces. Their last slot is 5."""
+    """`commit_slot` is what the leader of the former members announces. Their last slot is 5.
+
+    With 1, node 5 can tell that this leader is outdated as soon as it learns of the change again. With 5 it cannot, and
+    has to wait until that leader times out.
+    """
     # Node 1 leads the new members 1, 4 and 5. In the first case, node 5 forgets the change in a restart.
     cluster = cluster_after_unnoticed_change()
     if commit_slot == 1:
@@ -170,7 +182,10 @@ def test_former_members_confirm_no_read_of_slots_that_others_decide() -> None:
 
 
 def test_a_follower_honors_the_lease_of_each_of_two_leaders() -> None:
-    """P24: a leader that campaigns gives up its own lease, but not that of the other leader."""
+    """P24: a leader that campaigns gives up its own lease, but not that of the other leader.
+
+    A follower that acknowledges a leader's heartbeat promises no other node for the length of a lease.
+    """
     # Node 1 leads the new members, and node 2 the former ones. Node 4 acknowledges a heartbeat of node 2.
     cluster = cluster_after_unnoticed_change(members=(1, 2, 4), lease=LEASE)
     rival_ballot = elect_node_2_by_former_members(cluster)

@@ -1,6 +1,13 @@
 """A node with a full disk still promises, but casts no votes for new writes, and avoids leading (P9).
 
 A small reserve takes the slots that a new leader must get chosen before it can serve reads.
+
+A leader's `starved_by` lists the nodes whose full disks keep it from getting writes chosen.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `tick_until` fails unless one of the given nodes leads in time. `chosen`
+holds what a quorum has voted for, and `commit_slots` how far each node knows that.
 """
 
 from __future__ import annotations
@@ -41,6 +48,7 @@ def test_a_leader_whose_disk_is_full_makes_way_soon_and_does_not_come_back() -> 
 
 
 def test_a_candidate_whose_disk_fills_up_gives_up() -> None:
+    """It could not vote for writes, so a node with space should get the chance to lead."""
     cluster = Cluster()
     cluster.campaign(2)
     set_disks_full(cluster, 2)
@@ -298,7 +306,10 @@ def cluster_with_full_lagging_candidate(trip_s):
 
 @pytest.mark.parametrize("trip_s", [0.3, 0.5])
 def test_a_candidate_that_is_behind_and_has_no_room_to_learn_lets_the_others_campaign(trip_s):
-    """Node 3 cannot lead without storing the slots that it lacks. If it kept trying, node 2 would never get a turn."""
+    """Node 3 cannot lead without storing the slots that it lacks. If it kept trying, node 2 would never get a turn.
+
+    Leader 1 is cut off. Node 3 has a full disk, has missed two values, and campaigns first. Round trips take `trip_s`.
+    """
     cluster = cluster_with_full_lagging_candidate(trip_s)
 
     # Node 3 pauses its campaigns, so node 2 is elected and serves reads.
@@ -323,6 +334,10 @@ def test_a_candidate_goes_on_if_its_full_disk_is_reported_again():
 
 @pytest.mark.parametrize("is_full", [True, False])
 def test_a_failed_candidate_soon_retries_unless_a_full_disk_kept_it_from_catching_up(is_full):
+    """A candidate takes a long pause only if it has a quorum of promises and also a full disk.
+
+    Each case here has just one of the two, so node 3 keeps trying new ballots.
+    """
     cluster = Cluster()
     cluster.elect(1)
 

@@ -1,4 +1,8 @@
-"""A start keeps the votes that its checkpoint covers only if they have the chosen values (P14)."""
+"""A start keeps the votes that its checkpoint covers only if they have the chosen values (P14).
+
+A checkpoint is a snapshot of the state at some slot, and may come from another node. It also holds a promise that is at
+least the ballot of every choice up to that slot. A vote at or above that promise has the chosen value (P2b).
+"""
 
 from collections import Counter
 from itertools import product
@@ -37,6 +41,9 @@ def test_a_start_from_a_checkpoint_never_takes_a_losing_vote_for_chosen():
     """A checkpoint may cover slots that the journal still has as open votes.
 
     `has_chosen_votes` decides whether a starting node may keep those votes as the chosen values.
+
+    `disturb` may cut off or restart a node, and lets leaders propose. `found` is what a restart would read from a
+    journal, and `ahead` are the slots of the checkpoint that this journal does not know to be chosen.
     """
     seen = Counter()
     for seed in range(20):

@@ -2,6 +2,12 @@
 
 A Prepare lists the candidate's own large votes in `held`. An AcceptAgain refers to a value by its ballot, and an
 acceptor that does not have the value answers Lacks.
+
+In `propose_large_value_and_crash`, leader 1 and `voters` vote for LARGE, and node 1 dies.
+`settle_and_list_large_values` delivers all messages, and returns each large value that they have carried.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
+all messages, and `tick` also lets seconds pass. `campaign` stops when the Prepares are sent.
 """
 
 from __future__ import annotations
@@ -95,7 +101,7 @@ def test_a_promise_reports_a_large_vote_of_a_higher_ballot_than_the_candidate_ho
     cluster = Cluster(nodes=5)
     cluster.elect(1)
 
-    # Only nodes 1 and 2 vote for LARGE.
+    # Only nodes 1 and 2 vote for LARGE. "a" moves it past slot 2, where the next leader will put its no-op.
     cluster.propose(1, b"a")
     slot = cluster.propose(1, LARGE)
     cluster.deliver(Accept, to=2)
@@ -217,6 +223,7 @@ def test_a_value_that_arrives_in_pieces_keeps_phase_1_alive() -> None:
 
 
 def test_a_candidate_that_died_is_not_waited_for() -> None:
+    """A node that has promised refuses other campaigns while its candidate reports progress, but no longer."""
     cluster = Cluster()
     propose_large_value_and_crash(cluster, voters=[3])
 

@@ -1,4 +1,13 @@
-"""What a follower may take for chosen, and how a laggard catches up (P14, P22, P33)."""
+"""What a follower may take for chosen, and how a laggard catches up (P14, P22, P33).
+
+A lagging node requests chosen values with a CatchUp, and gets them in a Learn. An unanswered request or proposal is
+repeated after 0.2 s.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass. `take`
+holds messages back until `put`. `hold_disk` stops a node's syncs. `chosen` holds what a quorum has voted for, and
+`commit_slots` how far each node knows that.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +37,8 @@ def leave_node_2_with_a_losing_vote(cluster: Cluster) -> int:
 def test_a_commit_notice_does_not_commit_a_stale_vote() -> None:
     """P14: "chosen up to slot N" applies only to votes in the ballot of the leader that says so."""
     cluster = Cluster(nodes=5)
+
+    # Node 2 votes for "stale", and is cut off. Leader 1 dies, and nodes 3, 4 and 5 choose a no-op in that slot.
     slot = leave_node_2_with_a_losing_vote(cluster)
 
     # Node 2 hears that the slot is chosen. It fetches the chosen no-op instead of applying its own vote.
@@ -41,6 +52,8 @@ def test_a_commit_notice_does_not_commit_a_stale_vote() -> None:
 def test_a_node_with_a_stale_vote_commits_only_after_it_has_fetched_the_value() -> None:
     """P14: a vote of an older ballot may not hold the chosen value."""
     cluster = Cluster(nodes=5)
+
+    # Node 2 votes for "stale", and is cut off. Leader 1 dies, and nodes 3, 4 and 5 choose a no-op in that slot.
     slot = leave_node_2_with_a_losing_vote(cluster)
 
     # Node 2 hears that the slot is chosen, but its requests for the value are lost.
@@ -164,6 +177,7 @@ def test_late_accepts_change_no_slot_that_is_known_to_be_chosen(monkeypatch: pyt
 
 
 def test_writes_go_on_after_electing_a_node_that_forgot_that_a_slot_is_chosen() -> None:
+    """A node stores its commit slot only with its next vote, so a restart keeps "x" merely as an open vote."""
     cluster = Cluster()
     cluster.elect(2)
 
@@ -234,7 +248,10 @@ def test_accepts_out_of_order_are_chosen_in_order() -> None:
 
 
 def test_a_peer_that_lost_unsynced_slots_does_not_hold_up_a_laggard(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A peer's commit slot can go back in a restart, so a laggard must not rely on an earlier report."""
+    """A peer's commit slot can go back in a restart, so a laggard must not rely on an earlier report.
+
+    That is because a node stores its commit slot only with its next vote.
+    """
     monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)
     cluster = Cluster()
     cluster.elect(1)

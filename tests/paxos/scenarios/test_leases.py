@@ -2,6 +2,13 @@
 
 A follower that acknowledges a heartbeat promises no other ballot for the length of a lease. This is its "hold".
 `Cluster` checks at every step that nobody leads while a leader of a lower ballot has a lease.
+
+A lease lasts 0.3 s by default, and heartbeats are 0.05 s apart. `cut_from_leader_for_one_lease` cuts a node's link to
+node 1, and waits until its hold has ended. `rates` gives the speed of each node's clock.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
+all messages, and `tick` also lets seconds pass. `take` holds messages back until `put`. `run_timers` skips the nodes in
+`late`. `tick_until` fails unless one of the given nodes leads in time.
 """
 
 from __future__ import annotations
@@ -129,7 +136,7 @@ def test_a_repeated_prepare_is_answered_again_but_waits_for_the_lease_after_a_re
 
 def test_a_promise_from_a_state_transfer_does_not_end_a_lease_hold(monkeypatch: pytest.MonkeyPatch) -> None:
     """P24: a copied snapshot raises the node's promise, but the node still must not send a Promise during a lease."""
-    monkeypatch.setattr(log, "TAIL_SLOTS", 2)
+    monkeypatch.setattr(log, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
     cluster = cluster_with_lease_at_node_1()
 
     # Node 3 misses slots that the others then trim, so it needs a snapshot.
@@ -146,7 +153,7 @@ def test_a_promise_from_a_state_transfer_does_not_end_a_lease_hold(monkeypatch: 
     late = cluster.take(Prepare, to=3)
 
     # Node 3 installs a snapshot of node 2, which carries the new ballot as its promise.
-    cluster.behind[3] = 2
+    cluster.behind[3] = 2  # Node 3 asks node 2 for a snapshot.
     cluster.take_over(node=3, peer=2)
 
     # The Prepare for that ballot arrives. Node 3 does not answer, so node 2 is not elected.
@@ -204,7 +211,11 @@ def test_followers_neither_consent_nor_campaign_during_the_leader_lease() -> Non
 
 
 def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grants() -> None:
-    """Each acknowledgement may renew the lease, even if the node no longer follows that leader."""
+    """Each acknowledgement may renew the lease, even if the node no longer follows that leader.
+
+    A campaign begins with a promise to oneself, which the new hold forbids. `connected=False` says that the old leader
+    reaches no quorum, so node 3 answers it but does not follow it.
+    """
     cluster = cluster_with_lease_at_node_1()
     ballot = cluster.replica(1).ballot
 
@@ -227,6 +238,7 @@ def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grant
 
 @pytest.mark.parametrize("how", ["steps down", "promised another", "hears its successor"])
 def test_the_lease_ends_with_the_leadership(how: str) -> None:
+    """Node 1 resigns, or promises the higher ballot of node 3, or is replaced while it is cut off."""
     cluster = cluster_with_lease_at_node_1()
     if how == "steps down":
         cluster.step_down(1)

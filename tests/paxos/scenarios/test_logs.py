@@ -1,6 +1,14 @@
 """Members can have conflicting logs if a data directory was swapped or has lost votes.
 
 An acceptor never accepts a value that differs from the one that it knows to be chosen (P51).
+
+It sets `log_conflict` instead, and stops taking part. A Learn carries chosen values to a node that has requested them
+with a CatchUp. A journal records that a slot is chosen only with a later vote.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `chosen` holds what a quorum has voted for, and `commit_slots` how far each
+node knows that.
 """
 
 from __future__ import annotations
@@ -37,6 +45,7 @@ def cluster_where_only_node_3_remembers_slot_2() -> Cluster:
 
 def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
     """H15: otherwise it would help to choose a second value, and later pass on the first one."""
+    # A value is chosen in slot 2. Nodes 1 and 2 lose their votes, and elect node 1 while node 3 is cut off.
     cluster = cluster_where_only_node_3_remembers_slot_2()
 
     # The leader proposes another value in slot 2. Node 3 reports a conflict instead of voting.

@@ -3,6 +3,16 @@
 A change is a value in the log, and takes effect `alpha` slots later. The leader fills the slots in between with no-ops.
 It keeps its ballot, but needs the promises of the new members, and `is_renewing` while it waits for them. A listener
 receives all messages, but has no vote.
+
+`members` are the first voters, and the other nodes listen. `change` builds the value that changes them. `alpha` is 64
+by default, and ALPHA is 4. A replica's `members` are those in effect. `read_during_change_of_members` begins a read at
+leader 1, changes the members to (1, 2, 4), and stops while the leader is renewing.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `tick_until` fails unless one of
+the given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
+that.
 """
 
 from __future__ import annotations
@@ -131,6 +141,8 @@ def choose_x_after_unnoticed_change(cluster: Cluster) -> int:
 def test_a_successor_that_does_not_know_of_the_change_yet_finds_what_the_new_members_chose() -> None:
     """Node 2 has missed a change of members. It must ask the new members before it proposes in their slots."""
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+
+    # The members become (1, 2, 4, 5, 6). They choose "x" without node 2, and then leader 1 crashes.
     slot = choose_x_after_unnoticed_change(cluster)
     cluster.elect(2)
     assert cluster.commit_slots()[2] > slot
@@ -298,6 +310,8 @@ def test_a_leader_that_is_removed_steps_down_and_fails_its_reads_at_once() -> No
 
 def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members() -> None:
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
+
+    # The members become (1, 2, 4, 5, 6), unknown to nodes 2 and 3. Then leader 1 crashes.
     choose_x_after_unnoticed_change(cluster)
 
     # The new members elect a leader. Node 3 learns of the change, and node 2 does not.
@@ -428,6 +442,7 @@ def test_a_follower_read_succeeds_while_new_members_promise_the_ballot_of_the_le
 
 
 def test_a_pending_read_needs_no_ack_once_the_leader_is_the_only_member() -> None:
+    """A read normally waits until a quorum answers a heartbeat. After the change, node 1 alone is a quorum."""
     cluster = Cluster(nodes=3, alpha=ALPHA)
     cluster.elect(1)
     cluster.propose(1, change(members=(1,), listeners=(2, 3)))
@@ -487,7 +502,10 @@ def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
 
 
 def test_no_ops_leave_half_of_the_window_to_writes() -> None:
-    """The no-ops that advance the log to a change of members must not block clients on slow links."""
+    """The no-ops that advance the log to a change of members must not block clients on slow links.
+
+    The window is the number of slots that may be open at once.
+    """
     cluster = Cluster(nodes=4, members=(1, 2, 3), window=4)
     cluster.elect(1)
     slot = cluster.propose(1, change(members=(1, 2, 4)))
@@ -579,7 +597,7 @@ def test_a_member_that_missed_its_removal_catches_up_and_follows() -> None:
     cluster = Cluster(nodes=5, members=(1, 2, 3), alpha=ALPHA)
     cluster.elect(1)
 
-    # Node 3 is cut off, and loses its vote meanwhile.
+    # Node 3 is cut off, and is made a listener meanwhile.
     cluster.isolate(3)
     cluster.write(1, change(members=(1, 4, 5), listeners=(2, 3)))
     cluster.write(1, b"x")

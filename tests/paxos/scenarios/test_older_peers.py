@@ -2,6 +2,14 @@
 
 Those nodes report a full disk with `Full`. A follower that gets `Full` from its leader offers to take over by sending
 it a `PreVote`.
+
+In a `MixedCluster`, node 1 leads, and each node lists all others in `older_peers`. `fill` makes disks full.
+`resignations` collects the reasons of leaders that have resigned, and `starved_by` lists the full disks that block
+writes. A slow disk counts as hung after `hung_s`, and `patience_s_max` is the longest wait for a silent peer.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `tick` lets seconds
+pass, and delivers all messages. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the given nodes
+leads in time.
 """
 
 import pytest
@@ -33,6 +41,7 @@ class MixedCluster(SlowCluster):
 
 @pytest.mark.parametrize("trip_s", [0.0, 0.3])
 def test_a_leader_with_a_full_disk_resigns_if_no_follower_has_reported_a_full_one(trip_s):
+    """Older followers never say that they could lead, so the leader assumes it. Round trips take `trip_s`."""
     cluster = MixedCluster()
     cluster.slow_down(trip_s)
     cluster.fill(1)
@@ -163,7 +172,10 @@ def test_a_pre_vote_from_an_upgraded_or_silent_follower_does_not_depose_a_full_l
 def test_a_leader_reports_its_full_disk_only_to_older_followers_and_only_if_a_member_is_silent(
     dead, full, older, reports
 ):
-    """Such a follower may still reach the silent member, and could then take over. `dead` is 0 if all nodes run."""
+    """Such a follower may still reach the silent member, and could then take over. `dead` is 0 if all nodes run.
+
+    Node 2 gets the report only in the second case. In the first it is upgraded, and in the third nobody is silent.
+    """
     cluster = MixedCluster()
     cluster.replica(1).older_peers.nodes = older
     if dead:

@@ -2,6 +2,14 @@
 
 A node's "patience" is how long it waits for a silent peer. It grows with the round trips of the link. Leases and other
 safety checks never use it. In a `SlowCluster`, node 1 leads at first.
+
+The patience is five round trips, but between one and eight election timeouts (PATIENCE_S_MAX). It halves every 4 s.
+`slow_down` sets the round trip of all links, or `only` of one node's, except the `spared` ones. `resignations` collects
+the reasons of leaders that have resigned. FAILOVER_S is the usual time to replace a silent leader.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
+all messages, and `tick` also lets seconds pass. `run_timers` skips the nodes in `late`. `tick_until` fails unless one
+of the given nodes leads in time.
 """
 
 import pytest
@@ -92,6 +100,7 @@ def test_a_leader_with_slow_links_stays_if_no_node_has_fast_links_to_a_phase_2_q
 
 
 def test_a_leader_that_has_made_way_lets_the_others_campaign_first():
+    """It knows first that there is no leader, so it would otherwise tend to win again, despite its bad links."""
     cluster = SlowCluster()
 
     # The leader gets no answers, and resigns.
@@ -156,6 +165,11 @@ def test_patience_shrinks_when_the_links_are_quick_again(is_deaf):
 
 
 def test_late_answers_give_no_lease_and_prove_no_fresh_state():
+    """Patience keeps a leader in place, but must not make its data look fresh.
+
+    `is_in_touch` and a heartbeat's `connected` both mean that a quorum has answered a heartbeat sent within the last
+    election timeout. `reached_s` returns when the last answered heartbeat was sent.
+    """
     cluster = SlowCluster(lease=LeaseTerms(TIMEOUT_S, drift_max=0.01))
 
     # Every heartbeat is answered only after the lease that it would grant has ended.
@@ -176,6 +190,7 @@ def test_late_answers_give_no_lease_and_prove_no_fresh_state():
 
 
 def test_a_leader_says_why_it_has_resigned():
+    """The first reason ends with "under" and a ballot, which the comparison leaves out."""
     cluster = SlowCluster()
 
     # Node 1 hands the leadership to node 2.

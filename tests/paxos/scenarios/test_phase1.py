@@ -1,4 +1,13 @@
-"""A new leader and what the former one left behind (P11, P12, P13, P15)."""
+"""A new leader and what the former one left behind (P11, P12, P13, P15).
+
+A Promise with more than PART_VOTES_MAX votes is sent in several parts.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `tick_until` fails unless one of
+the given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
+that.
+"""
 
 from __future__ import annotations
 
@@ -72,6 +81,8 @@ def test_a_promise_in_parts_counts_when_the_last_part_is_there(monkeypatch: pyte
     """P12: each part holds some of the votes, so a missing part could hide a chosen value."""
     monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)
     cluster = Cluster()
+
+    # Leader 1 proposes "a", "b" and "c" in slots 2 to 4. Only node 2 gets them, and node 1 dies.
     propose_three_values_and_crash(cluster)
 
     # Node 2 reports its three votes to node 3 in three parts.
@@ -224,7 +235,7 @@ def test_a_candidate_far_behind_fetches_before_it_leads() -> None:
 
 def test_compacted_slots_are_never_empty(monkeypatch: pytest.MonkeyPatch) -> None:
     """P15: an acceptor that has deleted old votes must not look as if it had never voted."""
-    monkeypatch.setattr(log, "TAIL_SLOTS", 2)
+    monkeypatch.setattr(log, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
     cluster = Cluster()
     cluster.elect(1)
 

@@ -6,6 +6,15 @@ serves reads. In a `SlowCluster`, node 1 leads at first.
 
 A `Case` lists the disks, from node 1 on, and the cut links. A `Run` causes these faults while it keeps writing. Its
 `problem()` is None if the writes go on under a stable ballot.
+
+A full disk still takes promises. A disk is slow once a sync has taken an election timeout, and hung 8 s (`hung_s`)
+later. `starved_by` lists the full disks for which a leader refuses writes. `slow_down` sets the round trip of all
+links, or `only` of one node's. `resignations` collects the reasons of leaders that have resigned, and `count_sent`
+counts messages while it runs the cluster.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
+all messages, and `tick` also lets seconds pass. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
+given nodes leads in time.
 """
 
 import itertools
@@ -60,7 +69,10 @@ HARD = {
 
 @pytest.mark.parametrize("name", HARD)
 def test_writes_go_on_after_one_election(name):
-    """In each case, bad disks and cut links stop node 1, while some other node could still get values chosen."""
+    """In each case, bad disks and cut links stop node 1, while some other node could still get values chosen.
+
+    HARD maps a description to each `Case`. Only node 1 resigns, so its first successor is the right one.
+    """
     assert HARD[name].is_solvable
     run = Run(HARD[name])
     assert run.problem() is None, "writes go on under a stable ballot"
@@ -137,7 +149,10 @@ def test_a_leader_stays_if_the_only_able_node_must_not_lead():
 
 @pytest.mark.parametrize("trip_s", [0.0, 0.3])
 def test_a_leader_stays_if_a_second_disk_fills_up_a_moment_after_its_own(trip_s):
-    """Disks often fill up together, so a leader waits briefly before it resigns. Two full disks leave no quorum."""
+    """Disks often fill up together, so a leader waits briefly before it resigns. Two full disks leave no quorum.
+
+    The wait is 0.2 s plus a round trip, so the second disk fills up just within it.
+    """
     cluster = SlowCluster()
     cluster.slow_down(trip_s)
     cluster.tick(2)
@@ -189,6 +204,7 @@ def test_a_leader_with_slow_links_stays_if_the_only_fast_quorum_has_full_disks()
 
 
 def test_a_leader_does_not_resign_for_a_dead_node_that_a_distant_peer_still_calls_able():
+    """The leader first waits for `patience_s_max`, the longest time for which a peer may count on a silent node."""
     cluster = SlowCluster()
 
     # Node 2 has slow links and a full disk, so writes depend on node 3.
@@ -269,7 +285,10 @@ def test_a_leader_with_a_full_disk_stays_if_a_successor_would_need_a_dead_node()
 
 
 def test_a_leader_stays_if_its_disk_is_full_twice_for_a_moment():
-    """Each time is too short to make the leader resign, and the two must not add up."""
+    """Each time is too short to make the leader resign, and the two must not add up.
+
+    A leader resigns after 0.2 s with a full disk.
+    """
     cluster = SlowCluster()
     for is_full in (True, False, True, False):
         cluster.fill_disk(1, is_full)
@@ -325,6 +344,7 @@ def test_a_node_that_repairs_its_journal_or_has_no_vote_does_not_call_itself_abl
 
 
 def test_a_change_of_disk_state_is_reported_at_once_and_repeated_only_at_intervals():
+    """The interval is `idle_leader_s`, which is 0.1 s."""
     cluster = SlowCluster()
 
     # An unchanged report goes to each of two peers at most once per interval.
@@ -363,10 +383,15 @@ def cluster_where_node_1_resigned_for_a_full_disk():
 
 
 def test_a_node_with_a_full_disk_sends_no_pre_vote_while_another_node_could_lead():
+    """Node 1 has resigned for its full disk. Nodes 2 and 3 are able, but the test keeps them from campaigning.
+
+    Any PreVote would therefore come from node 1.
+    """
     assert count_sent(cluster_where_node_1_resigned_for_a_full_disk(), PreVote, seconds=3) == 0
 
 
 def test_a_node_that_is_not_able_leads_again_once_no_other_is_able():
+    """Node 1 has resigned for its full disk. Nodes 2 and 3 are able, but the test keeps them from campaigning."""
     cluster = cluster_where_node_1_resigned_for_a_full_disk()
 
     # Without node 3, nobody can get writes chosen. Node 1 leads again, so that reads at least work.
@@ -381,7 +406,7 @@ def test_a_node_with_a_full_disk_drops_a_won_pre_vote_when_it_learns_of_an_able_
     # The leader dies. Node 2 starts a pre-vote despite its full disk, because it knows of no better node.
     cluster.crash(1)
     cluster.fill_disk(2)
-    cluster.replica(3)._election.may_start_pre_vote = lambda now: False
+    cluster.replica(3)._election.may_start_pre_vote = lambda now: False  # Node 3 never campaigns.
     while not cluster.on_wire(PreVote, frm=2):
         cluster.settle()
         cluster.now += TICK_S
@@ -462,7 +487,7 @@ def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
     """Only one CatchUp may be open at a time, so it must not be wasted on a link that works one way."""
     cluster = SlowCluster()
 
-    # Node 3 falls behind. It hears node 1, but cannot send to it.
+    # Node 3 falls behind, because its disk is full. It hears node 1, but cannot send to it.
     cluster.cut_one_way(frm=3, to=1)
     cluster.fill_disk(3)
     cluster.write(1, b"a")
@@ -483,7 +508,7 @@ def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
 def test_a_leader_with_slow_links_does_not_resign_for_followers_whose_slow_disks_are_idle():
     """An idle disk looks healthy, so a follower has to remember that its recent syncs were slow.
 
-    Otherwise it would report that it is able, and the leader would resign for a node that is no faster.
+    Otherwise its heartbeats would offer to lead, and the leader would resign for a node that is no faster.
     """
     cluster = SlowCluster(nodes=4)
     cluster.fill_disk(4)  # A full disk makes all nodes exchange Ability reports.

@@ -2,6 +2,14 @@
 
 A leader confirms a read with a round of heartbeats that begins after the read. A follower asks the leader, with a
 ReadIndex, which slot it has to wait for. `Cluster` fails the test if an answered read is stale.
+
+`read` returns a token, which `reads_done` maps to "ready" or "failed" once the read has ended. Regular heartbeats are
+0.05 s apart.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
+`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `chosen` holds what a quorum has
+voted for, and `commit_slots` how far each node knows that.
 """
 
 from __future__ import annotations
@@ -81,6 +89,7 @@ def test_a_confirmation_under_way_does_not_serve_reads_that_arrive_later() -> No
     assert cluster.replica(1).role is Role.LEADER
 
     # A second read begins at node 1. The old acknowledgements must not confirm it.
+    # They may confirm the first read, which began before the write.
     late = cluster.read(1)
     cluster.put(acks)
     cluster.deliver(HeartbeatAck, to=1)
@@ -301,7 +310,7 @@ def test_duplicating_every_message_changes_nothing() -> None:
         for packet in again:
             cluster.hand(packet)
 
-    # No write is chosen twice, one election was enough, and all reads have succeeded.
+    # No write is chosen twice, one election was enough, and all reads have succeeded. Empty values are no-ops.
     cluster.tick(0.5)
     values = list(cluster.chosen.values())
     assert len(values) > 20

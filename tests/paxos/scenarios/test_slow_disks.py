@@ -1,6 +1,13 @@
 """Slow disks make a cluster slow, but do not stop it (P18, P19).
 
 A disk counts as slow when a sync has taken an election timeout, and as hung `Timing.hung_s` later.
+
+`hold_disks_and_propose` stops the syncs of some nodes, and lets leader 1 propose "slow". `time_to_elect` returns the
+seconds until another node leads, given the duration of a sync at nodes 2, 3 and so on.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
+all messages, and `tick` also lets seconds pass. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
+given nodes leads in time.
 """
 
 import pytest
@@ -118,7 +125,11 @@ def test_a_leader_with_a_hung_disk_makes_way_for_a_quorum_that_it_cannot_see():
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize("syncs_s", [(0.5, 0.5), (2, 2), (0, 2), (2, 1.2), (0.3, 1, 2, 2), (2, 2, 2, 2)])
 def test_an_election_takes_a_few_syncs(syncs_s, seed):
-    """`syncs_s` holds the duration of a sync at each surviving node."""
+    """`syncs_s` holds the duration of a sync at each surviving node.
+
+    The candidate syncs its ballot, and then its peers sync their promises. The limit allows for one more sync, and for
+    a second in which to notice that the leader is dead.
+    """
     cluster = cluster_led_by_node_1(nodes=1 + len(syncs_s), seed=seed)
     cluster.crash(1)
     assert time_to_elect(cluster, syncs_s, within_s=30) < 1 + 3 * max(syncs_s)
@@ -147,6 +158,7 @@ def test_a_candidate_asks_again_for_a_promise_that_was_lost():
 
 
 def test_a_candidate_with_a_dead_disk_holds_up_nobody():
+    """Those with good disks are a majority, so they elect a leader in about the usual time."""
     cluster = cluster_led_by_node_1(nodes=5)
     cluster.crash(1)
 
@@ -185,6 +197,7 @@ def test_a_proposal_that_has_only_just_been_sent_does_not_make_the_followers_loo
 
 
 def test_one_slow_sync_raises_the_estimated_sync_time_only_while_slots_are_open():
+    """`sync_s` is a node's estimate of how long its next sync will take."""
     cluster = cluster_led_by_node_1()
 
     # One sync takes 0.3 s. With no slot open, the estimate ignores it as an outlier.

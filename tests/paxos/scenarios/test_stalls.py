@@ -1,6 +1,12 @@
 """A node does not blame its peers for time in which it did not run itself (P57).
 
 It adds its recent stalls to its timeouts. This "allowance" is limited and expires, so real failures are still noticed.
+
+In the fixture `cluster`, node 1 leads with a read lease of 0.2 s. `stall_all` lets time pass in which no node runs, and
+reports that to each with `on_stall`. FAILOVER_S is the usual time to replace a silent leader.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
+all messages, and `tick` also lets seconds pass. `tick_until` fails unless one of the given nodes leads in time.
 """
 
 from __future__ import annotations
@@ -65,7 +71,10 @@ def test_followers_that_stall_often_wait_longer_for_the_leader(cluster):
 
 
 def test_a_stall_extends_no_lease_and_proves_no_quorum(cluster):
-    """The leader survives a stall, but must not rely on acknowledgements from before it."""
+    """The leader survives a stall, but must not rely on acknowledgements from before it.
+
+    `is_in_touch`, and `connected` in its two heartbeats, would claim recent contact with a quorum.
+    """
     stall_all(cluster, seconds=1.0)
     assert not cluster.has_lease(1)
     assert not cluster.replica(1).is_in_touch(cluster.now)
@@ -100,6 +109,7 @@ def test_old_stalls_delay_no_failover(cluster):
 
 
 def test_a_leader_steps_down_after_a_stall_longer_than_the_largest_allowance(cluster):
+    """The stall just exceeds the normal timeout plus the largest allowance, so the quorum counts as lost."""
     stall_all(cluster, (ALLOWED_TIMEOUTS_MAX + 1) * TIMEOUT_S + TICK_S)
     assert cluster.leaders() == []
 
@@ -121,6 +131,7 @@ def apply_for(cluster, seconds, busy):
 
 @pytest.mark.parametrize("busy", [[1], [1, 2], [1, 2, 3]])
 def test_a_slot_that_takes_long_to_apply_causes_no_election(cluster, busy):
+    """A busy node reads no messages. A busy leader still sends heartbeats, and adds the time to its allowance."""
     ballot = cluster.replica(1).ballot
 
     # The nodes in `busy` spend ten election timeouts on one slot. The ballot stays, then and afterwards.
@@ -136,7 +147,10 @@ def test_a_slot_that_takes_long_to_apply_causes_no_election(cluster, busy):
 
 
 def test_a_long_slot_counts_after_a_longer_one_is_forgotten() -> None:
-    """Otherwise repeated slow writes cause failovers, each of which extends every lease."""
+    """Otherwise repeated slow writes cause failovers, each of which extends every lease.
+
+    `add_work` records how long a slot took to apply. That is remembered for as long again, plus an election timeout.
+    """
     stalls = Stalls(election_timeout_s=0.4)
 
     # Applying two slots takes 3 s and 2.5 s. They are remembered until the times 6.4 and 8.9.

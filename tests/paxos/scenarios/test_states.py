@@ -1,6 +1,14 @@
 """A node that lacks slots which its peers have trimmed installs a snapshot of a peer's state (P15, P16).
 
 `cluster.behind` shows which node wants a snapshot, and from whom. `cluster.take_over` installs it.
+
+In the fixture `cluster`, node 1 leads, and slots 1 to 7 are chosen. Node 3 has only slot 1, and has just been
+reconnected. Nodes 1 and 2 have trimmed (`compact`) the slots up to 5. A single replica gets a snapshot through
+`on_state`, and asks for one by naming a peer in the `behind` of its effects.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
+proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass. `chosen`
+holds what a quorum has voted for, and `commit_slots` how far each node knows that.
 """
 
 from __future__ import annotations
@@ -164,6 +172,7 @@ def test_a_candidate_far_behind_installs_a_snapshot_and_leads(cluster: Cluster) 
 
 
 def test_a_leader_neither_requests_nor_installs_a_snapshot(cluster: Cluster) -> None:
+    """A leader has learned all earlier slots before it began to lead, and commits later ones only by counting votes."""
     # This message would make a follower ask for a snapshot.
     out = cluster.replica(1).on_message(
         sender=2, message=Learn(commit_slot=99, compacted_slot=50, votes=()), now=cluster.now

@@ -1,6 +1,13 @@
 """A leader hands the leadership to a chosen successor (P37), and gives up its read lease first (P24).
 
 It sends TimeoutNow to all nodes. That makes the successor campaign at once, and frees the others to promise.
+
+`hand_over` begins a transfer, and the leader's `successor` is set while it lasts. The leader repeats the TimeoutNow in
+place of its heartbeats, and abandons the transfer after about `repeat_s`, which is 0.2 s.
+
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
+all messages, and `tick` also lets seconds pass. `take` holds messages back until `put`. `run_timers` skips the nodes in
+`late`.
 """
 
 from __future__ import annotations
@@ -95,6 +102,7 @@ def test_a_non_voter_cannot_be_the_successor() -> None:
 
 
 def test_nothing_new_is_proposed_while_the_successor_is_awaited() -> None:
+    """New slots would keep the successor behind, and it campaigns only when it has all chosen slots."""
     cluster = cluster_led_by_node_1()
     cluster.hand_over(1, successor=2)
     assert not cluster.replica(1).can_propose()
@@ -371,6 +379,7 @@ def test_a_successor_takes_over_although_it_has_seen_the_leader_exit():
 
 
 def test_a_stall_of_the_machine_does_not_count_against_the_successor() -> None:
+    """`on_stall` tells a node for how long it has not run, and it extends its timeouts by that time."""
     cluster = cluster_led_by_node_1()
     cluster.hand_over(1, successor=2)
 
