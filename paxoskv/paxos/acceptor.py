@@ -63,7 +63,7 @@ class Acceptor:
         self._barrier: tuple[Ballot, Slot] = NO_BALLOT, 0
         """The latest ballot that has proposed a no-op here, and the last slot that its reads are known to wait for."""
         self._too_large = NO_BALLOT
-        """The latest ballot that has proposed a value for which the reserve of a full disk was too small."""
+        """The latest ballot whose reads wait for a value that is too large for the reserve of a full disk."""
         self.promised = promised
         self.log_conflict: str | None = None
 
@@ -142,8 +142,11 @@ class Acceptor:
         ballot, barrier_slot = self._barrier
         if msg.ballot == ballot and msg.slot > barrier_slot and sender != self._node:  # `Leader` checks our own.
             return False
+        prior = self._log.votes.get(msg.slot)
+        if prior is not None and prior.ballot == msg.ballot:  # A repeated vote takes no space.
+            return True
         fits = self._log.has_spare(msg.value)
-        if not fits:
+        if not fits and msg.ballot == ballot:  # Until the barrier is known, the value may be a new write.
             self._too_large = msg.ballot
         return fits
 

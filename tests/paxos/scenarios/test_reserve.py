@@ -5,8 +5,10 @@ import pytest
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
 from paxoskv.paxos.ballot import NOOP
 from paxoskv.paxos.log import FULL_BYTES_MAX
-from paxoskv.paxos.messages import AcceptAgain, Lacks
+from paxoskv.paxos.messages import AcceptAgain, Accepted, Lacks
 from tests.paxos.world import TICK_S, Cluster
+
+pytestmark = pytest.mark.core
 
 WINDOW = 4
 
@@ -18,8 +20,22 @@ def serves_reads(cluster):
     return cluster.reads_done.get(token) == "ready"
 
 
-def leader_that_recovers(values, full):
-    """Return a cluster whose new leader, node 1, has found `values` in its own votes and in no others."""
+def run_a_while(cluster, lost=()):
+    """Deliver all messages except those of the types `lost`, and return the types that were sent."""
+    sent = set()
+    for _ in range(100):
+        cluster.now += TICK_S
+        cluster.run_timers()
+        while cluster.wire:
+            packet = cluster.wire.pop(0)
+            sent.add(type(packet.message))
+            if not isinstance(packet.message, lost):
+                cluster.hand(packet)
+    return sent
+
+
+def just_elected(values, full):
+    """Return a cluster whose new leader, node 1, has just found `values` in its own votes and in no others."""
     cluster = Cluster(window=WINDOW)
     cluster.elect(1)
 
@@ -33,6 +49,14 @@ def leader_that_recovers(values, full):
         cluster.restart(node)
         cluster.fill_disk(node, is_full=node in full)
     cluster.campaign(1)
+    while not cluster.leaders():
+        cluster.hand(cluster.wire.pop(0))
+    return cluster
+
+
+def leader_that_recovers(values, full):
+    """Return the cluster of `just_elected` after its leader has had time to repeat its proposals."""
+    cluster = just_elected(values, full)
     cluster.tick(2.0)
     assert cluster.leaders() == [1]
     return cluster
@@ -69,14 +93,7 @@ def test_a_value_that_is_larger_than_the_reserve_is_not_fetched_again_and_again(
     cluster = leader_that_recovers([b"a" * FULL_BYTES_MAX], full=(2, 3))
 
     # The leader keeps naming the value, and nobody asks for it.
-    sent = set()
-    for _ in range(100):
-        cluster.now += TICK_S
-        cluster.run_timers()
-        while cluster.wire:
-            sent.add(type(cluster.wire[0].message))
-            cluster.hand(cluster.wire.pop(0))
-    assert sent & {AcceptAgain, Lacks} == {AcceptAgain}
+    assert run_a_while(cluster) & {AcceptAgain, Lacks} == {AcceptAgain}
 
     # One more disk with room makes a quorum.
     cluster.fill_disk(2, is_full=False)
@@ -101,3 +118,25 @@ def test_a_new_write_gets_none_of_the_reserve_although_it_is_repeated_with_urgen
     cluster.tick(2.0)
     assert serves_reads(cluster)
     assert b"new" not in cluster.chosen.values()
+
+
+def test_a_vote_that_has_taken_most_of_the_reserve_is_confirmed_again():
+    cluster = just_elected([b"a" * (FULL_BYTES_MAX // 2)], full=(2, 3))
+
+    # The followers vote, but their answers are lost. The rest of the reserve is smaller than the value.
+    run_a_while(cluster, lost=Accepted)
+    assert 2 in cluster.replica(2).log.votes
+
+    cluster.tick(2.0)
+    assert serves_reads(cluster)
+
+
+def test_a_new_write_that_is_larger_than_the_reserve_keeps_no_recovered_value_out():
+    cluster = just_elected([b"a" * NAMED_BYTES_MIN], full=(2, 3))
+
+    # The first proposals are lost, so the followers cannot tell that the next one is a new write.
+    cluster.wire.clear()
+    cluster.propose(1, b"b" * FULL_BYTES_MAX)
+
+    cluster.tick(2.0)
+    assert serves_reads(cluster)
