@@ -14,6 +14,8 @@ from paxoskv.paxos.timing import Timing
 from tests.node.lab import FakeMesh, configured
 from tests.paxos.world import Cluster
 
+pytestmark = pytest.mark.core
+
 
 def cluster_with(fault, *nodes, phase2=None):
     """Return three voters and the learner 4, of which `nodes` have a bad disk. Node 1 leads."""
