@@ -12,7 +12,7 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import PROMOTE, Copy, Membership
-from paxoskv.client.admin.outcomes import cause_of
+from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 
 CAUGHT_UP_SLOTS = 64
@@ -39,9 +39,9 @@ async def change(
     try:
         return (await members.settled(kv))._replace(node=found.node)
     except PaxoskvError as error:
-        raise OutcomeUnknown(
-            f"the change was applied, but may not have taken effect yet ({cause_of(error)}). Keep all nodes running,"
-            " and repeat the command to wait for that"
+        raise _Unsettled(
+            f"the change was applied, but may not have taken effect yet ({cause_of(error)}). Keep all nodes running"
+            ' until `paxoskv member list -o json` shows "settled": true'
         ) from None
 
 
@@ -76,6 +76,8 @@ def adding(node: int, group: str) -> Iterator[None]:
     remedy = f"Repeat the command to continue, or remove the learner with `paxoskv {group} remove {node}`"
     try:
         yield
+    except _Unsettled:  # The node is a voter, and a repeated `cluster add` would add one more.
+        raise
     except _Stalled as error:
         raise Unavailable(f"{error}. {remedy}") from None
     except (Unavailable, Overloaded) as error:
@@ -84,6 +86,10 @@ def adding(node: int, group: str) -> Iterator[None]:
     except BaseException:
         print_message(f"node {node} was added as a learner, and may not have become a voter. {remedy}")
         raise
+
+
+class _Unsettled(OutcomeUnknown):
+    """A change was applied, but the wait for its effect has failed."""
 
 
 class _Stalled(Unavailable):

@@ -15,8 +15,8 @@ from paxoskv.cli.common.output import blob_field, escape, print_document, print_
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.data.jobs import last_runs
 from paxoskv.client import Client, ops
-from paxoskv.client.admin.outcomes import cause_of
 from paxoskv.client.recipes.listing import lines_below, lines_of
+from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import PaxoskvError
 from paxoskv.kv.holder_info import VALUE_BYTES, Line, Party
 from paxoskv.kv.job_runs import JobRun

@@ -25,6 +25,7 @@ from paxoskv.cli.migration.from_etcd.command import EtcdOptions, import_from_etc
 from paxoskv.cli.migration.import_formats import MARKS
 from paxoskv.cli.migration.import_parser import BadLine, Line, Remarks, WrongFile, read_entries
 from paxoskv.client import Store, TxnResult, ops
+from paxoskv.client.admin.outcomes import in_steps
 from paxoskv.client.ops import Operation
 from paxoskv.client.recipes.settings import layout
 from paxoskv.errors import BadRequest, TooLarge
@@ -161,7 +162,8 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Ru
         async def run(kv: Store) -> None:
             nonlocal work
             work = _Import(kv, rules, progress)
-            await work.run(_batches(_chosen(read_entries(file, format, remarks), rules, skipped)))
+            with in_steps("the import"):
+                await work.run(_batches(_chosen(read_entries(file, format, remarks), rules, skipped)))
 
         try:
             perform(client, run)

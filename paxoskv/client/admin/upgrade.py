@@ -8,8 +8,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from paxoskv.client.admin import members
-from paxoskv.client.admin.outcomes import cause_of
 from paxoskv.client.transport import answers
+from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import BadRequest, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.kv.replies import Number
 from paxoskv.net import protocol

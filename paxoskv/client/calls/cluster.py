@@ -9,7 +9,8 @@ from paxoskv.client.calls.base import Calls
 from paxoskv.client.results import TransferResult, WriteResult
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.probe import status_at
-from paxoskv.errors import BadRequest
+from paxoskv.client.transport.request import cause_of
+from paxoskv.errors import BadRequest, Overloaded, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
 
@@ -35,10 +36,14 @@ class ClusterCalls(Calls):
 
         Clients wait for about as long as a write takes, and no call fails.
         Raises: BadRequest if the cluster has no such node; Unavailable, with the reason, if the node does not take
-        over. The old leader then continues.
+        over, or if no answer confirms that it has. The call is safe to repeat.
         """
         if not 1 <= to_int("node", node) <= NUMBER_MAX:
             raise BadRequest(f"the node is {node}: nodes count from 1")
-        ballot = await self._read(answers.transfer_answer, protocol.TRANSFER, node)
+        try:
+            ballot = await self._read(answers.transfer_answer, protocol.TRANSFER, node)
+        except (Unavailable, Overloaded) as error:  # The node may have taken over, and only the answer was lost.
+            error.args = (f"{cause_of(error)}. `paxoskv status` shows which node leads",)
+            raise
         _, leader = ballot
         return TransferResult(leader, ballot)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable
 from copy import copy
 from random import Random
@@ -53,6 +54,11 @@ def too_large(size_bytes: int) -> TooLarge:
         f"{limits.value_bytes_max} are allowed in a value, {limits.key_bytes_max} in a key and "
         f"{limits.command_bytes_max} in a transaction"
     )
+
+
+def cause_of(error: Exception) -> str:
+    """Return why a request has failed, without "not applied", for callers that may have changed something."""
+    return re.sub(r"^not applied[:,] ", "", str(error))
 
 
 Parse = Callable[[Fields], Any]

@@ -1,13 +1,18 @@
 """A command that fails after its change was made never says "not applied"."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
+import paxoskv
+from paxoskv.cli.migration import importing
+from paxoskv.cli.migration.from_etcd.mirror import Mirror
 from paxoskv.client.admin import upgrade
 from paxoskv.errors import Overloaded, Unavailable
 from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.net import protocol
 from tests.client import fake
-from tests.client.fake import drop, raw, refuse
+from tests.client.fake import drop, raw, refuse, serve
 
 MEMBERS = raw(protocol.OK, [1, 1], 1, 1, 4, 1, 0, [[1, VOTER, "a:1", "", 0], [4, LEARNER, "a:4", "", 0]])
 
@@ -55,6 +60,9 @@ async def test_a_transfer_whose_answer_is_lost_says_where_to_find_the_leader(she
     _, error = await failure(shell, "transfer 2")
     assert "not applied" not in error
     assert "`paxoskv status`" in error
+    async with paxoskv.connect(shell.nodes[0].endpoint) as kv:
+        with pytest.raises(Unavailable, match=r"^scripted refusal"):
+            await kv.with_timeout(1).transfer(2)
 
 
 @pytest.mark.parametrize("error", [Unavailable("not applied: busy"), Overloaded("not applied, busy", 1)])
@@ -68,3 +76,30 @@ async def test_an_upgrade_whose_wait_fails_may_be_finished(shell, monkeypatch, e
     done = await shell("upgrade", "finish")
     assert done.code == 4
     assert "may or may not be finished (busy)" in done.err
+
+
+async def test_nobody_is_told_to_repeat_an_addition_whose_promotion_was_applied(shell):
+    shell.nodes[0].plan["members"].append(MEMBERS)
+    shell.nodes[0].always |= {"change": MEMBERS, "members": refuse(protocol.DENIED)}
+    done = await shell("member", "add", "a:4")
+    assert done.code == 4
+    assert "the change was applied" in done.err
+    assert "repeat" not in done.err.lower()
+
+
+async def test_an_import_that_fails_after_its_first_keys_is_incomplete(shell, tmp_path, monkeypatch):
+    def all_but_the_second(connection, request):
+        (refuse(protocol.DISK_FULL) if "second" in repr(request) else serve)(connection, request)
+
+    monkeypatch.setattr(importing, "BATCH_KEYS", 1)
+    (tmp_path / "f").write_text('{"key": "first", "value": "v"}\n{"key": "second", "value": "v"}\n')
+    shell.nodes[0].always["txn"] = all_but_the_second
+    _, error = await failure(shell, f"import {tmp_path}/f")
+    assert shell.value(b"first") == b"v"
+    assert error.startswith("the import is incomplete: scripted refusal")
+
+
+async def test_an_import_from_etcd_that_fails_is_incomplete(shell, monkeypatch):
+    monkeypatch.setattr(Mirror, "run", AsyncMock(side_effect=Unavailable("not applied: why")))
+    _, error = await failure(shell, f"import --from-etcd {shell.nodes[1].endpoint}")
+    assert error.startswith("the import is incomplete: why")

@@ -20,6 +20,7 @@ from paxoskv.cli.common.signals import stop_signals
 from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
 from paxoskv.cli.migration.from_etcd.source import Source
 from paxoskv.client import Client
+from paxoskv.client.admin.outcomes import in_steps
 from paxoskv.client.arguments import parse_endpoints
 
 PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
@@ -52,7 +53,8 @@ def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes,
         mirror = Mirror(source, target, overwrite, options.delete, progress, revision)
         if options.once:
             mirror.stop()
-        await mirror.run(lambda: _on_following(mirror, progress))
+        with in_steps("the import"):
+            await mirror.run(lambda: _on_following(mirror, progress))
         return mirror
 
     try:
