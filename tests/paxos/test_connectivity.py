@@ -268,17 +268,16 @@ def test_a_slow_link_keeps_timeouts_long_until_a_fast_quorum_answers() -> None:
     """
     links = new_connectivity()
 
-    # Node 3 answers after a whole second, and then all peers are silent. The timeout stays long.
-    links.on_ack(
-        sender=3,
-        msg=ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())),
-        now=T0 + 1,
-    )
+    # Node 3 answers after a whole second, which makes the timeout long.
+    number = links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())
+    links.on_ack(sender=3, msg=ack(number), now=T0 + 1)
+
+    # All peers are silent until even the slowest link counts as broken. The timeout stays long.
     later_s = T0 + TIMING.patience_s_max
     number = links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=later_s, out=Effects())
     assert (links.heard_members(later_s), links.has_quick_links, links.round_trip_s) == ([], False, 0.0)
 
-    # Node 2 answers at once, so the slow link to node 3 no longer matters.
+    # Node 2 answers at once, and makes a quorum with node 1. The next round has the normal timeout again.
     links.on_ack(sender=2, msg=ack(number), now=later_s)
     links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=later_s, out=Effects())
     assert (links.heard_members(later_s), links.has_quick_links) == ([2], True)

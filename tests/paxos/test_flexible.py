@@ -132,10 +132,10 @@ def test_a_pre_vote_needs_a_phase_1_quorum(phase1: int, phase2: int) -> None:
     election = Election(node=1, quorums=quorums(phase2), timing=Timing(), rng=Random(1), now=NOW)
     attempt = election.start_pre_vote(NOW)
 
-    # Before the reply of `node`, `node - 1` nodes have consented, counting this one.
-    for node in range(2, 6):
-        assert election.is_granted() == (node > phase1)
-        election.on_pre_vote_reply(node, attempt)
+    # Node 1 begins with its own consent, and each reply adds one.
+    for consents, next_peer in enumerate((2, 3, 4, 5), start=1):
+        assert election.is_granted() == (consents >= phase1)
+        election.on_pre_vote_reply(next_peer, attempt)
 
 
 def connected_flags(out: Effects) -> set[bool]:

@@ -82,12 +82,14 @@ def test_a_node_fails_reads_while_it_repairs_its_journal() -> None:
     cluster = Cluster()
     elect_node_1_and_write(cluster)
 
-    # Node 3 finds slot 4 damaged. It knows the leader, but still fails a read at once.
+    # Node 3 finds slot 4 damaged. Only the leader's next heartbeat is delivered, so nothing is repaired yet.
     restart_with_damaged_slots(cluster, node=3, slots=[4])
     cluster.now += 0.05
     cluster.run_timers()
     for packet in cluster.take(Heartbeat, frm=1, to=3):
         cluster.hand(packet)
+
+    # Node 3 knows the leader, but still fails a read at once.
     token = cluster.read(3)
     assert cluster.replica(3).leader == 1
     assert cluster.reads_done == {token: "failed"}

@@ -15,7 +15,6 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
-from paxoskv.paxos.effects import SaveVote
 from paxoskv.paxos.messages import Accept, AcceptAgain, CatchUp, Lacks, Prepare, PreVote, Promise
 from paxoskv.paxos.replica import Role
 from tests.paxos.slow_links import SlowCluster
@@ -91,10 +90,8 @@ def test_followers_with_full_disks_do_not_vote_for_a_new_write() -> None:
     slot = cluster.propose(1, b"a")
     cluster.settle()
 
-    # Neither follower stores a vote, so the slot is not chosen.
-    assert not any(
-        isinstance(write, SaveVote) for node in (2, 3) for _, writes in cluster.nodes[node].cache for write in writes
-    )
+    # Only the leader stores a vote, so the slot is not chosen.
+    assert [node for node in (1, 2, 3) if slot in cluster.nodes[node].journal.votes] == [1]
     assert cluster.commit_slots()[1] == slot - 1
 
 

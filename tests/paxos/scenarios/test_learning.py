@@ -150,7 +150,7 @@ def test_late_accepts_change_no_slot_that_is_known_to_be_chosen(monkeypatch: pyt
     cluster = Cluster(nodes=5)
     cluster.elect(1)
 
-    # An Accept to node 5 is delayed, and its sender dies.
+    # An Accept to node 5 is delayed, all other messages are lost, and the leader dies.
     slot = cluster.propose(1, b"late")
     late = cluster.take(Accept, to=5)
     cluster.wire.clear()
@@ -164,12 +164,12 @@ def test_late_accepts_change_no_slot_that_is_known_to_be_chosen(monkeypatch: pyt
     assert cluster.commit_slots()[5] == cluster.commit_slots()[3]
     assert cluster.replica(5).promised < cluster.replica(3).ballot
 
-    # The old Accept arrives after the slot has left the memory of node 5.
+    # The old Accept arrives after the slot has left the memory of node 5. The no-op stays on its disk.
     cluster.put(late)
     cluster.deliver(Accept, to=5)
     assert cluster.nodes[5].journal.votes[slot].value == NOOP
 
-    # Node 1 catches up from node 5 alone. The oracle checks that it gets the chosen values.
+    # Node 1 catches up from node 5 alone. `Cluster` fails the test if it applies a value that was not chosen.
     cluster.start(1)
     cluster.keep_links((1, 5))
     cluster.tick(0.5)

@@ -473,9 +473,9 @@ def test_writes_go_on_while_no_ops_carry_the_log_to_the_new_members() -> None:
     cluster.propose(1, change(members=(1, 2, 4)))
     cluster.settle()
 
-    # The old members choose a write meanwhile.
+    # The old members choose a write meanwhile. The leader adds a few no-ops after it, to use up the 64 slots sooner.
     slot = cluster.propose(1, b"between")
-    assert cluster.replica(1).next_slot > slot + 1, "no-ops accompany a write, because a busy log is never idle"
+    assert cluster.replica(1).next_slot > slot + 1, "no-ops take the slots after the write"
     cluster.settle()
     assert cluster.chosen[slot] == b"between"
     assert cluster.replica(1).members == (1, 2, 3)

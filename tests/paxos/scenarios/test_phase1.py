@@ -245,7 +245,8 @@ def test_compacted_slots_are_never_empty(monkeypatch: pytest.MonkeyPatch) -> Non
     for node in (1, 2):
         cluster.compact(node, slot=4)
 
-    # Node 3 gets their promises, but cannot fetch those slots, and so does not lead.
+    # Node 3 gets their promises, but must not fill those slots with no-ops. It needs a snapshot before it can lead,
+    # and this test sends none.
     cluster.heal()
     cluster.campaign(3)
     cluster.settle()
