@@ -18,6 +18,7 @@ from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, explain_exit
 from paxoskv.client.admin import survey
 from paxoskv.client.admin.survey import Survey
+from paxoskv.internal.interpreter import module_command
 from paxoskv.launcher import detached
 from paxoskv.storage.directory import reason_of_quarantine
 from paxoskv.storage.precheck import MARK_NAME
@@ -158,7 +159,7 @@ def _kill_all(layout: Layout) -> None:
 def _first_steps(layout: Layout) -> str:
     """Return a put and a get that work in any directory, and without paxoskv in the PATH."""
     is_script = os.path.basename(sys.argv[0]) == "paxoskv"
-    program = shlex.join([os.path.abspath(sys.argv[0])] if is_script else [sys.executable, "-m", "paxoskv"])
+    program = shlex.join([os.path.abspath(sys.argv[0])] if is_script else module_command("paxoskv"))
     options = ["--endpoints", ",".join(layout.endpoints)]
     for flag, file in (("--ca", layout.access.ca), ("--cert", layout.access.cert), ("--key", layout.access.key)):
         if file is not None:
