@@ -86,11 +86,12 @@ def overview(survey: Survey, node: int, jobs: Mapping[State, int] | None = None)
     found, of_jobs = advice.problems(survey), _job_problems(jobs or {})
     return {
         "node": node,
-        "verdict": advice.verdict(survey, found + of_jobs if found else [], bool(of_jobs)),
+        "verdict": advice.verdict(survey, found, bool(of_jobs)),
         "summary": _summary(survey),
         "failure_tolerance": survey.failure_tolerance,
         "failure_tolerance_max": survey.failure_tolerance_max,
-        "problems": [one._asdict() for one in found] + [one._asdict() | {"view": "jobs"} for one in of_jobs],
+        "problems": [problem._asdict() for problem in found],
+        "job_problems": [problem._asdict() for problem in of_jobs],
         "members": [_member(row, survey, found) for row in survey.rows],
         "reasons": next((row.get("reasons", []) for row in survey.rows if row["node"] == node), []),
     }

@@ -88,9 +88,9 @@ def test_the_overview_names_a_leader_whose_disk_hangs():
     assert shown["summary"].startswith("Node 1 has led for 2 minutes.")
 
 
-def test_bad_jobs_are_counted_as_problems_beside_a_dead_node():
+def test_bad_jobs_are_listed_apart_from_the_problems_of_the_cluster():
     facts = {"keys": 1, "revision": 1, "leader_for_s": 1.0}
     survey = Survey((answering(1, **facts), answering(2, **facts), gone(3, node=3)))
     shown = overview(survey, 1, {"waiting": 5, "failed": 2, "hung": 0, "overdue": 1})
-    assert [one["what"] for one in shown["problems"][1:]] == ["2 jobs have failed", "1 job is overdue"]
-    assert shown["verdict"] == "It works, with 3 things to look at"
+    assert [one["what"] for one in shown["job_problems"]] == ["2 jobs have failed", "1 job is overdue"]
+    assert (shown["verdict"], len(shown["problems"])) == ("It works, with one thing to look at", 1)

@@ -42,7 +42,7 @@ async def test_a_dead_node_stays_in_sight_and_hides_no_failed_job(tmp_path: Path
             stage.cluster.kill(node)
             await tab.sees(warning, "#trouble")
             if node == 3:
-                await tab.sees("1 job has failed", ".problems")
+                await tab.sees("1 job has failed", "#job-problems")
                 await tab.click(".problems a", "Show the jobs")
                 await tab.sees("every day", ".holders")
             for view in VIEWS:
@@ -88,6 +88,7 @@ async def test_continue_shows_the_top_of_the_next_page_of_every_list_and_keeps_t
             ):
                 await tab.go(stage.address(place), size)
                 await tab.sees(title, "#views [aria-current]")
+                await tab.until("document.querySelector('#page-after li')")  # the list beside a history sets the height
                 await turn_two_pages(tab, row, link)
 
 

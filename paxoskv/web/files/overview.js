@@ -21,6 +21,7 @@ export function showOverview() {
     verdict(silentS() ? "This node does not answer" : data.verdict),
     h("p", { class: "quiet" }, silentS() ? "This is its last known state." : prose(`${data.summary} ${survives(data)}`)),
     !silentS() && h("ul", { class: "problems" }, data.problems.map(problem)),
+    !silentS() && data.job_problems?.length > 0 && jobProblems(data.job_problems),
     h("h2", {}, "Members"),
     h(
       "ol",
@@ -50,9 +51,15 @@ function survives({ failure_tolerance: count }) {
   return `The cluster would survive the loss of any ${count === 1 ? "one node" : `${count} nodes`} now.`;
 }
 
-function problem({ severity, what, remedy, view }) {
-  const link = view && h("a", { href: address({ view }) }, `Show the ${view}`);
-  return h("li", { class: severity }, h("strong", {}, prose(what)), prose(remedy), link);
+function problem({ severity, what, remedy }) {
+  return h("li", { class: severity }, h("strong", {}, prose(what)), prose(remedy));
+}
+
+// These have their own heading, because the verdict counts only the problems of the cluster.
+function jobProblems(problems) {
+  const link = h("a", { href: address({ view: "jobs" }) }, "Show the jobs");
+  const rows = problems.map(({ severity, what }) => h("li", { class: severity }, h("strong", {}, what), link));
+  return h("div", { id: "job-problems", key: "jobs" }, h("h2", {}, "Jobs"), h("ul", { class: "problems" }, rows));
 }
 
 function memberRow(member, found) {
