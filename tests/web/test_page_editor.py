@@ -30,11 +30,38 @@ async def test_the_editor_grows_and_a_conflict_shows_the_changed_lines(stage: St
             await tab.replace("textarea", text)
             await tab.until(f"{FIELD}.offsetHeight > {least * size[1]} && {FIELD}.offsetHeight < {most * size[1]}")
         await stage.kv.put(key, LINES.replace("option60 = on", "option60 = off"))
+        await tab.sees("has changed since you began", "#draft")
         await tab.click("#draft .main")
         await tab.sees("option60 = off", "#draft ins")
         await tab.sees("57 unchanged lines", "#conflict")
         await tab.has_in_sight("#draft ins")
         await tab.until("document.activeElement.id === 'conflict' && !document.querySelector('#draft .main')")
+
+
+async def test_a_conflict_in_a_long_file_shows_only_the_changed_lines(stage: Stage) -> None:
+    await stage.kv.put("editor/long", f"first\n{LINES * 40}last")
+    async with stage.tab(place_of("editor/long"), "ana") as tab:
+        await tab.click("#edit", "Edit")
+        await stage.kv.put("editor/long", f"<b>top</b>\n{LINES * 40}bottom")
+        await tab.sees("has changed since you began", "#draft")
+        await tab.click("#draft .main")
+        await tab.sees("bottom", "#conflict")
+        shown = await tab.run("[...document.querySelectorAll('#conflict :is(ins, del)')].map((one) => one.textContent)")
+        assert shown == ["- first\n", "+ <b>top</b>\n", "- last\n", "+ bottom\n"]
+
+
+async def test_a_difference_holds_both_texts_whole(stage: Stage) -> None:
+    rng = random.Random(0)
+    pairs = [["\n".join(rng.choices("abc", k=rng.randrange(12))) for _ in range(2)] for _ in range(2000)]
+    pairs.append(["\n" * 65_000, "a\n" * 32_000])
+    script = """async (pairs) => {
+        const { difference } = await import("./page/difference.js");
+        const without = (sign, lines) => lines.filter((one) => one.sign !== sign).map((one) => one.line).join("\\n");
+        return pairs.map((pair) => difference(...pair)).map((lines) => [without("+", lines), without("-", lines)]);
+    }"""
+    async with stage.tab() as tab:
+        await tab.sees("Members")
+        assert await tab.run(f"({script})({json.dumps(pairs)})") == pairs
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
