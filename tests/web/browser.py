@@ -174,9 +174,9 @@ class Tab:
 
     async def _hits(self, find: str, times: int) -> bool:
         """Click, and return whether the element was still in its place."""
-        await self.until(f"({find}.scrollIntoView({{ block: 'nearest' }}), true)")
+        scroll = f"{find}.scrollIntoView({{ block: 'nearest' }})"  # each time: a note can push it out of the window
         middle = f"(({{ x, y, width, height }}) => [x + width / 2, y + height / 2])({find}.getBoundingClientRect())"
-        place = f"((at) => {find}.contains(document.elementFromPoint(...at)) && at)({middle})"
+        place = f"({scroll}, ((at) => {find}.contains(document.elementFromPoint(...at)) && at)({middle}))"
         before, at = None, await self.until(place)
         while at != before:
             before, at = at, await self.until(place)

@@ -22,11 +22,13 @@ async def test_restoring_asks_only_if_the_ttl_would_be_lost(stage: Stage) -> Non
         await tab.sees("with a TTL", ".history")
         await tab.click(".history a", "first")
         await tab.click(".restore")
+        await tab.sees("restored", "#notice")  # a late notice would replace the next one
         await tab.sees("first", "#entry > pre")
         assert await stage.kv.ttl("ttl/restored")
         await tab.click("#delete")
         await tab.sees("but without its TTL", "dialog")
         await tab.click("dialog .danger")
+        await tab.sees("Deleted", "#notice")
         await tab.sees("does not exist", "#entry")
         for answer, notice, stored in (("Cancel", "Nothing was", None), ("Make permanent", "restored", b"first")):
             await tab.click(".restore")
