@@ -78,7 +78,8 @@ async def test_the_leader_is_killed(tmp_path: Path, ports: PortLease, count: int
             # Kill the leader. Another node takes over, and writes go on.
             leader = await cluster.leader()
             leader.kill()
-            successor = await cluster.leader(number for number in cluster.nodes if number != leader.number)
+            survivors = [number for number in cluster.nodes if number != leader.number]
+            successor = await cluster.leader(among=survivors)
             assert successor is not leader
             await load.progress(MANY_WRITES)
 
@@ -143,11 +144,11 @@ async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts
             await away.serves()
             await load.progress(MANY_WRITES)
         await cluster.agreement()
-        assert (await away.status())["compacted_slot"] == 0, "it has copied a checkpoint instead of the slots"
+        assert (await away.status())["compacted_slot"] == 0, "it has copied a snapshot instead of the slots"
 
-        # With the leader dead, an election needs both remaining nodes.
+        # The returned node counts again: with the leader dead, an election needs both remaining nodes.
         (await cluster.leader()).kill()
-        await cluster.leader(node.number for node in cluster if node.runs)
+        await cluster.leader(among=[node.number for node in cluster if node.runs])
         cluster.start()
         await cluster.all_serve()
         await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
@@ -180,7 +181,7 @@ async def test_a_restart_finds_the_same_data_after_a_kill_and_after_a_clean_stop
         await load.progress(MANY_WRITES)
     for end in ("kill", "stop"):
         # Record the data, and end all nodes.
-        slot, _ = await cluster.agreement()
+        slot_before, _ = await cluster.agreement()
         before = {entry.key: entry async for entry in _everything(cluster)}
         if end == "kill":
             cluster.kill()
@@ -191,7 +192,8 @@ async def test_a_restart_finds_the_same_data_after_a_kill_and_after_a_clean_stop
         cluster.start()
         await cluster.all_serve()
         assert {entry.key: entry async for entry in _everything(cluster)} == before
-        assert (await cluster.agreement())[0] > slot
+        slot_after, _ = await cluster.agreement()
+        assert slot_after > slot_before
     await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
 

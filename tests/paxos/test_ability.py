@@ -3,6 +3,9 @@
 `view_of_node_1` takes one word for each node from 1 on, and the other nodes are unreachable. A word is the state of
 that node's disk. A "silent" node answers heartbeats but sends no report. So does a "rival", but its heartbeats imply a
 good disk. A "cut" node reports a good disk but answers no heartbeat. No peer calls itself able at first.
+
+A "full" disk stores promises but no votes, a "slow" one is late with a sync, and a "hung" one has stopped. Quorums are
+three nodes by default. With `phase2=2`, two votes choose a value, and an election needs four promises.
 """
 
 import pytest
@@ -52,15 +55,15 @@ def view_of_node_1(nodes, phase2=None, trip_s=0.0):
     ("nodes", "phase2", "verdict"),
     [
         ("good good good hung full", None, "able"),
-        ("good good rival full", None, "able"),
-        ("good good full full", 2, "able"),
-        ("good good silent full", None, "unknown"),
+        ("good good rival full", None, "able"),  # The rival has the third good disk.
+        ("good good full full", 2, "able"),  # Four nodes can promise, and two can vote.
+        ("good good silent full", None, "unknown"),  # The disk of node 3 may be good or bad.
         ("good good slow full", None, "unknown"),
         ("slow good good good full", None, "unknown"),
-        ("good good", None, "unknown"),
-        ("good good cut full", None, "unable"),
+        ("good good", None, "unknown"),  # No quorum answers, but no disk is known to be bad.
+        ("good good cut full", None, "unable"),  # Only two reachable nodes can vote.
         ("good good hung", None, "unable"),
-        ("good good good hung", 2, "unable"),
+        ("good good good hung", 2, "unable"),  # Only three nodes can promise.
         ("full good good good good", None, "unable"),
         ("hung good good good good", None, "unable"),
     ],
@@ -68,9 +71,7 @@ def view_of_node_1(nodes, phase2=None, trip_s=0.0):
 def test_being_able_and_being_unable_both_need_proof(nodes, phase2, verdict):
     """Node 1 is able if its own disk and those of a quorum are known to work, and unable if bad disks rule that out.
 
-    A slow disk or a missing report proves neither. `nodes` describes the nodes from 1 on.
-
-    Quorums are three nodes if `phase2` is None. If it is 2, an election needs four, and a full disk can still promise.
+    A slow disk or a missing report proves neither.
     """
     abilities = view_of_node_1(nodes, phase2)
     assert abilities.is_able(NOW, is_campaigning=False) == (verdict == "able")
@@ -92,20 +93,23 @@ def test_a_successor_is_another_voter_that_has_not_declined_itself():
     """A report lists the nodes that its sender knows to be able. `successor` picks one to take over from node 1."""
     abilities = view_of_node_1("good silent good silent")
 
-    # Node 2 names no usable node: 1 is ourselves, 3 does not call itself able, and 6 is no member.
+    # Node 2 names no usable node. Node 1 cannot succeed itself, and node 6 is no member. Node 3 has declined: it has
+    # sent a report of its own, in which it does not call itself able.
     abilities.on_report(2, Ability(disk=READY, able=(1, 3, 6)), NOW)
     assert abilities.successor() is None
 
-    # Now it names itself and node 4. Only its claim about itself is passed on.
+    # Now node 2 names itself and node 4, and the lower number wins. `able_peers` lists only the peers that have made
+    # the claim themselves.
     abilities.on_report(2, Ability(disk=READY, able=(2, 4)), NOW)
     assert (abilities.successor(), abilities.able_peers()) == (2, [2])
 
 
 @pytest.mark.parametrize(("trip_s", "full"), [(0.0, ()), (0.3, (2,))])
 def test_a_disk_report_expires_later_on_a_slow_link(trip_s, full):
-    """After one second, the report of node 2 has expired on a fast link, but not with round trips of 0.3 s.
+    """A report lasts for five round trips of its link (`trip_s`), and for at least 0.4 s.
 
-    `full()` lists the nodes whose disks are reported as full. READY is the good disk of node 1.
+    Node 2 has reported a full disk. One second later, `update` drops the expired reports, and `full()` lists the nodes
+    that still count as full. READY is the good disk of node 1.
     """
     abilities = view_of_node_1("good full", trip_s=trip_s)
     abilities.update(READY, NOW + 1)

@@ -11,6 +11,9 @@ and return (not rejected, effects). The default value is "x". A long Promise is 
 
 An AcceptAgain is an Accept without the value: it refers to the value of the earlier ballot `of`. An acceptor that does
 not have that value answers Lacks. `send_accept_again` proposes the value of LOW under MID.
+
+A slot is "open" until it is known to be chosen. A `Log` that is created with a `commit_slot` is that of a restarted
+node: its chosen votes are only on disk. The acceptor asks for them with a Load, and gets them in `on_read_back`.
 """
 
 from __future__ import annotations
@@ -66,6 +69,7 @@ def test_a_promise_is_persisted_before_it_is_sent() -> None:
 
 
 def test_a_lower_prepare_is_rejected_at_once() -> None:
+    """A rejection stores nothing, so it waits for no sync. `notes` are for operators, and `==` ignores them."""
     acceptor = Acceptor(node=1, log=Log(), promised=HIGH, first_answer=0)
     is_valid, out = send_prepare(acceptor, MID)
     assert not is_valid
@@ -77,7 +81,10 @@ def test_a_lower_prepare_is_rejected_at_once() -> None:
 def test_a_repeated_prepare_is_answered_again_without_a_new_record_under_a_new_answer_number() -> None:
     """P12: parts of the two answers must not be mixed, so each has a number of its own."""
     acceptor = Acceptor(node=1, log=Log(), promised=MID, first_answer=7)
-    first, second = send_prepare(acceptor, MID)[1], send_prepare(acceptor, MID)[1]
+
+    # MID is already promised, so both Prepares are repetitions. Their answers get the numbers 8 and 9.
+    _, first = send_prepare(acceptor, MID)
+    _, second = send_prepare(acceptor, MID)
     assert not first.persist
     assert not second.persist
     answers = [envelope.message for out in (first, second) for envelope in out.send_synced]
@@ -120,7 +127,8 @@ def test_a_promise_leaves_out_votes_below_the_slot_asked_for() -> None:
 def test_a_large_promise_travels_in_parts_of_one_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     """P32: a part is limited in bytes and in votes, but holds at least one vote.
 
-    Slots 1 and 2 fill the five bytes. Slot 4 is too large to share a part, and slots 5 to 7 reach the three votes.
+    The limits here are five bytes and three votes. Slots 1 and 2 fill the five bytes. Slot 4 is too large to share a
+    part, which leaves slot 3 alone too. Slots 5 to 7 reach the three votes.
     """
     monkeypatch.setattr(acceptor_module, "PART_BYTES_MAX", 5)
     monkeypatch.setattr(acceptor_module, "PART_VOTES_MAX", 3)
@@ -183,12 +191,16 @@ def test_a_stored_vote_also_records_the_commit_slot() -> None:
 
     # Slot 1 is chosen, and the record of the next vote says so.
     log.choose()
-    assert send_accept(acceptor, MID, slot=2)[1].persist == [SaveVote(slot=2, vote=Vote(MID, b"x"), commit_slot=1)]
+    _, out = send_accept(acceptor, MID, slot=2)
+    assert out.persist == [SaveVote(slot=2, vote=Vote(MID, b"x"), commit_slot=1)]
 
 
 @pytest.mark.parametrize("is_chosen", [False, True])
 def test_two_values_of_one_ballot_in_one_slot_are_refused(is_chosen: bool) -> None:
-    """P65: only a proposer that has lost its disk does this. The acceptor keeps its vote, and carries on."""
+    """P65: only a proposer that has lost its disk does this. The acceptor keeps its vote, and carries on.
+
+    `Implausible` refuses only this message, whereas a `log_conflict` would stop the node. MID prints as "2.1".
+    """
     log = Log()
     acceptor = Acceptor(node=1, log=log, promised=MID, first_answer=0)
     send_accept(acceptor, MID, slot=1, value=b"a")
@@ -281,7 +293,7 @@ def test_an_evicted_vote_is_read_back_and_compared_before_accepting() -> None:
 
 def test_accept_again_that_does_not_match_the_vote_on_disk_asks_for_the_value() -> None:
     """A restarted acceptor has "c" in slot 3, chosen under LOW, only on disk. `on_read_back` delivers that vote."""
-    # The proposal refers to its value by a ballot that differs from that of the stored vote.
+    # The proposal names a ballot other than LOW, so the acceptor cannot tell whether it means "c".
     acceptor, _ = restarted_acceptor_after(AcceptAgain(ballot=HIGH, slot=3, of=NO_BALLOT, commit_slot=0))
     out = Effects()
     acceptor.on_read_back(VOTES_ON_DISK, out)
@@ -289,18 +301,21 @@ def test_accept_again_that_does_not_match_the_vote_on_disk_asks_for_the_value() 
 
     # The leader sends the value itself, which equals the chosen one.
     out = Effects()
-    assert acceptor.on_accept(3, Accept(ballot=HIGH, slot=3, value=b"c", commit_slot=0), out)
+    assert acceptor.on_accept(sender=3, msg=Accept(ballot=HIGH, slot=3, value=b"c", commit_slot=0), out=out)
     assert out == Effects(send_synced=[Envelope(to=3, message=Accepted(ballot=HIGH, slot=3))])
 
 
 def test_a_second_value_of_a_ballot_whose_vote_is_on_disk_is_refused_when_repeated() -> None:
-    """`Implausible` closes the sender's connection, so it can be raised only while a message is being handled."""
+    """One ballot must not propose two values in a slot, but the acceptor finds that out only after a disk read.
+
+    `Implausible` closes the connection of the message that is being handled, so it has to wait for the next Accept.
+    """
     acceptor = Acceptor(node=1, log=Log(commit_slot=4, compacted_slot=2), promised=LOW, first_answer=0)
     out = Effects()
 
     # On disk, slot 3 holds "c" under the same ballot. The acceptor has to load that first.
     msg = Accept(ballot=LOW, slot=3, value=b"other", commit_slot=0)
-    assert acceptor.on_accept(2, msg, out)
+    assert acceptor.on_accept(sender=2, msg=msg, out=out)
 
     # It finds the mismatch, and sends nothing.
     out = Effects()
@@ -309,7 +324,7 @@ def test_a_second_value_of_a_ballot_whose_vote_is_on_disk_is_refused_when_repeat
 
     # The repeated Accept is refused.
     with pytest.raises(Implausible, match="two values in slot 3"):
-        acceptor.on_accept(2, msg, out)
+        acceptor.on_accept(sender=2, msg=msg, out=out)
 
 
 def test_only_a_limited_number_of_proposals_wait_for_votes_from_disk() -> None:
@@ -319,9 +334,9 @@ def test_only_a_limited_number_of_proposals_wait_for_votes_from_disk() -> None:
 
     # A hundred proposals arrive for chosen slots that are only on disk.
     for slot in range(1, 101):
-        acceptor.on_accept(2, Accept(ballot=MID, slot=slot, value=b"x", commit_slot=0), out)
+        acceptor.on_accept(sender=2, msg=Accept(ballot=MID, slot=slot, value=b"x", commit_slot=0), out=out)
 
-    # When the votes are loaded, only UNREAD_MAX proposals are left to answer.
+    # The acceptor has kept UNREAD_MAX of them, and answers those when the votes are loaded. A leader repeats the rest.
     out = Effects()
     acceptor.on_read_back([(slot, Vote(LOW, b"x")) for slot in range(1, 101)], out)
     assert len(out.send_synced) == UNREAD_MAX
@@ -331,11 +346,12 @@ def test_only_a_limited_number_of_proposals_wait_for_votes_from_disk() -> None:
 def test_an_accept_for_a_trimmed_slot_is_acknowledged(by_reference: bool) -> None:
     """P2b, P50: no vote is left to compare with, but Paxos guarantees that the proposal has the chosen value."""
     log = Log(commit_slot=4, compacted_slot=2)
-    out = (
-        send_accept_again(log, slot=2)
-        if by_reference
-        else send_accept(Acceptor(node=1, log=log, promised=MID, first_answer=0), MID, slot=2)[1]
-    )
+
+    # Slot 2 is chosen, and remains only in a snapshot.
+    if by_reference:
+        out = send_accept_again(log, slot=2)
+    else:
+        _, out = send_accept(Acceptor(node=1, log=log, promised=MID, first_answer=0), MID, slot=2)
     assert out == Effects(send_synced=[Envelope(MID.node, Accepted(ballot=MID, slot=2))])
 
 
@@ -358,7 +374,7 @@ def test_a_promise_raised_by_an_accept_without_room_is_durable_too(monkeypatch: 
     log = Log(commit_slot=0, open_votes={5: Vote(LOW, b"full")})
     acceptor = Acceptor(node=1, log=log, promised=LOW, first_answer=0)
 
-    # The memory for open votes is full. Slot 2 gets no vote, but the higher ballot is stored.
+    # The vote in slot 5 exceeds the one byte that open votes may use. Slot 2 gets no vote, but MID is stored.
     _, out = send_accept(acceptor, MID, slot=2)
     assert out == Effects(persist=[SavePromise(MID)])
 
@@ -377,7 +393,7 @@ def test_a_promise_stays_small_however_many_chosen_records_are_damaged() -> None
         known_slot=99_999,
     )
     acceptor, out = Acceptor(node=1, log=log, promised=LOW, first_answer=0), Effects()
-    acceptor.on_prepare(2, Prepare(ballot=MID, from_slot=1), out)
+    acceptor.on_prepare(sender=2, msg=Prepare(ballot=MID, from_slot=1), out=out)
     [envelope] = out.send_synced
     assert envelope.message == Promise(
         ballot=MID,
@@ -414,7 +430,10 @@ def test_accept_again_renews_the_vote_for_a_value_that_the_acceptor_has() -> Non
 
 
 def test_accept_again_for_a_slot_chosen_under_another_ballot_asks_for_the_value() -> None:
-    """The proposal refers to the value of ballot LOW. Only the value itself can show that it is the chosen one."""
+    """The proposal refers to the value of LOW, but "x" was chosen under another ballot.
+
+    The acceptor cannot tell whether the two values are equal until it sees the proposed one.
+    """
     log = Log()
     log.record(1, Vote(Ballot(round=1, node=3), b"x"))
     log.choose()
@@ -438,12 +457,16 @@ def test_a_new_vote_repairs_the_damaged_record_of_a_chosen_slot() -> None:
 
 
 def test_recall_answers_only_for_open_and_undamaged_slots() -> None:
-    """P5: a peer that repairs its journal sends Recall to ask for our vote. "No vote" must be certain."""
+    """P5: a peer that repairs its journal sends Recall to ask for our vote in a slot.
+
+    An empty answer means that we have never voted there, which a damaged record cannot show. Slots that we know to be
+    chosen are fetched with another message.
+    """
     # Slots up to 4 are chosen. Slot 5 has a vote, slot 6 is damaged, and slot 7 is empty.
     log = Log(commit_slot=1, open_votes={5: Vote(LOW, b"e")}, faulty=[2, 6], compacted_slot=0, known_slot=4)
     out = Effects()
     for slot in range(1, 8):
-        Acceptor(node=1, log=log, promised=MID, first_answer=0).on_recall(3, Recall(slot=slot), out)
+        Acceptor(node=1, log=log, promised=MID, first_answer=0).on_recall(sender=3, msg=Recall(slot=slot), out=out)
     answers = [Recalled(slot=5, votes=((5, Vote(LOW, b"e")),)), Recalled(slot=7, votes=())]
     assert out == Effects(send_synced=[Envelope(to=3, message=message) for message in answers])
 
@@ -454,4 +477,5 @@ def test_accept_again_on_a_full_disk_raises_the_promise_but_gets_no_vote():
     log.on_disk(is_full=True)
     acceptor = Acceptor(node=1, log=log, promised=MID, first_answer=0)
     assert acceptor.on_accept_again(HIGH.node, AcceptAgain(ballot=HIGH, slot=1, of=LOW, commit_slot=0), out)
-    assert (acceptor.promised, out.persist, out.send_now, out.send_synced) == (HIGH, [SavePromise(HIGH)], [], [])
+    assert acceptor.promised == HIGH
+    assert out == Effects(persist=[SavePromise(HIGH)])

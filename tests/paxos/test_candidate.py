@@ -6,6 +6,8 @@ suffice yet. In a Promise, `faulty` lists damaged records, and `known_slot` cove
 There are three nodes by default. `promise({slot: vote})` builds a Promise for the candidate's ballot, which is round 5
 of node 1. A long Promise comes in `parts` that share one `answer` number. `on_promise` returns whether a message is
 progress, and `best_informed` returns the highest reported commit slot and its node.
+
+The votes are of the earlier ballots LOW < HIGH. `values` lists the recovered values in the order of their slots.
 """
 
 from __future__ import annotations
@@ -116,7 +118,8 @@ def test_parts_of_two_answers_are_never_put_together() -> None:
     candidate = new_candidate()
     candidate.on_promise(sender=1, msg=promise())
 
-    # Part 0 of one answer and part 1 of another would omit slot 3.
+    # Node 2 has votes in slots 1 to 4. Answer 1 splits them after slot 2. Answers 2 and 0 leave out slot 1 as chosen,
+    # and split after slot 3. Part 0 of answer 1 with part 1 of either would omit slot 3.
     candidate.on_promise(sender=2, msg=promise({1: Vote(LOW, b"a"), 2: Vote(LOW, b"b")}, part=0, parts=2, answer=1))
     for other in (2, 0):
         candidate.on_promise(sender=2, msg=promise({4: Vote(LOW, b"d")}, part=1, parts=2, commit_slot=1, answer=other))
@@ -143,12 +146,10 @@ def test_an_incomplete_promise_does_not_block_the_next_one() -> None:
 
 
 def test_the_value_of_a_slot_is_that_of_the_highest_ballot() -> None:
-    """P2c: the order of the reports does not matter. Each value here is the text of its ballot.
-
-    `safe_vote` takes one {slot: vote} for each acceptor. HIGH is round 3 of node 3, and prints as "3.3".
-    """
-    for votes in ([LOW, HIGH], [HIGH, LOW]):
-        assert safe_vote([{1: Vote(ballot, str(ballot).encode())} for ballot in votes], slot=1).value == b"3.3"
+    """P2c: `safe_vote` takes one {slot: vote} for each acceptor. Their order does not matter."""
+    low, high = {1: Vote(LOW, b"low")}, {1: Vote(HIGH, b"high")}
+    assert safe_vote([low, high], slot=1).value == b"high"
+    assert safe_vote([high, low], slot=1).value == b"high"
 
 
 def test_a_gap_is_filled_with_a_noop_only_below_a_vote() -> None:
@@ -190,12 +191,16 @@ def test_recovering_a_slot_needs_enough_undamaged_reports_to_meet_every_quorum(n
 
     Every majority must include an intact record. With an even number of nodes, half of them ensure that.
     """
-    for enough in (False, True):
-        candidate, intact = new_candidate(nodes), needed if enough else needed - 1
+
+    def recovered_with(intact: int) -> list[Vote] | None:
+        candidate = new_candidate(nodes)
         for node in range(1, nodes + 1):
-            candidate.on_promise(node, promise({1: Vote(LOW, b"a")}) if node <= intact else promise(faulty=(1,)))
-        found = candidate.recovered(commit_slot=0)
-        assert (found and values(found)) == ([b"a"] if enough else None)
+            report = promise({1: Vote(LOW, b"a")}) if node <= intact else promise(faulty=(1,))
+            candidate.on_promise(node, report)
+        return candidate.recovered(commit_slot=0)
+
+    assert recovered_with(intact=needed - 1) is None
+    assert values(recovered_with(intact=needed)) == [b"a"]
 
 
 def test_recovery_extends_to_a_damaged_slot_above_all_votes() -> None:
@@ -209,6 +214,7 @@ def test_recovery_extends_to_a_damaged_slot_above_all_votes() -> None:
 
 
 def test_all_reports_count_not_only_the_first_quorum() -> None:
+    """Nodes 1 and 2 are already a quorum, but the higher vote in the later promise of node 3 still wins."""
     candidate = new_candidate()
     candidate.on_promise(sender=1, msg=promise())
     candidate.on_promise(sender=2, msg=promise({1: Vote(LOW, b"low")}))
@@ -225,12 +231,12 @@ def test_a_promise_does_not_count_for_chosen_slots_that_the_acceptor_cannot_read
     candidate.on_promise(sender=2, msg=promise(commit_slot=1, known_slot=4, faulty=(2,)))
     assert candidate.best_informed() == (1, 2)
 
-    # Recovery can therefore begin only after slot 4.
+    # Only node 1 reports on slots 2 to 4, which is no quorum. Recovery succeeds only if it begins after them.
     for commit_slot in (1, 2, 3):
         assert candidate.recovered(commit_slot) is None
     assert values(candidate.recovered(commit_slot=4)) == [b"e"]
 
-    # With the votes of node 3, it covers slots 2 to 4 as well.
+    # Node 3 gives the second report on slots 2 to 4, so they can be recovered too.
     candidate.on_promise(sender=3, msg=promise({slot: Vote(LOW, b"%d" % slot) for slot in (2, 3, 4)}))
     assert values(candidate.recovered(commit_slot=1)) == [b"2", b"3", b"4", b"e"]
 
@@ -279,7 +285,7 @@ def test_a_candidate_waits_only_for_disks_that_would_complete_a_quorum():
     candidate = new_candidate(nodes=5)
     candidate.on_promise(sender=1, msg=promise())
 
-    # Node 2 is syncing, but would give only the second of three promises.
+    # Five nodes need three promises. Node 2 is syncing, but would give only the second.
     candidate.on_ack(sender=2, promised=OUR_BALLOT)
     assert candidate.awaited_disks(heard=[2, 3]) == []
 

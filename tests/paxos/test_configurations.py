@@ -20,26 +20,31 @@ FOUNDING = Quorums.of([1, 2, 3])
 
 @given(st.integers(1, 6), st.lists(st.booleans(), max_size=40))
 def test_a_change_of_members_takes_effect_alpha_slots_after_its_own(alpha: int, log: list[bool]) -> None:
-    """`log` says for each slot whether it holds a change of members.
+    """A change that is chosen in slot s rules from slot s + alpha on. `log` says which slots hold a change.
 
-    `after` applies one slot. It adds a change to the `known` configurations, unless the previous one is still pending.
+    `after` returns the state after one more slot. It adds a change to the `known` configurations, but ignores it if the
+    previous change has not taken effect yet.
     """
     # Apply the log. Keep the state after each slot, and a plain table of the expected members of every slot.
-    quorums_of = dict.fromkeys(range(1, len(log) + 2 * alpha + 2), FOUNDING)
+    slots = range(1, len(log) + 2 * alpha + 2)  # These reach well beyond the effect of the last change.
+    expected = dict.fromkeys(slots, FOUNDING)
     states = [Configurations((Configuration(first_slot=1, quorums=FOUNDING),), alpha)]
     for slot, is_change in enumerate(log, 1):
         members = [slot, 100, 101]  # Each change gets a different set.
-        states.append(after(states[-1], slot, change(members) if is_change else b"x"))
-        if len(states[-1].known) > len(states[-2].known):
-            quorums_of.update((later, Quorums.of(members)) for later in quorums_of if later >= slot + alpha)
+        value = change(members) if is_change else b"an ordinary write"
+        states.append(after(states[-1], slot, value))
+        is_change_added = len(states[-1].known) > len(states[-2].known)
+        if is_change_added:
+            expected.update((later, Quorums.of(members)) for later in expected if later >= slot + alpha)
 
-    # Each state knows the members of the next `alpha` slots. `open_to` is the last of those before a change.
+    # Each state knows the members of the next `alpha` slots. `at` returns the configuration of the first of them, and
+    # `open_to`, the last of them that has the same members.
     for applied_slot, state in enumerate(states):
         configuration, open_to = state.at(applied_slot)
-        assert configuration.quorums == quorums_of[applied_slot + 1]
+        assert configuration.quorums == expected[applied_slot + 1]
         for slot in range(applied_slot + 1, applied_slot + alpha + 1):
-            assert state.of_slot(slot).quorums == quorums_of[slot]
-            assert (slot <= open_to) == (quorums_of[slot] == quorums_of[applied_slot + 1])
+            assert state.of_slot(slot).quorums == expected[slot]
+            assert (slot <= open_to) == (expected[slot] == expected[applied_slot + 1])
         assert applied_slot < open_to <= applied_slot + alpha
 
 

@@ -5,6 +5,7 @@
 The peers are nodes 2 and 3 by default. `begin_round` sends heartbeats, and returns the number that an `ack` echoes.
 `hears` says whether one peer has answered lately, and `reaches` whether a quorum has. Lately means within the election
 timeout of 0.4 s, but `hears` has more "patience" with a slow link. `on_down` reports that a peer has died.
+`answer_new_round` begins a round at T0, which one peer answers at once.
 
 A leader also sends rounds to confirm reads. Those go only to the fastest quorum, or to all peers if none is known.
 """
@@ -33,6 +34,11 @@ def new_connectivity() -> Connectivity:
 
 def ack(number: int) -> HeartbeatAck:
     return HeartbeatAck(ballot=NO_BALLOT, round=number, promised=NO_BALLOT)
+
+
+def answer_new_round(links: Connectivity, peer: int, quorum_peers: int = 1) -> None:
+    number = links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=quorum_peers, now=T0, out=Effects())
+    links.on_ack(sender=peer, msg=ack(number), now=T0)
 
 
 def test_a_round_is_a_heartbeat_to_every_peer_under_a_new_number() -> None:
@@ -86,9 +92,7 @@ def test_the_connected_flag_says_whether_a_quorum_is_reached() -> None:
     links = new_connectivity()
 
     # Node 2 answers the first round, which makes a quorum.
-    links.on_ack(
-        sender=2, msg=ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())), now=T0
-    )
+    answer_new_round(links, peer=2)
 
     # The next heartbeat says so.
     out = Effects()
@@ -113,7 +117,9 @@ def test_a_late_ack_never_takes_back_a_newer_one() -> None:
     links = new_connectivity()
     old = links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())
     new = links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0 + 0.3, out=Effects())
-    links.on_ack(sender=2, msg=ack(new), now=T0)
+
+    # The answers come in reverse order. Each is dated like its round, so that the link gets no extra patience.
+    links.on_ack(sender=2, msg=ack(new), now=T0 + 0.3)
     links.on_ack(sender=2, msg=ack(old), now=T0)
     assert links.hears(2, T0 + 0.6), "the timeout of 0.4 s counts from the newer round"
 
@@ -122,8 +128,12 @@ def test_a_distant_peer_is_heard_however_many_rounds_begin_meanwhile() -> None:
     """Reads begin thousands of rounds a second, so rounds must be forgotten by age and not by count."""
     links = new_connectivity()
     first = links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())
+
+    # Another 3,000 rounds begin within 0.3 s.
     for number in range(3_000):
         links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0 + number / 10_000, out=Effects())
+
+    # The answer to the first round still counts. It is dated T0, so that the link gets no extra patience.
     links.on_ack(sender=2, msg=ack(first), now=T0)
     assert links.hears(2, T0 + 0.3)
 
@@ -146,9 +156,8 @@ def test_the_quorum_time_is_that_of_the_oldest_ack_needed() -> None:
 
     # Three peers answer rounds that began 0.1 s apart. Two are needed, so the second newest counts.
     for peer, later_s in ((2, 0.0), (3, 0.1), (4, 0.2)):
-        links.on_ack(
-            peer, ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=2, now=T0 + later_s, out=Effects())), T0
-        )
+        number = links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=2, now=T0 + later_s, out=Effects())
+        links.on_ack(peer, ack(number), now=T0 + later_s + 0.01)
     assert links.reached_s(quorum_peers=2, now=T0 + 9) == T0 + 0.1
     assert links.reached_s(quorum_peers=0, now=T0 + 9) == T0 + 9, "a quorum of one is always there"
 
@@ -156,9 +165,7 @@ def test_the_quorum_time_is_that_of_the_oldest_ack_needed() -> None:
 def test_the_quorum_time_is_unknown_once_too_many_peers_are_down() -> None:
     """`reached_s` returns the time of the last contact with a whole quorum."""
     links = new_connectivity()
-    links.on_ack(
-        sender=2, msg=ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())), now=T0
-    )
+    answer_new_round(links, peer=2)
     assert links.reached_s(quorum_peers=1, now=T0) == T0
     links.on_down(2)
     assert links.reached_s(quorum_peers=1, now=T0) is None
@@ -166,11 +173,9 @@ def test_the_quorum_time_is_unknown_once_too_many_peers_are_down() -> None:
 
 def test_a_peer_whose_process_is_gone_is_not_heard_any_more() -> None:
     links = new_connectivity()
-    links.on_ack(
-        sender=2, msg=ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())), now=T0
-    )
+    answer_new_round(links, peer=2)
     links.on_down(2)
-    links.on_down(3)
+    links.on_down(3)  # The death of a peer that has never answered is harmless.
     assert not links.hears(2, T0)
 
 
@@ -198,18 +203,17 @@ def test_a_read_round_asks_only_the_fastest_peers_that_make_a_quorum() -> None:
 def test_while_too_few_have_answered_all_are_asked_for_reads() -> None:
     """A quorum needs two peers here, and only node 4 is known to be fast."""
     links = Connectivity(peers=(2, 3, 4, 5), timing=TIMING, first_round=FIRST_ROUND)
-    links.on_ack(
-        sender=4, msg=ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=2, now=T0, out=Effects())), now=T0
-    )
+    answer_new_round(links, peer=4, quorum_peers=2)
     assert peers_asked_for_a_read(links, quorum_peers=2) == [2, 3, 4, 5]
 
 
 def test_the_fastest_peer_is_forgotten_for_reads_when_the_members_change() -> None:
-    """P17: the fastest peer may have lost its vote, as node 2 does here."""
+    """P17: the fastest peer may have lost its vote, as node 2 does here.
+
+    `peers` get heartbeats, and `members` vote. With no fastest peer known, the next read asks all peers.
+    """
     links = new_connectivity()
-    links.on_ack(
-        sender=2, msg=ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())), now=T0
-    )
+    answer_new_round(links, peer=2)
     links.on_members(peers=(2, 3, 4), members=(1, 3, 4))
     assert peers_asked_for_a_read(links) == [2, 3, 4]
 
@@ -226,6 +230,7 @@ def test_one_of_two_required_acks_is_not_a_quorum() -> None:
 
 
 def test_reads_are_not_confirmed_with_dead_peers_or_non_members() -> None:
+    """`peers` get heartbeats, but only `members` vote. `is_due` says whether the next regular round should begin."""
     links = new_connectivity()
     links.on_members(peers=(2, 3, 4), members=(1, 2, 3))
 
@@ -248,15 +253,13 @@ def test_an_ack_from_a_non_member_proves_a_link_but_not_a_quorum() -> None:
 
     # Nodes 3 and 4 answer, but have no vote.
     for peer in (3, 4):
-        links.on_ack(peer, ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())), T0)
+        answer_new_round(links, peer)
     assert links.hears(4, T0)
     assert not links.reaches(quorum_peers=1, now=T0)
     assert links.reached_s(quorum_peers=1, now=T0) is None
 
     # Node 2 is a member.
-    links.on_ack(
-        sender=2, msg=ack(links.begin_round(OUR_BALLOT, commit_slot=0, quorum_peers=1, now=T0, out=Effects())), now=T0
-    )
+    answer_new_round(links, peer=2)
     assert links.reaches(quorum_peers=1, now=T0)
     assert links.reached_s(quorum_peers=1, now=T0) == T0
 
@@ -289,12 +292,9 @@ def test_only_a_follower_sends_fewer_heartbeats_on_slow_links() -> None:
     for ballot in (OUR_BALLOT, NO_BALLOT):
         links = new_connectivity()
 
-        # After a round trip of 0.25 s, only the leader keeps the normal interval.
-        links.on_ack(
-            sender=2,
-            msg=ack(links.begin_round(ballot, commit_slot=0, quorum_peers=1, now=T0, out=Effects())),
-            now=T0 + 0.25,
-        )
+        # A round trip of 0.25 s makes the link slow. After the next round, only the leader keeps the normal interval.
+        number = links.begin_round(ballot, commit_slot=0, quorum_peers=1, now=T0, out=Effects())
+        links.on_ack(sender=2, msg=ack(number), now=T0 + 0.25)
         links.begin_round(ballot, commit_slot=0, quorum_peers=1, now=T0 + 0.25, out=Effects())
         assert links.is_due(T0 + 0.25 + TIMING.heartbeat_s) == (ballot == OUR_BALLOT)
         assert links.is_due(T0 + 0.25 + TIMING.idle_follower_s)
@@ -307,4 +307,5 @@ def test_a_follower_with_quick_links_is_a_rival_for_two_timeouts() -> None:
     """
     links = new_connectivity()
     links.on_heartbeat(2, Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=1, connected=True), T0)
-    assert [links.rival(T0 + timeouts * TIMING.election_timeout_s) for timeouts in (1.9, 2.1)] == [2, None]
+    assert links.rival(now=T0 + 1.9 * TIMING.election_timeout_s) == 2
+    assert links.rival(now=T0 + 2.1 * TIMING.election_timeout_s) is None

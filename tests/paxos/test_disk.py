@@ -43,14 +43,16 @@ def test_a_slow_disk_that_makes_progress_is_not_stalled() -> None:
 def test_a_finished_write_also_finishes_all_earlier_ones() -> None:
     disk = DiskProgress(TIMEOUT_S)
     disk.issue(now=10.0)
-    disk.on_written(disk.issue(now=10.0), now=10.1)
+    ticket = disk.issue(now=10.0)
+    disk.on_written(ticket, now=10.1)
     assert not disk.is_stalled(now=99.0)
 
 
 def test_idle_time_before_a_write_does_not_count() -> None:
     """The timeout of 0.4 s counts from the start of the second write, and not from the end of the first."""
     disk = DiskProgress(TIMEOUT_S)
-    disk.on_written(disk.issue(now=10.0), now=10.1)
+    ticket = disk.issue(now=10.0)
+    disk.on_written(ticket, now=10.1)
     disk.issue(now=50.0)
     assert not disk.is_stalled(now=50.39)
 
@@ -73,7 +75,10 @@ def test_a_full_disk_is_stalled_whatever_it_still_writes() -> None:
 
 
 def test_a_finished_write_reports_the_highest_durable_commit_slot() -> None:
-    """Each stored vote also records the commit slot of its time."""
+    """Each stored vote also records how far the log was chosen when it was cast: its `commit_slot`.
+
+    `on_written` returns the highest of those among the writes that it finishes, or 0 if there is none.
+    """
     disk = DiskProgress(TIMEOUT_S)
     ballot = Ballot(round=1, node=1)
     first = disk.issue(
@@ -89,28 +94,32 @@ def test_a_finished_write_reports_the_highest_durable_commit_slot() -> None:
     assert disk.on_written(second, now=1.2) == 6
 
     # A promise records no commit slot.
-    assert disk.on_written(disk.issue(now=1.3, writes=[SavePromise(ballot)]), now=1.4) == 0
+    ticket = disk.issue(now=1.3, writes=[SavePromise(ballot)])
+    assert disk.on_written(ticket, now=1.4) == 0
 
     # But its sync also covers an earlier vote.
     disk.issue(now=1.5, writes=[SaveVote(slot=8, vote=Vote(ballot, b""), commit_slot=7)])
-    assert disk.on_written(disk.issue(now=1.5, writes=[SavePromise(Ballot(round=2, node=1))]), now=1.6) == 7
+    ticket = disk.issue(now=1.5, writes=[SavePromise(Ballot(round=2, node=1))])
+    assert disk.on_written(ticket, now=1.6) == 7
 
 
 def test_slowness_is_lasting_only_after_two_recent_syncs_or_while_one_hangs():
-    """`lasting_sync_s` estimates the time of a sync, and ignores a single slow one in the past.
+    """One slow sync in the past does not make a slow disk.
 
-    `sync_s` counts that one too.
+    `sync_s` is the duration of the last sync, and `lasting_sync_s` that of the shorter of the last two. A sync that is
+    still running raises both.
     """
     disk = DiskProgress(TIMEOUT_S)
 
-    # A sync that is still running counts.
+    # The first sync has been running for 1 s.
     ticket = disk.issue(now=10.0)
     assert disk.lasting_sync_s(now=11.0) == 1.0
 
-    # Once it has finished, it is a single outlier.
+    # It finishes after 2 s, and is then a single outlier.
     disk.on_written(ticket, now=12.0)
     assert (disk.sync_s(now=12.0), disk.lasting_sync_s(now=12.0)) == (2.0, 0.0)
 
-    # After a second slow sync, the shorter of the two counts for sixty seconds.
-    disk.on_written(disk.issue(now=13.0), now=16.0)
+    # A second sync takes 3 s. The shorter of the two counts for sixty seconds, until time 76.
+    ticket = disk.issue(now=13.0)
+    disk.on_written(ticket, now=16.0)
     assert (disk.lasting_sync_s(now=75.0), disk.lasting_sync_s(now=77.0)) == (2.0, 0.0)

@@ -6,6 +6,9 @@ Node 1 is one of three by default, and starts at T0. `hear_leader(node, ballot, 
 returns True if that is a new leader to follow. `lost_leader` gives up a leader that has been silent for too long, and
 `on_gone` one that has died or resigned. Each pre-vote has a random `attempt` number, which is never 0. LONG_S exceeds
 every timeout.
+
+The ballots LOW < HIGH belong to nodes 2 and 3. `is_granted` says whether a quorum consents, counting node 1. `yield_to`
+records that node 1 has promised the ballot of another candidate.
 """
 
 from __future__ import annotations
@@ -83,7 +86,7 @@ def test_a_silent_leader_is_given_up_once_after_a_random_timeout() -> None:
             assert not election.may_start_pre_vote(T0 + patience_ms / 1000)
             patience_ms += 1
         assert election.leader is None
-        assert not election.lost_leader(T0 + LONG_S)
+        assert not election.lost_leader(T0 + LONG_S), "the loss is reported only once"
         waits.add(patience_ms)
 
     # The waits are spread over the timeout of 400 ms plus up to 200 ms of jitter.
@@ -132,6 +135,7 @@ def test_a_reply_to_another_pre_vote_does_not_count() -> None:
 
 
 def test_replies_do_not_count_while_no_pre_vote_is_running() -> None:
+    """The attempt number 0 stands for "no pre-vote", so replies that carry it must not win one."""
     election = new_election()
     election.on_pre_vote_reply(sender=2, attempt=0)
     election.on_pre_vote_reply(sender=3, attempt=0)
@@ -144,6 +148,7 @@ def test_pre_vote_numbers_differ_after_a_restart() -> None:
 
 
 def test_hearing_a_new_leader_cancels_the_pre_vote() -> None:
+    """Without the leader, the consent of node 2 would complete a quorum."""
     election = new_election()
     attempt = election.start_pre_vote(T0)
     election.hear_leader(2, LOW, T0)
@@ -160,7 +165,10 @@ def test_an_unanswered_pre_vote_is_repeated() -> None:
 
 
 def test_the_wait_after_a_loss_is_random_grows_and_is_bounded() -> None:
-    """P19: the upper bound of the wait doubles with each lost election, up to 0.8 s."""
+    """P19: the upper bound of the wait doubles with each lost election, up to 0.8 s.
+
+    `back_off` records a loss. The wait lasts until the first millisecond in which a pre-vote may start.
+    """
     bounds = [0.05, 0.1, 0.2, 0.4, 0.8, 0.8, 0.8]
     longest = [0.0] * len(bounds)
 
@@ -217,7 +225,8 @@ def test_the_end_of_a_leader_ends_only_the_wait_for_that_node(candidate: int, wa
 
     # Node 2 dies. We keep waiting only if the promise went to another node.
     election.on_gone(2, T0)
-    assert election.may_start_pre_vote(T0 + TIMING.heartbeat_s) is not waits
+    is_waiting = not election.may_start_pre_vote(T0 + TIMING.heartbeat_s)
+    assert is_waiting == waits
 
 
 def test_a_candidate_that_makes_progress_is_awaited_until_it_is_silent_or_gone() -> None:
@@ -246,7 +255,7 @@ def test_a_node_defers_to_a_better_informed_peer_only_once() -> None:
     election = new_election()
     now = T0 + LONG_S
 
-    # The first call delays the pre-vote, and the second does not.
+    # The first call delays the pre-vote by `election_jitter_s`. The second call is refused.
     assert election.defer(now)
     assert not election.may_start_pre_vote(now)
     assert election.may_start_pre_vote(now + TIMING.election_jitter_s)
@@ -264,7 +273,10 @@ def test_a_single_node_wins_its_pre_vote_at_once() -> None:
 
 
 def test_a_change_of_members_cancels_the_pre_vote() -> None:
-    """P17: replies of old and new members must not add up to a quorum."""
+    """P17: replies of old and new members must not add up to a quorum.
+
+    Nodes 1 and 4 are a quorum of the new members, but the pre-vote began under the old ones.
+    """
     election = new_election()
     attempt = election.start_pre_vote(T0)
     election.on_members(Quorums.of([1, 4, 5]))
@@ -273,7 +285,10 @@ def test_a_change_of_members_cancels_the_pre_vote() -> None:
 
 
 def test_once_the_leader_of_a_higher_ballot_is_gone_one_of_a_lower_is_heard() -> None:
-    """P17: former members may elect a leader with a higher ballot than that of the current members' leader."""
+    """P17: a lower ballot is ignored only while the leader of the higher one is there.
+
+    After a change of members, the former members may elect a leader whose ballot exceeds that of the real one.
+    """
     election = new_election()
     election.hear_leader(3, HIGH, T0)
     assert not election.hear_leader(2, LOW, T0)
@@ -291,6 +306,6 @@ def test_a_rival_is_awaited_only_while_it_is_heard_and_never_beyond_the_patience
     assert election.awaits_rival(patience_s=LONG_S, now=T0 + 0.9 * TIMING.election_timeout_s)
     assert not election.awaits_rival(patience_s=LONG_S, now=T0 + 1.1 * TIMING.election_timeout_s)
 
-    # Repeated announcements do not extend the wait beyond `patience_s`.
+    # A fresh announcement of the same ballot does not help, because `patience_s` counts from the first.
     election.on_rival(LOW, T0 + LONG_S + 1)
     assert not election.awaits_rival(patience_s=LONG_S, now=T0 + LONG_S + 1)

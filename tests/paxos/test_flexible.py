@@ -62,15 +62,18 @@ def promise(votes: tuple[tuple[int, Vote], ...] = (), faulty: tuple[int, ...] = 
 def test_a_phase_1_quorum_elects(phase1: int, phase2: int) -> None:
     candidate = Candidate(OUR_BALLOT, quorums(phase2))
 
-    # Before the promise of `node`, the candidate has `node - 1` promises.
-    for node in range(1, 6):
-        assert candidate.has_quorum() == (node > phase1)
-        candidate.on_promise(node, promise())
+    # The nodes promise one by one.
+    for promises_so_far, next_node in enumerate((1, 2, 3, 4, 5)):
+        assert candidate.has_quorum() == (promises_so_far >= phase1)
+        candidate.on_promise(next_node, promise())
 
 
 @each_size
 def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, phase2: int) -> None:
-    """P5, P13: the vote that was chosen may be the one that is damaged."""
+    """P5, P13: the vote that was chosen may be the one that is damaged.
+
+    `recovered` returns the votes to propose again, or None if the promises do not suffice yet.
+    """
     candidate = Candidate(OUR_BALLOT, quorums(phase2))
 
     # A phase-1 quorum promises, but the record of node 2 for slot 1 is damaged.
@@ -81,7 +84,8 @@ def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, ph
     assert candidate.recovered(commit_slot=0) is None
 
     # One more intact report is enough.
-    candidate.on_promise(sender=5, msg=promise(((1, Vote(Ballot(round=4, node=2), b"chosen")),)))
+    slot_and_vote = (1, Vote(Ballot(round=4, node=2), b"chosen"))
+    candidate.on_promise(sender=5, msg=promise(votes=(slot_and_vote,)))
     recovered = candidate.recovered(commit_slot=0)
     assert recovered is not None
     assert [vote.value for vote in recovered] == [b"chosen"]
@@ -90,26 +94,29 @@ def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, ph
 @each_size
 def test_a_phase_2_quorum_chooses(phase1: int, phase2: int) -> None:
     """`on_accepted` returns whether the slot has a quorum, and `take_chosen` whether it can be committed."""
-    log, chosen = Log(), []
+    log = Log()
     leader = Leader(OUR_BALLOT, peers=(2, 3, 4, 5), quorums=quorums(phase2), window=4, log=log, recovered=[])
     accept = leader.propose(b"x", NOW, Effects())
-    log.record(1, Vote(OUR_BALLOT, accept.value))
+    log.record(1, Vote(OUR_BALLOT, accept.value))  # The leader's own vote counts only with its Accepted.
 
     # Only the last of `phase2` votes completes the quorum and commits the slot.
     for node in range(1, phase2 + 1):
-        chosen.append((leader.on_accepted(node, Accepted(ballot=OUR_BALLOT, slot=1)), leader.take_chosen(now=10.0)))
-    assert chosen == [(False, False)] * (phase2 - 1) + [(True, True)]
+        is_last = node == phase2
+        assert leader.on_accepted(node, Accepted(ballot=OUR_BALLOT, slot=1)) == is_last
+        assert leader.take_chosen(now=NOW) == is_last
 
 
 @each_size
 def test_a_phase_2_quorum_confirms_a_read(phase1: int, phase2: int) -> None:
-    """P23: it intersects every quorum that could have elected another leader.
+    """P23: a phase-2 quorum intersects every quorum that could have elected another leader.
 
     `finish_rounds` and `release` put the tokens of confirmed reads into `reads_ready`. Nothing else delays this read:
     the leader's opening no-op (`barrier_slot`) is committed, and the members stay the same up to slot `open_to`.
     """
     reads = LeaderReads(node=1, ballot=OUR_BALLOT, quorums=quorums(phase2), barrier_slot=1)
     out = Effects()
+
+    # A read arrives, and the leader sends heartbeat round 7 to confirm that it still leads.
     reads.add(token=1)
     reads.on_round(number=7, commit_slot=1, now=10.0)
 
@@ -169,12 +176,14 @@ def test_a_node_starts_a_pre_vote_only_if_it_reaches_quorums_of_both_phases(phas
 
 @each_size
 def test_a_leader_needs_contact_with_a_phase_2_quorum(phase1: int, phase2: int) -> None:
-    """P20: `reached` counts the leader too. `reached_s` returns the time of its last contact with a quorum.
+    """P20: node 1 reaches either one node too few or just enough. `reached` counts node 1 too.
 
-    That time says how fresh the leader's data is, so it is None until the opening no-op in slot 1 is applied.
+    `is_in_touch` says whether it leads and has heard a quorum lately. `reached_s` returns when, as a measure of how
+    fresh its data is. It is therefore None until the leader's opening no-op in slot 1 is applied.
     """
     for reached in (phase2 - 1, phase2):
-        replica, out, is_enough = new_replica(phase2), Effects(), reached == phase2
+        is_enough = reached == phase2
+        replica, out = new_replica(phase2), Effects()
         exchange_heartbeats(replica, peers=range(2, reached + 1))
 
         # A candidate never claims such contact.
@@ -191,7 +200,7 @@ def test_a_leader_needs_contact_with_a_phase_2_quorum(phase1: int, phase2: int) 
             "what was chosen before it led is not applied yet"
         )
 
-        # Otherwise it steps down at its next tick.
+        # A leader that reaches too few steps down at its next tick.
         replica.on_timer(NOW + 0.1)
         assert (replica.role is Role.LEADER) == is_enough
 
@@ -223,7 +232,7 @@ def test_a_majority_does_not_elect_where_two_votes_choose() -> None:
     cluster.deliver(Accepted, to=1)
     assert cluster.chosen[slot] == b"x"
 
-    # Nodes 3, 4 and 5 have never seen it. Their promises do not elect node 3.
+    # The other Accepts are lost, so nodes 3, 4 and 5 never see "x". Their three promises do not elect node 3.
     cluster.wire.clear()
     cluster.campaign(3)
     for node in (4, 5):

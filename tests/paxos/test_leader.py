@@ -6,6 +6,9 @@ The window limits the slots in flight, and `has_room` says whether a client's va
 `LeadingNode` is node 1 of three, just elected in round 5. Its window is three slots, and its clock shows 10.0.
 `propose_recovered_and_noop` and `commit_chosen_slots` return the slots that they have handled. `receive_votes` returns
 whether the first open slot now has a quorum. `repeat` resends the proposals that were last sent by `before_s`.
+
+Without recovered values, the no-op takes slot 1. `node.out.send_now` collects the messages to the peers. A `large`
+value is just long enough to be proposed by reference, in an AcceptAgain.
 """
 
 from __future__ import annotations
@@ -101,7 +104,10 @@ def test_no_new_value_is_proposed_before_the_recovered_ones() -> None:
 
 
 def test_a_leader_proposes_again_the_chosen_slots_that_it_cannot_read() -> None:
-    """P5: the leader's own log is readable only up to slot 1. Phase 1 has recovered slots 2 and 3 from its peers."""
+    """P5: the leader knows that the slots up to 3 are chosen, but its record of slot 2 is damaged.
+
+    Its commit slot therefore stays at 1. Phase 1 has recovered slots 2 and 3 from its peers.
+    """
     node = LeadingNode(commit_slot=1)
     node.log = Log(commit_slot=1, open_votes={}, faulty=[2], compacted_slot=0, known_slot=3)
     recovered = [Vote(OLD_BALLOT, b"b"), Vote(OLD_BALLOT, b"c")]
@@ -232,7 +238,7 @@ def test_only_what_is_overdue_is_repeated_and_only_to_those_who_did_not_vote() -
         send_now=[Envelope(to=3, message=Accept(ballot=OUR_BALLOT, slot=1, value=NOOP, commit_slot=0))]
     )
 
-    # The repetition restarts its timer.
+    # Slot 1 now counts as sent at 10.6, so neither slot is overdue.
     again = Effects()
     node.leader.repeat(reachable=[2, 3], before_s=10.4, now=10.7, out=again)
     assert again == Effects()
@@ -299,7 +305,7 @@ def test_a_request_for_a_value_of_another_ballot_or_not_in_flight_is_ignored(lac
     node.propose_recovered_and_noop()
     node.propose(large(b"x"))
     node.out = Effects()
-    node.leader.on_lacks(3, lacks, node.out)
+    node.leader.on_lacks(sender=3, msg=lacks, out=node.out)
     assert node.out.send_now == []
 
 
@@ -315,20 +321,23 @@ def test_the_estimated_time_of_a_slot_is_the_age_of_the_oldest_open_one():
 
 
 def test_slots_overlap_only_while_the_links_take_a_good_share_of_their_time():
-    """`pause_s` says how soon another slot should be proposed. Infinity means: do not overlap it with open ones."""
+    """`pause_s` says how long to wait before proposing another slot. Infinity means: do not overlap slots.
+
+    A slot's time is the round trip plus the work of the disks, and only round trips can overlap.
+    """
     node = LeadingNode(window=4)
     assert node.leader.pause_s(round_trip_s=0.5, now=10.0) == float("inf"), "no slot is open"
 
-    # The oldest open slot has taken 0.5 s so far.
+    # The no-op has been open since time 10.0, so a slot takes 0.5 s. The pause counts from the proposal of "a".
     node.propose_recovered_and_noop()
     node.now = 10.5
     node.propose(b"a")
 
     # If the network takes all that time, the four slots of the window are spread over the round trip.
-    assert node.leader.pause_s(round_trip_s=0.5, now=10.5) == 0.125
+    assert node.leader.pause_s(round_trip_s=0.5, now=10.5) == 0.5 / 4
 
     # If it takes half, they are as far apart as the other half, which the disks need.
-    assert node.leader.pause_s(round_trip_s=0.25, now=10.5) == 0.25
+    assert node.leader.pause_s(round_trip_s=0.25, now=10.5) == 0.5 - 0.25
 
-    # If it takes little, more slots would only queue at the disks.
+    # If it takes less than a quarter, more slots would only queue at the disks.
     assert node.leader.pause_s(round_trip_s=0.1, now=10.5) == float("inf")

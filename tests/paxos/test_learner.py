@@ -8,7 +8,7 @@ its open votes by slot. `learner_with_chosen_slots(n)` has committed "v1" to "vn
 slots up to `known_slot` are chosen, but has committed only those before the first `faulty` record.
 
 `Effects` collects the newly `chosen` slots, the messages to send, and the records to `persist`. A request counts as
-lost after REPEAT_S.
+lost after REPEAT_S. `ask` requests the missing slots from a peer, if that peer has reported them.
 """
 
 from __future__ import annotations
@@ -53,7 +53,10 @@ def test_a_commit_notice_chooses_votes_of_its_own_ballot() -> None:
 
 @pytest.mark.parametrize("ballot", [OLD, Ballot(round=3, node=1)])
 def test_a_vote_of_another_ballot_is_not_chosen_but_asked_for(ballot: Ballot) -> None:
-    """P14: "commit up to 2" says nothing about a stale vote in slot 1."""
+    """P14: the notice says that slot 1 is chosen, but a vote of another ballot may hold a value that lost.
+
+    Slot 2 is not requested, because our vote there has the leader's ballot. It only waits for slot 1.
+    """
     learner, log = learner_with({1: Vote(ballot, b"stale"), 2: Vote(CURRENT, b"b")})
     out = Effects()
     learner.on_commit(LEADER, CURRENT, commit_slot=2, now=10.0, out=out)
@@ -98,6 +101,7 @@ def test_commit_notices_are_kept_for_only_a_few_ballots() -> None:
 
 
 def test_a_catch_up_request_is_repeated_only_when_its_answer_is_overdue() -> None:
+    """Each notice shows that slots are missing. The second causes no request, because it comes within REPEAT_S."""
     learner, _ = learner_with(votes={})
     out = Effects()
     learner.on_commit(LEADER, CURRENT, commit_slot=5, now=10.0, out=out)
@@ -223,7 +227,10 @@ def test_a_catch_up_request_is_answered_from_memory_up_to_our_commit_slot() -> N
 
 
 def test_a_long_answer_is_left_to_the_runtime(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P32: the values exceed one message, so a Load asks the I/O layer to send them in parts."""
+    """P32: the values exceed one message, so a Load asks the I/O layer to send them in parts.
+
+    A message holds four bytes of values here, and the five values have ten.
+    """
     monkeypatch.setattr(learner_module, "PART_BYTES_MAX", 4)
     learner, _ = learner_with_chosen_slots(5)
     out = Effects()
@@ -300,7 +307,7 @@ def test_damaged_chosen_slots_come_from_peers_and_intact_ones_from_the_journal()
         chosen=[(2, b"b"), (3, b"c")],
     )
 
-    # It commits those without storing them again, and requests slot 6.
+    # The journal answers with a Learn from NODE itself. Those slots are not stored again, and slot 6 is requested.
     out = Effects()
     learner.on_learn(
         NODE,
@@ -313,7 +320,10 @@ def test_damaged_chosen_slots_come_from_peers_and_intact_ones_from_the_journal()
 
 
 def test_a_new_vote_in_a_damaged_chosen_slot_is_committed_without_a_notice() -> None:
-    """P2b: the slot was chosen before this vote was cast, so the vote holds the chosen value."""
+    """P2b: the slot was chosen before this vote was cast, so the vote holds the chosen value.
+
+    The notice of commit slot 0 announces nothing. It only makes the learner look at its votes.
+    """
     learner, log = learner_with_damage(faulty=[2], known_slot=2)
     log.record(2, Vote(CURRENT, b"b"))
     out = Effects()
@@ -329,7 +339,7 @@ def test_our_journal_is_asked_again_when_its_answer_is_overdue() -> None:
         PEER, Learn(commit_slot=2, compacted_slot=0, votes=((2, Vote(OLD, b"b")),)), now=10.0, out=Effects()
     )
 
-    # No answer comes. It asks again only after REPEAT_S.
+    # No answer comes. Any commit notice is an occasion to ask again, but only after REPEAT_S.
     out = Effects()
     learner.on_commit(LEADER, CURRENT, commit_slot=1, now=10.0 + REPEAT_S * 0.9, out=out)
     assert out == Effects()
@@ -384,7 +394,8 @@ def test_nothing_is_learned_that_the_disk_would_have_no_room_for() -> None:
         PEER, Learn(commit_slot=9, compacted_slot=0, votes=((2, Vote(OLD, b"b")),)), now=10.0, out=Effects()
     )
 
-    # The disk fills up. Slot 3 is in the journal and is committed, but slot 4 is not.
+    # The disk fills up. The notice makes the learner ask its own journal for slot 3, and then PEER sends slots 3 and 4.
+    # Slot 3 needs no new record, and is committed. Slot 4 would need one, and is dropped.
     log.is_full = True
     out = Effects()
     learner.on_commit(LEADER, CURRENT, commit_slot=9, now=20.0, out=out)
@@ -428,11 +439,15 @@ def test_missing_slots_are_fetched_from_one_peer_for_as_long_as_it_sends(fate, a
     # The learner asks PEER, which then keeps sending, is silent, or dies.
     learner.note(PEER, commit_slot=9)
     learner.ask(PEER, now=10.0, out=Effects())
-    learner.on_arriving(LEADER if fate == "is silent" else PEER, now=10.9)
+    if fate == "is silent":
+        learner.on_arriving(LEADER, now=10.9)  # Data from another node does not count for PEER.
+    else:
+        learner.on_arriving(PEER, now=10.9)
     if fate == "dies":
         learner.on_down(PEER)
 
-    # A second later, the leader announces the same slots.
+    # A second after the request, the leader announces the same slots. The learner asks again, and stays with PEER only
+    # if that is alive and has sent data within the last 0.4 s.
     out = Effects()
     learner.on_commit(LEADER, CURRENT, commit_slot=9, now=11.0, out=out)
     assert out.send_now == [Envelope(asked_next, CatchUp(from_slot=1, to_slot=9))]

@@ -7,6 +7,9 @@ The leader is node 1 of three by default. Its ballot has round 3, its opening no
 its heartbeat number 7. Under TERMS, a hold lasts 0.4 s, and clocks may drift by 25 %. The leader therefore relies on
 only 0.4 * 0.75 / 1.25 = 0.24 s, which is LEADER_LEASE_S. A leader gives up its lease when it hands over to a successor.
 `on_given_up` tells an acceptor that, and returns False if the message is outdated.
+
+Outside a `Ballot`, "round" and `number` mean a round of heartbeats. `Hold(TERMS, now)` is an acceptor that starts at
+`now`. It begins with a hold, because it may have acknowledged a heartbeat just before a crash.
 """
 
 from __future__ import annotations
@@ -50,7 +53,10 @@ def test_a_lease_counts_from_the_beginning_of_the_round_that_was_acknowledged() 
 
 
 def test_an_ack_of_a_round_from_before_this_leadership_grants_no_lease() -> None:
-    """P24: this leadership began with round 7. Round 6 can have the same ballot if the members have changed since."""
+    """P24: this leadership began with heartbeat round 7, and the lease of earlier rounds may have been given up.
+
+    The ballot does not reveal the old answer, because a leader can keep its ballot across a change of members.
+    """
     lease = new_lease()
     lease.on_ack(sender=2, msg=HeartbeatAck(ballot=OUR_BALLOT, round=6, promised=OUR_BALLOT), began_s=10.0)
     assert not lease.holds(commit_slot=NOOP_SLOT, now=10.0)
@@ -86,9 +92,10 @@ def test_a_lease_needs_acks_that_intersect_every_election_quorum(phase2: int, ne
     """The leader and `needed` distinct peers make a phase-2 quorum."""
     lease = new_lease(nodes=5, phase2=phase2)
 
-    # Each peer answers twice, for rounds that began at the times 11, 12 and so on.
+    # The peers answer rounds that began at the times 11, 12 and so on. Each answers twice, but counts once. No lease
+    # can have expired at time 10, so only a lack of answers explains that there is none.
     for count, peer in enumerate(range(2, 2 + needed), 1):
-        assert not lease.holds(commit_slot=NOOP_SLOT, now=10.0), f"{count} acknowledgements are too few"
+        assert not lease.holds(commit_slot=NOOP_SLOT, now=10.0), f"{count - 1} peers are too few"
         lease.on_ack(peer, ack(), began_s=10.0 + count)
         lease.on_ack(peer, ack(), began_s=10.0 + count)
 
@@ -136,7 +143,7 @@ def test_a_hold_ends_when_its_leader_gives_up_the_latest_round() -> None:
     """P24, P31: a leader gives up its lease in a transfer, but that message may arrive late."""
     hold = Hold(TERMS, now=10.0)
 
-    # The acceptor has acknowledged heartbeats up to round 7, and so withholds its promises.
+    # The acceptor acknowledges round 7, and then the delayed round 6. It withholds its promises until time 11.4.
     hold.on_acknowledged(OUR_BALLOT, number=7, now=11.0)
     hold.on_acknowledged(OUR_BALLOT, number=6, now=11.0)
 
@@ -162,7 +169,10 @@ def test_a_hold_does_not_block_a_new_ballot_of_its_own_leader() -> None:
 
 
 def test_the_hold_after_a_restart_cannot_be_ended_early() -> None:
-    """P24: the acceptor has forgotten whose lease it supported, so no leader can free it before 0.4 s have passed."""
+    """P24: the acceptor has forgotten whose lease it supported, so no leader can free it before 0.4 s have passed.
+
+    The leader gives up only the hold that began at time 10.1. The one from the start still lasts until 10.4.
+    """
     hold = Hold(TERMS, now=10.0)
     hold.on_acknowledged(OUR_BALLOT, number=7, now=10.1)
     assert hold.on_given_up(OUR_BALLOT, number=7)
@@ -174,7 +184,7 @@ def test_a_leader_cannot_end_the_hold_for_an_earlier_leader() -> None:
     """P24: the acceptor withholds its promises for each leader separately."""
     hold = Hold(TERMS, now=10.0)
 
-    # It supports the lease of node 2 until time 11.4. Node 1 cannot give that up.
+    # It supports the lease of node 2 until time 11.4. It accepts that node 1 gives up, but keeps that hold.
     hold.on_acknowledged(Ballot(round=2, node=2), number=1, now=11.0)
     assert hold.on_given_up(OUR_BALLOT, number=7)
     assert hold.is_on(now=11.39)

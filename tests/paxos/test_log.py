@@ -6,6 +6,9 @@ as chosen. `faulty` slots have damaged records, and `known_slot` says how far sl
 `chosen_log(n)` has committed "v1" to "vn". Only the newest chosen slots, the "tail", stay in `votes`. `chosen_from`
 returns them for a lagging peer, or None if they have left memory. `has_room` says whether the node may vote in a slot.
 Slots up to `compacted_slot` are trimmed from the journal, because a snapshot covers them.
+
+A slot is "open" until it is known to be chosen. A `Log` that is created with arguments is that of a restarted node. Its
+`commit_slot` stops before the first damaged record, so it can be below `known_slot`.
 """
 
 from __future__ import annotations
@@ -199,28 +202,33 @@ def test_a_log_with_damaged_chosen_slots_knows_which_are_still_readable() -> Non
     assert [slot for slot, _ in log.open_votes(from_slot=1)] == [10, 12]
     assert log.open_faulty() == [11]
     assert log.highest_slot == 12
+
+    # A log is under repair only while it cannot read all its chosen slots.
     assert log.is_repairing
+    assert not Log(commit_slot=3).is_repairing
 
 
 def test_a_new_vote_in_a_slot_known_to_be_chosen_is_not_reported_as_open() -> None:
     """P5: the slots up to 7 are chosen, but the log is readable only up to slot 3.
 
-    `lost_to` finds the end of a run of damaged slots. A log `is_repairing` only while it has unreadable chosen slots.
+    `lost_to` finds the end of a run of damaged slots. `is_in_journal` says whether a slot waits to be loaded from disk.
     """
     log = Log(commit_slot=3, open_votes={}, faulty=[4, 5, 6], compacted_slot=0, known_slot=7)
     assert log.lost_to(4) == 6
     assert log.highest_slot == 7
 
-    # New votes in those slots need not be loaded from the journal, and are not listed for a Promise.
+    # The node votes again in a damaged slot and an intact one. Both votes are now in memory, but neither is open.
     for slot in (5, 7):
         log.record(slot, vote(f"v{slot}"))
         assert not log.is_in_journal(slot)
     assert log.open_votes(from_slot=1) == ()
-    assert not Log(commit_slot=3).is_repairing
 
 
 def test_one_damaged_record_does_not_keep_all_that_follow_it_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P33: the journal already knows slots 2 to 50 as chosen, so they may leave memory during the repair."""
+    """P33: the journal already knows slots 2 to 50 as chosen, so they may leave memory during the repair.
+
+    The loop is that repair: it commits the damaged slot and all after it. Only the usual tail of three slots remains.
+    """
     monkeypatch.setattr(log_module, "TAIL_SLOTS", 3)
     log = Log(commit_slot=1, open_votes={}, faulty=[2], compacted_slot=0, known_slot=50)
     for slot in range(2, 51):
@@ -245,7 +253,7 @@ def test_choosing_moves_the_known_slot_when_it_is_passed() -> None:
         log.record(slot, vote(f"v{slot}"))
         log.choose()
         assert (log.commit_slot, log.known_slot) == (slot, slot)
-    assert log.repaired == 1
+    assert log.repaired == 1, "one damaged record was replaced"
 
 
 def test_lose_marks_only_chosen_slots_that_still_have_to_be_loaded_as_damaged() -> None:
@@ -264,7 +272,7 @@ def test_a_log_cannot_start_with_an_open_vote_in_a_slot_known_to_be_chosen() -> 
 
 
 def test_a_full_disk_leaves_no_room_for_any_vote() -> None:
-    """P9: not even for the one after the commit slot."""
+    """P9: that includes slot 3, the next to be chosen, which is exempt from the limit on memory."""
     log = chosen_log(2)
     log.is_full = True
     assert not any(log.has_room(slot) for slot in (1, 3, 4))
@@ -303,14 +311,14 @@ def test_a_snapshot_replaces_all_votes_and_damage_up_to_its_slot(monkeypatch: py
     # A snapshot of slot 8 covers the damaged slot 4 and the vote in slot 5. Later slots are untouched.
     log.jump(slot=8, ballot=Ballot(round=7, node=3))
     assert (log.commit_slot, log.known_slot, log.compacted_slot, log.faulty) == (8, 10, 8, [9, 14])
-    assert not log.has_room(slot=12), "the open vote still fills its memory"
+    assert not log.has_room(slot=12), "the vote in slot 12 still takes all five bytes of OPEN_BYTES_MAX"
 
-    # A snapshot of slot 12 covers the last vote, and frees its memory.
+    # A snapshot of slot 12 covers the last vote, and frees its memory. Its lower ballot leaves `chosen_ballot` alone.
     log.jump(slot=12, ballot=Ballot(round=6, node=1))
     assert (log.commit_slot, log.known_slot, log.durable_slot, log.compacted_slot) == (12, 12, 12, 12)
     assert (log.votes, log.faulty, log.chosen_ballot) == ({}, [14], Ballot(round=7, node=3))
     assert log.has_room(slot=14)
-    assert log.chosen_from(from_slot=12, to_slot=12, bytes_max=100) is None
+    assert log.chosen_from(from_slot=12, to_slot=12, bytes_max=100) is None, "a snapshot brings no votes"
 
     # The log continues normally from there.
     log.record(13, vote("m"))

@@ -2,7 +2,7 @@
 
 The fixture `parts` is the Promise of node 2, with one vote in each part, for slots 7, 9 and 11. Node 2 knows that the
 slots up to 6 (KNOWN_SLOT) are chosen, but can supply only those up to 2 (COMMIT_SLOT). Its records of slots 4 and 8 are
-damaged, and slot 1 is compacted.
+damaged, and slot 1 is compacted. Each value is the number of its slot. All parts carry the `answer` number 7.
 """
 
 from __future__ import annotations
@@ -24,6 +24,9 @@ pytestmark = pytest.mark.core
 
 OUR_BALLOT, OLD = Ballot(round=5, node=1), Ballot(round=4, node=2)
 COMMIT_SLOT, KNOWN_SLOT = 2, 6
+EMPTY_PROMISE = Promise(
+    ballot=OUR_BALLOT, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
+)
 
 
 @pytest.fixture
@@ -73,20 +76,7 @@ def test_parts_may_come_in_any_order(parts: list[Promise], order: tuple[int, ...
     `recovered(n)` returns the votes to propose after slot n, or None if the promises do not suffice yet.
     """
     candidate = Candidate(OUR_BALLOT, Quorums.of([1, 2, 3]))
-    candidate.on_promise(
-        sender=1,
-        msg=Promise(
-            ballot=OUR_BALLOT,
-            part=0,
-            parts=1,
-            commit_slot=0,
-            compacted_slot=0,
-            votes=(),
-            faulty=(),
-            answer=1,
-            known_slot=0,
-        ),
-    )
+    candidate.on_promise(sender=1, msg=EMPTY_PROMISE)
 
     # The Promise of node 2 counts once all three parts have arrived.
     for number in order:
@@ -95,26 +85,13 @@ def test_parts_may_come_in_any_order(parts: list[Promise], order: tuple[int, ...
         assert not candidate.on_promise(sender=2, msg=parts[number]), "a repeated part is no progress"
     assert candidate.has_quorum()
 
-    # Its damaged records still block the recovery.
+    # Node 2 has the highest commit slot. Where it cannot read its records, only node 1 reports, which is no quorum.
     assert candidate.best_informed() == (COMMIT_SLOT, 2)
     assert candidate.recovered(COMMIT_SLOT) is None, "node 2 cannot read what is chosen in slots 3 to 6"
     assert candidate.recovered(KNOWN_SLOT) is None, "node 2 may have voted in slot 8"
 
-    # The empty Promise of node 3 shows that nothing was chosen in slot 8.
-    candidate.on_promise(
-        sender=3,
-        msg=Promise(
-            ballot=OUR_BALLOT,
-            part=0,
-            parts=1,
-            commit_slot=0,
-            compacted_slot=0,
-            votes=(),
-            faulty=(),
-            answer=1,
-            known_slot=0,
-        ),
-    )
+    # Nodes 1 and 3 are a quorum without a vote in slot 8, so that slot gets a no-op, like the empty slot 10.
+    candidate.on_promise(sender=3, msg=EMPTY_PROMISE)
     assert candidate.recovered(COMMIT_SLOT) is None, "slots 3 to 6 are chosen, and must not be filled with no-ops"
     recovered = candidate.recovered(KNOWN_SLOT)
     assert recovered is not None

@@ -64,10 +64,11 @@ def test_a_promise_is_plausible_for_every_slot_that_an_acceptor_has_room_for(com
     """
     # `last` is the highest slot in which an acceptor would vote.
     last = known + SLOT_AHEAD_MAX
-    log = Log(commit, open_votes={}, faulty=[commit + 1] if commit < known else [], compacted_slot=0, known_slot=known)
+    damaged = [commit + 1] if commit < known else []
+    log = Log(commit, open_votes={}, faulty=damaged, compacted_slot=0, known_slot=known)
     assert (log.has_room(last), log.has_room(last + 1)) == (True, False)
 
-    # A Promise may report a vote or a damaged record there.
+    # A Promise may report votes or damaged records from the first open slot up to `last`. The tuples list slots.
     checks = Plausibility(highest_round=0)
     checks.check_promise(2, promise(votes=(known + 1, last), commit=commit, known=known))
     checks.check_promise(2, promise(faulty=(known + 1, last), commit=commit, known=known))

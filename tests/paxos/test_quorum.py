@@ -67,7 +67,10 @@ def test_one_node_less_is_no_quorum() -> None:
 
 @pytest.mark.parametrize("count", range(1, 7))
 def test_reports_are_enough_if_they_intersect_every_phase_2_quorum(count: int) -> None:
-    """P5: `meets_phase2` is compared with its definition, for every set of nodes and every quorum size."""
+    """P5: a candidate can recover a slot if the nodes with intact records of it intersect every phase-2 quorum.
+
+    `meets_phase2` decides that. It is compared with this definition for every set of nodes and every quorum size.
+    """
     members = range(1, count + 1)
     for phase2 in (None, *members):
         quorums = Quorums.of(members, phase2)
@@ -75,4 +78,5 @@ def test_reports_are_enough_if_they_intersect_every_phase_2_quorum(count: int) -
             for nodes in combinations(members, size):
                 meets = all(set(nodes) & set(choice) for choice in combinations(members, quorums.phase2))
                 assert quorums.meets_phase2(nodes) == meets
-                assert meets or not quorums.is_phase1(nodes)
+                if quorums.is_phase1(nodes):
+                    assert meets, "a phase-1 quorum is always enough"

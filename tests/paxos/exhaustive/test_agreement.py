@@ -300,8 +300,9 @@ def _is_repeated_prepare(message, process):
 def test_the_replicas_agree_in_every_state(bounds):
     """The search fails if two values are chosen in one slot. It returns the number of states that it has visited.
 
-    It must have seen a leader propose an earlier value again, and a start from a snapshot both keep a chosen vote and
-    drop a losing one.
+    In each state, it also checks a restart of each node from any node's snapshot: of its votes in the slots that the
+    snapshot covers, the node may keep only chosen ones. `seen` shows that the search has met a restart that keeps
+    votes, one that drops a losing vote, and a leader that proposes an earlier value again.
     """
     cluster = Cluster(bounds)
     assert cluster.visit_all() > 10_000
@@ -319,12 +320,18 @@ def test_the_replicas_agree_in_every_state(bounds):
     ids=repr,
 )
 def test_no_crash_in_an_election_breaks_an_invariant(bounds):
-    """The only value here is a no-op, so the search relies on the replica's own assertions. It counts the states."""
+    """The only slot holds a leader's opening no-op, so no two values can differ.
+
+    The search fails if a crash at any point trips one of the replica's own assertions. It returns the number of states.
+    """
     assert Cluster(bounds).visit_all() > 1_000
 
 
 def test_the_search_catches_a_leader_that_ignores_earlier_votes(monkeypatch):
-    """The planted bug makes a new leader propose a no-op in place of the highest reported vote."""
+    """The planted bug makes a new leader propose a no-op in place of the highest reported vote.
+
+    That overwrites a chosen value. Three checks can notice it, and the order of the search decides which is first.
+    """
     monkeypatch.setattr("paxoskv.paxos.candidate.safe_vote", lambda reports, slot: Vote(NO_BALLOT, NOOP))
     with pytest.raises(AssertionError, match=r"two values are chosen|do not share a log|keeps an overruled vote"):
         Cluster(Bounds(campaigns=(1, 2), slots=2, crashes=0)).visit_all()

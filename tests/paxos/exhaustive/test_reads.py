@@ -137,9 +137,10 @@ _encode = Encoder(enc_hook=list).encode  # the hook is for deques
     ids=["two reads", "three reads, the first at the leader", "three reads, the second at the leader"],
 )
 def test_no_read_is_stale_in_any_state(readers):
-    """The search tries every order of events, and fails if a read misses an earlier write. It counts the states.
+    """The search tries every order of events, and fails if a read misses an earlier write.
 
-    `readers` lists, for each read in turn, the nodes at which it may begin.
+    `readers` lists, for each read in turn, the nodes at which it may begin. `visit_all` returns the number of states,
+    and the lower limit shows that it has not ended early.
     """
     assert visit_all(State(Cluster(readers)), State.successors) > 1_000
 
