@@ -11,6 +11,10 @@ The cluster (see `tests.paxos.world`) has three nodes by default, and an electio
 proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
 `campaign` stops when the Prepares are sent. `tick_until` fails unless one of the given nodes leads in time. `chosen`
 holds what a quorum has voted for, and `commit_slots` how far each node knows that.
+
+Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A node promises its own ballot,
+and votes for its own proposal, at once. The cluster's `oracle` fails the test at any step that breaks a safety rule.
 """
 
 from __future__ import annotations
@@ -68,7 +72,7 @@ def test_any_node_can_crash_and_restart() -> None:
         cluster.restart(node)
         cluster.tick_until("a leader", leader_in=[1, 2, 3])
         cluster.write(cluster.leaders()[0], b"after %d" % node)
-    assert [b"after %d" % node in cluster.chosen.values() for node in (1, 2, 3)] == [True] * 3
+    assert {b"after 1", b"after 2", b"after 3"} <= set(cluster.chosen.values())
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -84,7 +88,8 @@ def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
             if cluster.replica(leader).can_propose():
                 cluster.propose(leader, b"%d" % step)
 
-        # The network reorders all messages. It loses 20 %, delays 10 %, and duplicates 20 %.
+        # The network reorders all messages. A fate below 0.2 loses one, and a fate up to 0.3 delays it. Between 0.3 and
+        # 0.5 it is both kept and delivered, which duplicates it.
         rng.shuffle(cluster.wire)
         packets, cluster.wire = cluster.wire, []
         for packet in packets:
@@ -95,7 +100,7 @@ def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
                 cluster.put([packet])  # It comes up again in the next step.
             if fate > 0.3:
                 cluster.hand(packet)
-    assert len(cluster.chosen) > 10
+    assert len(cluster.chosen) > 10, "values are chosen in spite of the faults"
 
     # Once the network is reliable, all nodes catch up.
     cluster.tick(3.0)
@@ -181,14 +186,14 @@ def test_p2b_later_leaders_propose_the_chosen_value() -> None:
 
     # Record all Accepts during four elections, with a restart after each.
     issued = []
-    for leader in (2, 3, 1, 3):
+    for leader, restarted in ((2, 3), (3, 1), (1, 2), (3, 1)):
         cluster.campaign(leader)
         while cluster.wire:
             packet = cluster.wire.pop(0)
             if isinstance(packet.message, Accept):
                 issued.append(packet.message)
             cluster.hand(packet)
-        cluster.restart(leader % 3 + 1)
+        cluster.restart(restarted)
         cluster.tick(0.5)
 
     # That slot was proposed again, and never with another value.
@@ -198,7 +203,8 @@ def test_p2b_later_leaders_propose_the_chosen_value() -> None:
 
 def test_p2c_a_slot_without_a_vote_is_free() -> None:
     """P2c, first case: if a quorum reports no vote in a slot, the leader is free, and fills the slot with a no-op."""
-    assert safe_vote([{}, {2: Vote(LOW, b"elsewhere")}], slot=1).value == NOOP
+    reports = [{}, {2: Vote(LOW, b"elsewhere")}]  # One acceptor has no vote, and the other only one in slot 2.
+    assert safe_vote(reports, slot=1).value == NOOP
 
 
 def test_p2c_the_highest_vote_decides() -> None:
@@ -227,6 +233,8 @@ def test_a_promise_reports_the_latest_vote() -> None:
     answer = send_prepare(acceptor, HIGH)
     assert isinstance(answer, Promise)
     assert answer.votes == ((1, Vote(MID, b"b")),)
+
+    # A new acceptor reports `votes=()`.
     assert send_prepare(new_acceptor(), LOW) == Promise(
         ballot=LOW, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
     )
@@ -242,7 +250,7 @@ def test_a_candidate_proposes_only_with_a_quorum_of_promises() -> None:
     cluster.deliver(Promise)
     assert not cluster.on_wire(Accept)
 
-    # The third promise makes a majority, and the new leader proposes to its four peers.
+    # The third promise makes a majority, and the new leader proposes its no-op to its four peers.
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise)
     assert len(cluster.on_wire(Accept)) == 4
@@ -323,7 +331,7 @@ def test_phase_2a_the_leader_proposes_the_highest_vote() -> None:
     """Phase 2a: if the promises report different votes, the leader proposes the one with the highest ballot."""
     cluster = Cluster(nodes=5)
 
-    # In slot 1, node 2 votes for "low", and node 4 votes for "high" in a higher ballot.
+    # In slot 1, only node 2 votes for "low" from node 1. Only node 4 votes for "high" from node 3, in a higher ballot.
     plant_vote(cluster, node=1, value=b"low", voter=2)
     plant_vote(cluster, node=3, value=b"high", voter=4)
 
@@ -458,14 +466,15 @@ def test_no_ballot_is_used_twice() -> None:
 
     # Each candidate restarts before any peer has seen its ballot.
     cluster = Cluster()
+    candidates = [1, 2, 3, 1, 1, 2]
     used = []
-    for node in (1, 2, 3, 1, 1, 2):
+    for node in candidates:
         cluster.campaign(node)
         used.append(cluster.replica(node).promised)
         cluster.drop(Prepare)
         cluster.restart(node)
     assert len(set(used)) == len(used)
-    assert all(ballot.node == node for ballot, node in zip(used, (1, 2, 3, 1, 1, 2), strict=True))
+    assert [ballot.node for ballot in used] == candidates
 
 
 def test_each_server_applies_the_same_commands_in_the_same_order() -> None:

@@ -6,6 +6,11 @@ if another leader has read in between.
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
 proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
 `campaign` stops when the Prepares are sent. `tick_until` fails unless one of the given nodes leads in time.
+
+Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A leader votes for its own
+proposal at once. `chosen` maps each slot to the value that a quorum has voted for. The cluster's `oracle` fails the
+test at any step that breaks a safety rule.
 """
 
 from __future__ import annotations
@@ -53,6 +58,8 @@ def test_a_stable_leader_needs_one_round_trip() -> None:
     cluster = Cluster()
     cluster.elect(1)
     slot = cluster.propose(1, b"x")
+
+    # No Prepare is sent. After one exchange of Accept and Accepted, the leader knows that the slot is chosen.
     assert {type(packet.message) for packet in cluster.wire} == {Accept}
     cluster.deliver(Accept)
     assert {type(packet.message) for packet in cluster.wire} == {Accepted}
@@ -118,7 +125,7 @@ def test_p2b_a_later_ballot_proposes_the_chosen_value() -> None:
     cluster.wire.clear()
     assert cluster.chosen[slot] == b"X"
 
-    # Three leaders follow, each elected while another node is down.
+    # Three leaders follow, each elected while another node is down. Each ends up with "X" on its own disk.
     for leader, absent in ((4, 2), (5, 3), (2, 4)):
         cluster.crash(absent)
         cluster.elect(leader)
@@ -197,7 +204,7 @@ def test_a_write_before_the_phase_1_of_another_proposer_is_adopted() -> None:
     cluster.deliver(Accept, to=2)
     cluster.wire.clear()
 
-    # Only then does node 3 run phase 1.
+    # Only then does node 3 run phase 1. If it proposed anything else in that slot, the oracle would fail the test.
     cluster.campaign(3)
     cluster.settle()
     assert cluster.chosen[slot] == b"v0"
@@ -209,7 +216,7 @@ def test_an_acceptor_promises_and_reports_under_the_ballot_of_the_prepare() -> N
     cluster.elect(1)
     cluster.campaign(3)
     cluster.deliver(Prepare, to=2)
-    ballot = cluster.replica(3).promised
+    ballot = cluster.replica(3).promised  # A candidate has promised its own ballot.
     assert cluster.replica(2).promised == ballot
     [packet] = cluster.on_wire(Promise, to=3)
     assert isinstance(packet.message, Promise)
@@ -225,7 +232,7 @@ def test_a_ballot_may_end_without_a_vote() -> None:
         cluster.campaign(node)
         cluster.drop(Prepare)
 
-    # A later election succeeds. `chosen_in` holds the ballot in which each slot was chosen.
+    # The lost campaigns have used up round 1. So the ballot that chooses slot 1, `chosen_in[1]`, is of a later round.
     cluster.tick_until("a leader is elected", leader_in=[1, 2, 3])
     assert cluster.chosen == {1: NOOP}
     assert cluster.oracle.chosen_in[1].round > 1
@@ -256,6 +263,8 @@ def test_flexible_paxos_only_phase_1_and_phase_2_have_to_intersect() -> None:
 def test_two_proposers_do_not_contend_for_ever(seed: int) -> None:
     """Two groups of nodes compete for the one node that both can reach. Random waits let one candidate win."""
     cluster = Cluster(nodes=5, seed=seed)
+
+    # The groups are {1, 2} and {4, 5}. Each is a majority only together with node 3.
     cluster.keep_links((1, 2), (1, 3), (2, 3), (3, 4), (3, 5), (4, 5))
     cluster.tick_until("one of them wins", leader_in=list(cluster.nodes), within_s=4.0)
 

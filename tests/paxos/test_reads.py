@@ -9,6 +9,9 @@ for the waiting reads. `release_confirmed` returns the reads that may be answere
 A follower's `ask` sends a request, numbered from `first_request + 1`. `deliver_reply` answers one, given the follower's
 own `commit_slot`. `fail_overdue` fails the reads that were requested by `before_s`, and `fail` fails all. Only one
 round or request is open at a time, unless `round_trip_s` is long.
+
+An empty `Effects()` means that no read is released and nothing is sent. In `ack`, `ballot` is that of the heartbeat,
+and `promised` is the peer's promise. The leader's ballot is round 3 of node 1. `take` removes all unanswered reads.
 """
 
 from __future__ import annotations
@@ -69,7 +72,7 @@ def test_reads_that_arrive_during_a_round_wait_for_the_next_one() -> None:
     reads.on_ack(sender=2, msg=ack(round_number=7))
     assert release_confirmed(reads).reads_ready == [1]
 
-    # Read 2 needs an answer to round 8.
+    # Read 2 gets round 8. A repeated answer to round 7 does not confirm it, but an answer to round 8 does.
     assert reads.wants_round(round_trip_s=0.0, now=10.0)
     reads.on_round(number=8, commit_slot=9, now=10.0)
     reads.on_ack(sender=2, msg=ack(round_number=7))
@@ -107,6 +110,7 @@ def test_an_ack_of_a_later_round_confirms_as_well() -> None:
 
 
 def test_two_acks_of_one_peer_do_not_confirm_a_read_among_five_nodes() -> None:
+    """A quorum of three needs the leader and two different peers."""
     reads = leader_reads(nodes=5)
     reads.add(token=1)
     reads.on_round(number=7, commit_slot=9, now=10.0)
@@ -121,8 +125,10 @@ def test_no_read_before_the_leaders_opening_noop_is_chosen() -> None:
     reads.add(token=1)
     reads.on_round(number=7, commit_slot=2, now=10.0)
     reads.on_ack(sender=2, msg=ack(round_number=7))
-    assert release_confirmed(reads, NOOP_SLOT - 1) == Effects()
-    assert release_confirmed(reads, NOOP_SLOT).reads_ready == [1]
+
+    # A quorum has confirmed the read, but it waits until the commit slot reaches the no-op.
+    assert release_confirmed(reads, commit_slot=NOOP_SLOT - 1) == Effects()
+    assert release_confirmed(reads, commit_slot=NOOP_SLOT).reads_ready == [1]
 
 
 def test_a_read_waits_for_the_slot_noted_when_its_round_began() -> None:
@@ -142,12 +148,14 @@ def test_a_read_waits_for_the_slot_noted_when_its_round_began() -> None:
 def test_a_new_leader_tells_a_follower_to_wait_for_its_opening_noop() -> None:
     """Until that slot is chosen, the leader's commit slot may lag behind writes that were acknowledged earlier."""
     reads = leader_reads()
+
+    # Follower 3 sends its ReadIndex number 77, and node 2 confirms the round of heartbeats for it.
     reads.add_request(sender=3, request=77)
     assert reads.wants_round(round_trip_s=0.0, now=10.0)
     reads.on_round(number=7, commit_slot=2, now=10.0)
     reads.on_ack(sender=2, msg=ack(round_number=7))
 
-    # The reply leaves as soon as the round is confirmed, although that slot is not chosen yet.
+    # The reply leaves at once. It makes the follower wait for slot 5, although the leader is only at slot 3.
     assert release_confirmed(reads, commit_slot=3) == Effects(
         send_now=[
             Envelope(to=3, message=ReadIndexReply(request=77, ballot=OUR_BALLOT, read_slot=NOOP_SLOT, commit_slot=3))
@@ -159,7 +167,7 @@ def test_a_lost_leadership_fails_every_read_whatever_it_waits_for() -> None:
     """P23: `take` removes all unanswered reads, so that a deposed leader can fail them."""
     reads = leader_reads()
 
-    # Read 1 is confirmed, and waits for its slot.
+    # Read 1 is confirmed. It needs slot 9, so a lower commit slot keeps it waiting.
     reads.add(token=1)
     reads.on_round(number=7, commit_slot=9, now=10.0)
     reads.on_ack(sender=2, msg=ack(round_number=7))
@@ -239,7 +247,7 @@ def test_a_late_reply_does_not_release_reads_that_began_after_its_request() -> N
 def test_an_overdue_request_fails_its_own_reads_and_the_next_request_follows() -> None:
     reads, out = FollowerReads(first_request=40), Effects()
 
-    # Read 1 is requested at time 10.0, and read 2 waits behind it.
+    # Read 1 is requested at time 10.0, and read 2 waits behind it. A cutoff of 9.9 fails neither.
     reads.add(token=1)
     reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=out)
     reads.add(token=2)
@@ -278,7 +286,7 @@ def test_a_read_is_given_up_by_a_node_that_does_not_catch_up() -> None:
     reads.add(token=1)
     reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
 
-    # The leader names slot 6, which the follower lacks.
+    # The leader names slot 6, which the follower lacks. The read is from time 10.0, so a cutoff of 9.9 spares it.
     assert deliver_reply(reads, request=41, read_slot=6, commit_slot=5) == Effects()
     reads.fail_overdue(before_s=9.9, out=out)
     assert out.reads_failed == []
@@ -292,7 +300,7 @@ def test_a_read_is_given_up_by_a_node_that_does_not_catch_up() -> None:
 def test_a_change_of_leader_fails_everything_unanswered() -> None:
     reads, out = FollowerReads(first_request=40), Effects()
 
-    # Read 1 waits for its slot.
+    # Read 1 has its reply, and waits for slot 9.
     reads.add(token=1)
     reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
     deliver_reply(reads, request=41, read_slot=9, commit_slot=1)
@@ -302,7 +310,7 @@ def test_a_change_of_leader_fails_everything_unanswered() -> None:
     reads.ask(leader=3, round_trip_s=0.0, now=10.0, out=Effects())
     reads.add(token=3)
 
-    # All three fail, and a late reply releases nothing.
+    # The node calls `fail` when its leader changes. All three fail, and the late reply for read 2 releases nothing.
     reads.fail(out)
     assert sorted(out.reads_failed) == [1, 2, 3]
     assert deliver_reply(reads, request=42, read_slot=1, commit_slot=9) == Effects()
@@ -312,15 +320,16 @@ LONG_TRIP_S = 0.15
 
 
 def test_rounds_overlap_on_a_long_link_and_each_confirms_only_the_reads_before_it():
+    """On a slow link, a read does not wait for the previous round. Four rounds may begin at the same time."""
     reads = leader_reads()
 
-    # Four reads each get a round of heartbeats at once.
+    # Reads 1 to 4 get the rounds 1 to 4.
     for number in (1, 2, 3, 4):
-        reads.add(number)
+        reads.add(token=number)
         assert reads.wants_round(LONG_TRIP_S, now=10.0)
         reads.on_round(number, commit_slot=9, now=10.0)
 
-    # A fifth round may begin only 2 ms later.
+    # The limit of four rises with time, so 2 ms later a fifth round may begin.
     reads.add(token=5)
     assert not reads.wants_round(LONG_TRIP_S, now=10.0)
     assert reads.wants_round(LONG_TRIP_S, now=10.002)
@@ -332,12 +341,17 @@ def test_rounds_overlap_on_a_long_link_and_each_confirms_only_the_reads_before_i
 
 
 def test_a_long_link_gets_more_rounds_the_longer_the_first_one_takes():
-    """Four rounds of heartbeats may be open at once, plus one for every 2 ms. With nine open, the next waits 10 ms."""
+    """The limit on open rounds is four, plus one for every 2 ms that the oldest has waited."""
     reads = leader_reads()
+
+    # Nine rounds are open since time 10.0.
     for number in range(1, 10):
         reads.on_round(number, commit_slot=9, now=10.0)
+
+    # A new read gets its round only when the limit exceeds nine, which takes (9 - 4) * 2 ms = 10 ms.
     reads.add(token=1)
-    assert [reads.wants_round(LONG_TRIP_S, now) for now in (10.009, 10.011)] == [False, True]
+    assert not reads.wants_round(LONG_TRIP_S, now=10.009)
+    assert reads.wants_round(LONG_TRIP_S, now=10.011)
 
 
 def test_requests_overlap_on_a_long_link_and_a_reply_serves_no_later_request():
@@ -348,7 +362,8 @@ def test_requests_overlap_on_a_long_link_and_a_reply_serves_no_later_request():
         reads.ask(leader=3, round_trip_s=LONG_TRIP_S, now=10.0, out=out)
     assert [envelope.message.request for envelope in out.send_now] == [101, 102, 103]
 
-    # Request 104 was never sent. The reply to 102 also covers 101, whose own reply is then ignored.
+    # Request 104 was never sent. The reply to 102 also serves read 1, which began before that request. So 101 is no
+    # longer open when its own reply arrives.
     assert not reads.on_answer(ReadIndexReply(request=104, ballot=OUR_BALLOT, read_slot=9, commit_slot=9))
     assert reads.on_answer(ReadIndexReply(request=102, ballot=OUR_BALLOT, read_slot=9, commit_slot=9))
     assert not reads.on_answer(ReadIndexReply(request=101, ballot=OUR_BALLOT, read_slot=9, commit_slot=9))
@@ -365,5 +380,7 @@ def test_a_quorum_confirms_a_read_up_to_the_last_slot_that_it_decides() -> None:
     reads.add(token=1)
     reads.on_round(number=7, commit_slot=9, now=10.0)
     reads.on_ack(sender=2, msg=ack(round_number=7))
+
+    # The read needs slot 9. The answer of node 2 confirms it only if the current members decide that slot.
     assert release_confirmed(reads, open_to=8) == Effects()
     assert release_confirmed(reads, open_to=9) == Effects(reads_ready=[1])

@@ -6,6 +6,10 @@ does, a Recall asks all of them for their votes, as phase 1 would.
 The fixture `repairer` is node 1 of three. Slot n holds "vn" under BALLOT, which is round 1 of node 2. Slots 1 to 8 are
 chosen, as peers 2 and 3 know. Only slots 7, 8 and the open slot 9 are still in memory. A request counts as lost after
 REPEAT_S.
+
+`on_damaged` reports unreadable records. A Learn answers a CatchUp, and a Recalled answers a Recall; both hold (slot,
+vote) pairs. A SaveVote in `persist` is a rewritten record, and also carries the node's commit slot. The learner's
+`note` records how far a peer knows the log to be chosen.
 """
 
 from __future__ import annotations
@@ -59,8 +63,10 @@ def test_a_damaged_slot_is_rewritten_from_memory(repairer: Repairer) -> None:
 def test_an_evicted_damaged_slot_is_requested_from_each_peer_in_turn(repairer: Repairer) -> None:
     out = Effects()
 
-    # The first run of damaged slots is requested at once, and again after each REPEAT_S without an answer.
+    # A CatchUp covers only adjacent slots, so slot 5 waits. Node 2 is asked at once, and nobody ever answers.
     repairer.on_damaged(slots=[2, 3, 5], now=10.0, out=out)
+
+    # The first tick is too early for a repeat. The second asks node 3, and the third asks node 2 again.
     for intervals in (0.5, 1.1, 2.2):
         repairer.on_timer(now=10.0 + intervals * REPEAT_S, out=out)
     assert out == Effects(send_now=[Envelope(peer, CatchUp(from_slot=2, to_slot=3)) for peer in (2, 3, 2)])
@@ -69,7 +75,7 @@ def test_an_evicted_damaged_slot_is_requested_from_each_peer_in_turn(repairer: R
 def test_a_fetched_value_is_stored_and_the_next_damaged_slot_is_requested(repairer: Repairer) -> None:
     repairer.on_damaged(slots=[2, 5], now=10.0, out=Effects())
 
-    # The answer holds slots 2 and 3. Only the damaged slot 2 is rewritten.
+    # The answer holds slots 2 and 3. Only the damaged slot 2 is rewritten, and the next tick asks for slot 5.
     out = Effects()
     repairer.on_learn(
         Learn(commit_slot=8, compacted_slot=0, votes=((2, Vote(BALLOT, b"v2")), (3, Vote(BALLOT, b"v3")))), out
@@ -110,7 +116,7 @@ def test_peers_are_asked_for_their_votes_until_one_knows_the_chosen_value(repair
         send_now=[Envelope(peer, Recall(slot=5)) for peer in (2, 3)]
     )
 
-    # Node 3 answers, and only node 2 is asked again.
+    # Node 3 answers that it has no vote there, so only node 2 is asked again.
     repairer.on_recalled(3, Recalled(slot=5, votes=()), Effects())
     out = Effects()
     repairer.on_timer(now=10.0 + 1.1 * REPEAT_S, out=out)
@@ -126,6 +132,8 @@ def test_peers_are_asked_for_their_votes_until_one_knows_the_chosen_value(repair
 def test_the_highest_vote_of_enough_peers_has_the_chosen_value(repairer: Repairer, order: tuple[int, int]) -> None:
     """P2b, P65: one of the two peers has voted for the chosen value, and no higher vote has another value."""
     damage_slots_that_no_peer_has_committed(repairer, 5)
+
+    # BALLOT is the higher one, so the vote of node 3 must win in either order.
     votes = {2: Vote(Ballot(round=1, node=1), b"stale"), 3: Vote(BALLOT, b"v5")}
 
     # Nothing is stored until both have answered. Answers about another slot are ignored.
@@ -160,7 +168,11 @@ def test_recalled_votes_of_one_slot_do_not_count_for_the_next(repairer: Repairer
 
 
 def test_the_last_chosen_slot_is_repaired_though_nothing_of_it_is_in_memory() -> None:
-    """After a start, slot 4 is only on disk, and must be fetched. The node has no vote in slot 5 to repair."""
+    """After a start, the chosen slot 4 is only on disk, so it must be fetched.
+
+    Slot 5 has no vote and is not known to be chosen, so its report is ignored. It does not enter `log.faulty`, which
+    lists the damaged records above the commit slot.
+    """
     log = Log(commit_slot=4)
     repairer = Repairer(
         node=1,
@@ -178,7 +190,7 @@ def test_a_trimmed_slot_is_not_repaired(repairer: Repairer) -> None:
     """P15: a snapshot covers the slot, and the peers may have trimmed it too."""
     repairer.on_damaged(slots=[2, 3, 5], now=10.0, out=Effects())
 
-    # Trimming cancels the repair of slots 2 and 3.
+    # The journal drops all records up to slot 3, which cancels the repair of slots 2 and 3.
     repairer._log.trim(3)
     repairer.on_trim(slot=3)
     assert repairer.wanted == [5]
@@ -194,13 +206,13 @@ def test_current_members_are_not_asked_for_votes_in_slots_of_earlier_members(rep
     for peer in (2, 3):
         repairer._learner.note(peer, commit_slot=5)
 
-    # Members that decide from slot 7 on are not asked.
+    # Nodes 4 and 5 are members only from slot 7 on, so they are not asked about slot 6.
     repairer.on_members(first_slot=7, quorums=Quorums.of([1, 4, 5]))
     out = Effects()
     repairer.on_damaged(slots=[6], now=10.0, out=out)
     assert out.send_now == []
 
-    # Members that decide from slot 6 on are.
+    # If their membership begins with slot 6 instead, they are asked.
     repairer.on_members(first_slot=6, quorums=Quorums.of([1, 4, 5]))
     repairer.on_timer(now=10.0 + 2 * REPEAT_S, out=out)
     assert out.send_now == [Envelope(peer, Recall(slot=6)) for peer in (4, 5)]
@@ -213,11 +225,12 @@ def test_votes_recalled_before_a_membership_change_are_discarded() -> None:
     repairer = Repairer(node=1, log=log, learner=learner, timing=Timing(), quorums=Quorums.of([1, 2, 3]))
     out = Effects()
 
-    # Node 2 reports a vote that was not chosen.
+    # No peer is known to have slot 5, so both get a Recall. Node 2 reports a vote that was not chosen.
     repairer.on_damaged(slots=[5], now=10.0, out=out)
     repairer.on_recalled(2, Recalled(slot=5, votes=((5, Vote(Ballot(round=1, node=1), b"stale")),)), out)
 
-    # The members change. The answer of the new node 4 must not make that vote win.
+    # The members change, and the new node 4 reports no vote. If that counted as the second of two answers, the stale
+    # vote would be stored as the chosen value.
     repairer.on_members(first_slot=9, quorums=Quorums.of([1, 4, 5]))
     repairer.on_recalled(4, Recalled(slot=5, votes=()), out)
     assert out.persist == []
@@ -237,7 +250,7 @@ def test_a_repair_waits_while_no_peer_has_reported_a_vote() -> None:
     out = Effects()
     repairer.on_damaged(slots=[5], now=10.0, out=out)
 
-    # Two peers report no vote.
+    # Two answers are normally enough among four nodes. These hold no vote, so there is no value to store.
     for peer in (2, 3):
         repairer.on_recalled(peer, Recalled(slot=5, votes=()), out)
     assert repairer.wanted == [5]
@@ -253,12 +266,11 @@ def test_a_record_found_damaged_while_loading_is_requested_from_a_peer_at_once()
     learner = Learner(node=1, log=log, timing=Timing())
     learner.note(sender=2, commit_slot=4)
 
-    # The learner asks its own journal for the chosen slots 2 to 4.
+    # Although node 2 could supply slots 2 to 4, the learner tries its own journal first: a Load is a disk read.
     learner.ask(peer=2, now=10.0, out=out)
     assert out == Effects(load=[Load(to=1, from_slot=2, to_slot=4)])
 
     # Slot 2 is damaged. The request to node 2 does not wait for a timeout.
-    Repairer(node=1, log=log, learner=learner, timing=Timing(), quorums=Quorums.of([1, 2, 3])).on_damaged(
-        slots=[2], now=10.0, out=out
-    )
+    repairer = Repairer(node=1, log=log, learner=learner, timing=Timing(), quorums=Quorums.of([1, 2, 3]))
+    repairer.on_damaged(slots=[2], now=10.0, out=out)
     assert out.send_now == [Envelope(to=2, message=CatchUp(from_slot=2, to_slot=2))]

@@ -11,6 +11,11 @@ itself. The ballots LOW < MID < HIGH belong to nodes 2, 2 and 3.
 
 `role_changed` also reports a change of the known leader. A CatchUp requests chosen values, and a Learn carries them. A
 read is identified by a token. `sleep_s` is the time until a node needs its next timer tick.
+
+A pre-vote asks the peers for consent before a ballot is raised. A PreVoteReply grants it, and silence refuses it. The
+`round` of a heartbeat is its serial number. In a `Log`, `commit_slot` ends the readable chosen slots, `known_slot` ends
+all chosen slots, and `faulty` lists damaged records. The last tests use a whole `Cluster`, whose `settle` delivers all
+messages (see `tests.paxos.world`).
 """
 
 from __future__ import annotations
@@ -150,8 +155,8 @@ def test_duplicate_and_stale_pre_vote_replies_make_no_candidate() -> None:
     attempt = start_pre_vote(replica, NOW + 0.2)
 
     # Node 2 answers twice, and nodes 3 and 4 answer other attempts.
-    for sender, grant in ((2, attempt), (2, attempt), (3, attempt + 2), (4, 0)):
-        replica.on_message(sender, PreVoteReply(attempt=grant), NOW + 0.2)
+    for sender, answered_attempt in ((2, attempt), (2, attempt), (3, attempt + 2), (4, 0)):
+        replica.on_message(sender, PreVoteReply(attempt=answered_attempt), NOW + 0.2)
         assert role_of(replica) is Role.FOLLOWER
 
     # A valid reply of node 3 completes the quorum.
@@ -163,6 +168,8 @@ def test_a_candidate_starts_no_further_pre_vote() -> None:
     """A second campaign would outbid its own first one."""
     replica = new_replica()
     make_candidate(replica)
+
+    # The timer runs every 10 ms, until just before the campaign times out at NOW + 0.6.
     assert not any(sent(replica.on_timer(NOW + ms / 1000), PreVote) for ms in range(210, 600, 10))
 
 
@@ -172,14 +179,15 @@ def test_a_lagging_node_delays_its_pre_vote_once_and_then_starts_it() -> None:
         replica = new_replica()
         exchange_heartbeats(replica, NOW, peers=[2])
 
-        # Node 2 reports that it is ahead. More than the window of four slots counts as lagging.
+        # Node 2 knows `ahead` more chosen slots. A node lags if that exceeds its window of four open proposals.
         replica.on_message(
             sender=2, message=Heartbeat(ballot=NO_BALLOT, commit_slot=ahead, round=1, connected=True), now=NOW + 0.2
         )
 
-        # A node that does not lag sends its PreVotes at once. One that lags waits for 0.2 s.
-        asked = [bool(sent(replica.on_timer(NOW + 0.2 + wait_s), PreVote)) for wait_s in (0.0, 0.19)]
-        assert asked == ([False, False] if is_laggard else [True, False])
+        # A node that does not lag sends its PreVotes at once. One that lags waits for `election_jitter_s`, 0.2 s.
+        asks_at_once = bool(sent(replica.on_timer(NOW + 0.2), PreVote))
+        assert asks_at_once == (not is_laggard)
+        assert not sent(replica.on_timer(NOW + 0.2 + 0.19), PreVote)
         if is_laggard:
             assert sent(replica.on_timer(NOW + 0.2 + Timing().election_jitter_s), PreVote)
 
@@ -190,7 +198,7 @@ def test_a_node_campaigns_only_if_it_could_also_finish_phase_2() -> None:
     exchange_heartbeats(replica, NOW, peers=[2])
     assert sent(replica.on_timer(NOW + 0.2), PreVote) == []
 
-    # Three peers are enough for both phases.
+    # Three peers are enough for both phases, so this node sends a PreVote to all four.
     other = new_replica(nodes=5, phase2=4)
     exchange_heartbeats(other, NOW, peers=[2, 3, 4])
     assert len(sent(other.on_timer(NOW + 0.2), PreVote)) == 4
@@ -238,6 +246,7 @@ def test_a_leader_without_a_quorum_is_no_reason_to_refuse_a_pre_vote() -> None:
 
 
 def test_a_leader_refuses_a_pre_vote() -> None:
+    """It sends no reply, and only leaves a note for operators. A comparison of `Effects` ignores notes."""
     replica = new_replica()
     make_leader(replica)
     out = replica.on_message(sender=3, message=PreVote(attempt=77), now=NOW + 0.2)
@@ -258,12 +267,13 @@ def test_winning_a_pre_vote_makes_a_candidate_with_a_durable_new_ballot() -> Non
 
 def test_phase_1_begins_after_the_last_readable_chosen_slot() -> None:
     """P12, P5: the slots up to 9 are chosen, but slot 4 is damaged, so the peers have to report from there on."""
-    _, out = make_candidate(new_replica(Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=9)))
+    replica = new_replica(Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=9))
+    _, out = make_candidate(replica)
     assert {envelope.message.from_slot for envelope in out.send_synced if isinstance(envelope.message, Prepare)} == {4}
 
 
 def test_a_new_ballot_is_above_every_ballot_heard_of() -> None:
-    """P65, P19: rejections and acks carry the higher ballot as a hint."""
+    """P65, P19: an ack and a rejection reveal a peer's promises of rounds 8 and 9, so the campaign uses round 10."""
     replica = new_replica()
     replica.on_message(
         sender=2, message=HeartbeatAck(ballot=NO_BALLOT, round=1, promised=Ballot(round=8, node=3)), now=NOW
@@ -271,15 +281,18 @@ def test_a_new_ballot_is_above_every_ballot_heard_of() -> None:
     replica.on_message(
         sender=2, message=Rejected(ballot=Ballot(round=1, node=1), promised=Ballot(round=9, node=3)), now=NOW
     )
-    assert make_candidate(replica)[0] == Ballot(round=10, node=1)
+    ballot, _ = make_candidate(replica)
+    assert ballot == Ballot(round=10, node=1)
 
 
 def test_a_node_with_a_stalled_disk_does_not_campaign() -> None:
     """P18: it could not sync its own ballot."""
     replica = new_replica()
 
-    # This vote is never reported as synced.
+    # This vote is a second old and still not synced. A disk counts as stalled after one election timeout.
     replica.on_message(sender=2, message=Accept(ballot=LOW, slot=1, value=b"x", commit_slot=0), now=NOW - 1)
+
+    # The node reaches a quorum, and that leader has long been silent, so only the disk prevents a pre-vote.
     exchange_heartbeats(replica, NOW, peers=[2])
     assert sent(replica.on_timer(NOW + 0.3), PreVote) == []
 
@@ -297,8 +310,10 @@ def test_a_candidate_without_answers_gives_up() -> None:
 
 
 def test_a_leader_has_no_lease_when_leases_are_turned_off() -> None:
-    """P24: this holds even for a single node that has committed its opening no-op."""
+    """P24: a lease lets a leader read without asking its peers. `new_replica` has leases turned off."""
     replica = new_replica(nodes=1)
+
+    # The only node leads and commits its opening no-op. It is a quorum by itself, and still has no lease.
     replica._become_candidate(NOW, Effects())
     replica._become_leader(replica.promised, recovered=[], now=NOW, out=Effects())
     replica.on_message(sender=1, message=Accepted(ballot=replica.promised, slot=1), now=NOW)
@@ -317,7 +332,12 @@ def test_a_leader_has_no_lease_when_leases_are_turned_off() -> None:
 @pytest.mark.parametrize("role", [Role.CANDIDATE, Role.LEADER])
 def test_a_higher_ballot_deposes(role: Role, message: Message) -> None:
     replica = new_replica()
-    make_candidate(replica) if role is Role.CANDIDATE else make_leader(replica)
+    if role is Role.CANDIDATE:
+        make_candidate(replica)
+    else:
+        make_leader(replica)
+
+    # Our ballot is of round 1, and HIGH is of round 3.
     out = replica.on_message(sender=3, message=message, now=NOW + 0.2)
     assert role_of(replica) is Role.FOLLOWER
     assert out.role_changed
@@ -347,6 +367,8 @@ def test_a_node_that_promised_another_candidate_delays_its_own_pre_vote() -> Non
     replica = new_replica()
     exchange_heartbeats(replica, NOW, peers=[2])
     replica.on_message(sender=2, message=Prepare(ballot=LOW, from_slot=1), now=NOW + 0.1)
+
+    # Without that Prepare, this tick would start a pre-vote.
     assert sent(replica.on_timer(NOW + 0.2), PreVote) == []
 
 
@@ -357,9 +379,8 @@ def test_a_new_leader_says_so_and_opens_its_leadership_with_a_noop() -> None:
     replica = new_replica()
     ballot, out = make_leader(replica)
     assert [envelope.to for envelope in sent(out, Heartbeat)] == [2, 3]
-    assert [envelope.message for envelope in sent(out, Accept)] == [
-        Accept(ballot=ballot, slot=1, value=NOOP, commit_slot=0)
-    ] * 2
+    noop = Accept(ballot=ballot, slot=1, value=NOOP, commit_slot=0)
+    assert sent(out, Accept) == [Envelope(to=2, message=noop), Envelope(to=3, message=noop)]
     assert out.persist == [SaveVote(slot=1, vote=Vote(ballot, NOOP), commit_slot=0)]
     assert out.send_synced == [Envelope(to=1, message=Accepted(ballot=ballot, slot=1))]
     assert (replica.leader, replica.ballot, out.role_changed) == (1, ballot, True)
@@ -377,6 +398,7 @@ def test_accepts_leave_before_the_leaders_own_disk_write() -> None:
 
 
 def test_a_slot_is_reported_as_chosen_once_and_a_further_vote_changes_nothing() -> None:
+    """The votes of nodes 1 and 2 choose the opening no-op. That of node 3 comes afterwards."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
     assert deliver_quorum_of_votes(replica, ballot, slot=1).chosen == [(1, NOOP)]
@@ -448,7 +470,7 @@ def test_learning_gives_a_candidate_more_time() -> None:
 
 
 def test_a_state_transfer_gives_a_candidate_more_time() -> None:
-    """P15: installing a peer's snapshot counts as progress."""
+    """P15: `on_state` reports that a peer's snapshot is installed. That progress restarts the campaign's timeout."""
     replica = new_replica()
     ballot, _ = make_candidate(replica)
 
@@ -475,12 +497,12 @@ def test_a_leader_without_a_quorum_steps_down() -> None:
     replica = new_replica()
     make_leader(replica)
 
-    # No heartbeat is answered after NOW, so the timeout ends at NOW + 0.4.
-    out = Effects()
+    # No heartbeat is answered after NOW, so the leader resigns at about NOW + 0.4. The ticks go on to NOW + 0.49.
+    last_tick = Effects()
     for ms in range(200, 500, 10):
-        out = replica.on_timer(NOW + ms / 1000)
+        last_tick = replica.on_timer(NOW + ms / 1000)
     assert role_of(replica) is Role.FOLLOWER
-    assert not out.role_changed, "it stepped down when the timeout was over, not in the last step"
+    assert not last_tick.role_changed, "it stepped down when the timeout was over, not in the last step"
 
 
 def test_a_leader_whose_disk_stands_still_steps_down() -> None:
@@ -517,35 +539,21 @@ def test_stepping_down_is_told_to_the_others_with_the_next_tick() -> None:
 
     # A heartbeat without a ballot says that its sender does not lead.
     beats = sent(replica.on_timer(NOW + 0.22), Heartbeat)
-    assert [
-        (envelope.to, envelope.message.ballot) for envelope in beats if isinstance(envelope.message, Heartbeat)
-    ] == [
-        (2, NO_BALLOT),
-        (3, NO_BALLOT),
-    ]
+    ballots = [(beat.to, beat.message.ballot) for beat in beats if isinstance(beat.message, Heartbeat)]
+    assert ballots == [(2, NO_BALLOT), (3, NO_BALLOT)]
 
 
 def test_a_leader_ignores_the_commit_slots_of_other_nodes() -> None:
     """A leader commits slots only by counting votes.
 
-    Both messages say that slot 1 is chosen, and neither has any effect.
+    Both messages are late answers from its time as a follower. Their `commit_slot` covers its open slot 1.
     """
     replica = new_replica()
     make_leader(replica)
-    assert (
-        replica.on_message(
-            sender=2, message=Learn(commit_slot=1, compacted_slot=0, votes=((1, Vote(LOW, b"a")),)), now=NOW + 0.2
-        )
-        == Effects()
-    )
-    assert (
-        replica.on_message(
-            sender=2,
-            message=ReadIndexReply(request=1, ballot=Ballot(round=0, node=2), read_slot=9, commit_slot=9),
-            now=NOW + 0.2,
-        )
-        == Effects()
-    )
+    learn = Learn(commit_slot=1, compacted_slot=0, votes=((1, Vote(LOW, b"a")),))
+    read_reply = ReadIndexReply(request=1, ballot=Ballot(round=0, node=2), read_slot=9, commit_slot=9)
+    assert replica.on_message(sender=2, message=learn, now=NOW + 0.2) == Effects()
+    assert replica.on_message(sender=2, message=read_reply, now=NOW + 0.2) == Effects()
 
 
 def test_an_unanswered_accept_is_repeated_to_a_peer_within_reach() -> None:
@@ -593,6 +601,8 @@ def test_a_heartbeat_with_a_ballot_that_its_sender_does_not_own_is_not_followed(
 
 def test_heartbeats_leave_at_their_interval_however_often_the_timer_runs() -> None:
     replica, interval_ms = new_replica(), round(Timing().heartbeat_s * 1000)
+
+    # The timer runs every millisecond for two intervals.
     beats = [len(sent(replica.on_timer(NOW + ms / 1000), Heartbeat)) for ms in range(2 * interval_ms)]
     assert sum(beats) == 2 * 2, "two rounds, to two peers"
 
@@ -601,7 +611,7 @@ def test_a_candidate_whose_process_is_gone_is_awaited_no_more() -> None:
     """P46: a slow phase 1 is protected from rivals only while its candidate lives."""
     replica = new_replica()
 
-    # Node 2 has our promise, and reports that its campaign makes progress. Node 3 is refused.
+    # Node 2 has our promise, and its Standing says that its campaign makes progress. So node 3 is refused.
     replica.on_message(sender=2, message=Prepare(ballot=LOW, from_slot=1), now=NOW)
     replica.on_message(sender=2, message=Standing(ballot=LOW), now=NOW)
     assert replica.on_message(sender=3, message=PreVote(attempt=77), now=NOW) == Effects()
@@ -612,6 +622,7 @@ def test_a_candidate_whose_process_is_gone_is_awaited_no_more() -> None:
 
 
 def test_a_peer_whose_process_is_gone_is_not_heard() -> None:
+    """`hears` is true of a peer that has answered recently. The news of its death ends that without a timeout."""
     replica = new_replica()
     exchange_heartbeats(replica, NOW, peers=[2, 3])
     replica.on_peer_down(3, NOW)
@@ -623,10 +634,8 @@ def test_a_heartbeat_announces_only_readable_chosen_slots() -> None:
 
     The slots up to 9 are chosen, but the record of slot 4 is damaged.
     """
-    beats = sent(
-        new_replica(Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=9)).on_timer(NOW),
-        Heartbeat,
-    )
+    replica = new_replica(Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=9))
+    beats = sent(replica.on_timer(NOW), Heartbeat)
     assert {envelope.message.commit_slot for envelope in beats if isinstance(envelope.message, Heartbeat)} == {3}
 
 
@@ -659,12 +668,15 @@ def test_a_follower_gives_up_a_silent_leader_and_fails_its_pending_reads() -> No
 
 
 def test_an_accept_of_a_deposed_leader_is_rejected_and_its_commit_slot_ignored() -> None:
-    """P20, P14: the only effect is the rejection. Slot 1 is not committed, and the sender is not followed."""
+    """P20, P14: the only effect is the rejection. Slot 1 is not committed, and the sender is not followed.
+
+    The node has promised HIGH. An AcceptAgain is an Accept that refers to its value instead of carrying it.
+    """
     for late in (
         Accept(ballot=LOW, slot=2, value=b"x", commit_slot=1),
         AcceptAgain(ballot=LOW, slot=2, of=NO_BALLOT, commit_slot=1),
     ):
-        replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), HIGH)
+        replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), promised=HIGH)
         assert replica.on_message(sender=2, message=late, now=NOW) == Effects(
             send_now=[Envelope(to=2, message=Rejected(ballot=LOW, promised=HIGH))]
         )
@@ -673,18 +685,19 @@ def test_an_accept_of_a_deposed_leader_is_rejected_and_its_commit_slot_ignored()
 
 def test_accept_again_names_the_leader_and_commits_slots_like_an_accept() -> None:
     """P46: an AcceptAgain carries no value, but refers to the one of the ballot `of`."""
-    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a"), 2: Vote(LOW, b"b")}), LOW)
+    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a"), 2: Vote(LOW, b"b")}), promised=LOW)
 
     # The node votes for its old value under the new ballot, and follows the sender.
     out = replica.on_message(sender=2, message=AcceptAgain(ballot=MID, slot=2, of=LOW, commit_slot=0), now=NOW)
     assert out.persist[-1] == SaveVote(slot=2, vote=Vote(MID, b"b"), commit_slot=0)
     assert replica.leader == 2
 
-    # Once both slots have such votes, the commit slot of the message commits them.
+    # A commit slot covers only votes of the sender's ballot, so slot 1 needs a vote under MID too.
     replica.on_message(sender=2, message=AcceptAgain(ballot=MID, slot=1, of=LOW, commit_slot=0), now=NOW)
-    assert replica.on_message(
-        sender=2, message=AcceptAgain(ballot=MID, slot=2, of=LOW, commit_slot=2), now=NOW
-    ).chosen == [(1, b"a"), (2, b"b")]
+
+    # The first message is repeated, and now says that both slots are chosen.
+    out = replica.on_message(sender=2, message=AcceptAgain(ballot=MID, slot=2, of=LOW, commit_slot=2), now=NOW)
+    assert out.chosen == [(1, b"a"), (2, b"b")]
 
 
 def test_a_leader_whose_process_is_gone_is_forgotten_at_once() -> None:
@@ -698,7 +711,7 @@ def test_a_leader_whose_process_is_gone_is_forgotten_at_once() -> None:
 
 def test_an_accept_gets_a_vote_names_the_leader_and_commits_earlier_slots() -> None:
     """The vote is stored before slot 1 is committed, so its record has commit slot 0. `ticket` numbers the write."""
-    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), LOW)
+    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), promised=LOW)
     out = replica.on_message(sender=2, message=Accept(ballot=LOW, slot=2, value=b"b", commit_slot=1), now=NOW)
     assert out == Effects(
         persist=[SaveVote(slot=2, vote=Vote(LOW, b"b"), commit_slot=0)],
@@ -710,6 +723,7 @@ def test_an_accept_gets_a_vote_names_the_leader_and_commits_earlier_slots() -> N
 
 
 def test_without_a_leader_anybody_who_knows_more_is_asked() -> None:
+    """Node 3 does not lead, but its heartbeat shows four chosen slots that this node lacks."""
     replica = new_replica()
     out = replica.on_message(
         sender=3, message=Heartbeat(ballot=NO_BALLOT, commit_slot=4, round=1, connected=True), now=NOW
@@ -724,11 +738,8 @@ def test_promise_ids_differ_after_a_restart() -> None:
     """
     answers = set()
     for process_seed in (1, 2):
-        [envelope] = (
-            new_replica(seed=process_seed)
-            .on_message(sender=2, message=Prepare(ballot=LOW, from_slot=1), now=NOW)
-            .send_synced
-        )
+        replica = new_replica(seed=process_seed)
+        [envelope] = replica.on_message(sender=2, message=Prepare(ballot=LOW, from_slot=1), now=NOW).send_synced
         assert isinstance(envelope.message, Promise)
         answers.add(envelope.message.answer)
     assert len(answers) == 2
@@ -738,7 +749,7 @@ def test_promise_ids_differ_after_a_restart() -> None:
 
 
 def test_a_follower_passes_a_read_on_and_answers_when_it_has_the_slot() -> None:
-    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), LOW)
+    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), promised=LOW)
     replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=5, connected=True), now=NOW)
 
     # The follower asks the leader which slot the read has to see.
@@ -766,7 +777,7 @@ def test_a_read_that_waits_behind_a_lost_request_gets_a_request_of_its_own() -> 
     replica.read(token=11, now=NOW)
     replica.read(token=12, now=NOW + 0.1)
 
-    # The leader is still alive when that request times out.
+    # That request times out after 0.4 s. A heartbeat keeps the leader known, so only read 11 fails.
     replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=2, connected=True), now=NOW + 0.4)
     out = replica.on_timer(NOW + 0.41)
     assert out.reads_failed == [11]
@@ -782,9 +793,10 @@ def test_a_change_of_leader_fails_a_followers_reads() -> None:
     replica = new_replica()
     replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=1, connected=True), now=NOW)
     replica.read(token=11, now=NOW)
-    assert replica.on_message(
-        sender=3, message=Heartbeat(ballot=HIGH, commit_slot=0, round=1, connected=True), now=NOW
-    ).reads_failed == [11]
+
+    # The read still waits for the reply of node 2 when node 3 appears as the new leader.
+    out = replica.on_message(sender=3, message=Heartbeat(ballot=HIGH, commit_slot=0, round=1, connected=True), now=NOW)
+    assert out.reads_failed == [11]
 
 
 def test_stepping_down_fails_the_leaders_reads() -> None:
@@ -798,7 +810,7 @@ def test_stepping_down_fails_the_leaders_reads() -> None:
 def test_a_leader_confirms_a_read_with_a_round_of_its_own() -> None:
     replica = new_replica()
     ballot, _ = make_leader(replica)
-    deliver_quorum_of_votes(replica, ballot, slot=1)
+    deliver_quorum_of_votes(replica, ballot, slot=1)  # A leader serves reads only after its no-op is chosen.
 
     # The read starts a new round of heartbeats.
     beats = sent(replica.read(token=11, now=NOW + 0.2), Heartbeat)
@@ -807,15 +819,10 @@ def test_a_leader_confirms_a_read_with_a_round_of_its_own() -> None:
     assert isinstance(message, Heartbeat)
 
     # An answer to the previous round does not confirm it. An answer to this round does.
-    assert (
-        replica.on_message(
-            sender=3, message=HeartbeatAck(ballot=ballot, round=message.round - 1, promised=ballot), now=NOW + 0.2
-        ).reads_ready
-        == []
-    )
-    assert replica.on_message(
-        sender=3, message=HeartbeatAck(ballot=ballot, round=message.round, promised=ballot), now=NOW + 0.2
-    ).reads_ready == [11]
+    old_ack = HeartbeatAck(ballot=ballot, round=message.round - 1, promised=ballot)
+    new_ack = HeartbeatAck(ballot=ballot, round=message.round, promised=ballot)
+    assert replica.on_message(sender=3, message=old_ack, now=NOW + 0.2).reads_ready == []
+    assert replica.on_message(sender=3, message=new_ack, now=NOW + 0.2).reads_ready == [11]
 
 
 # What no correct peer sends (H14)
@@ -858,7 +865,7 @@ def test_a_leader_confirms_a_read_with_a_round_of_its_own() -> None:
             answer=1,
             known_slot=0,
         ),
-        # The part does not exist.
+        # A long Promise is split into `parts`, numbered from 0. This `part` does not exist.
         Promise(
             ballot=LOW, part=1, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
         ),
@@ -929,9 +936,10 @@ def sleep_s(cluster: Cluster, node: int) -> float:
 
 @pytest.mark.parametrize("timeouts", [0.9, 1.1])
 def test_a_leader_remembers_that_it_was_out_of_touch_even_if_an_answer_precedes_its_tick(timeouts: float) -> None:
-    """P18: clients cannot renew their leases without a quorum, so that time must not count against them.
+    """P18: a leader must notice that it has been without a quorum, even if no timer tick ran during that time.
 
-    These are the leases of keys and locks. `alone_s` is the time at which the leader last regained a lost quorum.
+    Clients could not renew the leases of their keys meanwhile, so that time must not count against them. `is_in_touch`
+    says that a quorum answers, and `alone_s` is the time at which the last such gap ended.
     """
     cluster = idle_cluster_led_by_node_1()
 
@@ -949,24 +957,26 @@ def test_a_proposal_is_repeated_only_when_its_votes_are_overdue() -> None:
     cluster = idle_cluster_led_by_node_1()
     cluster.propose(1, b"v")
 
-    # No vote arrives. Both Accepts are repeated just after `repeat_s`, and not again right away.
-    repeats = [
-        sent(cluster.replica(1).on_timer(cluster.now + share * Timing().repeat_s), Accept) for share in (0.9, 1.1, 1.2)
-    ]
-    assert [len(accepts) for accepts in repeats] == [0, 2, 0]
+    # No vote arrives. The Accepts to both peers are repeated just after `repeat_s`, and not again right away.
+    leader, repeat_s = cluster.replica(1), Timing().repeat_s
+    assert sent(leader.on_timer(cluster.now + 0.9 * repeat_s), Accept) == []
+    assert len(sent(leader.on_timer(cluster.now + 1.1 * repeat_s), Accept)) == 2
+    assert sent(leader.on_timer(cluster.now + 1.2 * repeat_s), Accept) == []
 
 
 def test_a_follower_read_succeeds_on_very_slow_links() -> None:
+    """Node 1 leads. Timeouts grow with the measured round trip, so a read may take longer than the usual 0.4 s."""
     cluster = SlowCluster()
+    trip_s, margin_s = 3 * TIMEOUT_S, 10 * TICK_S
 
     # The round trip rises in two steps to three election timeouts.
-    cluster.slow_down(TIMEOUT_S)
-    cluster.slow_down(trip_s=3 * TIMEOUT_S)
-    cluster.tick(8)  # The short round trips have to be forgotten first.
+    cluster.slow_down(trip_s=TIMEOUT_S)
+    cluster.slow_down(trip_s=trip_s)
+    cluster.tick(seconds=8)  # The nodes forget their earlier, shorter measurements.
 
     # The read needs two round trips: from the follower to the leader, and from the leader to a quorum.
-    token = cluster.read(2)
-    cluster.tick(6 * TIMEOUT_S + 10 * TICK_S)
+    token = cluster.read(node=2)
+    cluster.tick(2 * trip_s + margin_s)
     assert cluster.reads_done[token] == "ready"
 
 
@@ -980,13 +990,17 @@ def test_a_leader_proposes_beside_a_slow_slot_only_if_its_links_are_slow(trip_s:
     cluster.slow_down(trip_s)
     cluster.propose(1, b"v")
 
-    # The slot has been open for a second. A pause of 0 or less means that the next may be proposed now.
-    assert (cluster.replica(1).pause_s(cluster.now + 1) <= 0) == overlaps
+    # Suppose that the slot is still open a second later. `pause_s` is how long the next proposal should then wait.
+    may_propose_now = cluster.replica(1).pause_s(cluster.now + 1) <= 0
+    assert may_propose_now == overlaps
 
 
 @pytest.mark.parametrize("lease", [NO_LEASES, LeaseTerms(length_s=0.2, drift_max=0.01)])
 def test_an_idle_node_sleeps_until_its_next_heartbeat(lease: LeaseTerms) -> None:
-    """P58: idle nodes send fewer heartbeats, except for a leader that has a lease to renew."""
+    """P58: idle nodes send fewer heartbeats, except for a leader that has a lease to renew.
+
+    The normal interval, `heartbeat_s`, is 0.05 s. That of an idle leader is 0.1 s, and that of a follower 0.2 s.
+    """
     cluster, timing = idle_cluster_led_by_node_1(lease), Timing()
     assert sleep_s(cluster, node=1) == pytest.approx(timing.heartbeat_s if lease.are_granted else timing.idle_leader_s)
     assert sleep_s(cluster, node=2) == pytest.approx(timing.idle_follower_s)
@@ -999,7 +1013,7 @@ def test_a_node_does_not_sleep_while_a_read_or_a_sync_is_open(node: int) -> None
     cluster.read(node)
     assert sleep_s(cluster, node) == 0
 
-    # The read completes, but now a vote waits for the disk.
+    # `write` delivers all messages, which completes the read. But now the node's vote waits for its stopped disk.
     cluster.hold_disk(node)
     cluster.write(1, b"v")
     assert sleep_s(cluster, node) == 0
@@ -1010,17 +1024,18 @@ def test_a_leader_does_not_sleep_during_a_write_or_a_transfer() -> None:
     cluster = idle_cluster_led_by_node_1()
     cluster.propose(1, b"v")
     assert sleep_s(cluster, node=1) == 0
+
+    # The write completes, and the leader begins to transfer its leadership to node 2.
     cluster.settle()
     cluster.replica(1).hand_over(successor=2, now=cluster.now)
     assert sleep_s(cluster, node=1) == 0
 
 
 def test_a_leader_does_not_sleep_while_members_change() -> None:
-    """P58: its timer fills the slots before the change.
-
-    A chosen change takes effect only 64 slots later, so the members are still the old ones.
-    """
+    """P58: a chosen change takes effect only 64 slots later, and the timer must fill those slots with no-ops."""
     cluster = idle_cluster_led_by_node_1()
+
+    # The removal of node 3 is chosen, but is not in effect yet.
     cluster.propose(1, change(members=(1, 2)))
     cluster.settle()
     assert (cluster.replica(1).members, sleep_s(cluster, node=1)) == ((1, 2, 3), 0)
@@ -1029,7 +1044,7 @@ def test_a_leader_does_not_sleep_while_members_change() -> None:
 def test_a_node_knows_how_many_chosen_slots_a_peer_lacks() -> None:
     """Changes of members use this to judge whether a peer is up to date.
 
-    This node has five, and the peer reports 2, 5 and 9 in turn.
+    This node has five chosen slots. Node 2 reports 2, 5 and 9 in turn, and `behind(2)` says how many it lacks.
     """
     replica = new_replica(Log(commit_slot=5))
     assert replica.behind(2) is None, "the peer has not reported yet"

@@ -7,6 +7,9 @@ They are round 7 of nodes 1, 2 and 3. OTHERS lists ballots that differ from MID 
 `new_acceptor` takes a promise and votes by slot. A handler such as `on_accept` takes the sender first, and puts its
 messages and records into an `Effects`. An AcceptAgain refers to its value by the earlier ballot `of`, and Lacks asks
 for that value. `on_commit` is a leader's notice that the slots up to `commit_slot` are chosen.
+
+`new_replica` starts node 1 of three at time 100.0. An empty `Effects()` means that nothing is sent or stored. A CatchUp
+requests chosen values, and a Learn carries them as (slot, vote) pairs.
 """
 
 from __future__ import annotations
@@ -81,10 +84,9 @@ def new_replica(promised: Ballot = NO_BALLOT, lease: LeaseTerms = NO_LEASES) -> 
 def test_a_lower_ballot_of_the_promised_round_is_rejected(message: Message) -> None:
     """P1a: otherwise two candidates of one round could each get a different value chosen."""
     acceptor, out = new_acceptor(MID), Effects()
-    handler = {Prepare: acceptor.on_prepare, Accept: acceptor.on_accept, AcceptAgain: acceptor.on_accept_again}[
-        type(message)
-    ]
-    assert not handler(1, message, out)
+    handlers = {Prepare: acceptor.on_prepare, Accept: acceptor.on_accept, AcceptAgain: acceptor.on_accept_again}
+    is_admitted = handlers[type(message)](LOW.node, message, out)
+    assert not is_admitted
     assert out == Effects(send_now=[Envelope(to=1, message=Rejected(ballot=LOW, promised=MID))])
 
 
@@ -94,7 +96,8 @@ def test_a_lower_ballot_of_the_promised_round_is_rejected(message: Message) -> N
 def test_a_higher_ballot_of_the_promised_round_is_a_new_promise(message: Message) -> None:
     """P64: it has to be stored, although the round is the same."""
     acceptor, out = new_acceptor(MID), Effects()
-    (acceptor.on_prepare if isinstance(message, Prepare) else acceptor.on_accept)(3, message, out)
+    handler = acceptor.on_prepare if isinstance(message, Prepare) else acceptor.on_accept
+    handler(HIGH.node, message, out)
     assert out.persist[0] == SavePromise(HIGH)
     assert acceptor.promised == HIGH
 
@@ -106,12 +109,19 @@ def test_a_vote_replaces_one_of_a_lower_ballot_of_its_round() -> None:
 
 
 def test_a_late_accept_of_a_lower_ballot_in_the_chosen_round_is_rejected() -> None:
-    """P31: the two values belong to different ballots, so this is an ordinary late message and no conflict."""
+    """P31: another value for a chosen slot is merely late if its ballot is below the chosen one.
+
+    Under a higher ballot it would break Paxos, and the acceptor would report a `log_conflict`.
+    """
     log = Log()
+
+    # The node has learned that slot 1 is chosen under HIGH, but has promised only LOW.
     log.record(1, Vote(HIGH, b"chosen"))
     log.choose()
     out = Effects()
     acceptor = Acceptor(node=1, log=log, promised=LOW, first_answer=0)
+
+    # The promise would allow MID. The chosen vote does not, so the rejection names HIGH.
     acceptor.on_accept(2, Accept(ballot=MID, slot=1, value=b"late", commit_slot=0), out)
     assert out == Effects(send_now=[Envelope(to=2, message=Rejected(ballot=MID, promised=HIGH))])
     assert acceptor.log_conflict is None
@@ -122,8 +132,9 @@ def test_a_late_accept_of_a_lower_ballot_in_the_chosen_round_is_rejected() -> No
 def test_a_value_sent_by_reference_must_match_the_exact_ballot(of: Ballot) -> None:
     """P46: the acceptor has the value of MID, and the proposal refers to that of `of`. So it asks for the value."""
     acceptor, out = new_acceptor(MID, {1: Vote(MID, b"x")}), Effects()
-    acceptor.on_accept_again(9, AcceptAgain(ballot=Ballot(round=8, node=9), slot=1, of=of, commit_slot=0), out)
-    assert out == Effects(send_now=[Envelope(to=9, message=Lacks(ballot=Ballot(round=8, node=9), slot=1))])
+    newest = Ballot(round=8, node=9)  # It is above MID and all of OTHERS.
+    acceptor.on_accept_again(newest.node, AcceptAgain(ballot=newest, slot=1, of=of, commit_slot=0), out)
+    assert out == Effects(send_now=[Envelope(to=newest.node, message=Lacks(ballot=newest, slot=1))])
 
 
 # Phase 1 (P2c)
@@ -139,24 +150,31 @@ def test_a_promise_of_another_ballot_of_the_round_elects_nobody(other: Ballot) -
             ballot=MID, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
         ),
     )
-    assert not candidate.on_promise(
+    is_counted = candidate.on_promise(
         sender=3,
         msg=Promise(
             ballot=other, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
         ),
-    ), "it does not count as progress"
+    )
+    assert not is_counted
     assert not candidate.has_quorum()
 
 
 def test_of_two_votes_of_one_round_the_higher_ballot_holds_the_value() -> None:
-    """P2c: the lower one may have been overruled, and the higher one chosen."""
+    """P2c: the lower one may have been overruled, and the higher one chosen.
+
+    Each report is one acceptor's {slot: vote}, and `safe_vote` picks the vote whose value the new leader proposes.
+    """
     reports = [{1: Vote(MID, b"mid")}, {1: Vote(HIGH, b"high")}, {1: Vote(LOW, b"low")}]
     for order in (reports, reports[::-1]):
         assert safe_vote(order, slot=1) == Vote(HIGH, b"high")
 
 
 def test_a_vote_above_the_candidates_own_is_reported_though_it_is_of_the_same_round() -> None:
-    """P46, P2c: `held` lists the candidate's own votes. The acceptor reports only higher ones, here in slot 1."""
+    """P46, P2c: `held` lists the candidate's own votes as (slot, ballot), and a Promise reports only higher votes.
+
+    The acceptor has voted under MID in all three slots. That is above the candidate's vote only in slot 1.
+    """
     acceptor, out = new_acceptor(MID, {slot: Vote(MID, b"x") for slot in (1, 2, 3)}), Effects()
     acceptor.on_prepare(
         3, Prepare(ballot=Ballot(round=8, node=3), from_slot=1, held=((1, LOW), (2, MID), (3, HIGH))), out
@@ -200,7 +218,7 @@ def test_a_late_commit_from_a_lower_ballot_is_ignored() -> None:
     learner.on_commit(3, HIGH, commit_slot=2, now=10.0, out=Effects())
     learner.on_commit(2, MID, commit_slot=9, now=10.0, out=Effects())
 
-    # Once slot 1 is learned, our vote in slot 2 is committed too.
+    # Slot 1 arrives. A notice commits only votes of its own ballot, so slot 2 follows only if that of HIGH was kept.
     learner.on_learn(3, Learn(commit_slot=2, compacted_slot=0, votes=((1, Vote(HIGH, b"a")),)), now=10.0, out=out)
     assert out.chosen == [(1, b"a"), (2, b"b")]
 
@@ -208,9 +226,9 @@ def test_a_late_commit_from_a_lower_ballot_is_ignored() -> None:
 def test_a_learned_value_replaces_a_stale_vote_of_its_round() -> None:
     """P14: the two ballots have the same round, but different values."""
     log, out = Log(commit_slot=0, open_votes={1: Vote(LOW, b"stale")}), Effects()
-    Learner(node=1, log=log, timing=Timing()).on_learn(
-        2, Learn(commit_slot=1, compacted_slot=0, votes=((1, Vote(HIGH, b"right")),)), now=10.0, out=out
-    )
+    learner = Learner(node=1, log=log, timing=Timing())
+    learn = Learn(commit_slot=1, compacted_slot=0, votes=((1, Vote(HIGH, b"right")),))
+    learner.on_learn(2, learn, now=10.0, out=out)
     assert out.chosen == [(1, b"right")]
 
 
@@ -231,7 +249,8 @@ def test_an_ack_for_another_ballot_of_the_round_confirms_no_read_and_grants_no_l
 
     A valid answer of node 3 to heartbeat number 7 would complete a quorum, release the read, and grant a lease.
     """
-    # It confirms no read.
+    # The read lacks only that answer: the leader's no-op (`barrier_slot`) is committed, and the members stay the same
+    # up to slot 99 (`open_to`).
     reads, out = LeaderReads(node=2, ballot=MID, quorums=THREE_NODES, barrier_slot=1), Effects()
     reads.add(token=1)
     reads.on_round(number=7, commit_slot=1, now=10.0)
@@ -240,14 +259,17 @@ def test_an_ack_for_another_ballot_of_the_round_confirms_no_read_and_grants_no_l
     reads.release(commit_slot=1, out=out)
     assert out == Effects()
 
-    # It grants no lease.
+    # A lease would let the leader read without asking, for 0.4 s after the heartbeat was sent (`began_s`).
     lease = LeaderLease(MID, THREE_NODES, LeaseTerms(length_s=0.4, drift_max=0.0), barrier_slot=1, former_round=0)
     lease.on_ack(sender=3, msg=ack, began_s=10.0)
     assert not lease.holds(commit_slot=1, now=10.0)
 
 
 def test_a_lease_blocks_a_higher_candidate_of_the_promised_round() -> None:
-    """P24: the node has started only 0.1 s ago, so the leader of MID may still rely on it for a lease."""
+    """P24: while a leader's read lease runs, the nodes that granted it ignore the Prepares of other nodes.
+
+    This node started 0.1 s ago. It must assume that it granted the leader of MID a lease of 0.4 s just before.
+    """
     replica = new_replica(promised=MID, lease=LeaseTerms(length_s=0.4, drift_max=0.0))
     assert replica.on_message(sender=3, message=Prepare(ballot=HIGH, from_slot=1), now=100.1) == Effects()
     assert replica.promised == MID
@@ -285,7 +307,8 @@ def test_a_higher_promise_of_the_same_round_deposes(role: str, kind: str) -> Non
     if role == "leader":
         replica._become_leader(mine, recovered=[], now=now, out=Effects())
 
-    # It learns of the ballot of node 3 from a rejection, or from the exchange of heartbeats.
+    # It learns of the ballot of node 3. Without a rejection, a leader sees it in the answer to a heartbeat, and a
+    # candidate in the winner's own heartbeat.
     above = Ballot(mine.round, node=3)
     if kind == "rejection":
         replica.on_message(sender=3, message=Rejected(ballot=Ballot(mine.round, node=2), promised=above), now=now)
@@ -299,10 +322,13 @@ def test_a_higher_promise_of_the_same_round_deposes(role: str, kind: str) -> Non
 
 
 def test_a_node_defers_only_to_the_candidate_that_it_promised() -> None:
-    """P46: a candidate reports that its phase 1 makes progress, so that its acceptors refuse other pre-votes."""
+    """P46: a candidate sends Standing while its phase 1 makes progress, so that its acceptors ignore rivals.
+
+    A rival needs consent before it campaigns. It asks with a PreVote, and a PreVoteReply grants it.
+    """
     replica = new_replica(promised=MID)
 
-    # Such reports for other ballots of the round block nobody.
+    # A Standing for another ballot of the round blocks nobody.
     for node, ballot in ((1, LOW), (3, HIGH)):
         replica.on_message(node, Standing(ballot=ballot), now=100.0)
         assert replica.on_message(sender=3, message=PreVote(attempt=77), now=100.0) == Effects(

@@ -28,6 +28,7 @@ def test_heartbeats_pause_only_briefly_after_the_successor_is_announced():
 
 def test_a_transfer_times_out_after_the_repeat_interval_plus_the_time_of_two_slots():
     """Slow links or disks delay the successor's campaign as they delay slots, so it gets more time."""
-    transfer = Transfer(successor=2, timing=TIMING, slot_s=0.1, now=10.0)
-    due_s = 10.0 + TIMING.repeat_s + 0.2
+    slot_s = 0.1
+    transfer = Transfer(successor=2, timing=TIMING, slot_s=slot_s, now=10.0)
+    due_s = 10.0 + TIMING.repeat_s + 2 * slot_s
     assert [transfer.is_overdue(now) for now in (due_s - 0.01, due_s + 0.01)] == [False, True]

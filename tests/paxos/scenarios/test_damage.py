@@ -2,7 +2,7 @@
 
 A node's `known_slot` says how far it knows the log to be chosen. Its commit slot stops before the first damaged record.
 
-A journal records that a slot is chosen only with a later vote. `elect_node_1_and_write` gets "v0" to "v7" chosen in
+Each stored vote carries the commit slot so far, so a journal lags. `elect_node_1_and_write` gets "v0" to "v7" chosen in
 slots 2 to 9, and the followers' journals then know that up to slot 7. `assert_repaired` checks that a node has no
 damage left, and that all running nodes have the same commit slot. A CatchUp requests chosen values, and a Learn carries
 them.
@@ -12,6 +12,11 @@ proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and
 `campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `hold_disk` stops a node's syncs.
 `tick_until` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
 `commit_slots` how far each node knows that.
+
+Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. `journal.damaged` holds the bad
+records on a disk, and `damaged_slots` those that the node knows of. The cluster's `oracle` fails the test at any step
+that breaks a safety rule.
 """
 
 from __future__ import annotations
@@ -70,11 +75,12 @@ def test_a_damaged_chosen_record_is_fetched_and_the_rest_read_from_the_journal()
                 asked.append((packet.message.from_slot, packet.message.to_slot))
             cluster.hand(packet)
 
-    # It fetches slots 4 and 5, but not the intact slots 6 and 7.
+    # It fetches slots 4 and 5, but not the intact slots 6 and 7. It may ask for later slots, because its journal does
+    # not say that they are chosen.
     assert asked[0] == (4, 5)
     assert all(first >= 8 for first, _ in asked[1:])
     assert_repaired(cluster, node=3)
-    assert cluster.replica(3).log.repaired == 2
+    assert cluster.replica(3).log.repaired == 2, "two records were rewritten"
 
 
 def test_a_node_fails_reads_while_it_repairs_its_journal() -> None:
@@ -176,17 +182,19 @@ def test_slots_above_a_damaged_one_are_not_empty_either(candidate: int) -> None:
     # Nodes 1 and 2 choose slots 2 to 5 without node 3. Then node 1 dies, and node 2 finds slot 2 damaged.
     damage_the_only_live_copy_of_slot_2(cluster)
 
-    # Both live nodes promise, but that is not enough to lead.
+    # Both live nodes promise. The candidate must have all chosen values before it leads, and nobody can supply slot 2.
     cluster.campaign(candidate)
     cluster.deliver(Prepare)
     [packet] = cluster.on_wire(Promise)
     cluster.settle()
     assert cluster.replica(candidate).role is Role.CANDIDATE
 
-    # The Promise of node 2 says: readable up to slot 1, chosen up to slot 3, and votes from slot 4 on.
+    # If node 3 campaigns, the Promise on the wire is that of node 2. It says: readable up to slot 1, chosen up to slot
+    # 3, and votes from slot 4 on.
     if candidate == 3:
         assert isinstance(packet.message, Promise)
-        assert (packet.message.commit_slot, packet.message.known_slot, packet.message.votes[0][0]) == (1, 3, 4)
+        first_voted_slot, _ = packet.message.votes[0]
+        assert (packet.message.commit_slot, packet.message.known_slot, first_voted_slot) == (1, 3, 4)
 
 
 def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_fill_them() -> None:
@@ -204,7 +212,7 @@ def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_f
     restart_with_damaged_slots(cluster, node=2, slots=[2])
     cluster.heal()
 
-    # The Promise of node 2 says nothing about slot 3, so node 3 cannot lead yet.
+    # Node 2 says that slot 3 is chosen, but supplies no value beyond its damage. So node 3 cannot lead yet.
     cluster.campaign(3)
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
@@ -257,13 +265,18 @@ def test_two_damaged_journals_complete_each_other() -> None:
 
 
 def test_a_node_votes_again_in_its_damaged_slot_if_the_quorum_needs_it() -> None:
-    """If it waited to learn the slot from a peer, while the peers waited for its vote, the cluster would deadlock."""
+    """If it waited to learn the slot from a peer, while the peers waited for its vote, the cluster would deadlock.
+
+    A value needs four votes of five here. Node 1 will be the only live node that knows slot 2 to be chosen.
+    """
     cluster = Cluster(nodes=5, phase2=4)
     cluster.elect(2)
 
-    # Slot 2 is chosen. Nodes 2 to 4 never sync their next vote, which would record that.
+    # The four followers choose slot 2, while the disk of the leader stores nothing.
     cluster.hold_disk(2)
     cluster.write(2, b"chosen")
+
+    # A vote in slot 3 also records that slot 2 is chosen. Only nodes 1 and 5 sync that vote before all nodes crash.
     for node in (2, 3, 4):
         cluster.hold_disk(node)
     cluster.write(2, b"more")
@@ -271,7 +284,7 @@ def test_a_node_votes_again_in_its_damaged_slot_if_the_quorum_needs_it() -> None
         cluster.crash(node)
     assert [cluster.nodes[node].journal.commit_slot for node in (1, 3, 4)] == [2, 1, 1]
 
-    # Node 1 has that record, but its vote in slot 2 is damaged. Node 5 stays dead, so a quorum of four needs node 1.
+    # The vote of node 1 in slot 2 is damaged. Node 5 stays dead, so choosing that slot again needs node 1.
     cluster.nodes[1].journal.damaged = {2}
     for node in (1, 2, 3, 4):
         cluster.start(node)
@@ -322,7 +335,7 @@ def test_a_repair_survives_a_change_of_leader() -> None:
     cluster.elect(2)
     cluster.write(2, b"x")
 
-    # The old answer arrives twice, and does no harm.
+    # The old answer arrives twice, and does no harm: slot 4 holds its original value.
     cluster.put(late + late)
     cluster.settle()
     assert_repaired(cluster, node=3)
@@ -389,14 +402,15 @@ def test_damage_found_later_is_repaired_from_memory() -> None:
     cluster = Cluster()
     elect_node_1_and_write(cluster)
 
-    # Node 2 has the chosen slots 1 to 9 in memory, and a vote in the open slot 10.
+    # Node 2 has the chosen slots 1 to 9 in memory. It votes in slot 10, and has not yet heard the result.
     cluster.hold_disk(2)
     cluster.propose(1, b"open")
     cluster.settle()
 
     # It rewrites the damaged records, whether chosen or open, and asks no peer. Each carries the commit slot, 9.
     out = cluster.replica(2).on_damaged(slots=[5, 9, 10], now=cluster.now)
-    assert [(w.slot, w.commit_slot) for w in out.persist if isinstance(w, SaveVote)] == [(5, 9), (9, 9), (10, 9)]
+    rewritten = [(record.slot, record.commit_slot) for record in out.persist if isinstance(record, SaveVote)]
+    assert rewritten == [(5, 9), (9, 9), (10, 9)]
     assert out.send_now == []
 
 
@@ -410,7 +424,7 @@ def test_damage_found_later_is_repaired_by_peers(monkeypatch: pytest.MonkeyPatch
     cluster.notice_damage(3, slots=[2, 3, 5])
     assert cluster.replica(3).damaged_slots == [2, 3, 5]
 
-    # It cannot reach the leader, so it has to get them from node 2.
+    # Its first request is lost and its link to the leader is cut, so it has to get all three from node 2.
     cluster.drop(CatchUp, frm=3)
     cluster.cut(1, 3)
     cluster.tick(1.0)
@@ -471,7 +485,8 @@ def test_a_repair_handles_further_damage_found_while_reading_the_journal() -> No
     cluster = Cluster()
     elect_node_1_and_write(cluster)
 
-    # Node 3 finds slot 4 damaged at its start. Slot 6 goes bad after that check.
+    # Node 3 finds slot 4 damaged at its start. Slot 6 goes bad after that check, so the node notices it only when it
+    # has repaired slot 4 and reads on.
     restart_with_damaged_slots(cluster, node=3, slots=[4])
     cluster.nodes[3].journal.damaged.add(6)
     cluster.tick(1.0)
@@ -517,8 +532,10 @@ def test_a_cluster_of_four_goes_on_with_one_dead_and_one_that_lost_its_last_vote
     """A value needs three of four votes, so any two intact records include one of its votes."""
     cluster = Cluster(nodes=4)
 
-    # All nodes vote for "last", and crash before they learn the result. Node `damaged` loses that vote.
+    # All nodes vote for "last", and crash before they learn the result. Node 2 loses that vote.
     slot = crash_all_and_damage_last_vote(cluster, damaged=2)
+
+    # Node `gone`, the old leader or a follower, stays dead. That leaves two intact records.
     for node in {1, 2, 3, 4} - {gone}:
         cluster.start(node)
     cluster.tick_until("a leader is elected", leader_in=[1, 2, 3, 4])
@@ -528,6 +545,7 @@ def test_a_cluster_of_four_goes_on_with_one_dead_and_one_that_lost_its_last_vote
 
 
 def test_a_value_that_two_of_four_lost_is_not_taken_for_a_gap() -> None:
+    """A gap is a slot without votes, which a new leader fills with a no-op. Here that would erase a chosen value."""
     cluster = Cluster(nodes=4)
     cluster.elect(1)
 
@@ -559,20 +577,21 @@ def test_a_value_that_two_of_four_lost_is_not_taken_for_a_gap() -> None:
 
 
 def test_a_slot_known_to_be_chosen_and_lost_does_not_stop_a_cluster_of_two() -> None:
+    """Only node 2 knows that slot 1 is chosen, and only node 1 still has its value, the opening no-op."""
     cluster = Cluster(nodes=2)
     cluster.elect(1)
 
-    # The next proposal makes node 2 record that the previous slot is chosen. Node 1 never syncs that fact.
+    # The vote of node 2 for "x" also records that slot 1 is chosen. Node 1 never syncs that fact.
     cluster.hold_disk(1)
     cluster.write(1, b"x")
 
     # Both crash, and node 2 loses its vote in the chosen slot.
     for node in cluster.nodes:
         cluster.crash(node)
-    known = cluster.nodes[2].journal.commit_slot
-    cluster.nodes[2].journal.damaged = {known}
+    assert cluster.nodes[2].journal.commit_slot == 1
+    cluster.nodes[2].journal.damaged = {1}
 
-    # The vote of node 1 is enough to recover it.
+    # A value needs both votes, so the vote of node 1 is enough to recover it.
     for node in cluster.nodes:
         cluster.start(node)
     cluster.tick_until("a leader is elected", leader_in=[1, 2])
@@ -585,17 +604,17 @@ def test_five_nodes_need_a_full_phase_1_quorum_of_undamaged_reports(phase2: int,
     """`needed` is the size of a phase-1 quorum. Fewer intact reports could miss all `phase2` voters of a value."""
     cluster = Cluster(nodes=5, phase2=phase2)
 
-    # All nodes vote for "last", and crash before they learn the result. Node `damaged` loses that vote.
+    # All nodes vote for "last", and crash before they learn the result. Node 5 loses that vote.
     slot = crash_all_and_damage_last_vote(cluster, damaged=5)
 
-    # A phase-1 quorum starts, but it includes the damaged node 5.
+    # Nodes 1 to `needed` - 1 start, and so does node 5. They are a phase-1 quorum, but one report is damaged.
     for node in [*range(1, needed), 5]:
         cluster.start(node)
     cluster.tick(3.0)
     assert cluster.leaders() == [], f"{needed - 1} intact reports could miss all {phase2} voters"
 
     # One more intact node is enough.
-    cluster.start(needed)
+    cluster.start(node=needed)
     cluster.tick_until("a leader is elected", leader_in=[1, 2, 3, 4, 5], within_s=4.0)
     cluster.tick(0.5)
     assert cluster.chosen[slot] == b"last"
@@ -630,7 +649,7 @@ def test_a_leader_recovers_a_damaged_chosen_value_from_the_votes_of_its_peers(
     cluster.elect(1)
     cluster.write(1, b"later")
 
-    # It asks its peers for their votes, and repairs the record.
+    # The peers request that slot, so node 1 notices the damage. It asks for their votes, and repairs the record.
     ballots = cluster.oracle.ballots_used
     cluster.tick(1.5)
     assert_repaired(cluster, node=1)
@@ -642,14 +661,14 @@ def test_a_damaged_chosen_value_is_not_guessed_from_too_few_votes() -> None:
     """P2b: the peers that answer must include one that voted for the chosen value."""
     cluster = Cluster()
 
-    # Node 1 and the voters choose "x". Only node 1 learns that. It restarts, so its copy is only on disk.
+    # Nodes 1 and 3 choose "x". Only node 1 learns that. It restarts, so its copy is only on disk.
     slot = choose_value_known_only_to_node_1(cluster, voters=[3])
 
     # The record of node 1 is damaged, and the only other voter, node 3, dies.
     cluster.nodes[1].journal.damaged.add(slot)
     cluster.crash(3)
 
-    # Node 1 gets new values chosen, but cannot repair the slot from node 2 alone.
+    # Node 1 gets new values chosen. It cannot repair the slot from node 2, which never voted there.
     cluster.elect(1)
     cluster.write(1, b"later")
     cluster.tick(2.0)
@@ -670,8 +689,8 @@ def test_a_late_accept_does_not_replace_a_learned_value_whose_record_is_damaged(
     # Node 1 proposes two values, and loses them in a crash. Its Accepts to node 3 are delayed.
     cluster.hold_disk(1)
     slot = cluster.propose(1, b"lost with node 1")
-    cluster.propose(1, b"by this the journal learns what was chosen")
-    late, next_one = cluster.take(Accept, to=3)
+    cluster.propose(1, b"also lost")
+    first_accept, second_accept = cluster.take(Accept, to=3)
     cluster.wire.clear()
     cluster.restart(1)
 
@@ -688,13 +707,15 @@ def test_a_late_accept_does_not_replace_a_learned_value_whose_record_is_damaged(
     cluster.deliver(Learn, to=3)
     assert cluster.replica(3).promised < cluster.replica(2).ballot
 
-    # Its vote for the second old Accept also records that the slot is chosen. Then the no-op's record is damaged.
-    cluster.hand(next_one)
+    # So it still votes for the second old Accept, and that vote records on disk that `slot` is chosen. Then it
+    # restarts, and finds the no-op's record damaged.
+    cluster.hand(second_accept)
     restart_with_damaged_slots(cluster, node=3, slots=[slot])
     assert cluster.replica(3).log.known_slot == slot
 
-    # The first old Accept arrives. Node 3 must not take its value for the chosen one.
-    cluster.hand(late)
+    # The first old Accept would fill the hole with the wrong value. The restart has raised the promise of node 3 to the
+    # ballot of the no-op, so it refuses, and later fetches the no-op again.
+    cluster.hand(first_accept)
     assert cluster.commit_slots()[3] < slot
     cluster.tick(0.5)
     assert_repaired(cluster, node=3)

@@ -8,6 +8,10 @@ proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and
 `campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `hold_disk` stops a node's syncs.
 `tick_until` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
 `commit_slots` how far each node knows that.
+
+Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A candidate promises its own
+ballot, so `promised` shows which one it has picked.
 """
 
 from __future__ import annotations
@@ -77,7 +81,7 @@ def test_a_vote_survives_a_restart() -> None:
     cluster = Cluster()
     vote_then_restart(cluster)
     assert cluster.chosen[2] == b"chosen"
-    assert cluster.commit_slots()[3] > 2
+    assert cluster.commit_slots()[3] > 2  # Node 3 has committed that slot, and its own no-op after it.
 
 
 def test_the_oracle_catches_an_acceptor_that_forgets_its_vote() -> None:
@@ -139,7 +143,7 @@ def test_a_leader_may_commit_without_its_own_disk_and_recovers_what_it_lost() ->
     cluster.restart(1)
     assert cluster.commit_slots()[1] < slot
 
-    # Its next phase 1 finds the value again.
+    # Its next phase 1 finds the value again, and its new no-op is chosen in the slot after it.
     cluster.elect(1)
     assert cluster.commit_slots()[1] > slot
     assert cluster.chosen[slot] == b"x"
@@ -148,7 +152,7 @@ def test_a_leader_may_commit_without_its_own_disk_and_recovers_what_it_lost() ->
 def test_no_prepare_leaves_before_its_ballot_is_durable() -> None:
     """P65: a ballot lost in a crash may be used again, because nobody has ever heard of it."""
     cluster = Cluster()
-    cluster.tick(0.02)
+    cluster.tick(0.02)  # The nodes exchange heartbeats, but none campaigns yet.
 
     # Node 3 picks a ballot but cannot sync it, so it sends no Prepare.
     cluster.hold_disk(3)
@@ -213,7 +217,7 @@ def test_every_campaign_uses_a_higher_ballot() -> None:
         cluster.campaign(3)
         cluster.drop(Prepare)
         ballots.append(cluster.replica(3).promised)
-    assert ballots == sorted(set(ballots))
+    assert ballots == sorted(set(ballots)), "the ballots rise, and none is repeated"
 
 
 @pytest.mark.parametrize("victim", [1, 2, 3])
@@ -273,7 +277,7 @@ def test_a_damaged_vote_is_not_an_absent_one() -> None:
     # Nodes 1 and 2 choose "x" without node 3.
     slot = cluster.propose(1, b"x")
     cluster.deliver(Accept, to=2)
-    cluster.take(Accept, to=3)
+    cluster.drop(Accept, to=3)
     cluster.deliver(Accepted)
     assert cluster.chosen[slot] == b"x"
 
@@ -288,7 +292,7 @@ def test_a_damaged_vote_is_not_an_absent_one() -> None:
     cluster.tick_until("a leader is elected", leader_in=[1, 2, 3])
     cluster.tick(0.3)
     assert cluster.chosen[slot] == b"x"
-    assert cluster.replica(2).log.faulty == []
+    assert cluster.replica(2).log.faulty == [], "no damaged vote is left"
 
 
 def test_the_promise_implied_by_a_vote_survives_damage_to_that_vote() -> None:
@@ -301,7 +305,7 @@ def test_the_promise_implied_by_a_vote_survives_damage_to_that_vote() -> None:
     late = cluster.take(Accept, to=2)
     cluster.wire.clear()
 
-    # Node 3 is elected. Node 2 misses its Prepare, but votes for its proposal in the same slot.
+    # Node 1 restarts and elects node 3. Node 2 misses the Prepare, but votes for the new proposal in the same slot.
     cluster.crash(1)
     cluster.start(1)
     cluster.campaign(3)

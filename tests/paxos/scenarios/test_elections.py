@@ -7,6 +7,10 @@ The cluster (see `tests.paxos.world`) has three nodes by default, and an electio
 proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
 `campaign` stops when the Prepares are sent. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
 given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows that.
+
+Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. `keep_links` cuts all links
+except the given ones, and `heal` restores them. `tick_until` allows four election timeouts by default.
 """
 
 from __future__ import annotations
@@ -92,7 +96,7 @@ def test_the_only_node_that_reaches_a_quorum_replaces_a_cut_off_leader() -> None
     cluster.elect(3)
     cluster.write(3, b"before")
 
-    # Only the links of node 1 remain, so the leader reaches no other node.
+    # Only the links of node 1 remain. It reaches everybody, while the leader, node 3, reaches only node 1.
     cluster.keep_links((1, 2), (1, 3), (1, 4), (1, 5))
     cluster.tick_until("node 1 leads", leader=1)
     cluster.write(1, b"after")
@@ -112,7 +116,7 @@ def test_a_lagging_node_is_elected_if_it_alone_reaches_a_quorum() -> None:
     # Then it is the only node that reaches a majority. It fetches the values, and leads.
     cluster.keep_links((1, 2), (1, 4), (1, 5))
     cluster.tick_until("node 1 leads", leader=1, within_s=4 * TIMEOUT_S + 0.1)
-    assert cluster.commit_slots()[1] >= 21
+    assert cluster.commit_slots()[1] >= 21, "it has the first no-op and the twenty values"
 
 
 def test_the_leader_stays_when_one_link_of_three_nodes_is_cut() -> None:
@@ -131,7 +135,7 @@ def test_writes_go_on_with_one_link_cut_whichever_node_leads(leader: int) -> Non
     cluster = Cluster()
     cluster.elect(leader)
 
-    # The nodes now form a chain: 2 - 1 - 3.
+    # The nodes now form a chain: 2 - 1 - 3. Each still has a neighbor, and so a majority.
     cluster.cut(2, 3)
     cluster.tick(4 * TIMEOUT_S)
     [leader_now] = cluster.leaders()
@@ -160,7 +164,10 @@ def test_a_node_that_only_sends_or_only_hears_deposes_nobody(deaf: bool) -> None
     cluster.elect(1)
     ballots = cluster.oracle.ballots_used
     for other in (1, 2):
-        cluster.cut_one_way(*((other, 3) if deaf else (3, other)))
+        if deaf:
+            cluster.cut_one_way(frm=other, to=3)
+        else:
+            cluster.cut_one_way(frm=3, to=other)
     cluster.tick(10.0)
     assert cluster.leaders() == [1]
     assert cluster.oracle.ballots_used == ballots
@@ -168,11 +175,14 @@ def test_a_node_that_only_sends_or_only_hears_deposes_nobody(deaf: bool) -> None
 
 @pytest.mark.parametrize("deaf", [True, False])
 def test_a_leader_that_only_sends_or_only_hears_is_replaced(deaf: bool) -> None:
-    """P21: the heartbeats of a `deaf` leader still arrive, but it gets no answers, and so cannot lead."""
+    """P21: a `deaf` leader is heard but receives nothing. Otherwise nobody hears it. Either way it gets no answers."""
     cluster = Cluster()
     cluster.elect(1)
     for other in (2, 3):
-        cluster.cut_one_way(*((other, 1) if deaf else (1, other)))
+        if deaf:
+            cluster.cut_one_way(frm=other, to=1)
+        else:
+            cluster.cut_one_way(frm=1, to=other)
     cluster.tick_until("a successor", leader_in=[2, 3])
     assert 1 not in cluster.leaders()
 
@@ -244,13 +254,13 @@ def test_a_paused_leader_wakes_up_deposed() -> None:
     [successor] = [leader for leader in cluster.leaders() if leader != 1]
     cluster.write(successor, b"new")
 
-    # Node 1 wakes up, still believes that it leads, and proposes a value.
+    # Node 1 wakes up 30 s later. Its timer has not run yet, so it still believes that it leads, and proposes a value.
     cluster.now += 30.0
     cluster.resume(1)
     assert cluster.replica(1).role is Role.LEADER
     slot = cluster.propose(1, b"old")
 
-    # The proposal is rejected, and node 1 steps down.
+    # The successor has already filled that slot. The proposal is rejected, and node 1 steps down.
     cluster.settle()
     assert cluster.chosen[slot] != b"old"
     assert cluster.replica(1).role is Role.FOLLOWER
@@ -280,9 +290,9 @@ def test_a_leader_known_to_be_dead_is_replaced_within_an_election_timeout() -> N
 
 def test_a_lost_pre_vote_is_repeated() -> None:
     cluster = Cluster()
-    cluster.tick(0.04)
+    cluster.tick(0.04)  # The nodes exchange heartbeats, but none starts a pre-vote yet.
 
-    # Drop the first six PreVotes, and deliver everything else.
+    # Drop six PreVotes, which is three attempts to two peers each. Deliver everything else.
     lost = 0
     while lost < 6:
         cluster.now += 0.01
@@ -317,7 +327,7 @@ def test_a_failed_candidate_with_a_high_promise_follows_the_leader_again() -> No
     cluster.campaign(3)
     cluster.drop(Prepare)
 
-    # The cluster settles on a leader whose writes reach all nodes, including node 3.
+    # Node 3 answers heartbeats with that promise, which deposes node 1. The writes of the next leader reach all nodes.
     cluster.tick_until("a leader above node 3's ballot", leader_in=[1, 2, 3])
     cluster.tick(1.0)
     [leader] = cluster.leaders()
@@ -387,6 +397,6 @@ def test_an_accept_for_a_slot_far_ahead_gets_no_vote(slot: int) -> None:
     )
     cluster.settle()
 
-    # The receiver becomes the leader. Its log holds only the opening no-ops of the two leaders.
+    # The receiver becomes the leader, and finds no far vote. Only slots 1 and 2 are used, by the two opening no-ops.
     cluster.elect(2)
     assert cluster.replica(2).next_slot == 3
