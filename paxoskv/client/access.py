@@ -29,6 +29,11 @@ def why_closed(kv: Calls) -> str:
     return (state.channel.closed_because or "the client was closed") if state.loop and state.keeper.is_closed else ""
 
 
+def is_exiting(kv: Calls) -> bool:
+    """Whether the exit of the process has told the client's holders to stop. The client is still connected then."""
+    return kv._state.keeper.is_exiting
+
+
 def is_down(kv: Calls) -> bool:
     """Whether an outage has outlasted a failover."""
     now_s = kv._state.now_s()

@@ -108,6 +108,7 @@ class Bound(Part[A_co]):
     ) -> None:
         """Leave the block. It may outlast its client, as after `kv.close(); sys.exit(0)` in a signal handler."""
         thread, block = self._running(), cast("AbstractAsyncContextManager[Any]", self._aio)
+        thread.park_if_exiting()  # Leaving the block of a claim would remove an item whose work was given up.
         has_begun = False
 
         async def leave() -> None:

@@ -80,6 +80,7 @@ class LentThread(Generic[T]):
                 loop.call(self._withdraw())
             raise
         assert self._task is not None, "the first exchange has started it"
+        loop.park_if_exiting()
         return self._task.result()
 
     async def call(self) -> Ending:

@@ -7,6 +7,7 @@ which may print too, and gevent passes it on to the main greenlet.
 
 Only a wait for the loss of a lock or lease returns, because the holder may have to stop something that would outlive
 the process. The exit releases nothing until that thread is parked by its next call or has ended, or for `GRACE_S`.
+A holder that is between two such waits can still make calls during that time, or it would never reach the second.
 
 Python normally stops all daemon threads right after the closing. A forked child of `multiprocessing` goes on: it runs
 its remaining finalizers, and in Python 3.11 it joins its threads and pools. Any of those may wait for a parked thread.
@@ -79,7 +80,7 @@ class Exit:
         self._closed: Outcome[None] = Outcome()
         self._is_overdue = False
         self._told: set[object] = set()
-        self._not_awaited = {_current()}
+        self._awaited: set[object] = set()
 
     def __enter__(self) -> Self:
         return self
@@ -95,16 +96,22 @@ class Exit:
         """Record that a wait for a loss returns to this thread."""
         self._told.add(_current())
 
-    def awaits(self, holder: object) -> bool:
-        """Return whether a holder may still be stopping its work."""
-        return holder not in self._not_awaited and not _has_ended(holder)
+    def has_yet_to_tell_caller(self) -> bool:
+        """Return whether the exit is waiting for this thread to reach its next wait for a loss."""
+        return _current() in self._awaited and not self.has_told_caller()
 
-    async def wait_for_holders(self, holders: list[object]) -> None:
+    def find_holders(self) -> bool:
+        """Record the other threads that wait for a loss, and return whether there are any."""
+        self._awaited = {holder for holder in LISTENERS.holders() if not _has_ended(holder)} - {_current()}
+        return bool(self._awaited)
+
+    async def wait_for_holders(self) -> None:
         """Wait until each is parked or has ended, or for GRACE_S."""
         with suppress(TimeoutError):
             async with asyncio.timeout(GRACE_S):
-                while any(map(self.awaits, holders)):  # noqa: ASYNC110 - no event marks the end of a thread
+                while not all(map(_has_ended, self._awaited.copy())):  # noqa: ASYNC110 - no event marks a thread's end
                     await asyncio.sleep(_POLL_S)
+        self._awaited.clear()
 
     def parks_caller(self) -> bool:
         """Return whether `park` would wait."""
@@ -114,7 +121,7 @@ class Exit:
         """Wait until the process has ended, unless it needs this thread in order to end."""
         if not self.parks_caller():
             return
-        self._not_awaited.add(_current())
+        self._awaited.discard(_current())
         wait_for(self._closed, _NAP_S)
         _, wait = new_wakeup()
         wait(timeout=OVERDUE_S)

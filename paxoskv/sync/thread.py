@@ -119,7 +119,7 @@ class LoopThread:
             raise self._closed()
 
     def begin_exit(self, exiting: Exit) -> None:
-        """Record that the process is ending. From now on, each call of a daemon thread parks it."""
+        """Record that the process is ending. From now on, calls park daemon threads: see `parking`."""
         self._exit = exiting
 
     def park_if_exiting(self) -> None:
@@ -136,8 +136,8 @@ class LoopThread:
         if threading.get_ident() == self._thread_id:
             work.close()
             raise RuntimeError("this call would wait for its own thread: make it from another one")
-        if self._exit is not None and not self.is_inherited and self._exit.parks_caller():
-            work.close()  # Leaving the block of a claim, for example, would remove an item whose work was given up.
+        if self._exit is not None and self._parks_call(self._exit):
+            work.close()  # It might record as done the work that the thread has given up.
             self._exit.park()
             raise self._closed()
         wake, wait = new_wakeup()
@@ -153,8 +153,8 @@ class LoopThread:
                 self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
             self.park_if_exiting()
             raise
-        if self._exit is not None:  # Even a result can come from closing.
-            self.park_if_exiting()
+        if self._exit is not None and self._parks_call(self._exit, call.error):  # Even a result can come from closing.
+            self._exit.park()
         if call.error is None:
             return call.result
         try:
@@ -205,6 +205,11 @@ class LoopThread:
                 self._is_stopped = True
                 self._loop.call_soon_threadsafe(self._stopped.set)
         return self._ended
+
+    def _parks_call(self, exiting: Exit, error: BaseException | None = None) -> bool:
+        """Whether a call parks its thread. A holder goes on until it is told, unless it would print our error."""
+        goes_on = exiting.has_yet_to_tell_caller() and not isinstance(error, RuntimeError | PaxoskvError)
+        return not goes_on and not self.is_inherited and exiting.parks_caller()
 
     def _closed(self) -> RuntimeError:
         return RuntimeError(f"the {self._what} is closed")

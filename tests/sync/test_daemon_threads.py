@@ -335,3 +335,89 @@ def test_the_exit_gives_up_on_a_holder_that_does_not_stop(node, kv):
 
 def test_the_exit_waits_only_for_another_thread_that_awaits_a_loss(node, kv):
     assert (run(node, "listens, parking.GRACE_S = False, 600" + SLEEPING), list(kv.leases())) == ((0, "", ""), [])
+
+
+BETWEEN_WAITS = """
+parking.GRACE_S = 600
+kv, ready = connect(), threading.Semaphore(0)
+sync.Queue(kv, "queue").put("item")
+
+def until_exit(held):
+    held.lost.wait(0)
+    ready.release()
+    while not held.lost.is_set():
+        time.sleep(0.01)
+
+def reporter():
+    with sync.Lock(kv, "lock", ttl_s=600) as lock:
+        until_exit(lock)
+        kv.guarded(lock.guard).put("progress", "half")
+        say(lock.lost.wait())
+def refused():
+    with kv.lease(600) as lease:
+        until_exit(lease)
+        sync.Lock(kv, "another").acquire()
+def claim():
+    claimed = sync.Queue(kv, "queue", ttl_s=600).claim()
+    with claimed: until_exit(claimed)
+def job():
+    periodic = sync.PeriodicJob(kv, "job", cron="@yearly", ttl_s=600)
+    periodic.run(lambda: until_exit(periodic))
+
+for work in reporter, refused, claim, job:
+    start(work)
+    assert ready.acquire(timeout=60)
+linger()
+"""
+
+
+def test_a_holder_that_makes_calls_between_its_waits_is_told(node, kv):
+    assert run(node, BETWEEN_WAITS) == (0, "True\n", "")
+    job = sync.PeriodicJob(kv, "job", cron="@yearly")
+    assert (sync.Queue(kv, "queue").size(), job.is_done(job.period), list(kv.leases())) == (1, False, [])
+
+
+CONSUMING = """
+parking.GRACE_S = 600
+kv, ready = connect(), threading.Event()
+queue = sync.Queue(kv, "queue")
+def hold():
+    with kv.lease(600) as lease:
+        lease.lost.wait(0)
+        ready.set()
+        say(lease.lost.wait())
+        input()
+        time.sleep(0.3)  # A consumer that takes the item gets the time to show it.
+start(hold)
+start(%s)
+ready.wait()
+time.sleep(0.3)  # The consumer begins to wait.
+"""
+
+
+@pytest.mark.parametrize("consumer", ["queue.get", "queue.claim().__enter__"])
+def test_a_waiting_consumer_takes_no_item_while_the_exit_waits_for_a_holder(node, kv, consumer):
+    queue = sync.Queue(kv, "queue")
+    command = [sys.executable, "-c", START + CONSUMING % consumer, node.endpoint]
+    with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) as program:
+        try:
+            assert program.stdout.readline() == "True\n"
+            queue.put("item")
+            assert program.communicate("\n", timeout=60) == ("", "")
+        finally:
+            program.kill()
+    with queue.claim(0) as item:
+        assert (item.value, item.attempts) == (b"item", 1)
+
+
+CLOSING = """
+kv, began = connect(), threading.Event()
+job = sync.PeriodicJob(kv, "job", cron="@yearly")
+start(lambda: job.run(lambda: (began.set(), time.sleep(600))))
+began.wait()
+kv.close()
+"""
+
+
+def test_an_explicit_close_logs_that_a_running_job_is_told_to_stop(node):
+    assert "the job 'job' is told to stop" in run(node, CLOSING)[2]

@@ -101,7 +101,7 @@ class Running:
     def tell(self, reason: Exception) -> None:
         """Set `lost`, and cancel the work if that is possible."""
         if self.reason is None and not self._work.done():
-            if not access.why_closed(self._kv):  # Closing is the program's own act, and its exit prints nothing.
+            if not access.is_exiting(self._kv):
                 log.warning("%s is told to stop: %s", self._what, reason)
             self.reason = reason
             self.notice.set()

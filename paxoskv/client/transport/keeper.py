@@ -162,6 +162,7 @@ class LeaseKeeper:
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self.is_closed = False
+        self.is_exiting = False
         self.client: Callable[[], object] = lambda: None
         self._client: object = None
 
@@ -227,15 +228,16 @@ class LeaseKeeper:
         for kept in list(self._kept):
             self._lose(kept)
 
-    def give_up_all(self) -> None:
+    def begin_exit(self) -> None:
         """Close, and leave the remaining leases for `revoke_all`. Their holders can stop in between."""
+        self.is_exiting = True
         self._ending = self._kept | self._ending
         self.close()
 
     def revoke_all(self) -> None:
         """Close, and revoke the remaining leases, so that other clients need not wait for them to expire."""
-        self.give_up_all()  # first, because holders must stop before their successors start
-        left, self._ending = self._ending, {}
+        left, self._ending = self._kept | self._ending, {}
+        self.close()  # first, because holders must stop before their successors start
         for kept in left:
             self.revoke(kept.id, kept)
 
