@@ -7,6 +7,8 @@ In `cluster_after_unnoticed_change`, leader 1 has changed the members from (1, 2
 new members decide from slot 6 on. Nodes 2 and 3 are cut off from node 1. `elect_node_2_by_former_members` returns the
 second leader's ballot, and `settle_within_each_group` keeps nodes 2 and 3 apart from the rest.
 
+A heartbeat is `connected` if its sender reaches a quorum. Its `round` is a serial number, and is arbitrary here.
+
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
 proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass. `chosen`
 holds what a quorum has voted for, and `commit_slots` how far each node knows that.
@@ -88,7 +90,7 @@ def test_the_current_leader_is_not_deposed_by_a_leader_of_former_members() -> No
     cluster.deliver(Accept, frm=2)
     assert cluster.leaders() == [1, 2]
 
-    # Node 2 learns of the change, and all nodes follow node 1 under its old ballot.
+    # Node 2 learns of the change, and all nodes follow node 1, whose ballot has not changed.
     cluster.tick(2 * TIMEOUT_S)
     assert cluster.leaders() == [1]
     assert cluster.replica(1).ballot == ballot
@@ -123,22 +125,21 @@ def test_promises_of_removed_nodes_do_not_depose_the_leader() -> None:
 def test_a_member_that_has_followed_the_leader_of_former_members_comes_back(commit_slot: int) -> None:
     """`commit_slot` is what the leader of the former members announces. Their last slot is 5.
 
-    With 1, node 5 can tell that this leader is outdated as soon as it learns of the change again. With 5 it cannot, and
-    has to wait until that leader times out.
+    With 1, that leader is visibly still in their slots, so node 5 leaves it as soon as it learns of the change again.
+    With 5, it looks like a leader of the new members, so node 5 has to wait until it times out.
     """
     # Node 1 leads the new members 1, 4 and 5. In the first case, node 5 forgets the change in a restart.
     cluster = cluster_after_unnoticed_change()
     if commit_slot == 1:
-        cluster.restart(5)
-        cluster.nodes[5].journal.commit_slot = 1
-        cluster.restart(5)
+        cluster.crash(5)
+        cluster.nodes[5].journal.commit_slot = 1  # The change is in slot 2.
+        cluster.start(5)
 
     # Node 5 is cut off, gets one heartbeat from the leader of the former members, and follows it.
     cluster.isolate(5)
     rival_ballot = elect_node_2_by_former_members(cluster)
-    cluster.hand(
-        Packet(frm=2, to=5, message=Heartbeat(ballot=rival_ballot, commit_slot=commit_slot, round=7, connected=True))
-    )
+    heartbeat = Heartbeat(ballot=rival_ballot, commit_slot=commit_slot, round=7, connected=True)
+    cluster.hand(Packet(frm=2, to=5, message=heartbeat))
     assert cluster.replica(5).leader == 2
 
     # The former members die. Node 5 returns to node 1, although that has the lower ballot.
@@ -164,11 +165,12 @@ def test_former_members_confirm_no_read_of_slots_that_others_decide() -> None:
     cluster.propose(1, b"x")
     settle_within_each_group(cluster)
 
-    # Node 3 asks node 2 to confirm a read. Node 2 would let it read at slot 6, the first of the new members.
+    # Node 3 asks node 2 to confirm a read. If node 2 did, the read would wait only for slot 6, where node 2 means to
+    # put its no-op. But that slot belongs to the new members, and "x" comes after it.
     token = cluster.read(3)
     settle_within_each_group(cluster)
 
-    # Node 3 learns the slots up to 6, but not "x". The read must not be answered.
+    # Node 4 sends node 3 the chosen values up to slot 6. An answer to the read would now miss "x".
     votes = cluster.replica(4).log.chosen_from(from_slot=2, to_slot=6, bytes_max=1 << 20)
     assert votes is not None
     cluster.hand(Packet(frm=4, to=3, message=Learn(commit_slot=6, compacted_slot=0, votes=votes)))
@@ -198,14 +200,14 @@ def test_a_follower_honors_the_lease_of_each_of_two_leaders() -> None:
     cluster.deliver(HeartbeatAck, frm=4, to=1)
     cluster.wire.clear()
 
-    # While that lease lasts, node 4 does not answer a Prepare of node 2.
+    # The lease of node 2 runs out. That of node 1 still lasts, so node 4 does not answer a Prepare of node 2.
     cluster.now += LEASE.length_s / 2 + 0.01
     assert cluster.has_lease(1)
     prepare = Packet(frm=2, to=4, message=Prepare(ballot=rival_ballot, from_slot=6))
     cluster.hand(prepare)
     assert cluster.on_wire(Promise) == []
 
-    # Afterwards it does.
+    # It answers once the lease of node 1 has ended too.
     cluster.now += LEASE.length_s / 2
     assert not cluster.has_lease(1)
     cluster.hand(prepare)

@@ -39,7 +39,7 @@ def test_a_leader_whose_disk_is_full_makes_way_soon_and_does_not_come_back() -> 
     cluster.tick_until("another leads", leader_in=[2, 3], within_s=1.0)
     cluster.write(cluster.leaders()[0], b"a")
 
-    # Node 1 wins none of the later elections.
+    # Nodes 2 and 3 step down in turn, if they lead. Node 1 wins none of the elections that follow.
     for node in (2, 3):
         cluster.step_down(node)
         cluster.tick(1.0)
@@ -68,7 +68,7 @@ def test_a_node_with_a_full_disk_promises_and_votes_only_for_the_opening_noop() 
     cluster.deliver(Promise)
     assert cluster.leaders() == [3]
 
-    # Its no-op is chosen in slot 2. It serves reads, but takes no writes.
+    # Its no-op is chosen in slot 2, so it serves reads. It takes no writes, because they would need node 2 to vote.
     cluster.tick(0.2)
     assert cluster.commit_slots()[3] == 2
     assert not cluster.replica(3).can_propose()
@@ -222,7 +222,7 @@ def test_a_leader_stays_if_a_follower_reaches_a_quorum_only_with_full_disks() ->
     cluster.elect(1)
     ballot = cluster.replica(1).ballot
 
-    # With one node dead and two disks full, only two of five nodes can vote.
+    # Only nodes 2 and 3 can still vote. Each reaches four of five nodes, but could not get a write chosen either.
     cluster.crash(5)
     cluster.tick(1.0)
     set_disks_full(cluster, 1, 4)
@@ -262,10 +262,12 @@ def test_a_full_follower_asks_for_no_value_that_it_could_not_keep() -> None:
     # A large value needs the vote of node 3, whose disk is full.
     set_disks_full(cluster, 3)
     cluster.crash(2)
-    slot = cluster.propose(1, b"x" * NAMED_BYTES_MIN)
+    large_value = b"x" * NAMED_BYTES_MIN
+    slot = cluster.propose(1, large_value)
     cluster.settle()
 
-    # The leader repeats the proposal without the value (AcceptAgain). Node 3 never asks for it (Lacks).
+    # For a second, the leader repeats the proposal without the value (AcceptAgain). Node 3 never asks for the value
+    # (Lacks), so it is never sent again (Accept).
     repetitions = 0
     for _ in range(100):
         cluster.now += 0.01
@@ -323,7 +325,7 @@ def test_a_candidate_goes_on_if_its_full_disk_is_reported_again():
     set_disks_full(cluster, 1, 2, 3)
     cluster.campaign(2)
 
-    # A disk that fills up ends a campaign, but a repeated report does not.
+    # Node 2 is told once more that its disk is full. Only a disk that has just filled up ends a campaign.
     set_disks_full(cluster, 2)
     cluster.settle()
     assert cluster.leaders() == [2]
@@ -331,9 +333,9 @@ def test_a_candidate_goes_on_if_its_full_disk_is_reported_again():
 
 @pytest.mark.parametrize("is_full", [True, False])
 def test_a_failed_candidate_soon_retries_unless_a_full_disk_kept_it_from_catching_up(is_full):
-    """A candidate takes a long pause only if it has a quorum of promises and also a full disk.
+    """A lagging candidate pauses for long only if it has won its promises, but cannot store the slots that it lacks.
 
-    Each case here has just one of the two, so node 3 keeps trying new ballots.
+    Here node 3 either has a full disk and gets no promises, or gets them and has space. So it keeps trying new ballots.
     """
     cluster = Cluster()
     cluster.elect(1)
@@ -345,8 +347,9 @@ def test_a_failed_candidate_soon_retries_unless_a_full_disk_kept_it_from_catchin
     cluster.heal()
     cluster.replica(2)._election.may_start_pre_vote = lambda now: False
 
-    # The campaigns of node 3 fail through lost messages: Prepares if its disk is full, and otherwise CatchUps.
+    # The campaigns of node 3 fail, because either its Prepares or its requests for the missing slot are lost.
     set_disks_full(cluster, 3, full=is_full)
+    lost = Prepare if is_full else CatchUp
     ballots = set()
     for _ in range(round(3 / TICK_S)):
         cluster.now += TICK_S
@@ -355,7 +358,7 @@ def test_a_failed_candidate_soon_retries_unless_a_full_disk_kept_it_from_catchin
             packet = cluster.wire.pop(0)
             if isinstance(packet.message, Prepare):
                 ballots.add(packet.message.ballot)
-            if not isinstance(packet.message, Prepare if is_full else CatchUp):
+            if not isinstance(packet.message, lost):
                 cluster.hand(packet)
 
     # It has tried more than once in three seconds.

@@ -40,10 +40,10 @@ def disturb(cluster, random):
 def test_a_start_from_a_checkpoint_never_takes_a_losing_vote_for_chosen():
     """A checkpoint may cover slots that the journal still has as open votes.
 
-    `has_chosen_votes` decides whether a starting node may keep those votes as the chosen values.
+    An open vote is one that the node does not know to be chosen. `has_chosen_votes` decides whether a starting node may
+    keep such votes as the chosen values. The test compares that decision with `cluster.chosen`, which is the truth.
 
-    `disturb` may cut off or restart a node, and lets leaders propose. `found` is what a restart would read from a
-    journal, and `ahead` are the slots of the checkpoint that this journal does not know to be chosen.
+    `disturb` may cut off or restart a node, and lets leaders propose.
     """
     seen = Counter()
     for seed in range(20):
@@ -51,15 +51,19 @@ def test_a_start_from_a_checkpoint_never_takes_a_losing_vote_for_chosen():
         for _ in range(30):
             disturb(cluster, random)
 
-            # After each random fault, pair every journal with every checkpoint. Count (truth, decision).
+            # Suppose that each node restarted now, with its own journal and the checkpoint of any node.
             for node, source in product(cluster.nodes.values(), cluster.nodes):
-                found, (slot, promised) = node.journal.recovered(), checkpoint_of(cluster, source)
-                ahead = range(found.known_slot + 1, slot + 1)
-                if ahead and all(one in found.open_votes for one in ahead):
-                    are_chosen = all(found.open_votes[one].value == cluster.chosen[one] for one in ahead)
-                    seen["chosen" if are_chosen else "overruled", found.has_chosen_votes(slot, promised)] += 1
+                journal = node.journal.recovered()
+                checkpoint_slot, promised = checkpoint_of(cluster, source)
+
+                # Only the checkpoint knows that these slots are chosen. The journal needs a vote in each to keep them.
+                slots = range(journal.known_slot + 1, checkpoint_slot + 1)
+                if slots and all(slot in journal.open_votes for slot in slots):
+                    are_chosen = all(journal.open_votes[slot].value == cluster.chosen[slot] for slot in slots)
+                    are_kept = journal.has_chosen_votes(checkpoint_slot, promised)
+                    seen["chosen" if are_chosen else "losing", "kept" if are_kept else "dropped"] += 1
 
     # A losing vote is never kept, and both kinds of vote came up often enough.
-    assert not seen["overruled", True]
-    assert seen["overruled", False] > 5
-    assert seen["chosen", True] > 100
+    assert not seen["losing", "kept"]
+    assert seen["losing", "dropped"] > 5
+    assert seen["chosen", "kept"] > 100

@@ -7,7 +7,8 @@ In `propose_large_value_and_crash`, leader 1 and `voters` vote for LARGE, and no
 `settle_and_list_large_values` delivers all messages, and returns each large value that they have carried.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
-all messages, and `tick` also lets seconds pass. `campaign` stops when the Prepares are sent.
+all messages, and `tick` also lets seconds pass. `campaign` stops when the Prepares are sent. `take` holds messages
+back until `put`. `tick_until` fails unless one of the given nodes leads in time.
 """
 
 from __future__ import annotations
@@ -59,11 +60,11 @@ def test_a_candidate_recovers_its_own_large_value_without_receiving_it() -> None
     # Nodes 1 and 2 vote for a large value, and node 1 dies.
     slot = propose_large_value_and_crash(cluster, voters=[2])
 
-    # Both Prepares of node 2 list that vote.
+    # The Prepares of node 2 to both peers list that vote by its slot and ballot.
     cluster.campaign(2)
-    assert [packet.message.held for packet in cluster.on_wire(Prepare) if isinstance(packet.message, Prepare)] == [
-        ((slot, cluster.nodes[2].journal.votes[slot].ballot),)
-    ] * 2
+    own_vote = (slot, cluster.nodes[2].journal.votes[slot].ballot)
+    held = [packet.message.held for packet in cluster.on_wire(Prepare)]
+    assert held == [(own_vote,), (own_vote,)]
 
     # The value crosses the network only once, to node 3, which lacks it.
     assert settle_and_list_large_values(cluster) == [LARGE]
@@ -101,7 +102,7 @@ def test_a_promise_reports_a_large_vote_of_a_higher_ballot_than_the_candidate_ho
     cluster = Cluster(nodes=5)
     cluster.elect(1)
 
-    # Only nodes 1 and 2 vote for LARGE. "a" moves it past slot 2, where the next leader will put its no-op.
+    # Only nodes 1 and 2 vote for LARGE, in slot 3. "a" merely fills slot 2, where the next leader will put its no-op.
     cluster.propose(1, b"a")
     slot = cluster.propose(1, LARGE)
     cluster.deliver(Accept, to=2)
@@ -117,7 +118,7 @@ def test_a_promise_reports_a_large_vote_of_a_higher_ballot_than_the_candidate_ho
     cluster.deliver(Accepted, to=3)
     assert cluster.chosen[slot] == OTHER
 
-    # That leader dies. Node 2 campaigns, is told of OTHER, and adopts it.
+    # That leader dies. Node 2 campaigns, and lists its vote for LARGE. The Promises still carry OTHER, which it adopts.
     cluster.crash(3)
     cluster.heal()
     cluster.wire.clear()
@@ -185,7 +186,7 @@ def test_a_slow_phase_1_is_not_interrupted_while_parts_of_promises_arrive(monkey
     parts = cluster.take(Promise, to=2, frm=3) + cluster.take(Promise, to=2, frm=4)
     assert len(parts) == 6
 
-    # The parts take several election timeouts in all. Nobody starts another ballot meanwhile.
+    # Each part arrives within an election timeout of the last, but all six take four. Nobody starts another ballot.
     deliver_slowly(cluster, parts, pause_s=0.7 * TIMEOUT_S)
     cluster.settle()
     assert cluster.leaders() == [2]
@@ -201,7 +202,7 @@ def test_a_value_that_arrives_in_pieces_keeps_phase_1_alive() -> None:
     cluster.deliver(Prepare)
     promise = cluster.take(Promise, to=2, frm=3)
 
-    # For three seconds, the transport reports that bytes are arriving. The candidate waits.
+    # For three seconds, the transport reports that bytes from node 3 are arriving. The candidate waits.
     for _ in range(300):
         cluster.now += 0.01
         cluster.run_timers()
@@ -227,10 +228,10 @@ def test_a_candidate_that_died_is_not_waited_for() -> None:
     cluster = Cluster()
     propose_large_value_and_crash(cluster, voters=[3])
 
-    # Node 3 promises node 2, and waits for it to finish phase 1.
+    # Node 3 promises node 2, and waits for it to finish phase 1. The Promise is lost.
     cluster.campaign(2)
     cluster.deliver(Prepare)
-    cluster.take(Promise, to=2, frm=3)
+    cluster.drop(Promise, to=2, frm=3)
     cluster.tick(0.1)
 
     # Node 2 dies instead. Node 1 returns, and the two live nodes elect a leader.

@@ -5,15 +5,15 @@ repeated after 0.2 s.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
 proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass. `take`
-holds messages back until `put`. `hold_disk` stops a node's syncs. `chosen` holds what a quorum has voted for, and
-`commit_slots` how far each node knows that.
+holds messages back until `put`. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
+that.
 """
 
 from __future__ import annotations
 
 import pytest
 
-from paxoskv.paxos import acceptor, learner, log
+from paxoskv.paxos import learner, log
 from paxoskv.paxos.ballot import NOOP
 from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Learn
 from tests.paxos.world import Cluster
@@ -98,7 +98,7 @@ def test_a_laggard_catches_up_from_the_journal_in_pieces(monkeypatch: pytest.Mon
     cluster.write(1, *(f"v{n}".encode() for n in range(30)))
     assert len(cluster.replica(1).log.votes) == 4
 
-    # It returns, and still gets all of them.
+    # It returns, and gets all of them from disk. With the leader's no-op, that makes 31 slots.
     cluster.heal()
     cluster.tick(0.5)
     assert cluster.commit_slots() == {1: 31, 2: 31, 3: 31}
@@ -112,7 +112,8 @@ def test_a_laggard_catches_up_from_a_follower_when_there_is_no_leader() -> None:
     cluster.isolate(3)
     cluster.write(1, b"a", b"b")
 
-    # The leader dies, and only the link between nodes 2 and 3 works.
+    # The leader dies, and only the link between nodes 2 and 3 works. Two of five nodes can elect nobody, but node 3
+    # still fetches both slots from node 2.
     cluster.crash(1)
     cluster.keep_links((2, 3))
     cluster.tick(1.0)
@@ -128,7 +129,7 @@ def test_a_catch_up_is_repeated_if_its_answer_is_lost() -> None:
     cluster.isolate(3)
     cluster.write(1, b"a")
 
-    # It returns, and the first two answers to its requests are lost.
+    # It returns, and the first two answers to its requests are lost. The third brings it slot 2.
     cluster.heal()
     lost = 0
     for _ in range(100):
@@ -189,7 +190,6 @@ def test_writes_go_on_after_electing_a_node_that_forgot_that_a_slot_is_chosen() 
     cluster.tick(0.1)
 
     # Node 1 restarts, and forgets that the slot is chosen.
-    cluster.hold_disk(1)
     cluster.restart(1)
     assert cluster.commit_slots()[1] < slot <= cluster.commit_slots()[3]
 
@@ -240,36 +240,38 @@ def test_accepts_out_of_order_are_chosen_in_order() -> None:
     cluster.elect(1)
     for value in (b"a", b"b", b"c"):
         cluster.propose(1, value)
-    cluster.put(list(reversed(cluster.take(Accept))))
+
+    # The followers get the Accepts for slots 4, 3 and 2, in that order. Each value still keeps its slot.
+    accepts = cluster.take(Accept)
+    cluster.put(accepts[::-1])
     cluster.settle()
     cluster.tick(0.1)
     assert [cluster.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", b"c"]
     assert set(cluster.commit_slots().values()) == {4}
 
 
-def test_a_peer_that_lost_unsynced_slots_does_not_hold_up_a_laggard(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_peer_that_lost_unsynced_slots_does_not_hold_up_a_laggard() -> None:
     """A peer's commit slot can go back in a restart, so a laggard must not rely on an earlier report.
 
     That is because a node stores its commit slot only with its next vote.
     """
-    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)
     cluster = Cluster()
     cluster.elect(1)
 
-    # Node 3 misses three values.
+    # Node 3 misses three values. No vote follows "c", so node 2 never stores that "c" is chosen.
     cluster.isolate(3)
-    cluster.hold_disk(2)
     cluster.write(1, b"a", b"b", b"c")
-    cluster.sync(2)
 
-    # It hears from node 2 that they are chosen, but its requests do not get through.
+    # Node 3 hears only from node 2 that they are chosen, but its requests to node 2 do not get through.
     cluster.heal()
     cluster.cut_one_way(frm=1, to=3)
     cluster.cut_one_way(frm=3, to=2)
     cluster.tick(0.1)
 
     # Node 2 restarts with a lower commit slot. All nodes still catch up.
+    reported_slot = cluster.commit_slots()[2]
     cluster.restart(2)
+    assert cluster.commit_slots()[2] < reported_slot
     cluster.heal()
     cluster.tick(0.6)
     assert len(set(cluster.commit_slots().values())) == 1

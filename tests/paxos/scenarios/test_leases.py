@@ -6,6 +6,9 @@ A follower that acknowledges a heartbeat promises no other ballot for the length
 A lease lasts 0.3 s by default, and heartbeats are 0.05 s apart. `cut_from_leader_for_one_lease` cuts a node's link to
 node 1, and waits until its hold has ended. `rates` gives the speed of each node's clock.
 
+`campaign_without_pre_vote` makes a node a candidate at once, and leaves only its Prepares on the wire. `drift_max` is
+the fraction by which a clock may run fast or slow.
+
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
 all messages, and `tick` also lets seconds pass. `take` holds messages back until `put`. `run_timers` skips the nodes in
 `late`. `tick_until` fails unless one of the given nodes leads in time.
@@ -21,7 +24,6 @@ from paxoskv.paxos import log
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.lease import LeaseTerms
 from paxoskv.paxos.messages import Accept, Accepted, Heartbeat, HeartbeatAck, Prepare, PreVote, PreVoteReply, Promise
-from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import Cluster, Packet
@@ -92,7 +94,7 @@ def test_a_follower_promises_no_other_candidate_until_the_leader_lease_ends() ->
     """P24: this must hold even for a candidate that has got past the pre-vote."""
     cluster = cluster_with_lease_at_node_1()
 
-    # The lease now rests on node 2 alone, which ignores the Prepare of node 3.
+    # The hold of node 3 ends, while node 2 keeps renewing the lease. Node 2 therefore ignores the Prepare of node 3.
     cut_from_leader_for_one_lease(cluster, node=3)
     cluster.isolate(1)
     campaign_without_pre_vote(cluster, node=3)
@@ -113,7 +115,7 @@ def test_a_follower_promises_no_other_candidate_until_the_leader_lease_ends() ->
 def test_a_repeated_prepare_is_answered_again_but_waits_for_the_lease_after_a_restart() -> None:
     cluster = Cluster(lease=LEASE)
 
-    # Wait out the lease that a starting node assumes. Then node 2 gets a Prepare twice, and answers both.
+    # Every node starts with a hold, so wait until that ends. Then node 2 gets a Prepare twice, and answers both.
     cluster.now += LEASE.length_s + 0.01
     campaign_without_pre_vote(cluster, node=3)
     cluster.duplicate(Prepare, to=2)
@@ -156,7 +158,8 @@ def test_a_promise_from_a_state_transfer_does_not_end_a_lease_hold(monkeypatch: 
     cluster.behind[3] = 2  # Node 3 asks node 2 for a snapshot.
     cluster.take_over(node=3, peer=2)
 
-    # The Prepare for that ballot arrives. Node 3 does not answer, so node 2 is not elected.
+    # The Prepare for that ballot arrives, and looks like a repetition of one that node 3 has already promised. Node 3
+    # still does not answer, so node 2 is not elected.
     cluster.isolate(1)
     cluster.wire.clear()
     cluster.put(late)
@@ -201,9 +204,7 @@ def test_followers_neither_consent_nor_campaign_during_the_leader_lease() -> Non
     cluster.tick(LEASE.length_s - 0.1)
     assert cluster.leaders() == [1]
     assert cluster.replica(2).role is cluster.replica(3).role is Role.FOLLOWER
-    cluster.carry_out(
-        cluster.nodes[2], cluster.replica(2).on_message(sender=3, message=PreVote(attempt=77), now=cluster.local_s(2))
-    )
+    cluster.hand(Packet(frm=3, to=2, message=PreVote(attempt=1)))
     assert cluster.on_wire(PreVoteReply) == []
 
     # They elect a leader as soon as the lease is over.
@@ -219,7 +220,8 @@ def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grant
     cluster = cluster_with_lease_at_node_1()
     ballot = cluster.replica(1).ballot
 
-    # The leader is cut off. Run until node 2 grants the pre-vote of node 3.
+    # The leader is cut off. Run until node 2 grants the pre-vote of node 3, and leave that grant on the wire. The timer
+    # of node 2 does not run, so it starts no pre-vote itself.
     cluster.isolate(1)
     while not (grants := cluster.on_wire(PreVoteReply, to=3)):
         cluster.now += 0.01
@@ -229,7 +231,7 @@ def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grant
                 cluster.wire.remove(packet)
                 cluster.hand(packet)
 
-    # A heartbeat of the old leader reaches node 3 just before that grant.
+    # A heartbeat of the old leader reaches node 3 just before that grant, which would otherwise make it a candidate.
     cluster.hand(Packet(frm=1, to=3, message=Heartbeat(ballot=ballot, commit_slot=0, round=99, connected=False)))
     for grant in grants:
         cluster.hand(grant)
@@ -300,14 +302,15 @@ def test_no_lease_before_the_new_leader_has_finished_what_it_recovered() -> None
 def test_flexible_quorums_lose_a_lease_when_too_few_acknowledge(phase2: int) -> None:
     cluster = cluster_with_lease_at_node_1(nodes=5, phase2=phase2)
 
-    # Cut links until the leader reaches exactly a phase-2 quorum.
-    for node in range(2, 5 - phase2 + 2):
-        cluster.cut(1, node)
+    # The leader keeps only nodes 1 to `phase2`, which are exactly a phase-2 quorum.
+    for node in cluster.nodes:
+        if node > phase2:
+            cluster.cut(1, node)
     cluster.tick(LEASE.length_s)
     assert cluster.has_lease(1), f"{phase2} of 5 nodes, counting the leader, are enough"
 
     # One more cut ends the lease.
-    cluster.cut(1, 5 - phase2 + 2)
+    cluster.cut(1, 2)
     cluster.tick(LEASE.length_s + 0.01)
     assert not cluster.has_lease(1)
 
@@ -356,8 +359,10 @@ def test_no_node_leads_during_the_lease_of_another_under_random_faults(seed: int
     nodes = rng.choice((3, 5))
     drift = rng.choice((0.0, 0.1, 0.3))
     rates = {node: rng.choice((1 - drift, 1.0, 1 + drift)) for node in range(1, nodes + 1)}
-    phase2 = rng.choice((None, Quorums.of(range(nodes)).phase2 + 1))
-    cluster = Cluster(nodes, phase2=phase2, seed=seed, lease=LeaseTerms(rng.choice((0.2, 0.4)), drift), rates=rates)
+    majority = nodes // 2 + 1
+    phase2 = rng.choice((majority, majority + 1))
+    lease = LeaseTerms(length_s=rng.choice((0.2, 0.4)), drift_max=drift)
+    cluster = Cluster(nodes, phase2=phase2, seed=seed, lease=lease, rates=rates)
 
     # Apply random cuts, restarts, and false reports that a node is dead.
     steps_with_lease = 0

@@ -48,7 +48,7 @@ def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
     # A value is chosen in slot 2. Nodes 1 and 2 lose their votes, and elect node 1 while node 3 is cut off.
     cluster = cluster_where_only_node_3_remembers_slot_2()
 
-    # The leader proposes another value in slot 2. Node 3 reports a conflict instead of voting.
+    # The leader has begun its log anew, so it proposes in slot 2 again. Node 3 reports a conflict instead of voting.
     cluster.crash(2)
     cluster.heal()
     slot = cluster.propose(1, b"other")
@@ -57,13 +57,13 @@ def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
     assert cluster.on_wire(Accepted, frm=3) == []
     assert "slot 2" in (cluster.replica(3).log_conflict or "")
 
-    # From then on, node 3 follows nobody, sends nothing, and fails reads.
+    # From then on, node 3 follows nobody, sends nothing, and fails reads. With node 2 down, node 1 has no quorum.
     cluster.tick(4 * TIMEOUT_S)
     assert cluster.leaders() == []
     assert cluster.replica(3).leader is None
     cluster.now += TIMEOUT_S
     cluster.run_timers()
-    assert cluster.on_wire(frm=1) != []
+    assert cluster.on_wire(frm=1) != [], "a healthy node sends heartbeats even without a leader"
     assert cluster.on_wire(frm=3) == []
     token = cluster.read(3)
     assert cluster.reads_done[token] == "failed"
@@ -82,11 +82,9 @@ def test_a_learn_message_from_a_conflicting_log_is_refused() -> None:
     cluster.write(1, b"a", b"b")
 
     # Node 3 claims that slot 3 holds "other", while nodes 1 and 2 know that it holds "b".
-    conflicting = Learn(
-        commit_slot=9,
-        compacted_slot=0,
-        votes=((2, Vote(cluster.replica(1).ballot, b"a")), (3, Vote(cluster.replica(1).ballot, b"other"))),
-    )
+    ballot = cluster.replica(1).ballot
+    votes_by_slot = ((2, Vote(ballot, b"a")), (3, Vote(ballot, b"other")))
+    conflicting = Learn(commit_slot=9, compacted_slot=0, votes=votes_by_slot)
     for node in (1, 2):
         before = cluster.commit_slots()[node]
         with pytest.raises(Implausible, match="do not share a log"):
@@ -101,11 +99,11 @@ def test_a_leader_gets_past_slots_that_its_only_follower_knows_to_be_chosen() ->
     cluster.elect(1)
 
     # Two values are chosen. Only node 1 knows that, and records it with its next vote.
-    for value in (b"a", b"b"):
-        cluster.propose(1, value)
+    cluster.propose(1, b"a")
+    chosen_slot = cluster.propose(1, b"b")
     cluster.deliver(Accept)
     cluster.deliver(Accepted)
-    chosen_slot = cluster.propose(1, b"the journal learns what was chosen") - 1
+    cluster.propose(1, b"only node 1 votes for this")
 
     # Node 1 dies. Node 2 is elected, and proposes both values again.
     cluster.crash(1)
@@ -120,7 +118,7 @@ def test_a_leader_gets_past_slots_that_its_only_follower_knows_to_be_chosen() ->
     cluster.start(1)
     assert cluster.commit_slots() == {1: chosen_slot, 2: 1, 3: 1}
 
-    # It accepts both values, and the new leader's no-op after them.
+    # Node 1 accepts both values, and the new leader's no-op after them.
     cluster.deliver(Accept, to=1)
     cluster.deliver(Accepted, to=2)
     assert cluster.commit_slots()[2] == chosen_slot + 1
@@ -133,11 +131,11 @@ def test_a_conflict_is_detected_for_a_chosen_value_that_is_only_on_disk() -> Non
     cluster = Cluster()
     cluster.elect(1)
 
-    # After a restart, node 3 has the chosen value of slot 2 only in its journal.
-    cluster.write(1, b"acknowledged", b"b", b"by this the journal learns what was chosen")
+    # The later votes record that slot 2 is chosen. After a restart, node 3 has its value on disk but not in memory.
+    cluster.write(1, b"acknowledged", b"b", b"c")
     cluster.restart(3)
 
-    # A higher ballot proposes another value there.
+    # A higher ballot proposes another value there. Node 3 reads its journal, and reports a conflict instead of voting.
     ballot = Ballot(round=9, node=2)
     cluster.hand(Packet(frm=2, to=3, message=Accept(ballot=ballot, slot=2, value=b"other", commit_slot=1)))
     assert "slot 2" in (cluster.replica(3).log_conflict or "")
@@ -176,7 +174,8 @@ def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
     cluster.elect(3)
     assert cluster.chosen[slot] == NOOP
 
-    # Node 1 wakes up, and asks nodes 2 and 5 for the chosen value.
+    # Node 1 wakes up. Heartbeats of the followers 2 and 5 say that the slot is chosen, so it asks each for the value.
+    # It waits half a timeout between requests. Their answers are delayed.
     cluster.resume(1)
     for node in (2, 5):
         cluster.now += TIMEOUT_S / 2
@@ -184,7 +183,8 @@ def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
         cluster.deliver(CatchUp, frm=1)
     learns = cluster.take(Learn, to=1)
 
-    # The old Promises make it a leader. Then the two Learns arrive, and then the Accept of node 4.
+    # The old Promises make it a leader under the low ballot, and it proposes a no-op in the slot. The two Learns and
+    # its own vote would look like a quorum for that. Then the Accept of node 4 arrives with the other value.
     for packet in [*promises, *learns, *late]:
         cluster.hand(packet)
     assert cluster.replica(1).log_conflict is None
@@ -199,13 +199,9 @@ def test_a_learn_message_from_a_non_voter_does_not_count_as_a_vote() -> None:
     slot = cluster.propose(1, b"x")
 
     # Node 4 claims that the value is chosen, which the leader ignores.
-    cluster.hand(
-        Packet(
-            frm=4,
-            to=1,
-            message=Learn(commit_slot=slot, compacted_slot=0, votes=((slot, Vote(cluster.replica(1).ballot, b"x")),)),
-        )
-    )
+    vote = Vote(cluster.replica(1).ballot, b"x")
+    learn = Learn(commit_slot=slot, compacted_slot=0, votes=((slot, vote),))
+    cluster.hand(Packet(frm=4, to=1, message=learn))
     assert cluster.commit_slots()[1] < slot
 
     # The votes of the members do count.

@@ -45,7 +45,8 @@ def test_a_member_is_replaced_without_a_change_of_leader() -> None:
     cluster.tick(0.1)
     cluster.write(1, b"after")
     assert b"after" in cluster.chosen.values(), "node 4 votes"
-    assert len({slot for node, slot in cluster.commit_slots().items() if node != 2}) == 1, "node 3 still listens"
+    commit_slots = cluster.commit_slots()
+    assert commit_slots[3] == commit_slots[1] == commit_slots[4], "node 3 still listens"
 
     # Nodes 1 and 3 are not.
     cluster.heal()
@@ -81,10 +82,10 @@ def test_a_change_of_quorum_sizes_needs_new_promises_from_the_same_members() -> 
     # Three of five nodes shrink the phase-2 quorum to two, which raises the phase-1 quorum to four.
     cluster.crash(5)
     cluster.crash(4)
-    cluster.write(1, b"x", change(range(1, 6), phase2=2))
+    cluster.write(1, b"x", change(members=(1, 2, 3, 4, 5), phase2=2))
     assert cluster.replica(1).is_renewing, "the leader still waits for a fourth promise"
 
-    # A fourth node returns.
+    # A fourth node returns, and completes the phase-1 quorum.
     cluster.restart(4)
     cluster.tick_until("a leader", leader_in=[1, 2, 3, 4])
 
@@ -144,6 +145,8 @@ def test_a_successor_that_does_not_know_of_the_change_yet_finds_what_the_new_mem
 
     # The members become (1, 2, 4, 5, 6). They choose "x" without node 2, and then leader 1 crashes.
     slot = choose_x_after_unnoticed_change(cluster)
+
+    # Node 2 is elected, and gets past that slot without replacing "x" by a no-op.
     cluster.elect(2)
     assert cluster.commit_slots()[2] > slot
     assert cluster.chosen[slot] == b"x"
@@ -162,7 +165,8 @@ def test_promises_requested_before_a_change_takes_effect_report_the_new_members_
     cluster.deliver(Promise, to=2)
     ballot = cluster.replica(2).ballot
 
-    # It gets the change chosen again, and collects the promises of the new members in advance.
+    # It proposes the open slots again, but only the first, the change, reaches node 3 and is chosen. Node 2 then
+    # collects the promises of the new members, while the old ones are still in effect.
     cluster.heal()
     accept_of_change, *later_accepts = cluster.take(Accept, to=3)
     cluster.hand(accept_of_change)
@@ -196,7 +200,7 @@ def test_late_parts_of_an_earlier_promise_do_not_end_the_leadership_at_a_change(
     cluster.crash(3)
     cluster.wire.clear()
 
-    # Node 2 elects node 1. Only the first part of the Promise of node 4 has arrived.
+    # Node 1 is elected with the promise of node 2. Listener 4 answers too, but only its first part arrives.
     cluster.campaign(1)
     cluster.deliver(Prepare)
     first, *others = cluster.take(Promise, frm=4, to=1)
@@ -230,16 +234,17 @@ def test_a_repeated_prepare_finds_the_values_that_the_new_members_chose() -> Non
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
 
-    # It sends the new members one Prepare when it finds the change, and another when the change takes effect.
-    # Both rounds are taken off the wire.
+    # It sends the new members one round of Prepares when it finds the change, and another when the change takes effect.
+    # Neither has been delivered by then, so each round is one half of the Prepares on the wire.
     cluster.heal()
     while cluster.replica(2).members == (1, 2, 3):
         cluster.hand(cluster.wire.pop(0))
     asked = cluster.take(Prepare, frm=2)
-    early, again = asked[: len(asked) // 2], asked[len(asked) // 2 :]
+    half = len(asked) // 2
+    early, again = asked[:half], asked[half:]
     assert {packet.to for packet in early} == {packet.to for packet in again}
 
-    # Only the second one arrives, and it is enough to recover "x".
+    # Only the second round arrives, and it is enough to recover "x".
     cluster.put(again)
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
@@ -281,7 +286,7 @@ def test_promises_for_the_next_members_end_with_the_leadership_that_asked_for_th
     cluster.elect(2)
     assert cluster.replica(2).members == (1, 2, 3)
 
-    # Node 1 leads again, and completes the change under its new ballot.
+    # Node 1 leads again, and completes the change. Had it used the old promises, it would be back at their ballot.
     cluster.elect(1)
     cluster.tick(1.0)
     assert cluster.leaders() == [1]
@@ -330,7 +335,8 @@ def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members(
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
 
-    # It has to catch up before it leads. That reveals the change, so it gives up.
+    # That promise shows that node 2 lags, so it fetches the chosen slots before it leads. They reveal the change. Nodes
+    # 2 and 3 are no quorum of the new members, so it gives up.
     cluster.deliver(CatchUp, to=3)
     cluster.deliver(Learn, to=2)
     assert cluster.commit_slots()[2] == cluster.commit_slots()[3]
@@ -346,7 +352,7 @@ def test_a_leader_does_not_propose_in_a_slot_whose_members_are_unknown() -> None
     cluster = Cluster(nodes=3, alpha=ALPHA)
     cluster.elect(1)
 
-    # The leader stops after ALPHA open slots, although its window is larger.
+    # The leader stops after ALPHA open slots, although it could otherwise have 16 in flight.
     slots = [cluster.propose(1, b"x") for _ in range(ALPHA)]
     assert not cluster.replica(1).can_propose()
 
@@ -362,8 +368,7 @@ def test_a_leader_does_not_propose_to_the_old_members_in_a_slot_of_the_new_ones(
 
     # A change is chosen. The new members decide from `slot + ALPHA` on.
     slot = cluster.propose(1, change(members=(1, 2, 4)))
-    for packet in cluster.take(Accept, to=2):
-        cluster.hand(packet)
+    cluster.deliver(Accept, to=2)
     cluster.deliver(Accepted, to=1)
     assert cluster.commit_slots()[1] == slot
 
@@ -415,7 +420,7 @@ def test_a_pending_follower_read_survives_a_change_of_members() -> None:
     cluster.propose(1, change(members=(1, 2, 4)))
     cluster.settle()
 
-    # Node 2 begins a read, which stays unconfirmed until the change has taken effect.
+    # Node 2 begins a read. The answers to heartbeats would confirm it, but are dropped until the change takes effect.
     token = cluster.read(2)
     while cluster.replica(1).members == (1, 2, 3):
         cluster.now += TICK_S
@@ -490,7 +495,7 @@ def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
     cluster = Cluster(nodes=4, members=(1, 2, 3), window=32)
     cluster.elect(1)
 
-    # A change is chosen. The timer proposes no-ops to reach its first slot, and they stay open.
+    # A change is chosen. The timer proposes no-ops towards the slot where it takes effect, but their Accepts are lost.
     cluster.propose(1, change(members=(1, 2, 4)))
     cluster.settle()
     cluster.run_timers()
@@ -506,13 +511,17 @@ def test_no_ops_leave_half_of_the_window_to_writes() -> None:
 
     The window is the number of slots that may be open at once.
     """
-    cluster = Cluster(nodes=4, members=(1, 2, 3), window=4)
+    window = 4
+    cluster = Cluster(nodes=4, members=(1, 2, 3), window=window)
     cluster.elect(1)
+
+    # A change is chosen, and takes effect 64 slots later. The leader does not fill all of them at once.
     slot = cluster.propose(1, change(members=(1, 2, 4)))
     cluster.settle()
-    assert cluster.replica(1).next_slot <= slot + 1 + 4, "only a few no-ops are proposed per tick"
+    no_op_slots = range(slot + 1, cluster.replica(1).next_slot)
+    assert len(no_op_slots) <= window
 
-    # Five ticks pass without any answer, and the window still has room.
+    # The timer runs five times, and none of its no-ops is answered. The window still has room for a write.
     for _ in range(5):
         cluster.now += TICK_S
         cluster.run_timers()
@@ -585,12 +594,12 @@ def test_a_listener_never_campaigns() -> None:
     cluster = Cluster(nodes=4, members=(1, 2, 3))
     cluster.elect(1)
 
-    # Only member 3 and listener 4 remain. They are no quorum, so no new ballot appears.
+    # Only member 3 and listener 4 remain. They would be a quorum if node 4 counted itself, but neither sends a Prepare.
     for member in (1, 2):
         cluster.crash(member)
-    elections = cluster.oracle.ballots_used
+    ballots_before = cluster.oracle.ballots_used
     cluster.tick(4 * TIMEOUT_S)
-    assert cluster.oracle.ballots_used == elections
+    assert cluster.oracle.ballots_used == ballots_before
 
 
 def test_a_member_that_missed_its_removal_catches_up_and_follows() -> None:

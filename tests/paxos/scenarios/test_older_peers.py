@@ -1,7 +1,7 @@
 """A leader with a bad disk still resigns in a cluster with nodes of 0.7.0, which send no `Ability` reports.
 
-Those nodes report a full disk with `Full`. A follower that gets `Full` from its leader offers to take over by sending
-it a `PreVote`.
+In such a report, a newer node says whether it could lead. Older nodes only report a full disk, with `Full`. A follower
+that gets `Full` from its leader offers to take over by sending it a `PreVote`.
 
 In a `MixedCluster`, node 1 leads, and each node lists all others in `older_peers`. `fill` makes disks full.
 `resignations` collects the reasons of leaders that have resigned, and `starved_by` lists the full disks that block
@@ -56,7 +56,7 @@ def test_a_leader_with_a_bad_disk_makes_way_for_a_quorum_that_it_cannot_hear(dis
     cluster.cut(1, 3)
     cluster.tick(1)
 
-    # The leader's disk goes bad.
+    # The leader's disk fills up, or never finishes the sync of a vote. Nodes 2 and 3 are a quorum without it.
     if disk == "full":
         cluster.fill(1)
     else:
@@ -93,6 +93,7 @@ def test_a_leader_stays_if_full_disks_leave_no_quorum(dead, full):
 
 @pytest.mark.parametrize(("full", "leaders"), [((), [1]), ((1, 2), [1]), ((1,), [])])
 def test_a_pre_vote_deposes_a_leader_only_if_its_disk_is_full_and_the_senders_is_not(full, leaders):
+    """`full` lists the nodes with full disks. `leaders` is empty if node 1 is to resign."""
     cluster = MixedCluster()
 
     # Node 3 is dead, so the leader does not resign by itself.
@@ -138,7 +139,8 @@ def test_only_full_disk_reports_of_members_for_the_current_ballot_count():
     assert cluster.replica(1).ballot > former
 
     # It ignores the old reports, and a current one from node 4, which has no vote.
-    cluster.put([*late, Packet(frm=4, to=1, message=Full(ballot=cluster.replica(1).ballot))])
+    from_non_voter = Packet(frm=4, to=1, message=Full(ballot=cluster.replica(1).ballot))
+    cluster.put([*late, from_non_voter])
     cluster.tick(0.1)
     assert cluster.replica(1).can_propose()
 
@@ -167,23 +169,28 @@ def test_a_pre_vote_from_an_upgraded_or_silent_follower_does_not_depose_a_full_l
 
 
 @pytest.mark.parametrize(
-    ("dead", "full", "older", "reports"), [(3, (1,), {3}, 0), (3, (1,), {2}, 1), (0, (1, 2), {2}, 0)]
+    ("dead", "full_followers", "older", "reports"),
+    [
+        pytest.param([3], [], {3}, 0, id="node 2 is upgraded"),
+        pytest.param([3], [], {2}, 1, id="node 2 is older, and node 3 is silent"),
+        pytest.param([], [2], {2}, 0, id="nobody is silent"),
+    ],
 )
 def test_a_leader_reports_its_full_disk_only_to_older_followers_and_only_if_a_member_is_silent(
-    dead, full, older, reports
+    dead, full_followers, older, reports
 ):
-    """Such a follower may still reach the silent member, and could then take over. `dead` is 0 if all nodes run.
+    """Such a follower may still reach the silent member, and could then take over.
 
-    Node 2 gets the report only in the second case. In the first it is upgraded, and in the third nobody is silent.
+    `older` are the nodes of 0.7.0, and `reports` is the number of `Full` messages that the leader sends.
     """
     cluster = MixedCluster()
     cluster.replica(1).older_peers.nodes = older
-    if dead:
-        cluster.crash(dead)
+    for node in dead:
+        cluster.crash(node)
     cluster.tick(1.0)
 
-    # The other disks in `full` fill up first, and then that of the leader.
-    cluster.fill(*full[1:])
+    # One follower is dead or full, so the leader hears no quorum with room once its own disk fills up.
+    cluster.fill(*full_followers)
     cluster.tick(0.1)
     cluster.fill(1)
     cluster.run_timers()
@@ -228,7 +235,7 @@ def test_a_full_disk_does_not_seem_good_at_the_moment_when_its_node_falls_silent
     cluster.tick(0.1)
     cluster.fill(1)
 
-    # Node 2 dies. The two cases differ in the age of its last report.
+    # Node 2 repeats its report at intervals, and then dies. `after_s` varies the age of its last report.
     cluster.tick(after_s)
     cluster.crash(2)
     cluster.tick(2 * TIMEOUT_S)

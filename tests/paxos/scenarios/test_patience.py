@@ -51,7 +51,7 @@ def test_a_leader_is_elected_although_round_trips_exceed_the_election_timeout():
 def test_a_stall_on_the_only_link_that_is_left_causes_no_election():
     cluster = SlowCluster()
 
-    # The leader depends on its link to node 2. Round trips of 0.15 s have raised the timeout of that link.
+    # The leader depends on its link to node 2. Round trips of 0.15 s raise the patience on that link to 0.75 s.
     cluster.slow_down(trip_s=0.15)
     cluster.crash(3)
     cluster.tick(2)
@@ -84,7 +84,7 @@ def test_a_leader_with_slow_links_does_not_resign_for_a_node_that_cannot_lead(ob
     cluster.propose(1, b"v")
     cluster.tick(1)
 
-    # It then becomes the only node with fast links to a majority.
+    # Node 2 then becomes the only node with fast links to a majority. If it could lead, node 1 would resign for it.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S, spared=[{2, 3}, {2, 4}])
     cluster.tick(3)
     assert (cluster.leaders(), cluster.resignations) == ([1], [])
@@ -134,12 +134,12 @@ def test_the_slow_links_of_one_follower_delay_no_resignation():
 def test_a_cut_off_leader_resigns_within_a_fixed_limit_however_slow_its_links_were():
     cluster = SlowCluster()
 
-    # Very slow links raise the timeout to its maximum.
-    cluster.slow_down(TIMEOUT_S)
+    # The links slow down in two steps, so that the patience keeps up. Five round trips then exceed PATIENCE_S_MAX.
+    cluster.slow_down(trip_s=TIMEOUT_S)
     cluster.slow_down(trip_s=3 * TIMEOUT_S)
     cluster.tick(2)
 
-    # The leader is cut off for just over that time.
+    # The leader is cut off, and waits no longer than that limit.
     cluster.isolate(1)
     cluster.tick(PATIENCE_S_MAX + TICK_S)
     assert cluster.resignations == ["0 of the other members answer, and a quorum needs 1"]
@@ -149,13 +149,13 @@ def test_a_cut_off_leader_resigns_within_a_fixed_limit_however_slow_its_links_we
 def test_patience_shrinks_when_the_links_are_quick_again(is_deaf):
     cluster = SlowCluster()
 
-    # Slow links raise the timeouts, and are then fast for fourteen seconds.
+    # Slow links raise the patience to 3 s. In 14 s of fast links it halves three times, back to the election timeout.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
     cluster.tick(1)
     cluster.speed_up()
     cluster.tick(14)
 
-    # The leader fails, and is replaced in the normal time.
+    # The leader stops hearing its peers, or stops altogether. It is replaced in the normal time.
     if is_deaf:
         cluster.cut_one_way(frm=2, to=1)
         cluster.cut_one_way(frm=3, to=1)
@@ -185,7 +185,8 @@ def test_late_answers_give_no_lease_and_prove_no_fresh_state():
         cluster.settle()
         assert not cluster.has_lease(1)
         assert not leader.is_in_touch(cluster.now)
-        assert leader.reached_s(leader.log.commit_slot, cluster.now) <= cluster.now - 1.5 * TIMEOUT_S
+        last_contact_s = leader.reached_s(leader.log.commit_slot, cluster.now)
+        assert last_contact_s <= cluster.now - 1.5 * TIMEOUT_S, "the contact is at least a round trip old"
     assert (cluster.leaders(), set(connected_flags)) == ([1], {False})
 
 
@@ -197,7 +198,7 @@ def test_a_leader_says_why_it_has_resigned():
     cluster.hand_over(1, successor=2)
     cluster.tick(0.2)
 
-    # Node 2 steps down to stop.
+    # Node 2 steps down, as it does before a clean shutdown.
     cluster.step_down(2)
 
     # Node 3 is elected, and then barred from leading because its state is wrong.

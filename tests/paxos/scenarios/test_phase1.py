@@ -34,7 +34,7 @@ def test_a_stale_promise_elects_nobody() -> None:
     cluster.isolate(3)
     cluster.tick(0.5)
 
-    # That Promise arrives during its second campaign.
+    # That Promise arrives during its second campaign. If it counted, node 3 would have a quorum and lead.
     cluster.heal()
     cluster.campaign(3)
     cluster.put(late)
@@ -113,7 +113,8 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
         cluster.propose(1, value)
     cluster.deliver(Accept, to=2)
     cluster.drop(Accept)
-    cluster.put([packet for packet in cluster.take(Accepted) if getattr(packet.message, "slot", 0) == 2])
+    votes = cluster.take(Accepted)
+    cluster.put([packet for packet in votes if packet.message.slot == 2])
     cluster.deliver(Accepted)
     assert cluster.commit_slots() == {1: 2, 2: 1, 3: 1}
 
@@ -124,7 +125,7 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
     cluster.deliver(Prepare, to=2)
     first, _ = cluster.take(Promise, to=3)
 
-    # Node 2 learns from node 1 that slot 2 is chosen.
+    # A heartbeat of node 1 tells node 2 that slot 2 is chosen, and node 2 fetches the value.
     cluster.cut(1, 3)
     cluster.step_down(1)
     cluster.run_timers()
@@ -133,7 +134,7 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
     cluster.deliver(Learn, to=2)
     assert cluster.commit_slots()[2] == 2
 
-    # Its answer to a duplicate of the Prepare is therefore split into (3, 4) and (5).
+    # A Promise leaves out chosen slots, so its answer to a duplicate of the Prepare is split into (3, 4) and (5).
     cluster.put(prepare)
     cluster.deliver(Prepare, to=2)
     _, second = cluster.take(Promise, to=3)
@@ -159,7 +160,7 @@ def test_a_gap_becomes_a_noop_and_a_vote_beyond_it_is_kept() -> None:
     for value in (b"a", b"b", b"c", b"d"):
         cluster.propose(1, value)
     accepts = cluster.take(Accept)
-    cluster.put([packet for packet in accepts if packet.to == 2 and getattr(packet.message, "slot", 0) in (3, 5)])
+    cluster.put([packet for packet in accepts if packet.to == 2 and packet.message.slot in (3, 5)])
     cluster.deliver(Accept)
 
     # Its successor keeps those two values, and fills the gaps.
@@ -185,7 +186,7 @@ def test_a_dead_leaders_proposal_is_kept_if_any_survivor_voted_for_it(reached: t
     for packet in cluster.on_wire(Accept):
         cluster.wire.remove(packet)
 
-    # The leader dies, and node 3 recovers the slot.
+    # The leader dies. Node 3 recovers "x" from any vote that it finds, and otherwise puts its own no-op in the slot.
     cluster.crash(1)
     cluster.elect(3)
     assert cluster.chosen[slot] == (b"x" if reached else NOOP)

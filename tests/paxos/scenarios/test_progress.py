@@ -12,6 +12,9 @@ later. `starved_by` lists the full disks for which a leader refuses writes. `slo
 links, or `only` of one node's. `resignations` collects the reasons of leaders that have resigned, and `count_sent`
 counts messages while it runs the cluster.
 
+`phase2` is the number of votes that choose a value. An election then needs `nodes - phase2 + 1` promises. `members` are
+the voters, and `change` builds a value that replaces them `alpha` slots later.
+
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
 all messages, and `tick` also lets seconds pass. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
 given nodes leads in time.
@@ -73,16 +76,17 @@ def test_writes_go_on_after_one_election(name):
 
     HARD maps a description to each `Case`. Only node 1 resigns, so its first successor is the right one.
     """
-    assert HARD[name].is_solvable
+    assert HARD[name].is_solvable, "some node is able"
     run = Run(HARD[name])
     assert run.problem() is None, "writes go on under a stable ballot"
     assert len(run.cluster.resignations) == 1
 
 
 def test_writes_go_on_under_random_bad_disks_and_cut_links_that_leave_a_quorum():
-    """`problem` runs a case, and returns None if writes go on. A release runs all cases of three nodes."""
-    cases = itertools.islice(random_cases(nodes=3, rng=random.Random(1)), 4)
-    assert {case: wrong for case in cases if (wrong := problem(case))} == {}
+    """`problem` runs a case, and returns None if writes go on. `random_cases` yields only cases with an able node."""
+    endless_cases = random_cases(nodes=3, rng=random.Random(1))
+    for case in itertools.islice(endless_cases, 4):
+        assert problem(case) is None, case
 
 
 def assert_node_1_stays_leader_and_serves_reads(cluster):
@@ -136,7 +140,7 @@ def test_a_leader_that_can_choose_values_stays_although_it_could_not_be_elected_
 def test_a_leader_stays_if_the_only_able_node_must_not_lead():
     cluster = SlowCluster()
 
-    # Both followers are barred from leading, as they would be if their state were wrong.
+    # Only node 2 reaches both others. But both followers are barred from leading, as if their data were corrupt.
     cluster.cut(1, 3)
     cluster.bar_from_leading(2)
     cluster.bar_from_leading(3)
@@ -171,7 +175,8 @@ def test_a_leader_stays_if_a_second_disk_has_begun_to_hang_after_its_own():
     cluster.write(1, b"a")
     cluster.tick(Timing().hung_s / 2)
 
-    # By the time that it counts as hung, that of node 2 has stopped too. No successor could do better.
+    # The disk of node 2 stops too, and is slow by the time that the leader's counts as hung. Node 3 then has the only
+    # good disk, so no successor could do better.
     cluster.hold_disk(2)
     cluster.write(1, b"b")
     cluster.tick(Timing().hung_s / 2)
@@ -192,7 +197,7 @@ def test_a_leader_stays_while_the_follower_that_it_needs_is_only_slow():
 def test_a_leader_with_slow_links_stays_if_the_only_fast_quorum_has_full_disks():
     cluster = SlowCluster(nodes=5)
 
-    # Node 4 has fast links to nodes 3 and 5, but those cannot vote.
+    # Nodes 3, 4 and 5 are a majority whose links stay fast, but two of them have full disks and cannot vote.
     cluster.keep_links((1, 2), (1, 4), (3, 4), (4, 5))
     cluster.fill_disk(3)
     cluster.fill_disk(5)
@@ -212,7 +217,8 @@ def test_a_leader_does_not_resign_for_a_dead_node_that_a_distant_peer_still_call
     cluster.fill_disk(2)
     cluster.tick(1)
 
-    # Node 3 dies. For a while, the reports of node 2 still say that node 3 could lead.
+    # Node 3 dies, so the leader is no longer able. Reports also name the able peers of their sender, and node 2 is slow
+    # to miss node 3. For a while, it therefore still reports that node 3 could lead.
     cluster.crash(3)
     cluster.tick(Timing().patience_s_max + 1)
     assert_node_1_stays_leader_and_serves_reads(cluster)
@@ -229,7 +235,7 @@ def test_a_node_with_quick_links_follows_a_leader_with_slow_ones_until_it_is_kno
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
     cluster.tick(TIMEOUT_S)
 
-    # Node 4 starts with fast links to a majority, and still follows node 1.
+    # Node 4 starts with fast links to nodes 2 and 3. It does not know yet whether it is able, so it follows node 1.
     cluster.start(4)
     cluster.tick(TIMEOUT_S)
     assert cluster.replica(4).leader == 1
@@ -264,7 +270,7 @@ def test_a_candidate_stops_waiting_for_a_hung_disk_once_another_node_is_able():
     cluster.tick(Timing().hung_s + 2)
     assert cluster.replica(1).role is Role.CANDIDATE
 
-    # Nodes 4 and 5 return, and can form a quorum once node 3 is released.
+    # Nodes 4 and 5 return, and make a quorum with node 3. Node 1 gives up, which frees node 3 for their election.
     cluster.start(4)
     cluster.start(5)
     cluster.tick_until("an able node leads", within_s=2, leader_in=[3, 4])
@@ -303,7 +309,7 @@ def test_a_full_leader_makes_way_for_a_new_voter():
     cluster.write(1, change(members=(1, 4, 5), listeners=(2, 3)))
     cluster.tick(2 * TIMEOUT_S)
 
-    # The leader's disk fills up.
+    # The leader's disk fills up. The two new voters are a quorum without it, so one of them takes over.
     cluster.fill_disk(1)
     cluster.tick_until("a successor", leader_in=[4, 5])
 
@@ -311,7 +317,7 @@ def test_a_full_leader_makes_way_for_a_new_voter():
 def test_a_hung_leader_refuses_no_writes_for_a_full_disk_that_it_does_not_need():
     cluster = SlowCluster(phase2=1)
 
-    # One vote chooses a value here, so the good disk of node 2 is enough.
+    # The disk of node 3 is full, and the leader's hangs. One vote chooses a value here, so node 2 alone is enough.
     cluster.fill_disk(3)
     cluster.hold_disk(1)
     cluster.propose(1, b"a")
@@ -323,20 +329,21 @@ def test_a_disk_is_not_blamed_for_the_time_in_which_its_node_stood_still():
     cluster = SlowCluster()
     cluster.tick(2 * TIMEOUT_S)
 
-    # A sync takes two election timeouts, but the whole process has stalled for as long.
+    # The leader begins a sync that does not end. `on_stall` tells it that its process has not run for two election
+    # timeouts, so it allows the disk that much more time.
     cluster.hold_disk(1)
     cluster.write(1, b"a")
     cluster.replica(1).on_stall(stall_s=2 * TIMEOUT_S, now=cluster.now)
 
-    # A leader that took its disk for slow would begin to send Ability reports.
+    # Otherwise the disk would count as slow after one timeout, and the leader would begin to send Ability reports.
     assert count_sent(cluster, Ability, seconds=2 * TIMEOUT_S) == 0
 
 
 def test_a_node_that_repairs_its_journal_or_has_no_vote_does_not_call_itself_able():
     cluster = SlowCluster(nodes=4, members=(1, 2, 3))
-    assert [cluster.replica(node)._is_able(cluster.now) for node in (2, 3, 4)] == [True, True, False], (
-        "node 4 has no vote"
-    )
+    assert cluster.replica(2)._is_able(cluster.now)
+    assert cluster.replica(3)._is_able(cluster.now)
+    assert not cluster.replica(4)._is_able(cluster.now), "node 4 has no vote"
 
     # Node 3 now knows of a chosen slot that it cannot read, as after damage to its journal.
     cluster.replica(3).log.known_slot += 1
@@ -350,12 +357,13 @@ def test_a_change_of_disk_state_is_reported_at_once_and_repeated_only_at_interva
     # An unchanged report goes to each of two peers at most once per interval.
     cluster.fill_disk(3)
     cluster.tick(TIMEOUT_S)
-    assert count_sent(cluster, Ability, seconds=1, frm=3) <= 2 / Timing().idle_leader_s
+    intervals_per_second = 1 / Timing().idle_leader_s
+    assert count_sent(cluster, Ability, seconds=1, frm=3) <= 2 * intervals_per_second
 
     # A change goes to both peers in the next tick.
     for is_full in (True, False):
         cluster.fill_disk(2, is_full)
-        assert count_sent(cluster, Ability, TICK_S, frm=2) == 2
+        assert count_sent(cluster, Ability, seconds=TICK_S, frm=2) == 2
 
 
 def test_a_leader_whose_slow_disk_holds_up_writes_finds_a_successor_in_a_quiet_cluster():
@@ -387,7 +395,8 @@ def test_a_node_with_a_full_disk_sends_no_pre_vote_while_another_node_could_lead
 
     Any PreVote would therefore come from node 1.
     """
-    assert count_sent(cluster_where_node_1_resigned_for_a_full_disk(), PreVote, seconds=3) == 0
+    cluster = cluster_where_node_1_resigned_for_a_full_disk()
+    assert count_sent(cluster, PreVote, seconds=3) == 0
 
 
 def test_a_node_that_is_not_able_leads_again_once_no_other_is_able():
@@ -412,7 +421,7 @@ def test_a_node_with_a_full_disk_drops_a_won_pre_vote_when_it_learns_of_an_able_
         cluster.now += TICK_S
         cluster.run_timers()
 
-    # Node 3 grants it, but first reports that it is able to lead itself.
+    # Node 3 grants it, but first reports a good disk and calls itself able. So node 2 does not become a candidate.
     cluster.deliver(PreVote, to=3)
     cluster.hand(Packet(frm=3, to=2, message=Ability(disk=DiskState(), able=(3,))))
     cluster.deliver(PreVoteReply)
@@ -428,8 +437,9 @@ def test_a_candidate_stays_able_while_its_campaign_keeps_a_slow_disk_busy():
     cluster.hold_disk(3)
     cluster.tick(1)
 
-    # Node 1 must not conclude that nobody can lead, and campaign against them.
-    assert (count_sent(cluster, PreVote, seconds=3, frm=1), cluster.replica(1).role) == (0, Role.FOLLOWER)
+    # The candidate still calls itself able. Otherwise node 1 would conclude that nobody is, and campaign against it.
+    assert count_sent(cluster, PreVote, seconds=3, frm=1) == 0
+    assert cluster.replica(1).role is Role.FOLLOWER
 
 
 def test_a_healthy_cluster_sends_no_reports_also_after_a_disk_was_full():
@@ -484,7 +494,7 @@ def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_it_as_a_voter()
 
 
 def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
-    """Only one CatchUp may be open at a time, so it must not be wasted on a link that works one way."""
+    """A CatchUp asks for chosen values. Only one may be open at a time, so it must not be wasted on a broken link."""
     cluster = SlowCluster()
 
     # Node 3 falls behind, because its disk is full. It hears node 1, but cannot send to it.
@@ -493,15 +503,11 @@ def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
     cluster.write(1, b"a")
     cluster.tick(2 * TIMEOUT_S)
 
-    # Node 1 says that it no longer leads, and has more slots. Node 3 asks node 2 for them.
+    # A heartbeat without a ballot says that node 1 no longer leads. It also shows node 3 that it lacks a slot. Node 3
+    # has space again, and asks node 2 rather than the sender.
     cluster.fill_disk(3, is_full=False)
-    cluster.hand(
-        Packet(
-            frm=1,
-            to=3,
-            message=Heartbeat(ballot=NO_BALLOT, commit_slot=cluster.commit_slots()[1], round=1, connected=False),
-        )
-    )
+    heartbeat = Heartbeat(ballot=NO_BALLOT, commit_slot=cluster.commit_slots()[1], round=1, connected=False)
+    cluster.hand(Packet(frm=1, to=3, message=heartbeat))
     assert [packet.to for packet in cluster.on_wire(CatchUp)] == [2]
 
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import pytest
 
+from paxoskv.paxos.ballot import NOOP
 from paxoskv.paxos.messages import (
     Accept,
     Accepted,
@@ -96,7 +97,7 @@ def test_a_confirmation_under_way_does_not_serve_reads_that_arrive_later() -> No
     assert cluster.reads_done.get(early) in (None, "ready")
     assert late not in cluster.reads_done
 
-    # It fails when node 1 steps down.
+    # The second read fails when node 1 misses its quorum and steps down.
     cluster.tick(1.0)
     assert cluster.reads_done[late] == "failed"
 
@@ -106,7 +107,7 @@ def test_acks_of_an_earlier_round_do_not_confirm_a_later_one() -> None:
     cluster = Cluster()
     cluster.elect(1)
 
-    # The acknowledgements of a regular heartbeat are delayed.
+    # Time passes until a regular heartbeat is due. Its acknowledgements are delayed.
     cluster.tick(0.04)
     cluster.run_timers()
     cluster.now += 0.05
@@ -138,7 +139,7 @@ def test_a_read_dies_with_the_leadership_that_was_to_confirm_it() -> None:
     cluster.elect(3)
     assert cluster.reads_done[read] == "failed"
 
-    # Node 1 leads again. They do not confirm a new read either.
+    # Node 1 leads again. The heartbeats for a new read are lost, and the old acknowledgements do not confirm it.
     cluster.elect(1)
     again = cluster.read(1)
     cluster.wire.clear()
@@ -155,16 +156,17 @@ def test_reads_wait_no_longer_than_a_heartbeat_for_a_follower_that_stands_still(
     # Find the follower that confirms reads, and pause it.
     cluster.read(1)
     [beat] = cluster.on_wire(Heartbeat)
+    [other_follower] = {2, 3} - {beat.to}
     cluster.pause(beat.to)
     cluster.wire.clear()
 
-    # The next regular heartbeat confirms the waiting read.
+    # Another read begins. The next regular heartbeat also reaches the other follower, whose answer confirms it.
     reads = [cluster.read(1)]
     cluster.tick(Timing().heartbeat_s + TICK_S)
 
-    # Later reads ask the other one of nodes 2 and 3.
+    # Later reads ask that follower at once.
     reads.append(cluster.read(1))
-    assert [packet.to for packet in cluster.on_wire(Heartbeat)] == [5 - beat.to]
+    assert [packet.to for packet in cluster.on_wire(Heartbeat)] == [other_follower]
     cluster.settle()
     assert [cluster.reads_done[read] for read in reads] == ["ready"] * 2
 
@@ -181,7 +183,7 @@ def test_a_follower_answers_when_it_has_applied_the_slot() -> None:
     cluster.heal()
     assert cluster.commit_slots()[3] == 1
 
-    # The leader confirms its read, and tells it to wait for slot 2.
+    # Node 3 begins a read. The leader confirms it, and tells node 3 to wait for slot 2.
     read = cluster.read(3)
     cluster.deliver(ReadIndex)
     cluster.deliver(Heartbeat)
@@ -206,7 +208,7 @@ def test_a_read_does_not_hang_at_a_follower_that_cannot_catch_up() -> None:
     cluster.settle()
     cluster.heal()
 
-    # Its read needs that slot, but every Learn message is lost.
+    # Its read needs that slot, but for a second every Learn, which would bring the value, is lost.
     read = cluster.read(3)
     for _ in range(100):
         cluster.now += 0.01
@@ -243,7 +245,8 @@ def test_a_leader_that_was_paused_and_replaced_serves_no_stale_read() -> None:
     # While node 1 is paused, another node is elected and writes a value.
     cluster.pause(1)
     cluster.tick_until("a successor", leader_in=[2, 3])
-    cluster.write(next(leader for leader in cluster.leaders() if leader != 1), b"new")
+    [successor] = set(cluster.leaders()) - {1}
+    cluster.write(successor, b"new")
 
     # Node 1 still believes that it leads, but the answers to its heartbeats depose it.
     cluster.resume(1)
@@ -292,7 +295,7 @@ def test_duplicating_every_message_changes_nothing() -> None:
     cluster = Cluster()
     reads = []
 
-    # Run an election, writes and reads for three seconds.
+    # Run for three seconds. Once there is a leader, it writes at every tenth step, and the nodes take turns to read.
     for step in range(300):
         cluster.now += 0.01
         cluster.run_timers()
@@ -310,11 +313,12 @@ def test_duplicating_every_message_changes_nothing() -> None:
         for packet in again:
             cluster.hand(packet)
 
-    # No write is chosen twice, one election was enough, and all reads have succeeded. Empty values are no-ops.
+    # No write is chosen twice, one election was enough, and all reads have succeeded.
     cluster.tick(0.5)
     values = list(cluster.chosen.values())
     assert len(values) > 20
-    assert len(values) - values.count(b"") == len(set(values) - {b""}), "each write once"
+    writes = [value for value in values if value != NOOP]
+    assert len(writes) == len(set(writes))
     assert cluster.oracle.ballots_used == 1
     assert all(cluster.reads_done[read] == "ready" for read in reads)
 
@@ -331,7 +335,7 @@ def test_a_read_index_reply_from_before_a_restart_is_ignored() -> None:
     cluster.deliver(HeartbeatAck, to=1)
     answers = cluster.take(ReadIndexReply, to=3)
 
-    # Node 3 restarts, and another value is written.
+    # Node 3 restarts, and so forgets that read. Then a value is written.
     cluster.restart(3)
     cluster.tick(0.1)
     assert read not in cluster.reads_done
@@ -339,7 +343,7 @@ def test_a_read_index_reply_from_before_a_restart_is_ignored() -> None:
 
     # The request for a new read is lost, and the old reply arrives instead.
     late = cluster.read(3)
-    cluster.take(ReadIndex)
+    cluster.drop(ReadIndex)
     cluster.put(answers)
     cluster.deliver(ReadIndexReply)
     assert late not in cluster.reads_done
@@ -410,7 +414,7 @@ def test_late_votes_for_a_former_leadership_of_the_same_node_do_not_count() -> N
     cluster.deliver(Promise)
     assert cluster.leaders() == [1]
 
-    # The old vote does not commit the slot.
+    # The old vote and the leader's new one would be a quorum, but they do not commit the slot.
     cluster.put(late)
     cluster.deliver(Accepted, to=1)
     assert cluster.commit_slots()[1] == slot - 1

@@ -1,4 +1,18 @@
-"""Full disks use their reserve for every slot that the reads of a new leader wait for, and for no other (P9)."""
+"""Full disks use their reserve for every slot that the reads of a new leader wait for, and for no other (P9).
+
+A new leader serves reads only after the values that it has recovered in phase 1, and a no-op after them, are chosen.
+These slots are "urgent". A full disk has a reserve of FULL_BYTES_MAX for its votes in them.
+
+A value of NAMED_BYTES_MIN or more is large. Its proposal is repeated without it (AcceptAgain), and a follower that
+wants the value answers Lacks. WINDOW is the number of slots that may be in flight at once.
+
+In `just_elected`, node 1 has been elected again, and has recovered `values` from slot 2 on. No other node has them yet,
+and the nodes in `full` have full disks. `leader_that_recovers` is the same cluster two seconds later. `run_a_while`
+runs for a second, drops the messages of type `lost`, and returns the types of all that were sent.
+
+The cluster (see `tests.paxos.world`) has three nodes. `tick` lets seconds pass, and delivers all messages. `chosen`
+maps each slot to what a quorum has voted for.
+"""
 
 import pytest
 
@@ -68,7 +82,8 @@ def test_reads_go_on_after_many_restarts_with_full_disks(seed):
     cluster.elect(1)
     cluster.write(1, b"a")
 
-    # Each new leader recovers the no-ops of the earlier ones, because no journal records that they were chosen.
+    # Each new leader recovers the no-ops of the earlier ones, because no journal records that they were chosen. In the
+    # end there are more of them than fit into the window.
     for _ in range(2 * WINDOW):
         for node in cluster.nodes:
             cluster.restart(node)
@@ -84,7 +99,10 @@ def test_reads_go_on_after_many_restarts_with_full_disks(seed):
     ids=["behind a no-op", "a whole window", "large", "large and behind a no-op"],
 )
 def test_full_disks_vote_for_every_recovered_value(values, full):
+    """A follower must not take a recovered no-op for the leader's own, which is the last urgent slot."""
     cluster = leader_that_recovers(values, full)
+
+    # The values lie between the no-ops of the first and the second leadership.
     assert cluster.chosen == dict(enumerate([NOOP, *values, NOOP], start=1))
     assert serves_reads(cluster)
 
@@ -92,8 +110,10 @@ def test_full_disks_vote_for_every_recovered_value(values, full):
 def test_a_value_that_is_larger_than_the_reserve_is_not_fetched_again_and_again():
     cluster = leader_that_recovers([b"a" * FULL_BYTES_MAX], full=(2, 3))
 
-    # The leader keeps naming the value, and nobody asks for it.
-    assert run_a_while(cluster) & {AcceptAgain, Lacks} == {AcceptAgain}
+    # The followers have found that the value does not fit. The leader repeats its proposal, but they ask no more.
+    sent = run_a_while(cluster)
+    assert AcceptAgain in sent
+    assert Lacks not in sent
 
     # One more disk with room makes a quorum.
     cluster.fill_disk(2, is_full=False)
@@ -112,7 +132,7 @@ def test_a_new_write_gets_none_of_the_reserve_although_it_is_repeated_with_urgen
     cluster.propose(1, b"new")
     cluster.wire.clear()
 
-    # The disks of its followers fill up before it repeats them.
+    # The disks of its followers fill up before it repeats both. They vote for the no-op, but not for the write.
     cluster.fill_disk(2)
     cluster.fill_disk(3)
     cluster.tick(2.0)
@@ -125,18 +145,23 @@ def test_a_vote_that_has_taken_most_of_the_reserve_is_confirmed_again():
 
     # The followers vote, but their answers are lost. The rest of the reserve is smaller than the value.
     run_a_while(cluster, lost=Accepted)
-    assert 2 in cluster.replica(2).log.votes
+    slot_of_value = 2
+    assert slot_of_value in cluster.replica(2).log.votes
 
+    # They still answer the repeated proposal, because a vote that is already stored needs no more space.
     cluster.tick(2.0)
     assert serves_reads(cluster)
 
 
 def test_a_new_write_that_is_larger_than_the_reserve_keeps_no_recovered_value_out():
+    """A follower stops asking for values once an urgent one has not fitted. A new write must not have that effect."""
     cluster = just_elected([b"a" * NAMED_BYTES_MIN], full=(2, 3))
 
-    # The first proposals are lost, so the followers cannot tell that the next one is a new write.
+    # The proposals of the recovered value and the no-op are lost. Without that no-op, the followers cannot tell that
+    # the next proposal is a new write. It does not fit into their reserve.
     cluster.wire.clear()
     cluster.propose(1, b"b" * FULL_BYTES_MAX)
 
+    # The leader repeats the urgent slots. The followers fetch the recovered value and vote for it, so reads work.
     cluster.tick(2.0)
     assert serves_reads(cluster)

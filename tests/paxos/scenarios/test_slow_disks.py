@@ -5,6 +5,9 @@ A disk counts as slow when a sync has taken an election timeout, and as hung `Ti
 `hold_disks_and_propose` stops the syncs of some nodes, and lets leader 1 propose "slow". `time_to_elect` returns the
 seconds until another node leads, given the duration of a sync at nodes 2, 3 and so on.
 
+After UNTIL_KNOWN_SLOW_S, a stopped disk counts as slow, and the nodes have told each other about their disks. The
+server sets `is_backlogged` when so much waits for the disk that new writes have to wait too.
+
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
 all messages, and `tick` also lets seconds pass. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
 given nodes leads in time.
@@ -17,6 +20,8 @@ from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 
 pytestmark = pytest.mark.core
+
+UNTIL_KNOWN_SLOW_S = TIMEOUT_S + 0.15
 
 
 def cluster_led_by_node_1(nodes=3, seed=1):
@@ -77,8 +82,9 @@ def test_a_leader_whose_disk_alone_is_slow_serves_without_it_until_it_hangs(node
     cluster.settle()
     assert (cluster.chosen[slot], cluster.reads_done[token]) == (b"still quick", "ready")
 
-    # Soon afterwards the disk counts as hung, and the leader resigns.
-    cluster.tick_until("a successor leads", within_s=TIMEOUT_S + 0.15, leader_in=list(range(2, nodes + 1)))
+    # One election timeout later the disk counts as hung, and the leader resigns. The election gets another 0.15 s.
+    followers = list(range(2, nodes + 1))
+    cluster.tick_until("a successor leads", within_s=TIMEOUT_S + 0.15, leader_in=followers)
 
 
 @pytest.mark.parametrize(("slow", "stays"), [((1,), False), ((1, 2), True), ((1, 2, 3), True)])
@@ -91,7 +97,7 @@ def test_a_leader_whose_backlog_holds_up_writes_makes_way_for_better_disks(slow,
     cluster.replica(1).is_backlogged = True
 
     # It resigns only if the other two disks are fast, and so make a quorum.
-    cluster.tick(TIMEOUT_S + 0.15)
+    cluster.tick(UNTIL_KNOWN_SLOW_S)
     assert (cluster.leaders() == [1]) == stays
 
 
@@ -105,7 +111,7 @@ def test_a_leader_with_a_backlog_stays_if_a_successor_would_need_its_disk():
     # Writes queue up behind its disk, but resigning would not help.
     hold_disks_and_propose(cluster, nodes=[1])
     cluster.replica(1).is_backlogged = True
-    cluster.tick(TIMEOUT_S + 0.15)
+    cluster.tick(UNTIL_KNOWN_SLOW_S)
     assert cluster.leaders() == [1]
 
 
@@ -140,7 +146,7 @@ def test_an_election_ends_however_slow_the_disks_are():
     cluster.crash(1)
 
     # Each sync takes 12 s, and an election needs two in a row: the candidate's, and then its peer's.
-    assert time_to_elect(cluster, syncs_s=(12, 12), within_s=200) > 24
+    assert time_to_elect(cluster, syncs_s=(12, 12), within_s=200) > 2 * 12
 
 
 def test_a_candidate_asks_again_for_a_promise_that_was_lost():
@@ -150,7 +156,7 @@ def test_a_candidate_asks_again_for_a_promise_that_was_lost():
 
     # The peers promise, but their answers are lost.
     cluster.deliver(Prepare)
-    cluster.take(Promise)
+    cluster.drop(Promise)
 
     # The candidate repeats its Prepare, and wins without a new ballot.
     cluster.tick_until("it leads", within_s=2 * TIMEOUT_S, leader=1)
@@ -174,7 +180,7 @@ def test_a_slow_leader_stays_if_its_successor_does_not_take_over():
     hold_disks_and_propose(cluster, nodes=[1, 2, 3])
     cluster.tick(2)
 
-    # Node 2 therefore declines a transfer, and node 1 goes on under its ballot.
+    # Node 1 asks node 2 to take over. Node 2 declines because its disk is slow, and node 1 goes on under its ballot.
     cluster.hand_over(1, successor=2)
     cluster.tick(2 * TIMEOUT_S)
     assert cluster.replica(1).can_propose()
@@ -187,7 +193,7 @@ def test_a_proposal_that_has_only_just_been_sent_does_not_make_the_followers_loo
 
     # Only the leader's disk is slow.
     hold_disks_and_propose(cluster, nodes=[1])
-    cluster.tick(TIMEOUT_S + 0.15)
+    cluster.tick(UNTIL_KNOWN_SLOW_S)
 
     # Writes queue up behind it. The leader resigns, although no follower has answered its newest proposal.
     cluster.propose(1, b"more")
@@ -200,7 +206,8 @@ def test_one_slow_sync_raises_the_estimated_sync_time_only_while_slots_are_open(
     """`sync_s` is a node's estimate of how long its next sync will take."""
     cluster = cluster_led_by_node_1()
 
-    # One sync takes 0.3 s. With no slot open, the estimate ignores it as an outlier.
+    # One sync of the leader takes 0.3 s, and all others take no time. The write is chosen, so no slot is open, and the
+    # estimate ignores that sync as an outlier.
     hold_disks_and_propose(cluster, nodes=[1])
     cluster.tick(0.3)
     cluster.release_disk(1)

@@ -1,6 +1,7 @@
 """A node does not blame its peers for time in which it did not run itself (P57).
 
-It adds its recent stalls to its timeouts. This "allowance" is limited and expires, so real failures are still noticed.
+It adds its recent stalls to its timeouts. This "allowance" is at most ALLOWED_TIMEOUTS_MAX election timeouts, and
+expires after REMEMBERED_TIMEOUTS of them, so real failures are still noticed.
 
 In the fixture `cluster`, node 1 leads with a read lease of 0.2 s. `stall_all` lets time pass in which no node runs, and
 reports that to each with `on_stall`. FAILOVER_S is the usual time to replace a silent leader.
@@ -56,7 +57,7 @@ def test_a_write_that_waits_for_the_disk_survives_a_stall_of_all_nodes(cluster):
 
 
 def test_followers_that_stall_often_wait_longer_for_the_leader(cluster):
-    # Three stalls add 0.6 s to every node's timeout.
+    # Three stalls raise every node's timeout from 0.4 s to 1 s.
     for _ in range(3):
         stall_all(cluster, seconds=0.2)
         cluster.tick(0.1)
@@ -110,7 +111,8 @@ def test_old_stalls_delay_no_failover(cluster):
 
 def test_a_leader_steps_down_after_a_stall_longer_than_the_largest_allowance(cluster):
     """The stall just exceeds the normal timeout plus the largest allowance, so the quorum counts as lost."""
-    stall_all(cluster, (ALLOWED_TIMEOUTS_MAX + 1) * TIMEOUT_S + TICK_S)
+    largest_allowance_s = ALLOWED_TIMEOUTS_MAX * TIMEOUT_S
+    stall_all(cluster, seconds=TIMEOUT_S + largest_allowance_s + TICK_S)
     assert cluster.leaders() == []
 
 
@@ -147,13 +149,13 @@ def test_a_slot_that_takes_long_to_apply_causes_no_election(cluster, busy):
 
 
 def test_a_long_slot_counts_after_a_longer_one_is_forgotten() -> None:
-    """Otherwise repeated slow writes cause failovers, each of which extends every lease.
+    """If only the longest slot were remembered, the allowance would end with it, in the middle of slow writes.
 
     `add_work` records how long a slot took to apply. That is remembered for as long again, plus an election timeout.
     """
     stalls = Stalls(election_timeout_s=0.4)
 
-    # Applying two slots takes 3 s and 2.5 s. They are remembered until the times 6.4 and 8.9.
+    # Two slots take 3 s and 2.5 s. They are remembered until the times 3 + 3 + 0.4 = 6.4 and 6 + 2.5 + 0.4 = 8.9.
     stalls.add_work(work_s=3.0, now=3.0)
     stalls.add_work(work_s=2.5, now=6.0)
 
@@ -162,4 +164,4 @@ def test_a_long_slot_counts_after_a_longer_one_is_forgotten() -> None:
     for now in (6.0, 7.0, 9.0):
         stalls.expire(now)
         allowances_s.append(stalls.allowance_s)
-    assert allowances_s == [6.0, 5.0, 0.0]
+    assert allowances_s == [2 * 3.0, 2 * 2.5, 0.0]

@@ -1,6 +1,8 @@
 """A node that lacks slots which its peers have trimmed installs a snapshot of a peer's state (P15, P16).
 
-`cluster.behind` shows which node wants a snapshot, and from whom. `cluster.take_over` installs it.
+`cluster.behind[3] = 2` means that node 3 wants a snapshot from node 2. `cluster.take_over` installs it, and returns its
+slot. A Learn answers a request for chosen values, and its `compacted_slot` is the last slot that its sender has
+trimmed.
 
 In the fixture `cluster`, node 1 leads, and slots 1 to 7 are chosen. Node 3 has only slot 1, and has just been
 reconnected. Nodes 1 and 2 have trimmed (`compact`) the slots up to 5. A single replica gets a snapshot through
@@ -67,7 +69,7 @@ def test_a_node_that_gets_no_state_from_the_leader_asks_the_other_members_in_tur
 
 
 def test_slots_that_only_the_leader_has_trimmed_are_learned_from_another_member(cluster: Cluster) -> None:
-    # The leader trims up to slot 7, while node 2 still has the slots after 5.
+    # Slots 8 to 10 are chosen. The leader trims up to slot 7, while node 2 still has the slots after 5.
     cluster.write(1, b"x", b"y", b"z")
     cluster.compact(1, slot=7)
 
@@ -83,10 +85,8 @@ def test_votes_after_a_snapshot_are_committed_as_soon_as_it_is_installed(cluster
     # Node 3 votes in slots 8 and 9, but cannot commit them while it lacks slots 2 to 7.
     cluster.write(1, b"x", b"y")
     assert cluster.commit_slots()[3] == 1
-    assert [(slot, vote.value) for slot, vote in cluster.replica(3).log.open_votes(from_slot=1)] == [
-        (8, b"x"),
-        (9, b"y"),
-    ]
+    open_votes = cluster.replica(3).log.open_votes(from_slot=1)
+    assert [(slot, vote.value) for slot, vote in open_votes] == [(8, b"x"), (9, b"y")]
 
     # A snapshot of slot 7 closes the gap.
     cluster.take_over(node=3, peer=1, slot=7)
@@ -116,9 +116,9 @@ def test_a_losing_vote_below_a_snapshot_is_not_taken_for_chosen_after_a_crash(du
     cluster.behind[3] = 1
     cluster.take_over(node=3, peer=1)
     cluster.write(1, b"later", b"last")
-    cluster.sync(3, durable)
+    cluster.sync(3, transactions=durable)
 
-    # At the restart, the oracle checks every value that node 3 takes for chosen.
+    # `Cluster` fails the test if the restarted node takes "heard by nobody" for chosen. Then all nodes catch up.
     cluster.restart(3)
     cluster.tick(0.5)
     assert len(set(cluster.commit_slots().values())) == 1
@@ -179,7 +179,7 @@ def test_a_leader_neither_requests_nor_installs_a_snapshot(cluster: Cluster) -> 
     )
     assert out.behind is None
 
-    # Installing one at a leader is a bug.
+    # Installing one at a leader would be a bug, so the replica asserts that it does not happen.
     with pytest.raises(AssertionError, match="behind at slot 50"):
         cluster.replica(1).on_state(slot=50, promised=Ballot(round=9, node=2), now=cluster.now)
 
@@ -189,20 +189,19 @@ def test_an_empty_learn_message_triggers_a_state_transfer_only_beyond_the_own_lo
     # Node 2 has the slots up to 7. It needs a snapshot of node 1 only if that has trimmed slot 8.
     replica = cluster.replica(2)
     for compacted, snapshot_source in ((7, None), (8, 1)):
-        assert (
-            replica.on_message(
-                sender=1, message=Learn(commit_slot=99, compacted_slot=compacted, votes=()), now=cluster.now
-            ).behind
-            == snapshot_source
-        )
+        learn = Learn(commit_slot=99, compacted_slot=compacted, votes=())
+        effects = replica.on_message(sender=1, message=learn, now=cluster.now)
+        assert effects.behind == snapshot_source
 
 
 def test_a_node_campaigns_above_the_ballot_of_an_installed_state() -> None:
     """P65: a snapshot can carry a higher promise than any message has shown."""
-    replica = Replica(Settings(node=1, quorums=Quorums.of([1]), timing=Timing()), Log(), NO_BALLOT, Random(1), now=0.0)
+    # The only member of a cluster has promised nothing yet, and installs a snapshot with a promise of round 9.
+    settings = Settings(node=1, quorums=Quorums.of([1]), timing=Timing())
+    replica = Replica(settings, Log(), promised=NO_BALLOT, rng=Random(1), now=0.0)
     replica.on_state(slot=50, promised=Ballot(round=9, node=2), now=0.0)
 
-    # Run the timer until the node campaigns.
+    # Run the timer until the node campaigns. It picks the next round.
     now = 0.0
     while replica.role is Role.FOLLOWER:
         now += 0.01

@@ -5,6 +5,9 @@ It sends TimeoutNow to all nodes. That makes the successor campaign at once, and
 `hand_over` begins a transfer, and the leader's `successor` is set while it lasts. The leader repeats the TimeoutNow in
 place of its heartbeats, and abandons the transfer after about `repeat_s`, which is 0.2 s.
 
+LEASE lasts 0.3 s. For that long after it has acknowledged a heartbeat, a follower promises no other node.
+`let_transfer_time_out` drops every TimeoutNow until the leader has given up and sends heartbeats again.
+
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
 all messages, and `tick` also lets seconds pass. `take` holds messages back until `put`. `run_timers` skips the nodes in
 `late`.
@@ -86,7 +89,8 @@ def test_a_former_leader_knows_no_leader_until_it_hears_its_successor() -> None:
     cluster.settle()
     assert cluster.replica(2).leader == 2
 
-    # It hands over to node 3, and promises its ballot. It must not fall back to naming node 1 as the leader.
+    # Node 2 hands over to node 3, and promises its ballot. Node 3 does not lead yet, and node 2 must not fall back to
+    # the last leader that it has followed, node 1.
     cluster.hand_over(2, successor=3)
     cluster.deliver(TimeoutNow, to=3)
     cluster.deliver(Prepare, to=2)
@@ -186,7 +190,11 @@ def test_a_successor_that_cannot_lead_does_not_campaign(trouble: str) -> None:
         cluster.deliver(Accepted, to=1)
 
     # It knows of the first two obstacles by itself. Only the TimeoutNow reveals the missing slot.
-    assert (cluster.replica(2).why_not_leading(cluster.local_s(2)) is None) == (trouble == "slots behind")
+    known_obstacle = cluster.replica(2).why_not_leading(cluster.local_s(2))
+    if trouble == "slots behind":
+        assert known_obstacle is None
+    else:
+        assert known_obstacle is not None
 
     # In each case, it declines.
     cluster.hand_over(1, successor=2)
@@ -339,7 +347,8 @@ def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed:
     """`Cluster` checks leases and chosen values at every step."""
     rng = Random(seed)
     cluster = cluster_led_by_node_1(rng.choice((3, 5)), seed=seed, lease=rng.choice((LEASE, NO_LEASES)))
-    moved, late = 0, list[Packet]()
+    transfers_done = 0
+    late: list[Packet] = []
     for _ in range(25):
         # Begin a transfer to a random node, with up to three proposals in flight.
         cluster.tick_until("somebody leads", leader_in=list(cluster.nodes))
@@ -351,8 +360,10 @@ def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed:
         # Reorder, lose and duplicate messages, and keep some copies for later.
         for _ in range(min(len(cluster.wire), rng.randrange(40))):
             packet = cluster.wire.pop(rng.randrange(len(cluster.wire)))
-            late += [packet] * rng.choice((0, 0, 0, 1))
-            for _ in range(rng.choice((0, 1, 1, 1, 1, 2))):
+            if rng.choice((False, False, False, True)):
+                late.append(packet)
+            deliveries = rng.choice((0, 1, 1, 1, 1, 2))
+            for _ in range(deliveries):
                 cluster.hand(packet)
 
         # Let a little time pass, and sometimes deliver the old copies.
@@ -362,10 +373,10 @@ def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed:
             cluster.put(late)
             late = []
         cluster.settle()
-        moved += leader not in cluster.leaders()
+        transfers_done += leader not in cluster.leaders()
 
     # The run proves something only if several transfers have succeeded.
-    assert moved > 5
+    assert transfers_done > 5
 
 
 def test_a_successor_takes_over_although_it_has_seen_the_leader_exit():
