@@ -126,6 +126,7 @@ class Api:
         self.grpc.request_bytes_max = min(self.grpc.request_bytes_max, room_bytes)
         self.grpc.refuse = self.refuse
         self._backend = Backend(node, self._run)
+        self.grpc.stalls.is_stranger = lambda call: not Context(self._backend, call, 0).identify()
         self._deadlines = Deadlines(self._expire)
         self._refusal = refusal
         self._is_ready = False
@@ -133,6 +134,7 @@ class Api:
         self._leader_timer: asyncio.TimerHandle | None = None
         self._leaderless_s = 0.0
         node.on_state_replaced.append(self._on_state_replaced)
+        node.upload_checks.append(self.grpc.check_uploads)
         node.before_retiring.append(self._drain)
 
     def dispatch(self, call: Call, path: bytes, payload: bytes) -> None:

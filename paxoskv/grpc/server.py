@@ -12,6 +12,7 @@ from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
 from paxoskv.grpc.inbox import Inbox
 from paxoskv.grpc.protobuf import Parts
+from paxoskv.grpc.stalls import Stalls
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.backlog import SMALL_BYTES, Backlog
 from paxoskv.internal.scheduler import Budget
@@ -81,7 +82,25 @@ class Server:
         self.budget = budget
         self.request_bytes = 0
         self.request_bytes_max = SERVER_BYTES_MAX
+        self.stalls: Stalls[ServerCall] = Stalls()
         self.is_leaving = False
+
+    def check_uploads(self) -> None:
+        """Find the uploads that may have to give way. To be called about four times a second."""
+        half_bytes = self.request_bytes_max // 2
+        peers = self.connections if self.request_bytes > half_bytes else ()
+        sizes = {call: size for peer in peers for call in peer.streams.values() if (size := call.unfinished_bytes)}
+        self.stalls.check(sizes, kept_bytes=half_bytes)
+
+    def displace_uploads(self, growing: ServerCall) -> bool:
+        """Refuse the uploads of strangers, and then the slowest, until a call has room. Return whether it has."""
+        in_the_way = self.stalls.in_the_way
+        while self.request_bytes > self.request_bytes_max:
+            if not in_the_way or (call := in_the_way.pop()) is growing:
+                return False
+            if call.unfinished_bytes:
+                call.refuse_for_memory()
+        return True
 
     def make_room_for(self, refused: ServerConnection) -> None:
         """Disconnect a client that holds far more than one that was refused. It may never finish its requests (H5)."""
@@ -263,14 +282,26 @@ class ServerCall(http2.Stream):
         if self._fits_reserve() if is_full else peer.request_bytes <= CONNECTION_BYTES_MAX:
             return True
         if is_full:
+            if peer.request_bytes <= CONNECTION_BYTES_MAX and peer.server.displace_uploads(self):
+                return self.is_open
             peer.server.make_room_for(peer)
+        self.refuse_for_memory()
+        return False
+
+    @property
+    def unfinished_bytes(self) -> int:
+        """The memory of a call that waits for its only request, or whose stream holds more than a small one, else 0."""
+        is_waiting = not (self._is_dispatched or self._has_request_ended)
+        has_unread = self._inbox is not None and len(self._inbox.buffer) > _CALL_BYTES
+        return self._charged_bytes if self.is_open and (is_waiting or has_unread) else 0
+
+    def refuse_for_memory(self) -> None:
+        """End the call, and cancel its handler."""
         on_cancel = self.on_cancel
-        peer.server.refuse(
-            self, RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many bytes of requests are open: try again")
-        )
+        error = RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many bytes of requests are open: try again")
+        self.peer.server.refuse(self, error)
         if on_cancel is not None:
             on_cancel()
-        return False
 
     def _fits_reserve(self) -> bool:
         """The reserves of many connections add up, so only small calls get them beyond twice the limit (P70)."""

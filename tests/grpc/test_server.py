@@ -12,6 +12,7 @@ from paxoskv.grpc import hpack, http2, server as limits
 from paxoskv.grpc.http2 import CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, SETTINGS, frame
 from paxoskv.grpc.server import ServerConnection
 from paxoskv.internal.scheduler import TURN_S
+from paxoskv.net.uploads import SLOW_CHECKS
 from scripts.fuzz.grpc import Pipe, framed, request_headers
 from tests.support import eventually
 
@@ -336,6 +337,45 @@ async def test_the_reserves_of_many_connections_do_not_add_up_without_limit(serv
         await Raw(server).feed(HELLO + opening(1, b"/t/unread") + frame(DATA, 0, 1, bytes(10_000)) * 20)
     assert server.request_bytes <= 2 * server.request_bytes_max
     assert await Peer(server).is_served()
+
+
+def upload(path=b"/t/wait", **more):
+    """Return a call with a request of 400 kB, without the frame that completes it."""
+    return opening(1, path, **more) + frame(DATA, 0, 1, (400_001).to_bytes(5)) + frame(DATA, 0, 1, bytes(10_000)) * 40
+
+
+STALLS = {
+    "requests": (upload(), SLOW_CHECKS + 1),
+    "streams": (upload(b"/t/stream"), SLOW_CHECKS + 1),
+    "headers": (b"".join(map(opening, range(1, 200, 2))), SLOW_CHECKS + 1),
+    "strangers": (upload(stranger=b"yes"), 1),
+}
+
+
+@pytest.mark.parametrize("name", STALLS)
+async def test_stalled_uploads_give_way_only_when_their_room_is_needed(server, name):
+    """P70."""
+    sent, checks = STALLS[name]
+    server.stalls.is_stranger = lambda call: b"stranger" in call.metadata
+    stalled = [await Raw(server).feed(HELLO + sent) for _ in range(6)]
+    server.request_bytes_max = server.request_bytes
+    for _ in range(checks):
+        server.check_uploads()
+    assert server.request_bytes == server.request_bytes_max
+    newcomer = await Raw(server).feed(HELLO + upload() + frame(DATA, END_STREAM, 1, b"x"))
+    assert server.calls[-1].peer is newcomer.connection
+    assert 1 <= sum(b"too many bytes" in raw.pipe.written for raw in stalled) <= 2
+
+
+async def test_a_slow_upload_is_not_displaced_once_it_is_complete(server):
+    """Its write may have been applied."""
+    slow = await Raw(server).feed(HELLO + upload())
+    server.request_bytes_max = 500_000
+    for _ in range(SLOW_CHECKS + 1):
+        server.check_uploads()
+    await slow.feed(frame(DATA, 0, 1, b"x"))
+    newcomer = await Raw(server).feed(HELLO + upload())
+    assert [b"too many bytes" in raw.pipe.written for raw in (slow, newcomer)] == [False, True]
 
 
 @pytest.mark.parametrize("window", [0, 100_004], ids=["nothing", "all but the last byte"])

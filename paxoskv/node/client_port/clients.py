@@ -128,6 +128,8 @@ class ClientStream(FrameStream):
 
     def write_now(self, command: bytes, waiter: Waiter) -> None:
         """Carry out a write that has waited. Errors have the same effect as in `data_received` (P38)."""
+        if not self.is_open:  # closing can take long, and a restore may have replaced the store meanwhile
+            return
         try:
             act = self._clients.api.prepare_write(self.caller, command, waiter)
         except Exception as error:  # noqa: BLE001 - it is logged

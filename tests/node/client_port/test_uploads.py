@@ -109,6 +109,34 @@ async def test_a_discarded_frame_whose_numbers_are_not_certain_closes_its_connec
 
 
 @on_virtual_time
+async def test_a_bundle_of_small_writes_displaces_large_ones_and_keeps_its_connection():
+    async with serving() as node:
+        for _ in range(ROOM):
+            await (await node.writer()).begin_put()
+        writer, numbers = await node.writer([protocol.BUNDLES]), range(2, 2 + protocol.BUNDLE_MAX)
+        puts = [(WRITE, number, commands.put(writer.session, number, 0, b"k", bytes(2000))) for number in numbers]
+        bundle, revision = frame(protocol.encode(*puts)), node.machine.revision
+        for part in (bundle[:-1], bundle[-1:]):
+            writer.write(part)
+            await idle()
+        assert node.machine.revision == revision + len(puts)
+
+
+@on_virtual_time
+async def test_a_waiting_write_is_dropped_while_its_connection_is_still_closing():
+    """After a restore, its session may be that of another client."""
+    async with serving() as node:
+        writer, revision = await node.writer(), node.machine.revision
+        node.leave_room(0)
+        await writer.send_puts()
+        node.clients._notify_all(bytes(4_000_000))  # the client does not read this, so closing takes long
+        node.clients.close("the store was replaced")
+        node.leave_room(2 * len(VALUE))
+        await asyncio.sleep(WAIT_S_MAX)
+        assert node.machine.revision == revision
+
+
+@on_virtual_time
 async def test_clients_without_a_login_keep_no_user_out_and_do_not_wait():
     async with serving() as node:
         await node.enforce()
