@@ -38,11 +38,18 @@ class Site:
         self.uploads = node.uploads
 
     def is_stranger(self, headers: Mapping[str, str]) -> bool:
-        """Whether the cluster requires a login, and a request has no valid token."""
+        """Whether the cluster requires a login, and a request has no valid token or cookie."""
         if self.view is None:
             return False
-        node = self.view.node
-        return node.is_stranger(node.logins.of_token("", token_in(headers), may_last=True))
+        node, logins = self.view.node, self.view.logins
+        if not node.is_stranger(node.logins.of_token("", token_in(headers), may_last=True)):
+            return False
+        # aiohttp parses cookies only when it calls the handler.
+        cookie = headers.get("Cookie", "").partition(f"{logins.cookie}=")[2].partition(";")[0].strip('"')
+        try:
+            return logins.check(cookie) is None
+        except web.HTTPServiceUnavailable:  # the login is genuine, and newer than this node's state
+            return False
 
     async def close(self) -> None:
         """Stop querying the other members."""

@@ -7,7 +7,10 @@ from base64 import b64encode
 import pytest
 
 from paxoskv.etcd import methods
+from paxoskv.grpc import hpack, http2
+from paxoskv.grpc.server import ServerConnection
 from paxoskv.net.uploads import SLOW_CHECKS
+from scripts.fuzz.grpc import Pipe, request_headers
 from tests.node.live import idle
 from tests.security import also_with_tls
 from tests.virtual_time import on_virtual_time
@@ -86,6 +89,35 @@ async def test_a_request_with_a_token_displaces_an_older_one_with_a_wrong_token(
         await served.send(post("/v3/kv/put", PUT, "Authorization: wröng")[:-10])
         await idle()
         assert (await served.request("POST", "/v3/kv/put", data=PUT, headers={"Authorization": token})).status == 200
+
+
+@on_virtual_time
+async def test_a_user_of_the_page_is_no_stranger():
+    async with port() as served:
+        await served.node.enforce()
+        served.node.api.uploads.bytes_max = ROOM_BYTES
+        served.log_in("root")
+        await served.send(post("/page/login", PUT, f"Cookie: {served.site.view.logins.cookie}=wröng")[:-10])
+        await idle()
+        assert (await served.request("POST", "/page/login", data=PUT)).status != 429
+
+
+@on_virtual_time
+async def test_a_node_finds_the_grpc_uploads_of_strangers():
+    async with port() as served:
+        node, server = served.node, served.node.etcd.grpc
+        await node.enforce()
+        token = node.api.logins._signed("root", node.machine.rights.epoch_of("root"), 1 << 34)
+        pipe = Pipe(connection := ServerConnection(server))
+        connection.data_received(http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0))
+        for stream, sent in ((1, token.encode()), (3, b"wrong")):
+            headers = hpack.encode(request_headers(methods.PUT.path.encode()) | {b"token": sent})
+            connection.data_received(http2.frame(http2.HEADERS, http2.END_HEADERS, stream, headers))
+            await idle()
+        server.request_bytes_max = server.request_bytes
+        node.api.check_uploads()
+        assert [call.id for call in server.stalls.in_the_way] == [3]
+        pipe.abort()
 
 
 @on_virtual_time
