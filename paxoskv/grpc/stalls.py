@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar
 
-from paxoskv.net.uploads import Speeds
+from paxoskv.internal.uploads import Speeds
 
 Call = TypeVar("Call")
 

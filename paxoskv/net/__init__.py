@@ -9,7 +9,7 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
 - Validation: `checks`, `shapes` (a fast path for common messages).
 - Connections: `stream` (either side), `link` (outgoing, to one peer), `exchange` (one question), `dialling`,
   `addresses`, `flow` (flow control for large values), `read_ahead` (keeps a long link busy), `byte_limit` (of open
-  writes), `uploads` (the budget for unfinished requests).
+  writes).
 - Security: `tls`, `handshakes`, `node_names` (names in certificates), `tls_connections` (certificate expiry),
   `tls_transport` (writing and closing), `short_reads`, `passwords`.
 """

@@ -16,7 +16,7 @@ from aiohttp.http import HttpProcessingError, RawRequestMessage
 
 from paxoskv.internal.backlog import SMALL_BYTES
 from paxoskv.internal.untrusted import prose
-from paxoskv.net.uploads import UNCOUNTED_BYTES, Uploads
+from paxoskv.internal.uploads import UNCOUNTED_BYTES, Uploads
 
 log = logging.getLogger("paxoskv.web.http1")  # Users filter logs by this name.
 

@@ -13,9 +13,9 @@ from typing import Any
 from aiohttp import web
 
 from paxoskv.internal import backlog
+from paxoskv.internal.uploads import Uploads
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.tls import BadCertificates, Files, LiveServer, server_side
-from paxoskv.net.uploads import Uploads
 from paxoskv.node.config import NO_HTTP, is_loopback
 from paxoskv.node.runtime.ports import bind
 from paxoskv.node.settings import parse_address

@@ -13,7 +13,7 @@ from paxoskv.etcd.api import Api
 from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION, alarms
 from paxoskv.etcd.messages import AlarmType
 from paxoskv.internal import backlog
-from paxoskv.net.uploads import Uploads
+from paxoskv.internal.uploads import Uploads
 from paxoskv.node.api import NodeApi
 from paxoskv.web import grpc_over_http1, health, metrics, websocket
 from paxoskv.web.calls import token_in

@@ -12,7 +12,7 @@ from paxoskv.grpc import hpack, http2, server as limits
 from paxoskv.grpc.http2 import CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, SETTINGS, frame
 from paxoskv.grpc.server import ServerConnection
 from paxoskv.internal.scheduler import TURN_S
-from paxoskv.net.uploads import SLOW_CHECKS
+from paxoskv.internal.uploads import SLOW_CHECKS
 from scripts.fuzz.grpc import Pipe, framed, request_headers
 from tests.support import eventually
 

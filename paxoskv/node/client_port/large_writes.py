@@ -10,8 +10,8 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
+from paxoskv.internal.uploads import Uploads
 from paxoskv.net import protocol
-from paxoskv.net.uploads import Uploads
 from paxoskv.node.answers import Waiter
 from paxoskv.node.api import RetryTimes
 

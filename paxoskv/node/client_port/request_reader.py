@@ -9,10 +9,10 @@ from weakref import proxy
 import msgpack
 from zlib_ng.zlib_ng import crc32
 
+from paxoskv.internal.uploads import UNCOUNTED_BYTES, Uploads
 from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.frames import HEADER, FrameReader, damaged
-from paxoskv.net.uploads import UNCOUNTED_BYTES, Uploads
 
 _HEAD_BYTES = 23
 """The longest encoding of the start of an array and two integers."""

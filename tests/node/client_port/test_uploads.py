@@ -8,12 +8,12 @@ from unittest.mock import Mock
 import pytest
 from hypothesis import given, strategies as st
 
+from paxoskv.internal.uploads import Uploads
 from paxoskv.kv import commands
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
 from paxoskv.net.protocol import OK, OVERLOADED, WRITE
-from paxoskv.net.uploads import Uploads
 from paxoskv.node.answers import RETRY_AFTER_MS, Caller
 from paxoskv.node.client_port.clients import Clients, ClientStream
 from paxoskv.node.client_port.large_writes import WAIT_S_MAX

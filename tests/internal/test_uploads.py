@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from paxoskv.net.uploads import SLOW_CHECKS, UNCOUNTED_BYTES, Uploads
+from paxoskv.internal.uploads import SLOW_CHECKS, UNCOUNTED_BYTES, Uploads
 
 MB = 1_000_000
 
