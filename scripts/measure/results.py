@@ -32,7 +32,7 @@ class Table(msgspec.Struct):
     """One table of the page. labels: what to call each side in a heading. rows: by their names.
 
     title: what all rows have in common, for the corner.
-    commit: the one that was measured, if the table is from an earlier run than `Results.machine` describes.
+    commit, version: what was measured, if the table is from an earlier run than `Results.machine` describes.
     """
 
     labels: dict[str, str]
@@ -40,6 +40,7 @@ class Table(msgspec.Struct):
     counts_instructions: bool = False
     title: str = ""
     commit: str = ""
+    version: str = ""
 
     @property
     def rivals(self) -> list[str]:

@@ -249,7 +249,7 @@ def run(stored, machine, tmp_path, monkeypatch):
     for name, module in {"locks": locks, "recovery": recovery, "size": size, "distance": distance}.items():
         monkeypatch.setattr(module, "measure", lambda *_, name=name: take(name))
     monkeypatch.setattr(whole_run, "_require_programs", lambda etcd, names: None)
-    monkeypatch.setattr(page, "machine", lambda seconds: stored.machine | {"commit": made.commit})
+    monkeypatch.setattr(page, "machine", lambda seconds: stored.machine | {"commit": made.commit, "version": "9.9"})
     monkeypatch.setattr(page, "ROOT", tmp_path)
     made.invoke, made.page = invoke, lambda: (tmp_path / "docs/speed.md").read_text("utf-8")
     return made
@@ -277,6 +277,7 @@ def test_tables_can_be_measured_separately_and_the_results_name_the_commit_of_ea
     assert commits["size"] == commits["recovery"] == run.commit
     assert page.published("locks", stored.tables["locks"]) in run.page()
     assert page.published("size", stored.tables["size"]) not in run.page()
+    assert all(version in page.MACHINE.search(run.page())[0] for version in (stored.machine["version"], "9.9"))
     stored.machine["processor"] = "faster"
     assert "with another processor" in run.invoke("--only=size").output
 
