@@ -56,6 +56,7 @@ class Channel(Listener):
     streams: the watches, which use the same connection as the requests.
     on_detached: called with each lease that a notice names.
     on_overloaded: called with the size of each write that a node has no room for.
+    is_served: whether writes of a size were answered lately. A node that fails others is then busy, and not cut off.
     closed_because: why it takes no more requests and watches, "" while it does.
     cluster: that of its connections, "" before the first.
     """
@@ -85,6 +86,7 @@ class Channel(Listener):
         self._oldest = 0
         self.on_detached: Callable[[int], None] = lambda _: None
         self.on_overloaded: Callable[[int], None] = lambda _: None
+        self.is_served: Callable[[int], bool] = lambda _: False
         self.streams = WatchStreams(self.take_number, self._has_room, self.leave, random)
 
     @property
@@ -411,19 +413,20 @@ class Channel(Listener):
         if helpless or refusal.status == protocol.SHUTTING_DOWN:
             self.leave(refusal.message)
         else:
-            self._note_failure()
+            self._note_failure(request)
 
-    def _note_failure(self) -> None:
+    def _note_failure(self, request: Request | None = None) -> None:
         """Have the navigator check a node at which attempts keep failing, at most once in `silence_s`.
 
         Successes do not reset the time: a node that is cut off still answers stale reads.
         """
+        if request is not None and request.is_write and self.is_served(len(request.payload)):
+            return
         now_s = self._loop.time()
         if self._failing_since_s is None:
             self._failing_since_s = now_s
         elif now_s - self._failing_since_s >= self._silence_s:
-            self._failing_since_s = now_s
-            self.is_failing = True
+            self.is_failing, self._failing_since_s = True, now_s
             self.attention.set()
 
     def _retry(self, request: Request) -> None:
@@ -471,7 +474,7 @@ class Channel(Listener):
             if request.in_flight and connection is not None:
                 self._in_flight -= 1
                 connection.owing_s = now_s
-                self._note_failure()
+                self._note_failure(request)
             self._finish(request, request.give_up(self._why_overdue(request)))
         self._waiting = deque(request for request in self._waiting if not request.outcome.done())
         # Renewals of leases are urgent. If they waited behind slow requests any longer, a lease could expire.

@@ -170,7 +170,7 @@ class Writer:
         self._leftovers = list(leftovers)
         self._opening = asyncio.Lock()
         self._window = Window(UNFINISHED_MAX)
-        channel.on_overloaded = self._window.on_overloaded
+        channel.on_overloaded, channel.is_served = self._window.on_overloaded, self._window.is_served
 
     @property
     def is_closed(self) -> bool:
@@ -192,7 +192,7 @@ class Writer:
         session = self._session or _NO_SESSION
         command = encode(*(session.id, session.begun + 1, session.acked) + args)  # noqa: RUF005 - `command`, inlined
         place = None if len(command) < TINY_BYTES and self._window.try_acquire() else self._join(command, deadline_s)
-        reply = None
+        ballot = None
         try:
             if place is not None and place.sent_s is None:
                 command = b""
@@ -235,7 +235,7 @@ class Writer:
             if place is None:
                 self._window.release()
             else:
-                self._window.leave(place, is_answered=reply is not None)
+                self._window.leave(place, ballot)
 
     def _join(self, command: bytes, deadline_s: float) -> Place:
         """Return a place in the window. Raises: TooLarge, so that a hopeless write does not wait first."""

@@ -10,6 +10,7 @@ one that has to wait. So a program can take and release locks while it uploads.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,10 +18,11 @@ from itertools import count
 
 from msgspec import Struct
 
+from paxoskv.client.results import Ballot
 from paxoskv.client.transport.channel import TIMER_RESOLUTION_S
 from paxoskv.errors import Unavailable
 from paxoskv.kv.limits import LARGE_BYTES
-from paxoskv.net.byte_limit import ByteLimit
+from paxoskv.net.byte_limit import IDLE_S, ByteLimit
 
 TINY_BYTES = 6 << 10
 """The bytes of smaller writes need no counting, because the limit on their number keeps them below 6 MiB in all."""
@@ -37,6 +39,10 @@ class Place(Struct, eq=False):
     turn: asyncio.Future[bool] | None = None
     sent_s: float | None = None
 
+    def is_short_of(self, needed_s: float, now_s: float) -> bool:
+        """Whether the write has spent most of its time waiting, and has less than `needed_s` left."""
+        return self.deadline_s - now_s < min(needed_s, now_s - self.joined_s)
+
 
 class Lane:
     """Either the small or the large writes. Each kind has its own limit, so that neither can starve the other."""
@@ -44,16 +50,18 @@ class Lane:
     def __init__(self) -> None:
         self.limit = ByteLimit()
         self.waiting: OrderedDict[Place, None] = OrderedDict()
+        self.answered_s = -math.inf
 
     def is_too_late(self, place: Place, now_s: float) -> bool:
-        """Whether a write would probably time out after it was sent, because it has used up its time here.
+        """Whether a waiting write fails before its deadline. Slow answers alone never cause that.
 
         Under lasting overload, the oldest write is always close to its deadline. If it were sent all the same, every
         write would end with an unknown outcome. The margin is wider if a later write with more time wants the room.
         """
-        left_s, answer_s = place.deadline_s - now_s, self.limit.answer_s
-        newest_left_s = next(reversed(self.waiting)).deadline_s - now_s
-        return left_s < min(answer_s, now_s - place.joined_s) or left_s < min(3 * answer_s, newest_left_s / 2)
+        if not self.limit.is_overloaded:
+            return False
+        newest_left_s, answer_s = next(reversed(self.waiting), place).deadline_s - now_s, self.limit.answer_s
+        return place.is_short_of(max(answer_s, min(3 * answer_s, newest_left_s / 2)), now_s)
 
 
 class Window:
@@ -107,16 +115,18 @@ class Window:
             timer.cancel()
             self._waiters -= 1
 
-    def leave(self, place: Place, is_answered: bool) -> None:
-        """Give up a place, whether or not its write was sent."""
+    def leave(self, place: Place, ballot: Ballot | None) -> None:
+        """Give up a place, whether or not its write was sent. ballot: that of the answer, if there was one."""
         lane, now_s = place.lane, self._loop.time()
+        if ballot is None and now_s + TIMER_RESOLUTION_S >= place.deadline_s:
+            lane.limit.on_timed_out(place.sent_s, now_s)
         if place.sent_s is None:
             lane.waiting.pop(place, None)
         else:
-            if is_answered:
+            if ballot is not None:
+                lane.answered_s = now_s
+                lane.limit.set_leader(ballot)
                 lane.limit.on_answered(place.size_bytes, place.sent_s, now_s, bool(lane.waiting))
-            elif now_s + TIMER_RESOLUTION_S >= place.deadline_s:
-                lane.limit.on_timed_out(place.sent_s, now_s)
             lane.limit.on_ended(place.size_bytes, now_s)
             self._free += 1
         if self._waiters:
@@ -124,7 +134,13 @@ class Window:
 
     def on_overloaded(self, size_bytes: int) -> None:
         """A node had no room for a write of this size, which will be sent again."""
-        self._lane_of(size_bytes).limit.on_refused(self._loop.time())
+        limit = self._lane_of(size_bytes).limit
+        limit.on_refused(self._loop.time())
+        limit.is_overloaded |= self.is_served(size_bytes)  # A node that has stalled refuses writes too.
+
+    def is_served(self, size_bytes: int) -> bool:
+        """Whether this is the size of a large write, and such a write was answered lately."""
+        return size_bytes >= LARGE_BYTES and self._loop.time() - self._large.answered_s < IDLE_S
 
     @contextmanager
     def paused(self) -> Iterator[None]:
@@ -145,10 +161,14 @@ class Window:
         return self._small if size_bytes < LARGE_BYTES else self._large
 
     def _fits(self, place: Place) -> bool:
+        limit, now_s = place.lane.limit, self._loop.time()
         # A refused write pauses before it is sent again, and a further large one would take the room that it waits for.
-        if place.lane is self._large and place.lane.limit.is_recovering:
+        if place.lane is self._large and limit.is_recovering:
             return False
-        return place.lane.limit.fits(place.size_bytes)
+        # A write that has no time to queue at the node is sent alone, so that a burst ends with few unknown outcomes.
+        if limit.open_bytes and place.is_short_of(limit.latest_s, now_s) and not place.lane.is_too_late(place, now_s):
+            return False
+        return limit.fits(place.size_bytes)
 
     def _open(self, place: Place) -> None:
         self._free -= 1

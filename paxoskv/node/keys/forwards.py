@@ -141,6 +141,7 @@ class Forwards:
         match forwarded.answer:
             case protocol.OK, *_:
                 is_wanted = bool(self._large) and not self._limit.fits(len(self._large[0].command))
+                self._limit.set_leader(entry.leader)
                 self._limit.on_answered(entry.size_bytes, entry.since_s, now, is_wanted)
             case protocol.OVERLOADED, _, int(retry_ms), *_:
                 self._limit.on_refused(now)

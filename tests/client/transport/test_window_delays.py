@@ -1,0 +1,75 @@
+"""A cluster that is slow for a while, or far away, is not overloaded. The window must not make its writes fail."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import pytest
+
+from paxoskv import Client, client
+from paxoskv.net import protocol
+from tests.client import serving
+from tests.client.fake import FakeConnection, FakeNode, Request, refuse, serve
+
+pytestmark = pytest.mark.core
+
+VALUE = bytes(1_000_000)
+
+
+def delay_puts(node: FakeNode, delay_s: Callable[[float], float]) -> None:
+    """Answer each put after `delay_s(seconds since this call)`."""
+    loop = asyncio.get_running_loop()
+    began_s = loop.time()
+
+    def answer_later(connection: FakeConnection, request: Request) -> None:
+        loop.call_later(delay_s(loop.time() - began_s), serve, connection, request)
+
+    node.always["put"] = answer_later
+
+
+async def failures(*clients: Client, value: bytes = VALUE) -> int:
+    """Start one put for each argument, and return how many have failed."""
+    ends = await asyncio.gather(*(kv.put("key", value) for kv in clients), return_exceptions=True)
+    return sum(isinstance(end, Exception) for end in ends)
+
+
+@pytest.mark.parametrize(("count", "size_bytes"), [(12, len(VALUE)), (400, 20_000)])
+async def test_waiting_writes_use_the_time_that_an_outage_has_left(kv: Client, node: FakeNode, count, size_bytes):
+    delay_puts(node, lambda now_s: max(0.01, 0.6 - now_s))
+    assert await failures(*[kv.with_timeout(1)] * count, value=bytes(size_bytes)) == 0
+
+
+async def test_a_write_does_not_give_way_to_one_with_a_longer_timeout(kv: Client, node: FakeNode):
+    delay_puts(node, lambda _: 0.3)
+    assert await failures(*[kv.with_timeout(1)] * 10, kv.with_timeout(60)) == 0
+
+
+async def test_writes_still_overlap_after_the_disks_have_become_slow(kv: Client, node: FakeNode):
+    await kv.put("key", VALUE)
+    delay_puts(node, lambda _: 0.7)
+    assert [await failures(*[kv] * 12) for _ in range(2)] == [0, 0]
+
+
+async def test_the_window_grows_when_a_distant_leader_follows_a_near_one(kv: Client, node: FakeNode, monkeypatch):
+    await kv.put("key", VALUE)
+    monkeypatch.setattr(serving, "BALLOT", (8, 1))
+    delay_puts(node, lambda _: 0.4)
+    assert await failures(*[kv.with_timeout(1.5)] * 24) == 0
+
+
+async def test_a_follower_that_refuses_large_writes_is_left_only_when_it_serves_none(trio: list[FakeNode]):
+    """The leader is out of reach. A move to the other follower would send all open writes again."""
+    leader, busy, other = trio
+    await leader.stop()
+    async with client.connect([busy.endpoint, other.endpoint]) as kv:
+        await kv.put("key", VALUE)
+        if other.received("put"):
+            busy, other = other, busy
+        for _ in range(8):
+            busy.plan["put"].append(refuse(protocol.OVERLOADED, 400))
+            await kv.put("key", VALUE)
+        assert not other.received("put")
+        busy.always["put"] = refuse(protocol.OVERLOADED, 400)
+        await kv.put("key", VALUE)
+        assert other.received("put")
