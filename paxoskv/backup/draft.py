@@ -13,12 +13,31 @@ from pathlib import Path
 
 from paxoskv.backup import rights, schema
 from paxoskv.backup.reader import Backup, check_contents
-from paxoskv.backup.schema import APPLICATION_ID, FORMAT, NEWER_FORMAT, STATEMENTS, BackupDamaged, Facts, is_text, seal
+from paxoskv.backup.schema import (
+    APPLICATION_ID,
+    FORMAT,
+    NEWER_FORMAT,
+    STATEMENTS,
+    BackupDamaged,
+    BackupMetadata,
+    is_text,
+    seal,
+)
 from paxoskv.kv.gate import FEATURES
 from paxoskv.kv.limits import COUNT_MAX, Caps
 from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
-from paxoskv.kv.rights import Rights
-from paxoskv.kv.snapshot import HEAD, LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, NewerSnapshot, Reading, translated
+from paxoskv.kv.rights import Permissions
+from paxoskv.kv.snapshot import (
+    HEAD,
+    LEASES,
+    MEMBERS,
+    RECORDS,
+    RIGHTS,
+    BadSnapshot,
+    NewerSnapshot,
+    SnapshotReader,
+    translated,
+)
 from paxoskv.storage.directory import FILE_MODE, create_marker, has_room, sync, write_through
 from paxoskv.storage.folder import FLUSH_BYTES
 from paxoskv.storage.identity import software
@@ -51,7 +70,7 @@ class StateTooNew(StateDamaged):
     """The state cannot be read, and a newer version wrote it."""
 
 
-class Draft:
+class BackupWriter:
     """A backup that is being written to `path` plus SUFFIX. overwrite: whether `path` may be replaced.
 
     Make all calls from one thread, `begin` first and `discard` last.
@@ -63,12 +82,12 @@ class Draft:
         self._draft = path.with_name(path.name + SUFFIX)
         self._held = ExitStack()
         self._row = Unframer(takes_large=True, takes_crc=True)
-        self._reading = Reading()
+        self._reading = SnapshotReader()
         self._leases = 0
         self._is_newer = False
         self._shared: list[int] = []
         self._member_changes: list[int] = []
-        self._rights = Rights()
+        self._rights = Permissions()
         self._is_given_up = False
         self._connection: sqlite3.Connection | None = None
 
@@ -228,11 +247,11 @@ class Draft:
             self._connection.close()
             self._connection = None
 
-    def _facts(self, cluster: str, node: int) -> Facts:
+    def _facts(self, cluster: str, node: int) -> BackupMetadata:
         head, row = self._reading.head, self._row.head
         assert row is not None, "pieces came before the head"
         caps = Caps(*head.get("caps", (COUNT_MAX, COUNT_MAX)))
-        return Facts(
+        return BackupMetadata(
             written_by=software(),
             taken_at=datetime.now(UTC).isoformat(timespec="seconds"),
             cluster=cluster,

@@ -19,11 +19,11 @@ from typing import Any
 
 from paxoskv.backup.reader import Backup
 from paxoskv.backup.rights import features
-from paxoskv.backup.schema import Facts
+from paxoskv.backup.schema import BackupMetadata
 from paxoskv.kv.founding import founding_head
 from paxoskv.kv.limits import LEASES_DEFAULT, SESSIONS_DEFAULT, Caps, KvLimits
 from paxoskv.kv.operations import ETCD, EXPIRING, LARGE_STORE, SET_QUOTA
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.kv.snapshot import LEASES, RIGHTS, compose
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage.checkpoints import Checkpoints
@@ -62,18 +62,18 @@ async def found_node(
     head = Head(facts.slot, Ballot(facts.ballot_round, 0))
     with DirectoryLock(directory):
         create_journal(directory, Identity.new(cluster, node), head)
-        rights = Rights() if token is None else backup.rights.inherited(token.encode())
+        rights = Permissions() if token is None else backup.rights.inherited(token.encode())
         await Checkpoints(Folder(directory)).save(head, _pieces(backup, limits, rights, cluster, revision))
 
 
-def first_revision(facts: Facts, chosen: int | None) -> int:
+def first_revision(facts: BackupMetadata, chosen: int | None) -> int:
     """Return the revision at which a restored cluster starts."""
     assert chosen is None or chosen > facts.revision, "the revision would go backward"
     return chosen or facts.revision + GAP
 
 
 async def _pieces(
-    backup: Backup, limits: KvLimits, rights: Rights, cluster: str, revision: int | None
+    backup: Backup, limits: KvLimits, rights: Permissions, cluster: str, revision: int | None
 ) -> AsyncIterator[bytes]:
     facts = backup.facts
     granted, opened = (max(count + GAP, revision or 0) for count in (facts.leases_granted, facts.sessions_opened))
@@ -95,7 +95,7 @@ async def _pieces(
         yield piece
 
 
-def _caps(facts: Facts, limits: KvLimits) -> Caps:
+def _caps(facts: BackupMetadata, limits: KvLimits) -> Caps:
     """Return the limits on counts of the backup, except those that the new cluster's configuration sets."""
     caps = Caps(limits.leases_max, limits.sessions_max).lifted()
     if facts.leases_max and limits.leases_max == LEASES_DEFAULT:

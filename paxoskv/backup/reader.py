@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from paxoskv.backup.rights import unpacked
-from paxoskv.backup.schema import RIGHTS, STATEMENTS, Facts, check_seal, damaged
+from paxoskv.backup.schema import RIGHTS, STATEMENTS, BackupMetadata, check_seal, damaged
 from paxoskv.kv import digest
 from paxoskv.kv.records import is_deadline, pack
 from paxoskv.kv.snapshot import PIECE_BYTES, PIECE_ITEMS
@@ -37,7 +37,7 @@ class Backup:
         self.size_bytes = path.stat().st_size
         with self._query("SELECT name, value FROM facts") as rows:
             facts = dict(rows)
-            self.facts, self.rights = Facts.of(facts), unpacked(facts.get(RIGHTS))
+            self.facts, self.rights = BackupMetadata.of(facts), unpacked(facts.get(RIGHTS))
             self._shared = frozenset(map(int, self.facts.shared_leases.split()))
         with self._query("SELECT lease, ttl_ms, remaining_ms FROM leases") as rows:
             self.leases = [Lease(_lease(one), _number(ttl), _number(left, -_NUMBER_MAX)) for one, ttl, left in rows]

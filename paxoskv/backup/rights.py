@@ -9,25 +9,25 @@ from __future__ import annotations
 import msgpack
 
 from paxoskv.internal.packing import pack
-from paxoskv.kv.rights import COPY, NEWER_ACTIONS, SET_USER, Rights, check_held, features_of
+from paxoskv.kv.rights import COPY, NEWER_ACTIONS, SET_USER, Permissions, check_held, features_of
 
 _FILE = b"backup"
 
 
-def packed(rights: Rights) -> bytes:
+def packed(rights: Permissions) -> bytes:
     """Return users and roles for a file."""
     return pack(list(rights.inherited(_FILE).held()))
 
 
-def features(rights: Rights) -> frozenset[str]:
+def features(rights: Permissions) -> frozenset[str]:
     """Return the features that a version needs for these users. Without them it would lock users out."""
     needed = [features_of((SET_USER, name, user.verifier, b"")) for name, user in rights.users.items()]
     return frozenset({NEWER_ACTIONS[COPY]} if rights.copiers else ()).union(*needed)
 
 
-def unpacked(data: object) -> Rights:
+def unpacked(data: object) -> Permissions:
     """Decode the result of `packed`. None means that there are no users or roles. Raises: ValueError."""
-    rights = Rights()
+    rights = Permissions()
     if data is not None:
         try:
             items = msgpack.unpackb(data, use_list=False, max_ext_len=0)

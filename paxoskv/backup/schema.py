@@ -81,7 +81,7 @@ _VERSIONS = struct.Struct(">16s 44x i 4x i")
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class BackupMetadata:
     """The metadata of a backup: the rows of the table `facts`."""
 
     written_by: str
@@ -110,7 +110,7 @@ class Facts:
         return [(name, getattr(self, name), meaning) for name, meaning in _MEANINGS.items()]
 
     @classmethod
-    def of(cls, rows: dict[Any, Any]) -> Facts:
+    def of(cls, rows: dict[Any, Any]) -> BackupMetadata:
         """Return the facts in `rows`, by name. Facts from later versions are ignored. Raises: ValueError."""
         found: dict[str, Any] = {}
         for field in fields(cls):

@@ -27,7 +27,7 @@ class HeldKeys:
 
     The node reports when the lease loses a key. A watch is needed only for a node that is too old for that, and for a
     key that a put has detached from the lease. This ends with the lease, with `stop`, or when another one is created
-    for the same lease. token: as in `LeaseFollower.follow`.
+    for the same lease. token: as in `LeaseNotifications.follow`.
     """
 
     def __init__(self, kv: Store, lease: Lease, keys: Collection[bytes], revision: int, token: int = 0) -> None:

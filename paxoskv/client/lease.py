@@ -10,7 +10,7 @@ from typing import Self
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.results import LeaseNumber
-from paxoskv.client.transport.keeper import KeptLease, LeaseOwner, Stage
+from paxoskv.client.transport.keeper import KeptLease, LeaseOwner, LeaseStage
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import LeaseLost, LeaseNotFound
 
@@ -76,19 +76,19 @@ class Lease:
         was_lost = kept.is_lost
         self._let_go(kept)
         try:
-            if keeper.is_closed or kept.stage is Stage.RELEASED:  # closing has revoked it too
+            if keeper.is_closed or kept.stage is LeaseStage.RELEASED:  # closing has revoked it too
                 return not was_lost
             # The usual case is a lease that is granted and alive. This task revokes it itself, which is quickest. The
             # answer may show that the lease had lost its key, so the stage is read again afterwards.
-            if patience_s is None and not was_lost and kept.stage is not Stage.ASKED:
-                return await keeper.revoke_in_caller(kept, self._timeout_s) and kept.stage is not Stage.LOST_KEY
+            if patience_s is None and not was_lost and kept.stage is not LeaseStage.ASKED:
+                return await keeper.revoke_in_caller(kept, self._timeout_s) and kept.stage is not LeaseStage.LOST_KEY
             # Otherwise a background task revokes it, and goes on when this call stops waiting. Even a lost lease is
             # revoked: "lost" only means that it may have expired. After an outage the cluster may still have it, and
             # its keys would block others until it expires.
             revoking = keeper.revoke(kept.id, kept)
             done, _ = await asyncio.wait((revoking,), timeout=self._waits_s(patience_s, was_lost))
             # Without an answer in time, nothing says that the lease had ended, so it counts as alive.
-            return not was_lost and kept.stage is not Stage.LOST_KEY and (not done or revoking.result())
+            return not was_lost and kept.stage is not LeaseStage.LOST_KEY and (not done or revoking.result())
         finally:
             kept.lost.set()
 
@@ -166,7 +166,7 @@ class Lease:
         return limit_s if patience_s is None else min(patience_s, limit_s)
 
     def _why_lost(self) -> str:
-        if self._entered().stage is Stage.LOST_KEY:
+        if self._entered().stage is LeaseStage.LOST_KEY:
             return f"lease {self.id} was lost: its key was deleted, or it was revoked"
         if self._entered().was_lost_by_closing:
             return f"lease {self.id} was lost: its client was closed"

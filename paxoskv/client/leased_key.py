@@ -24,7 +24,7 @@ from paxoskv.client.steps import scoped
 from paxoskv.client.store import Store
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.features import LEASED_WRITES
-from paxoskv.client.transport.keeper import LeaseOwner, Stage
+from paxoskv.client.transport.keeper import LeaseOwner, LeaseStage
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, LeaseExists, LeaseNotFound, OutcomeUnknown, PaxoskvError
 from paxoskv.kv import commands, operations
@@ -42,7 +42,7 @@ Txn = ops.Operation[TxnResult]
 
 
 class LeasedKey:
-    """A key that exists while its owner lives. Its lease goes through the stages of `Stage`.
+    """A key that exists while its owner lives. Its lease goes through the stages of `LeaseStage`.
 
     The owner calls `put` or `transact`, then `hold`, and at last `release` or `abandon`, also after an error.
     key: relative to the view. created: its revision of creation. seen: the latest revision at which it existed.
@@ -65,7 +65,7 @@ class LeasedKey:
     @property
     def why_lost(self) -> str:
         """The reason for messages, once the key is lost."""
-        if self.lease._entered().stage is Stage.LOST_KEY:
+        if self.lease._entered().stage is LeaseStage.LOST_KEY:
             return "its key was deleted, or its lease was revoked, or its user lost access"
         if self.lease._entered().was_lost_by_closing:
             return "its client was closed"
@@ -108,7 +108,7 @@ class LeasedKey:
         if self._exists and self.lease.is_lost:
             try:
                 self.lease = await self._new_lease(self.lease).__aenter__()
-                self.lease._entered().stage = Stage.HAS_KEY
+                self.lease._entered().stage = LeaseStage.HAS_KEY
             except LeaseNotFound:
                 self._exists = False
         if not self._exists:
@@ -170,7 +170,7 @@ class LeasedKey:
         is_hopeless = timeout_s and (access.why_closed(self._kv) or access.is_down(self._kv))
         if await self.lease.end(0 if is_hopeless else timeout_s):
             return True
-        if self.lease._entered().stage is Stage.LOST_KEY and not self._kv._state.keeper.is_closed:
+        if self.lease._entered().stage is LeaseStage.LOST_KEY and not self._kv._state.keeper.is_closed:
             # A put may have detached the key, which would then never expire. After an error, the loss is reported.
             with suppress(PaxoskvError):
                 kv = self._kv.with_timeout(GIVE_UP_S)
@@ -191,7 +191,7 @@ class LeasedKey:
         self.key = key
         self.created = self.seen = revision
         self._exists = True
-        self.lease._entered().stage = Stage.HAS_KEY
+        self.lease._entered().stage = LeaseStage.HAS_KEY
 
     async def _acquire(self, number: int, txn: operations.Operation, line: bytes, parse: Parse) -> Reply | None:
         """Enter the lease together with a transaction, and return the reply. If that is refused, only enter the lease.
@@ -208,7 +208,7 @@ class LeasedKey:
             origin = os.fsencode(socket.gethostname())[:HOST_BYTES_MAX], os.getpid(), time.time_ns() // 10**6
             command = (commands.ACQUIRE, *txn[1:], number, ttl_ms, origin, line)
             kept = self.lease._keep(number, ttl_ms / 1000, sent_s)
-            kept.stage = Stage.ASKED
+            kept.stage = LeaseStage.ASKED
             try:
                 _, reply = await self._kv._write(parse, commands.write, command)
             except OutcomeUnknown as error:
@@ -219,7 +219,7 @@ class LeasedKey:
             except PaxoskvError as error:
                 refusal = error
             else:
-                kept.stage = Stage.GRANTED
+                kept.stage = LeaseStage.GRANTED
                 kept.renew(max(sent_s, state.writer.first_opened_s))  # With slow disks, a session takes seconds.
                 state.keeper.schedule(kept)
                 return reply

@@ -65,7 +65,7 @@ _ENVIRONMENT = {"PYTHONOPTIMIZE": "", "NOTIFY_SOCKET": "", STARTER_VARIABLE: SER
 
 _descriptors = RealLock()
 """Held while sockets and locks are opened or closed, so that a fork sees each of them in `_attached`, or not at all."""
-_attached: set[Attachment] = set()
+_attached: set[NodeSupervisor] = set()
 
 
 def _on_forked() -> None:
@@ -141,7 +141,7 @@ class _Run:
         return NodeFailure(BUG, f"the node's process ended{how}")
 
 
-class Attachment:
+class NodeSupervisor:
     """Keeps a node running until `release`. It uses a thread, so it also works while the application's loop is blocked.
 
     Create it on the application's own thread, because gevent starts processes only there. Raises: ConfigError.

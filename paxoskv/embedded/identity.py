@@ -28,7 +28,7 @@ from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.members.waits import State, Unready, reminding
 from paxoskv.node.peers.roster import read_joined
-from paxoskv.node.process.charter import RESTORED_NAME, Charter, read_charter, save_charter
+from paxoskv.node.process.charter import RESTORED_NAME, FoundingRecord, read_charter, save_charter
 from paxoskv.node.process.joining import completed, join
 from paxoskv.node.process.obsolete import is_obsolete
 from paxoskv.node.process.preflight import check_settings
@@ -76,7 +76,7 @@ def check_surplus(options: Options) -> None:
 
 
 class Replica:
-    """The directory of this process. me: its peer address. values: its settings, without those of a `Charter`.
+    """The directory of this process. me: its peer address. values: its settings, without those of a `FoundingRecord`.
 
     on_waiting: called when the settings are checked, and the replica begins to wait for others.
     """
@@ -120,7 +120,7 @@ class Replica:
         if not config.has_joined and not (self._directory / FOUNDED_NAME).exists():
             save_charter(self._directory / FOUNDED_NAME, config)
 
-    def _restored(self) -> Charter | None:
+    def _restored(self) -> FoundingRecord | None:
         """Return the charter of a restored directory. Raises: ConfigError if it is another replica's; NodeFailure."""
         charter = read_charter(self._directory / RESTORED_NAME)
         if charter and self._may_have_peers and (address := charter.cluster.get(charter.node)) != self._me:

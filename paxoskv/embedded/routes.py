@@ -7,7 +7,7 @@ from ssl import SSLContext
 from paxoskv.client.arguments import Endpoint, parse_endpoint
 from paxoskv.client.transport.probe import node_status
 from paxoskv.client.transport.routes import Routes
-from paxoskv.embedded.attachment import Attachment
+from paxoskv.embedded.attachment import NodeSupervisor
 from paxoskv.embedded.control import Options
 from paxoskv.errors import PaxoskvError, Unavailable
 from paxoskv.launcher.ports import PEER_PORT_OFFSET
@@ -21,7 +21,9 @@ _PORTS = range(1, 65_536)
 class ReplicaRoutes(Routes):
     """The routes of one replica. context, timeout_s: those of its client."""
 
-    def __init__(self, options: Options, attachment: Attachment, context: SSLContext | None, timeout_s: float) -> None:
+    def __init__(
+        self, options: Options, attachment: NodeSupervisor, context: SSLContext | None, timeout_s: float
+    ) -> None:
         self._options = options
         self._attachment = attachment
         self._context = context

@@ -14,7 +14,7 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import rights
 from paxoskv.kv.commands import GOVERN
 from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
-from paxoskv.kv.rights import ADMIN, READ, WRITE, Rights, User
+from paxoskv.kv.rights import ADMIN, READ, WRITE, Permissions, User
 from paxoskv.net import protocol
 from paxoskv.net.passwords import make_verifier
 from paxoskv.node.admin import CHANGES
@@ -37,7 +37,7 @@ def swapped(role: str) -> str:
     return {ROOT: ADMIN, ADMIN: ROOT}.get(role, role)
 
 
-async def _administer(context: Context, change: int | None = None, *subjects: object) -> Rights:
+async def _administer(context: Context, change: int | None = None, *subjects: object) -> Permissions:
     """Return the current users and roles to an administrator. change, subjects: for the audit. Raises: Refusal."""
     await context.fresh()
     context.node.admin.require(context.caller, _LOOK if change is None else CHANGES[change], *subjects)
@@ -56,13 +56,13 @@ async def _change(context: Context, *action: object, conflict: Callable[[], RpcE
     return context.header()
 
 
-def _user(known: Rights, name: str) -> User:
+def _user(known: Permissions, name: str) -> User:
     if name not in known.users:
         raise errors.user_not_found()
     return known.users[name]
 
 
-def _role(known: Rights, name: str) -> dict[tuple[bytes, bytes], int]:
+def _role(known: Permissions, name: str) -> dict[tuple[bytes, bytes], int]:
     if name == ROOT:
         return {(b"", b""): READ | WRITE}
     if swapped(name) not in known.roles:

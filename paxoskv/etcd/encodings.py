@@ -14,7 +14,7 @@ from paxoskv.etcd import responses
 from paxoskv.etcd.messages import WatchResponse
 from paxoskv.grpc.protobuf import MASK_64, Deferred
 from paxoskv.grpc.protojson import transcode
-from paxoskv.internal.backlog import RELAYED_BYTES, Backlog, Reservation
+from paxoskv.internal.backlog import RELAYED_BYTES, MemoryBudget, Reservation
 from paxoskv.kv.history import Event
 from paxoskv.kv.records import Record, is_deadline
 from paxoskv.node.api import Events
@@ -173,7 +173,7 @@ class Encodings:
     huge_turns: the same for responses above `ORDINARY_BYTES`, whose slow readers keep a turn for minutes.
     """
 
-    def __init__(self, backlog: Backlog) -> None:
+    def __init__(self, backlog: MemoryBudget) -> None:
         self.backlog = backlog
         self.turns = asyncio.Semaphore(max(1, backlog.bytes_max // (4 * SLICE_BYTES)))
         self.huge_turns = asyncio.Semaphore(max(1, backlog.bytes_max // RELAYED_BYTES))

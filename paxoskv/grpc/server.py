@@ -14,7 +14,7 @@ from paxoskv.grpc.inbox import Inbox
 from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.stalls import Stalls
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.internal.backlog import SMALL_BYTES, Backlog
+from paxoskv.internal.backlog import SMALL_BYTES, MemoryBudget
 from paxoskv.internal.scheduler import Budget
 from paxoskv.internal.sockets import STUCK_S, StallTimer
 
@@ -71,7 +71,7 @@ class Server:
         self,
         dispatch: Callable[[ServerCall, bytes, bytes], None],
         streaming: Container[bytes],
-        backlog: Backlog,
+        backlog: MemoryBudget,
         budget: Budget,
     ) -> None:
         self.backlog = backlog

@@ -41,10 +41,10 @@ def budget_bytes(quota_bytes: int) -> int:
     return min(max(BYTES_MIN, quota_bytes // QUOTA_SHARE), BYTES_MAX)
 
 
-def of_node(quota_bytes: int) -> Backlog:
+def of_node(quota_bytes: int) -> MemoryBudget:
     """Return the backlog of a node."""
     bytes_max = budget_bytes(quota_bytes)
-    return Backlog(bytes_max, min(2 * ORDINARY_BYTES, bytes_max // 3))
+    return MemoryBudget(bytes_max, min(2 * ORDINARY_BYTES, bytes_max // 3))
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ class Reservation:
 
     __slots__ = ("_backlog", "_is_spare", "size_bytes")
 
-    def __init__(self, backlog: Backlog) -> None:
+    def __init__(self, backlog: MemoryBudget) -> None:
         self._backlog = backlog
         self._is_spare = False  # it is in the spare room
         self.size_bytes = 0
@@ -106,7 +106,7 @@ class Reservation:
         self.resize(0)
 
 
-class Backlog:
+class MemoryBudget:
     """The budget. While more than twice `bytes_max` waits, the clients with the most are disconnected.
 
     That happens only to answers whose size is not known in advance, such as the replies to writes.

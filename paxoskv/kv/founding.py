@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from paxoskv.internal.untrusted import shown
 from paxoskv.kv import digest
 from paxoskv.kv.limits import RULES, KvLimits
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.kv.snapshot import BadSnapshot
 
 
@@ -60,7 +60,7 @@ def founding_head(
     counted: tuple[int, int, int],
     contents: int,
     leases: int,
-    rights: Rights,
+    rights: Permissions,
     set_limits: Iterable[int] = (),
 ) -> dict[str, Any]:
     """Return the head, for `compose`, of the initial state of a new cluster.

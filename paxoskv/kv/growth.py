@@ -12,7 +12,7 @@ from paxoskv.kv.leases import origin_bytes
 from paxoskv.kv.operations import IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, MUST_EXIST
 from paxoskv.kv.quota import INDEX_BYTES, KEY_BYTES, LEASE_BYTES, MEMBERSHIP_BYTES, OWNER_BYTES, PERMISSION_BYTES
 from paxoskv.kv.records import HEADER_BYTES, LEASE, header
-from paxoskv.kv.rights import ADMIN, ALLOW, GIVE, WRITE, Action, Rights
+from paxoskv.kv.rights import ADMIN, ALLOW, GIVE, WRITE, Action, Permissions
 from paxoskv.kv.store import Store
 
 GROWTH_MAX = 64
@@ -43,7 +43,7 @@ def is_essential(command: schema.Command) -> bool:
     have to change permissions. etcd grants no lease in a full store, so its clients get none here.
     """
     match command:
-        case schema.Govern():
+        case schema.AuthCommand():
             return True
         case schema.GrantLease():
             return not isinstance(command, schema.GrantLeaseWith)
@@ -72,7 +72,7 @@ def is_small_change(command: schema.Command, size_bytes: int) -> bool:
     return size_bytes <= SMALL_CHANGE_BYTES and not extends
 
 
-class Growth:
+class GrowthEstimator:
     """The estimates for a sequence of commands that will be applied to a store.
 
     A condition is decided now if nothing can change its key first. Otherwise a command counts with the branch that adds
@@ -80,7 +80,7 @@ class Growth:
     by the same delete.
     """
 
-    def __init__(self, store: Store, rights: Rights) -> None:
+    def __init__(self, store: Store, rights: Permissions) -> None:
         self._store = store
         self._rights = rights
         self._sizes: _Sizes = ChainMap()
@@ -130,7 +130,7 @@ class Growth:
             return _lease_size(command)
         if isinstance(command, schema.Acquire):
             return _lease_size(command) + origin_bytes(command.origin) + max(0, self._change(command, self._sizes))
-        if isinstance(command, schema.Govern):
+        if isinstance(command, schema.AuthCommand):
             return self._govern(command.action)
         if isinstance(command, schema.DeleteRange):  # it frees all that a later put of the same keys takes
             return 0

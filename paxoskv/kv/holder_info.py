@@ -16,7 +16,7 @@ Time = Annotated[float, Meta(ge=0, le=1e11)]
 """Unix time, within the range of `datetime`."""
 
 
-class Party(Struct, array_like=True):
+class HolderOrWaiter(Struct, array_like=True):
     """A holder or a waiter. Deleting its key frees what it holds."""
 
     key: bytes
@@ -31,14 +31,14 @@ class Party(Struct, array_like=True):
     left_ms: Number | None = None  # of its lease
 
 
-class Line(Struct, array_like=True):
+class WaitQueueInfo(Struct, array_like=True):
     """The parties of one recipe, and those of etcd's clients with the same name."""
 
     name: bytes
     kind: str  # the recipe, as in its directory
     holding: Number
     waiting: Number
-    parties: list[Party]  # the first ones, in order of arrival
+    parties: list[HolderOrWaiter]  # the first ones, in order of arrival
 
     @property
     def is_cut(self) -> bool:

@@ -45,7 +45,7 @@ class KeptReply:
         return opened(self.packed, self.shared)
 
 
-class Tally:
+class ReplyTotals:
     """The totals of the replies that all sessions keep.
 
     bare: the number of plain tuples. size_bytes: the memory of the others, where a value that many share counts once.

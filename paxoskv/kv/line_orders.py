@@ -15,7 +15,7 @@ KEYS_MAX = 20_000
 """The most keys of all lines together. So many are sorted within a turn of the event loop (P42)."""
 
 
-class LineOrders:
+class WaitQueueIndex:
     """A cache that the history keeps current. No command depends on it. Clear it when the state is replaced."""
 
     def __init__(self) -> None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import Any, NamedTuple
 
-from paxoskv.kv.rights import Interval, Rights, User
+from paxoskv.kv.rights import Interval, Permissions, User
 
 # The memory of each object besides its key and record, as measured in CPython. A test compares them with allocations.
 KEY_BYTES = 130
@@ -144,7 +144,7 @@ class Usage(NamedTuple):
 class UsersSize:
     """Estimates the memory of users, roles and permissions.
 
-    `Rights` replaces a dictionary instead of changing it, so only the roles that have changed are measured again.
+    `Permissions` replaces a dictionary instead of changing it, so only the roles that have changed are measured again.
     """
 
     def __init__(self) -> None:
@@ -152,7 +152,7 @@ class UsersSize:
         self._roles: dict[str, tuple[dict[Interval, int], int]] = {}
         self._size_bytes = 0
 
-    def of(self, rights: Rights) -> int:
+    def of(self, rights: Permissions) -> int:
         """Return the size in bytes."""
         if not rights.changes:
             return 0

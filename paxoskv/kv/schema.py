@@ -509,7 +509,7 @@ class FirstRevision(Command, tag=ops.FIRST_REVISION):
 
 
 @register
-class Govern(Command, tag=ops.GOVERN, kw_only=True):
+class AuthCommand(Command, tag=ops.GOVERN, kw_only=True):
     """Change users or roles."""
 
     name = "govern"

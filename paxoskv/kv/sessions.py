@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from paxoskv.internal.untrusted import Fields
-from paxoskv.kv.kept_replies import KeptReply, Tally, identity, opened
+from paxoskv.kv.kept_replies import KeptReply, ReplyTotals, identity, opened
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import EXPIRES, PUT, PUT_WITH
 from paxoskv.kv.quota import REPLY_BYTES, SESSION_BYTES
@@ -28,7 +28,7 @@ class Session:
 
     __slots__ = ("acked", "active_ms", "replies", "reply_bytes", "tally")
 
-    def __init__(self, active_ms: int, tally: Tally) -> None:
+    def __init__(self, active_ms: int, tally: ReplyTotals) -> None:
         self.tally = tally
         self.acked = 0
         self.active_ms = active_ms
@@ -86,7 +86,7 @@ class Sessions:
         self._limits = limits
         self._on_end = on_end
         self._by_activity: OrderedDict[int, Session] = OrderedDict()
-        self._tally = Tally()
+        self._tally = ReplyTotals()
         self._values: list[bytes] = []
         self._known: dict[bytes, bytes] = {}
         """Used while a snapshot is loaded: its shared reply values by number, and every long part seen so far."""
@@ -239,7 +239,7 @@ class Sessions:
         session = self._by_activity.pop(session_id)
         session.acknowledge(max(session.replies, default=0))
         # If a command has closed the session, its reply is stored after this. It must not count in the shared totals.
-        session.tally = Tally()
+        session.tally = ReplyTotals()
         self._on_end(session_id)
 
     def expire(self, now_ms: int) -> None:

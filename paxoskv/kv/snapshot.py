@@ -14,7 +14,7 @@ Each piece is a msgpack array that begins with its kind; the first one is HEAD, 
 
 No item is ever split, so none may be large: a piece of more than `PIECE_BYTES_MAX` (`storage.pieces`) could be written
 and never read again. Every item here is a few megabytes at most, at all limits of keys, values, replies and commands.
-Versions before REPLIES refuse a state that has them; `Form.OLD` is one that they can read.
+Versions before REPLIES refuse a state that has them; `SnapshotKind.OLD` is one that they can read.
 
 A machine with the same limits that is loaded from the pieces has the same digest. It gives the same reply to every
 later command, including the retry of a write (P16, P25).
@@ -39,7 +39,7 @@ from paxoskv.kv.kept_replies import opened
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.members import Members
 from paxoskv.kv.records import header
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.kv.sessions import Sessions
 from paxoskv.kv.store import Store
 
@@ -61,7 +61,7 @@ SAMPLES_MAX = 500
 """The head for a backup has the sizes of this many records, from which the client chooses the file's page size."""
 
 
-class Form(Enum):
+class SnapshotKind(Enum):
     """WHOLE: the entire state. OLD: the same, for versions that do not know REPLIES (P35).
 
     CONTENTS: for backups, readable by every version. It omits sessions, history and origins, which a backup does not
@@ -107,21 +107,21 @@ class Snapshot:
         leases: Leases,
         sessions: Sessions,
         members: Members,
-        rights: Rights,
-        form: Form,
+        rights: Permissions,
+        form: SnapshotKind,
     ) -> None:
         self._head: dict[str, Any] = dict(head)
         self._store = store
         self._leases = leases
         self._small: list[tuple[int, Iterable[Any]]] = [
-            (LEASES, leases.held(with_origins=form is not Form.CONTENTS)),
-            (RIGHTS, rights.held(by=b"copy" if form is Form.CONTENTS else b"")),
+            (LEASES, leases.held(with_origins=form is not SnapshotKind.CONTENTS)),
+            (RIGHTS, rights.held(by=b"copy" if form is SnapshotKind.CONTENTS else b"")),
             (MEMBERS, members.changes),
         ]
-        if form is Form.CONTENTS:
+        if form is SnapshotKind.CONTENTS:
             self._head["sizes"] = store.sample_sizes(SAMPLES_MAX)
         else:
-            held = sessions.held(form is Form.OLD)
+            held = sessions.held(form is SnapshotKind.OLD)
             self._head["forgotten"], events = store.history.newest(EVENTS_MAX, EVENT_BYTES_MAX)
             self._small += [(SESSIONS, held.sessions()), (REPLIES, held.replies()), (EVENTS, events)]
         store.begin_walk()
@@ -162,7 +162,7 @@ def compose(
     yield pack((END, count))
 
 
-class Reading:
+class SnapshotReader:
     """Decodes the pieces of a state in order, and checks at the end that it was complete.
 
     head: the machine's counters, empty before the first piece. records: their number so far.
@@ -198,16 +198,16 @@ class Reading:
             raise BadSnapshot(f"it is truncated after {self.records} records")
 
 
-class Loading:
+class SnapshotLoader:
     """Fills the parts of a new machine. After a BadSnapshot, they must be discarded."""
 
-    def __init__(self, store: Store, leases: Leases, sessions: Sessions, members: Members, rights: Rights) -> None:
+    def __init__(self, store: Store, leases: Leases, sessions: Sessions, members: Members, rights: Permissions) -> None:
         self._store = store
         self._leases = leases
         self._sessions = sessions
         self._members = members
         self._rights = rights
-        self._reading = Reading()
+        self._reading = SnapshotReader()
         self._events: list[Any] = []
 
     def take(self, piece: bytes) -> None:
@@ -237,7 +237,7 @@ class Loading:
         store.end_taking()
         self._sessions.taken()
         self._rights.taken()
-        self._rights.find_ended({Rights.SESSION: self._sessions, Rights.LEASE: self._leases})
+        self._rights.find_ended({Permissions.SESSION: self._sessions, Permissions.LEASE: self._leases})
         store.history.take(convert(head.get("forgotten"), Forgotten | None), self._events, store.revision)
         return head
 
@@ -249,8 +249,8 @@ class Verification:
     """
 
     def __init__(self) -> None:
-        self._reading = Reading()
-        self._rights = Rights()
+        self._reading = SnapshotReader()
+        self._rights = Permissions()
         self._records = self._leases = self._parts = 0
         self._changes: list[int] = []
 

@@ -16,10 +16,18 @@ from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Members, MembersChange
 from paxoskv.kv.quota import LEASE_BYTES, OWNER_BYTES, Usage, UsersSize
 from paxoskv.kv.records import Record
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.kv.schema import Origin
 from paxoskv.kv.sessions import Sessions
-from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, NewerSnapshot, Snapshot, translated
+from paxoskv.kv.snapshot import (
+    EVENT_BYTES_MAX,
+    BadSnapshot,
+    NewerSnapshot,
+    Snapshot,
+    SnapshotKind,
+    SnapshotLoader,
+    translated,
+)
 from paxoskv.kv.store import Store
 
 _COUNTED = ("applied_slot", "batch_slot", "has_resumed", "now_ms")
@@ -87,11 +95,11 @@ class MachineState:
         self.is_short_of_memory = False
         self.unsaved_operations = 0
         self.caps = Caps(limits.leases_max, limits.sessions_max)
-        self.rights = Rights()
+        self.rights = Permissions()
         self._users_size = UsersSize()
         self._store = Store(limits)
-        self._leases = Leases(self._store, partial(self.rights.end, Rights.LEASE))
-        self._sessions = Sessions(limits, partial(self.rights.end, Rights.SESSION))
+        self._leases = Leases(self._store, partial(self.rights.end, Permissions.LEASE))
+        self._sessions = Sessions(limits, partial(self.rights.end, Permissions.SESSION))
         self._members = Members()
         self._applied_digest = digest_of_rules(limits)
         self.founding = Founding(0, self.digest(), is_first=True)
@@ -188,7 +196,7 @@ class MachineState:
 
     # The whole state
 
-    def snapshot(self, form: Form = Form.WHOLE) -> Snapshot:
+    def snapshot(self, form: SnapshotKind = SnapshotKind.WHOLE) -> Snapshot:
         """Return the current state, which can be read in pieces while the machine keeps applying."""
         head: dict[str, Any] = {name: getattr(self, name) for name in _COUNTED}
         store = self._store
@@ -204,10 +212,10 @@ class MachineState:
             head["cutoffs"] = tuple(store.history.cutoffs)
         return Snapshot(head, store, self._leases, self._sessions, self._members, self.rights, form)
 
-    def loading(self) -> Loading:
+    def loading(self) -> SnapshotLoader:
         """Return a loader that fills this new machine from the pieces of a snapshot. Call `loaded` afterwards."""
         assert not self.applied_slot, f"a machine at slot {self.applied_slot} has a state already"
-        return Loading(self._store, self._leases, self._sessions, self._members, self.rights)
+        return SnapshotLoader(self._store, self._leases, self._sessions, self._members, self.rights)
 
     def check_head(self, head: Mapping[str, Any]) -> None:
         """Check that this machine can continue a snapshot. Either may name no cluster. Raises: BadSnapshot."""
@@ -219,7 +227,7 @@ class MachineState:
             if self.cluster and head.get("cluster", "") not in ("", self.cluster):
                 raise BadSnapshot(f"it is the state of cluster {shown(head['cluster'])}, and this is {self.cluster}")
 
-    def loaded(self, loading: Loading) -> None:
+    def loaded(self, loading: SnapshotLoader) -> None:
         """Finish loading and verify the state. Raises: BadSnapshot, after which the machine is unusable."""
         with translated():
             head = loading.end()
@@ -248,9 +256,9 @@ class MachineState:
         self._store = _DroppedStore(self._limits)
         self._store.revision, self._store.contents = store.revision, store.contents
         self._store.history.restart(store.revision)
-        self._leases = _DroppedLeases(self._store, partial(self.rights.end, Rights.LEASE))
+        self._leases = _DroppedLeases(self._store, partial(self.rights.end, Permissions.LEASE))
         self._leases.granted, self._leases.contents = leases.granted, leases.contents
-        self._sessions = Sessions(self._limits, partial(self.rights.end, Rights.SESSION))
+        self._sessions = Sessions(self._limits, partial(self.rights.end, Permissions.SESSION))
         self._sessions.opened = sessions.opened
         for part, names in ((self._store, _DroppedStore.READS), (self._leases, _DroppedLeases.READS)):
             for name in names:

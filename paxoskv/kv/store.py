@@ -30,7 +30,7 @@ from paxoskv.kv.records import (
     unpack,
 )
 from paxoskv.kv.schema import Put, PutWith
-from paxoskv.kv.walk import Walk
+from paxoskv.kv.walk import RecordIterator
 
 EXPIRY_KEYS_MAX = 1024
 """The most keys that a slot removes beyond the number that it creates. That takes a few milliseconds (P42)."""
@@ -118,7 +118,7 @@ class Store:
         self._named: dict[bytes, dict[bytes, None]] = {}
         self._deadlines: SortedList = SortedList()
         self._taken: list[bytes] = []
-        self._walk: Walk | None = None
+        self._walk: RecordIterator | None = None
 
     def __len__(self) -> int:
         return len(self._packed)
@@ -458,14 +458,14 @@ class Store:
     def begin_walk(self) -> None:
         """Make `walk` return the records as they are now, regardless of later writes. One walk at a time."""
         assert self._walk is None, "a walk is under way"
-        self._walk = Walk()
+        self._walk = RecordIterator()
 
     def end_walk(self) -> None:
         """Discard the walk, finished or not."""
         self._walk = None
 
     def walk(self, keys_max: int, bytes_max: int) -> list[bytes] | None:
-        """Return the next records of the walk: see `Walk.step`."""
+        """Return the next records of the walk: see `RecordIterator.step`."""
         assert self._walk is not None, "no walk has begun"
         return self._walk.step(self._order, self._packed, keys_max, bytes_max)
 

@@ -8,7 +8,7 @@ from itertools import islice
 from sortedcontainers import SortedList
 
 
-class Walk:
+class RecordIterator:
     """The position of a walk, and the old records that it has yet to return.
 
     next_key: keys below it have been returned. kept: for each key changed since the walk began, its record at that

@@ -41,7 +41,7 @@ GOVERN_MS = 1.0
 _WITH_VALUE = frozenset(op for op, kind in schema.OPERATIONS.items() if kind.effect in ("set", "extend"))
 
 
-class Scale:
+class CostEstimator:
     """Weighs the commands of one batch, in their order. proposed: the commands that will be applied before it."""
 
     def __init__(self, store: Store, proposed: Iterable[schema.Command]) -> None:
@@ -87,35 +87,35 @@ def _intervals(command: schema.Command) -> list[tuple[bytes, bytes]]:
     return found
 
 
-def _copying(scale: Scale, operation: Any) -> float:
+def _copying(scale: CostEstimator, operation: Any) -> float:
     """Count one copy of the value that the key of the operation holds."""
     return scale.value_bytes(operation.key) / BYTES_PER_MS
 
 
-def _put_with(scale: Scale, put: schema.PutWith) -> float:
+def _put_with(scale: CostEstimator, put: schema.PutWith) -> float:
     return _copying(scale, put) if put.options & KEEP_VALUE else 0.0
 
 
-def _interval(scale: Scale, operation: schema.Range | schema.DeleteRange) -> float:
+def _interval(scale: CostEstimator, operation: schema.Range | schema.DeleteRange) -> float:
     found = scale.store.stored_count(operation.start, operation.end)
     skipped = found if scale.store.cutoff else 0
     return min(found, operation.limit or found) / VISITS_PER_MS + skipped / COMPARES_PER_MS
 
 
-def _range(scale: Scale, operation: schema.Range) -> float:
+def _range(scale: CostEstimator, operation: schema.Range) -> float:
     scanned = scale.store.stored_count(operation.start, operation.end) if Query.of(operation).scans_all else 0
     return _interval(scale, operation) + scanned / COMPARES_PER_MS
 
 
-def _revoke(scale: Scale, command: schema.Revoke | schema.Release) -> float:
+def _revoke(scale: CostEstimator, command: schema.Revoke | schema.Release) -> float:
     return len(scale.store.leased(command.lease)) / VISITS_PER_MS
 
 
-def _keep_alive(_: Scale, command: schema.KeepAlive) -> float:
+def _keep_alive(_: CostEstimator, command: schema.KeepAlive) -> float:
     return len(command.leases) / RENEWALS_PER_MS
 
 
-def _transaction(scale: Scale, txn: schema.Txn) -> float:
+def _transaction(scale: CostEstimator, txn: schema.Txn) -> float:
     """Count the longer branch, because it is not yet known which one will run."""
     compared = 0
     for _, _, start, end, _ in txn.compares:
@@ -127,12 +127,12 @@ def _transaction(scale: Scale, txn: schema.Txn) -> float:
     return compared / COMPARES_PER_MS + weight
 
 
-def _acquire(scale: Scale, command: schema.Acquire) -> float:
+def _acquire(scale: CostEstimator, command: schema.Acquire) -> float:
     """Count the longest line that a reply lists. Finding the real length would take longer than most lines do."""
     return _transaction(scale, command) + AHEAD_MAX / COMPARES_PER_MS
 
 
-def _branch(scale: Scale, branch: Sequence[schema.Step]) -> float:
+def _branch(scale: CostEstimator, branch: Sequence[schema.Step]) -> float:
     """Count one key for each operation, plus the weight of those that cost more."""
     weight = len(branch) / VISITS_PER_MS
     for operation in branch:
@@ -141,7 +141,7 @@ def _branch(scale: Scale, branch: Sequence[schema.Step]) -> float:
     return weight
 
 
-_WEIGHTS: dict[int, Callable[[Scale, Any], float]] = {
+_WEIGHTS: dict[int, Callable[[CostEstimator, Any], float]] = {
     **{op: _copying for op, kind in schema.OPERATIONS.items() if kind.effect == "extend"},
     PUT_WITH: _put_with,
     DELETE_RANGE: _interval,

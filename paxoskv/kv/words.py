@@ -66,7 +66,7 @@ def _phrase(command: schema.Command) -> str:
             tests = " and ".join(_compare(*compare) for compare in compares)
             steps = f"if {tests} then {_steps(then)} else {_steps(otherwise)}" if compares else _steps(then)
             return f"{command.name}: {steps}"
-        case schema.Govern(action=(kind, *fields)):
+        case schema.AuthCommand(action=(kind, *fields)):
             return _ACTIONS[kind].format(*map(_shown, fields))
     named = {name: field for name, field in asdict(command).items() if field and name not in _UNTOLD}
     subject = f"{command.name} {_shown(named.pop('key'))}" if "key" in named else command.name

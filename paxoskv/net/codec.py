@@ -20,29 +20,29 @@ from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.paxos import ballot
 from paxoskv.paxos.messages import (
-    Ability,
     Accept,
     AcceptAgain,
     Accepted,
+    CandidateProgress,
     CatchUp,
     DiskState,
-    Full,
+    Eligibility,
+    FetchVote,
+    FetchVoteReply,
     Heartbeat,
     HeartbeatAck,
-    Lacks,
     Learn,
     Message,
+    NoDiskSpace,
     Prepare,
     PreVote,
     PreVoteReply,
     Promise,
     ReadIndex,
     ReadIndexReply,
-    Recall,
-    Recalled,
     Rejected,
-    Standing,
     TimeoutNow,
+    ValueNeeded,
 )
 
 Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
@@ -82,14 +82,14 @@ _FORMS: dict[type[Message], tuple[int, tuple[object, ...]]] = {
     Learn: (11, (Number, Number, Votes)),
     ReadIndex: (12, (Number,)),
     ReadIndexReply: (13, (Number, Ballot, Number, Number)),
-    Standing: (14, (Ballot,)),
+    CandidateProgress: (14, (Ballot,)),
     AcceptAgain: (15, (Ballot, Slot, Ballot, Number)),
-    Lacks: (16, (Ballot, Slot)),
-    Recall: (17, (Slot,)),
-    Recalled: (18, (Slot, Votes)),
+    ValueNeeded: (16, (Ballot, Slot)),
+    FetchVote: (17, (Slot,)),
+    FetchVoteReply: (18, (Slot, Votes)),
     TimeoutNow: (19, (Ballot, Number, Number, Number)),
-    Full: (40, (Ballot,)),
-    Ability: (41, (DiskState, tuple[Number, ...])),
+    NoDiskSpace: (40, (Ballot,)),
+    Eligibility: (41, (DiskState, tuple[Number, ...])),
 }
 """Class -> its tag and the types of its fields. The tags from 20 to 39 and from 50 on belong to the node."""
 

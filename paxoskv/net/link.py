@@ -19,7 +19,7 @@ from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, retrieve_error
 from paxoskv.net.flow import PIECE_BYTES, Lane
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX
 from paxoskv.net.node_names import PeerNames
-from paxoskv.net.peering import Hello, Life, Refused, decode_hello
+from paxoskv.net.peering import Hello, Incarnation, Refused, decode_hello
 from paxoskv.net.protocol import BUNDLES, ProtocolError
 from paxoskv.net.stream import FrameStream, Traffic
 from paxoskv.net.tls import explain
@@ -68,7 +68,7 @@ class _Outbound(FrameStream):
         self.welcome.add_done_callback(retrieve_error)
         self.closed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._hello = hello
-        self._introduced_as: Life | None = None
+        self._introduced_as: Incarnation | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)

@@ -81,7 +81,7 @@ ENDPOINT_CHARS_MAX = 300
 """The limit for a host name, which has at most 253 characters, and a port."""
 
 
-class Life(NamedTuple):
+class Incarnation(NamedTuple):
     """An incarnation of a node, and the highest known sequence number of its journal (P4)."""
 
     incarnation: str
@@ -131,7 +131,7 @@ class Request(NamedTuple):
 class Refused(Exception):
     """A refused handshake. forgotten: the life in our hello, if the peer knows another incarnation or a higher seq."""
 
-    def __init__(self, reason: str, forgotten: Life | None = None) -> None:
+    def __init__(self, reason: str, forgotten: Incarnation | None = None) -> None:
         super().__init__(reason)
         self.forgotten = forgotten
 
@@ -149,7 +149,7 @@ class Hello:
     incarnation: str
     client_endpoint: str
     to_node: int
-    known: Mapping[int, Life]
+    known: Mapping[int, Incarnation]
     seq: int
     features: frozenset[str] = frozenset()
     roster: RosterSnapshot | None = None
@@ -169,9 +169,9 @@ class Hello:
         )
 
     @property
-    def life(self) -> Life:
+    def life(self) -> Incarnation:
         """The node's incarnation and sequence number."""
-        return Life(self.incarnation, self.seq)
+        return Incarnation(self.incarnation, self.seq)
 
     def encode(self) -> bytes:
         """Return the payload of a hello or a welcome. Announcements, and then the roster, are omitted if too long."""
@@ -214,7 +214,7 @@ class Hello:
         )
 
 
-def encode_refusal(reason: str, forgotten: Life | None = None) -> bytes:
+def encode_refusal(reason: str, forgotten: Incarnation | None = None) -> bytes:
     """Return the payload of a refusal."""
     return encode(PEER_MAGIC, 0, reason, forgotten)
 
@@ -319,11 +319,11 @@ def _founding(raw: Any) -> InitialState:
     return InitialState(number(slot), _name(digest), bool(number(is_first)))
 
 
-def _life(raw: Any) -> Life:
+def _life(raw: Any) -> Incarnation:
     incarnation, seq = items(raw, 2)
-    return Life(_name(incarnation), number(seq))
+    return Incarnation(_name(incarnation), number(seq))
 
 
-def _known(raw: Any) -> dict[int, Life]:
+def _known(raw: Any) -> dict[int, Incarnation]:
     lives = [items(life, 3) for life in items(raw)]
-    return {number(node): Life(_name(incarnation), number(seq)) for node, incarnation, seq in lives}
+    return {number(node): Incarnation(_name(incarnation), number(seq)) for node, incarnation, seq in lives}

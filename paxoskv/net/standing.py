@@ -1,6 +1,6 @@
 """The wire format in which two nodes find out whether they belong together (P63).
 
-    question  any node -> peer port    [PEER_MAGIC, STANDING, field of `Standing`, ...]
+    question  any node -> peer port    [PEER_MAGIC, STANDING, field of `NodeIdentity`, ...]
     answer    peer port -> that node   the same, about the other node
 
 Each question has a connection of its own. Earlier versions refuse it. `paxoskv.node.peers.rival_nodes` has the rule.
@@ -23,7 +23,7 @@ STANDING = "standing"
 _Name = Annotated[str, Meta(max_length=NAME_CHARS_MAX)]
 
 
-class Standing(Struct, array_like=True, frozen=True):
+class NodeIdentity(Struct, array_like=True, frozen=True):
     """What a node says about itself to another one, which may be of another cluster."""
 
     cluster: _Name
@@ -46,12 +46,12 @@ class Standing(Struct, array_like=True, frozen=True):
         return encode(PEER_MAGIC, STANDING, *astuple(self))
 
 
-def decode_standing(payload: bytes) -> Standing | None:
+def decode_standing(payload: bytes) -> NodeIdentity | None:
     """Decode a question or an answer, or return None if the payload is something else. Raises: ProtocolError."""
     fields = decode(payload, items_max=256)
     if fields[:2] != (PEER_MAGIC, STANDING):
         return None
     try:
-        return convert(fields[2:], Standing)
+        return convert(fields[2:], NodeIdentity)
     except ValidationError as error:
         raise ProtocolError(f"no standing: {prose(str(error))}") from None

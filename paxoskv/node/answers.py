@@ -12,7 +12,7 @@ from msgspec import Struct
 from paxoskv.internal.untrusted import shown
 from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.kv.history import Compacted, FutureRevision
-from paxoskv.kv.rights import ADMIN, READ, Need, Rights
+from paxoskv.kv.rights import ADMIN, READ, Need, Permissions
 from paxoskv.net import protocol
 
 RETRY_AFTER_MS = 20
@@ -27,7 +27,7 @@ class Caller(Struct, frozen=True):
     user: str | None = None  # who has logged in; `user_in` says whether that still counts
     epoch: int | None = None  # of the password; None for a certificate, which does not depend on it
 
-    def user_in(self, rights: Rights) -> str | None:
+    def user_in(self, rights: Permissions) -> str | None:
         """Return the user, or None if there is no login. A new password and a deleted user end a login (P56)."""
         return self.user if self.epoch is None or self.epoch == rights.epoch_of(self.user) else None
 

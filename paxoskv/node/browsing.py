@@ -13,7 +13,7 @@ from paxoskv.kv.history import KeptEvent
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX
 from paxoskv.kv.quota import KEY_BYTES
 from paxoskv.kv.records import LEASE, MODIFIED, VALUE, Record, has_expired, lend
-from paxoskv.kv.rights import READ, Interval, Rights
+from paxoskv.kv.rights import READ, Interval, Permissions
 from paxoskv.kv.store import Store
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.view import PAST_KEYS, Expiring, View
@@ -32,7 +32,7 @@ class Readable:
         self._intervals = intervals
 
     @staticmethod
-    def of(rights: Rights, user: str | None, start: bytes, end: bytes) -> Readable | None:
+    def of(rights: Permissions, user: str | None, start: bytes, end: bytes) -> Readable | None:
         """Return what a user may read for a request about an interval, or None if that is no part of the interval."""
         if rights.allows(user, READ, start, end):
             return Readable([(start, end)])

@@ -24,7 +24,7 @@ def count_keys(machine: Machine, lease: int, token: int) -> int:
     return sum(header(packed)[CREATED] == token for packed in records)
 
 
-class Follower(Protocol):
+class LeaseSubscriber(Protocol):
     """The connection of a client."""
 
     caller: Caller
@@ -33,7 +33,7 @@ class Follower(Protocol):
         """Send a notification. A closed connection discards it."""
 
 
-class Followers:
+class LeaseSubscribers:
     """The connection that has last asked about each lease.
 
     An entry ends with its notice or its connection. Only a lease with keys has one, and only one, so the quota bounds
@@ -42,9 +42,9 @@ class Followers:
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._of: WeakValueDictionary[int, Follower] = WeakValueDictionary()
+        self._of: WeakValueDictionary[int, LeaseSubscriber] = WeakValueDictionary()
 
-    def follow(self, follower: Follower, leases: Iterable[int], tokens: Iterable[int]) -> list[int]:
+    def follow(self, follower: LeaseSubscriber, leases: Iterable[int], tokens: Iterable[int]) -> list[int]:
         """Return the number of keys of each lease, and notify the follower when it next loses one."""
         machine, counts = self._machine, []
         user = follower.caller.user_in(machine.rights)

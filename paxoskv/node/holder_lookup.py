@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from paxoskv.internal.scheduler import Steps
 from paxoskv.kv import lines
-from paxoskv.kv.holder_info import VALUE_BYTES, Line, Party
+from paxoskv.kv.holder_info import VALUE_BYTES, HolderOrWaiter, WaitQueueInfo
 from paxoskv.kv.queries import PAGE_BYTES_MAX
 from paxoskv.kv.records import CREATED, HEADER_BYTES, LEASE, header, is_deadline, value_head
 from paxoskv.net.protocol import prefix_end
@@ -36,7 +36,7 @@ _PARTY_KEYS = 20
 
 _DIRECTORY = re.compile(rb".+/\.(?:%b)/(?=[^/]+\Z)" % b"|".join((*lines.KINDS, *GROUPS)), re.DOTALL)
 
-Page = tuple[list[Line], bytes | None]
+Page = tuple[list[WaitQueueInfo], bytes | None]
 """Some lines, and the directory at which the next page starts."""
 
 
@@ -117,7 +117,7 @@ class HolderLookup:
 
     def _lines(self, directories: list[bytes], limit: int) -> Steps[Page]:
         yield from self._view.index()
-        found: list[Line] = []
+        found: list[WaitQueueInfo] = []
         size_bytes, following = 0, None
         for at, directory in enumerate(directories):
             if at == limit or size_bytes > PAGE_BYTES_MAX:
@@ -129,7 +129,7 @@ class HolderLookup:
         self._view.check_room(size_bytes)
         return found, following
 
-    def _line(self, directory: bytes) -> Steps[Line]:
+    def _line(self, directory: bytes) -> Steps[WaitQueueInfo]:
         name, kind = lines.split(directory)
         is_group = kind in GROUPS
         first, count = yield from self._first(directory, [] if is_group else list(self._etcd_waiters(name)), is_group)
@@ -144,7 +144,7 @@ class HolderLookup:
         if is_group or holders == PARTIES_MAX:  # too many to tell which of the others hold
             holders = count
         yield
-        return Line(name, kind.partition(b"/")[0].decode(), holders, count - holders, parties)
+        return WaitQueueInfo(name, kind.partition(b"/")[0].decode(), holders, count - holders, parties)
 
     def _first(self, directory: bytes, theirs: list[bytes], is_group: bool) -> Steps[tuple[list[_Arrival], int]]:
         """Return the first parties of a line in order of arrival, and the number of all."""
@@ -167,11 +167,11 @@ class HolderLookup:
             if not needs_lease or (fields[LEASE] and not is_deadline(fields[LEASE]))
         ]
 
-    def _party(self, key: bytes, is_holder: bool) -> Party:
+    def _party(self, key: bytes, is_holder: bool) -> HolderOrWaiter:
         packed = self._machine.store.packed(key)
         assert packed is not None, f"{key!r} was just found"
         _, created, modified, _, lease = header(packed)
-        party = Party(key, value_head(packed, VALUE_BYTES + 1), created, modified, lease, is_holder)
+        party = HolderOrWaiter(key, value_head(packed, VALUE_BYTES + 1), created, modified, lease, is_holder)
         party.origin, party.came_s = self._machine.origin(lease), self._view.time_s(created, self._now_s)
         if party.came_s is None and party.origin is not None:
             party.came_s = party.origin.since_ms / 1000
@@ -180,7 +180,7 @@ class HolderLookup:
             party.left_ms = found.remaining_ms
         return party
 
-    def _date_turns(self, directory: bytes, holders: list[_Arrival], parties: list[Party]) -> Steps[None]:
+    def _date_turns(self, directory: bytes, holders: list[_Arrival], parties: list[HolderOrWaiter]) -> Steps[None]:
         """Let each holder hold since its last blocker left, if the history still has that."""
         gone: list[tuple[int, _Arrival]] = []
         for keys in self._former_keys(directory, holders[0].created):

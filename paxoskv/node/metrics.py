@@ -23,7 +23,7 @@ from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.service import Service
 from paxoskv.node.state.checkpointer import Checkpointer
-from paxoskv.node.status.recent import Footprint, Recent, footprint
+from paxoskv.node.status.recent import ActivitySamples, Footprint, footprint
 from paxoskv.storage.writer import JournalWriter
 
 COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
@@ -51,7 +51,7 @@ class Metrics:
     mesh: Mesh
     writer: JournalWriter
     checkpointer: Checkpointer
-    recent: Recent
+    recent: ActivitySamples
     credentials: Credentials | None
     status: Mapping[str, Any] = field(default_factory=dict)  # this and the footprint: as of the last measurement
     footprint: Footprint = field(default_factory=Footprint)

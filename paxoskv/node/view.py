@@ -12,14 +12,14 @@ from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import NamedTuple
 
-from paxoskv.internal.backlog import SMALL_BYTES, Backlog
+from paxoskv.internal.backlog import SMALL_BYTES, MemoryBudget
 from paxoskv.internal.scheduler import Steps
 from paxoskv.kv import lines
 from paxoskv.kv.execution import holds, holds_for
 from paxoskv.kv.gaps import STEP_KEYS_MAX, GapSearch
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.leases import LeaseView
-from paxoskv.kv.line_orders import LineOrders
+from paxoskv.kv.line_orders import WaitQueueIndex
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Compare
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query, Selection, Totals, contains, select
@@ -70,10 +70,10 @@ class Source:
     machine: Machine
     freshness: Freshness
     timekeeper: Timekeeper
-    backlog: Backlog
+    backlog: MemoryBudget
     denial: Callable[[Caller, Need | None], Refusal]  # also writes the audit log
     totals: Totals = field(default_factory=lambda: deque(maxlen=_LISTS_MAX))
-    line_orders: LineOrders = field(default_factory=LineOrders)
+    line_orders: WaitQueueIndex = field(default_factory=WaitQueueIndex)
     unchanged: deque[Unchanged] = field(default_factory=lambda: deque(maxlen=_LISTS_MAX))
 
 
@@ -330,7 +330,7 @@ class View:
         return self.source.timekeeper.times.of(revision, now_s)
 
 
-def only_line(machine: Machine, query: Query, kind: bytes, orders: LineOrders | None = None) -> Query:
+def only_line(machine: Machine, query: Query, kind: bytes, orders: WaitQueueIndex | None = None) -> Query:
     """Narrow a query of a name's interval to the line of one kind, and to etcd's waiters. orders: for BLOCKERS."""
     name = lines.name_of(query.end)
     _, token = query.created

@@ -16,13 +16,13 @@ from __future__ import annotations
 
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.connectivity import Connectivity
-from paxoskv.paxos.messages import Ability, DiskState
+from paxoskv.paxos.messages import DiskState, Eligibility
 from paxoskv.paxos.quorum import Quorums
 
 READY = DiskState()
 
 
-class Abilities:
+class LeaderEligibility:
     """The recent reports of the other voters, and what follows from them for this node.
 
     disks: the state of this node's disk, and of each voter's disk with a recent report.
@@ -32,7 +32,7 @@ class Abilities:
         self._node = node
         self._quorums = quorums
         self._connectivity = connectivity
-        self._reports: dict[NodeId, tuple[Ability, float]] = {}
+        self._reports: dict[NodeId, tuple[Eligibility, float]] = {}
         self._learners: dict[NodeId, tuple[DiskState, float]] = {}
         self.disks = {node: READY}
 
@@ -40,7 +40,7 @@ class Abilities:
         """Switch to new voters. The reports of former ones expire by themselves."""
         self._quorums = quorums
 
-    def on_report(self, sender: NodeId, report: Ability, now: float) -> None:
+    def on_report(self, sender: NodeId, report: Eligibility, now: float) -> None:
         """Record a report. That of a learner matters only for its promotion, so elections never see it (P17)."""
         if sender in self._quorums.members:
             self._reports[sender] = report, now

@@ -19,12 +19,12 @@ from paxoskv.paxos.messages import (
     AcceptAgain,
     Accepted,
     Envelope,
-    Lacks,
+    FetchVote,
+    FetchVoteReply,
     Prepare,
     Promise,
-    Recall,
-    Recalled,
     Rejected,
+    ValueNeeded,
 )
 from paxoskv.paxos.plausibility import Implausible
 
@@ -202,7 +202,7 @@ class Acceptor:
             is_chosen = msg.slot <= self._log.commit_slot
             is_needed = vote is not None if is_chosen else has_room
             if is_needed and not has_value:
-                out.send_now.append(Envelope(sender, Lacks(msg.ballot, msg.slot)))
+                out.send_now.append(Envelope(sender, ValueNeeded(msg.ballot, msg.slot)))
                 out.note("named value is lacking", f"slot {msg.slot}")
                 return True
             if not is_chosen and not has_value:
@@ -248,13 +248,13 @@ class Acceptor:
                 del few[next(iter(few))]
         out.load.append(Load(self._node, msg.slot, self._log.commit_slot))
 
-    def on_recall(self, sender: NodeId, msg: Recall, out: Effects) -> None:
+    def on_recall(self, sender: NodeId, msg: FetchVote, out: Effects) -> None:
         """Report our vote in a slot that `sender` knows to be chosen and we do not, unless the record is damaged."""
         log = self._log
         if msg.slot > log.known_slot and msg.slot not in log.faulty:
             vote = log.votes.get(msg.slot)
             votes = () if vote is None else ((msg.slot, vote),)
-            out.send_synced.append(Envelope(sender, Recalled(msg.slot, votes)))
+            out.send_synced.append(Envelope(sender, FetchVoteReply(msg.slot, votes)))
 
     def held(self) -> tuple[tuple[Slot, Ballot], ...]:
         """Return the large votes that our Prepare names."""

@@ -17,7 +17,7 @@ from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, NodeId, Slot, Value, Vote
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Envelope, Lacks
+from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Envelope, ValueNeeded
 from paxoskv.paxos.quorum import Quorums
 
 FILLED_SLOTS = 8
@@ -211,7 +211,7 @@ class Leader:
                 out.send_now += [Envelope(peer, urgent) for peer in missing if peer in full]
             out.send_now += [Envelope(peer, offer) for peer in missing]
 
-    def on_lacks(self, sender: NodeId, msg: Lacks, out: Effects) -> None:
+    def on_lacks(self, sender: NodeId, msg: ValueNeeded, out: Effects) -> None:
         """`sender` does not have the value that we named: send it."""
         flight = self._in_flight.get(msg.slot) if msg.ballot == self.ballot else None
         if flight is not None and sender not in flight.voters:

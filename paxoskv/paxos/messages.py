@@ -62,7 +62,7 @@ class Prepare(Struct, frozen=True):
     held: tuple[tuple[Slot, Ballot], ...] = ()
 
 
-class Standing(Struct, frozen=True):
+class CandidateProgress(Struct, frozen=True):
     """Phase 1 under `ballot` is slow but makes progress. A node that has promised it does not campaign meanwhile."""
 
     ballot: Ballot
@@ -119,7 +119,7 @@ class AcceptAgain(Struct, frozen=True):
         return self.of == self.ballot
 
 
-class Lacks(Struct, frozen=True):
+class ValueNeeded(Struct, frozen=True):
     """Answer to AcceptAgain: the sender has no such vote in `slot` and needs the value."""
 
     ballot: Ballot
@@ -158,13 +158,13 @@ class Learn(Struct, frozen=True):
     votes: tuple[tuple[Slot, Vote], ...]
 
 
-class Recall(Struct, frozen=True):
+class FetchVote(Struct, frozen=True):
     """Asks for the vote in `slot`. The sender knows that it is chosen, but cannot read it or learn it from a peer."""
 
     slot: Slot
 
 
-class Recalled(Struct, frozen=True):
+class FetchVoteReply(Struct, frozen=True):
     """The sender's vote in `slot`, or none, at a time when the slot was chosen; its record is not damaged (P5)."""
 
     slot: Slot
@@ -219,17 +219,17 @@ class DiskState(NamedTuple):
         return self.is_full or self.is_hung
 
 
-class Ability(Struct, frozen=True):
+class Eligibility(Struct, frozen=True):
     """The sender's disk, and the nodes that are able to lead: itself, and those that have told it so (P68)."""
 
     disk: DiskState
     able: tuple[NodeId, ...]
 
 
-class Full(Struct, frozen=True):
+class NoDiskSpace(Struct, frozen=True):
     """The sender's disk is full, so it does not vote for `ballot` (P9). Repeated for as long as that lasts.
 
-    It is exchanged only with nodes that do not know `Ability`; see `paxoskv.paxos.older_peers`.
+    It is exchanged only with nodes that do not know `Eligibility`; see `paxoskv.paxos.older_peers`.
     """
 
     ballot: Ballot
@@ -241,22 +241,22 @@ Message = (
     | PreVote
     | PreVoteReply
     | Prepare
-    | Standing
+    | CandidateProgress
     | Promise
     | Accept
     | AcceptAgain
-    | Lacks
+    | ValueNeeded
     | Accepted
     | Rejected
     | CatchUp
     | Learn
-    | Recall
-    | Recalled
+    | FetchVote
+    | FetchVoteReply
     | ReadIndex
     | ReadIndexReply
     | TimeoutNow
-    | Ability
-    | Full
+    | Eligibility
+    | NoDiskSpace
 )
 
 

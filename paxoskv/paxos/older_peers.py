@@ -1,27 +1,27 @@
-"""Applies the rule of progress (P68) in a cluster with members of 0.7.0 or earlier, which send no `Ability`.
+"""Applies the rule of progress (P68) in a cluster with members of 0.7.0 or earlier, which send no `Eligibility`.
 
-Such a member sends `Full` to its leader alone, and never says that it is able. A leader that waited for proof might
-therefore keep a bad disk in charge for ever. So it guesses, as those releases do, whether the others can do without it.
-Nothing here has any effect once all voters are upgraded.
+Such a member sends `NoDiskSpace` to its leader alone, and never says that it is able. A leader that waited for proof
+might therefore keep a bad disk in charge for ever. So it guesses, as those releases do, whether the others can do
+without it. Nothing here has any effect once all voters are upgraded.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Container
 
-from paxoskv.paxos.ability import Abilities
+from paxoskv.paxos.ability import LeaderEligibility
 from paxoskv.paxos.ballot import Ballot, NodeId
 from paxoskv.paxos.connectivity import Connectivity
-from paxoskv.paxos.messages import Ability, DiskState, Envelope, Full
+from paxoskv.paxos.messages import DiskState, Eligibility, Envelope, NoDiskSpace
 
-FULL_REPORT = Ability(DiskState(is_full=True), able=())
-"""What a `Full` says."""
+FULL_REPORT = Eligibility(DiskState(is_full=True), able=())
+"""What a `NoDiskSpace` says."""
 
 
 class OlderPeers:
-    """nodes: the peers that do not know `Ability`. The runtime sets it."""
+    """nodes: the peers that do not know `Eligibility`. The runtime sets it."""
 
-    def __init__(self, connectivity: Connectivity, abilities: Abilities) -> None:
+    def __init__(self, connectivity: Connectivity, abilities: LeaderEligibility) -> None:
         self.nodes: Container[NodeId] = ()
         self._connectivity = connectivity
         self._abilities = abilities
@@ -32,7 +32,7 @@ class OlderPeers:
 
     def tell_leader(self, ballot: Ballot) -> list[Envelope]:
         """Return what a follower with a full disk sends to the leader of `ballot`."""
-        return [Envelope(ballot.node, Full(ballot))] if ballot.node in self.nodes else []
+        return [Envelope(ballot.node, NoDiskSpace(ballot))] if ballot.node in self.nodes else []
 
     def tell_followers(self, ballot: Ballot, members: Collection[NodeId], now: float) -> list[Envelope]:
         """Return what a leader with a full disk sends, if it stays because some member does not answer.
@@ -42,7 +42,7 @@ class OlderPeers:
         heard = self._connectivity.heard_members(now)
         if len(heard) + 1 == len(members) or not self._abilities.lacks_room(now):
             return []
-        return [Envelope(peer, Full(ballot)) for peer in heard if peer in self.nodes]
+        return [Envelope(peer, NoDiskSpace(ballot)) for peer in heard if peer in self.nodes]
 
     def is_offer(self, sender: NodeId, now: float) -> bool:
         """Whether a `PreVote` from `sender` is such an answer."""

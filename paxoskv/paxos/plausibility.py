@@ -14,7 +14,7 @@ class Implausible(ValueError):
     """A message no correct peer sends; the runtime closes the connection it came on."""
 
 
-class Plausibility:
+class MessageValidator:
     """Checks the messages of peers. highest_round: of all ballots seen, so that our next ballot is higher (P65)."""
 
     def __init__(self, highest_round: int) -> None:

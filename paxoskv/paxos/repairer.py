@@ -9,7 +9,7 @@ from paxoskv.paxos.ballot import NodeId, Slot, Vote
 from paxoskv.paxos.effects import Effects, SaveVote
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import CatchUp, Envelope, Learn, Recall, Recalled
+from paxoskv.paxos.messages import CatchUp, Envelope, FetchVote, FetchVoteReply, Learn
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.timing import Timing
 
@@ -70,7 +70,7 @@ class Repairer:
         for slot, vote in msg.votes if self.wanted else ():
             self._take(slot, vote, out)
 
-    def on_recalled(self, sender: NodeId, msg: Recalled, out: Effects) -> None:
+    def on_recalled(self, sender: NodeId, msg: FetchVoteReply, out: Effects) -> None:
         """Record a peer's vote in a chosen slot. Once enough peers have answered, the highest vote has the value.
 
         One of those peers voted for the choice, and no higher vote has another value (P2b).
@@ -96,7 +96,7 @@ class Repairer:
             return
         if first != self._recalled_slot:
             self._recalled_slot, self._recalled = first, {}
-        out.send_now += [Envelope(peer, Recall(first)) for peer in self._peers if peer not in self._recalled]
+        out.send_now += [Envelope(peer, FetchVote(first)) for peer in self._peers if peer not in self._recalled]
 
     def _take(self, slot: Slot, vote: Vote, out: Effects) -> None:
         if slot in self.wanted:

@@ -18,29 +18,29 @@ from paxoskv.paxos.configurations import Configurations
 from paxoskv.paxos.effects import Effects, SaveCompaction
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import (
-    Ability,
     Accept,
     AcceptAgain,
     Accepted,
+    CandidateProgress,
     CatchUp,
+    Eligibility,
     Envelope,
-    Full,
+    FetchVote,
+    FetchVoteReply,
     Heartbeat,
     HeartbeatAck,
-    Lacks,
     Learn,
     Message,
+    NoDiskSpace,
     Prepare,
     PreVote,
     PreVoteReply,
     Promise,
     ReadIndex,
     ReadIndexReply,
-    Recall,
-    Recalled,
     Rejected,
-    Standing,
     TimeoutNow,
+    ValueNeeded,
 )
 from paxoskv.paxos.older_peers import FULL_REPORT
 from paxoskv.paxos.roles import Roles
@@ -49,11 +49,11 @@ from paxoskv.paxos.transfer import Transfer
 
 __all__ = ["Replica", "Role", "Settings"]
 
-_COUNTED_FOR_QUORUM = frozenset({Accepted, Full, PreVoteReply, Recalled})
+_COUNTED_FOR_QUORUM = frozenset({Accepted, NoDiskSpace, PreVoteReply, FetchVoteReply})
 """Messages that count towards a quorum. They are ignored if they come from a learner or a former member (P17).
 
-Promises count too, but may come from the next members. A `Candidate` filters them itself, as `Abilities` does with
-reports.
+Promises count too, but may come from the next members. A `Candidate` filters them itself, as `LeaderEligibility` does
+with reports.
 """
 
 
@@ -73,22 +73,22 @@ class Replica(Roles):
             PreVote: self._on_pre_vote,
             PreVoteReply: self._on_pre_vote_reply,
             Prepare: self._on_prepare,
-            Standing: self._on_standing,
+            CandidateProgress: self._on_standing,
             Promise: self._on_promise,
             Accept: self._on_accept,
             AcceptAgain: self._on_accept_again,
-            Lacks: self._on_lacks,
+            ValueNeeded: self._on_lacks,
             Accepted: self._on_accepted,
             Rejected: self._on_rejected,
             CatchUp: self._on_catch_up,
             Learn: self._on_learn,
-            Recall: self._on_recall,
-            Recalled: self._on_recalled,
+            FetchVote: self._on_recall,
+            FetchVoteReply: self._on_recalled,
             ReadIndex: self._on_read_index,
             ReadIndexReply: self._on_read_index_reply,
             TimeoutNow: self._on_timeout_now,
-            Ability: self._on_ability,
-            Full: self._on_full,
+            Eligibility: self._on_ability,
+            NoDiskSpace: self._on_full,
         }
 
     # Steps
@@ -394,10 +394,10 @@ class Replica(Roles):
         if not self._leaves_it_to_another(now):  # Reports may have arrived since we asked.
             self._become_candidate(now, out)
 
-    def _on_ability(self, sender: NodeId, msg: Ability, now: float, out: Effects) -> None:
+    def _on_ability(self, sender: NodeId, msg: Eligibility, now: float, out: Effects) -> None:
         self._abilities.on_report(sender, msg, now)
 
-    def _on_full(self, sender: NodeId, msg: Full, now: float, out: Effects) -> None:
+    def _on_full(self, sender: NodeId, msg: NoDiskSpace, now: float, out: Effects) -> None:
         """An older peer has a full disk. If that is our leader, it makes way only for a follower that asks (P9)."""
         if msg.ballot != self.ballot:
             return
@@ -446,7 +446,7 @@ class Replica(Roles):
                 self._resign(f"node {sender} campaigns under {msg.ballot}", now, out)
             self._election.yield_to(sender, now)
 
-    def _on_standing(self, sender: NodeId, msg: Standing, now: float, out: Effects) -> None:
+    def _on_standing(self, sender: NodeId, msg: CandidateProgress, now: float, out: Effects) -> None:
         self._plausibility.check_owner(sender, msg.ballot)
         if msg.ballot == self.promised and self.role is Role.FOLLOWER:
             self._election.wait_for(sender, now)
@@ -512,7 +512,7 @@ class Replica(Roles):
             self._hear_leader(sender, msg.ballot, now, out)
         self._on_commit(sender, msg, now, out)
 
-    def _on_lacks(self, sender: NodeId, msg: Lacks, now: float, out: Effects) -> None:
+    def _on_lacks(self, sender: NodeId, msg: ValueNeeded, now: float, out: Effects) -> None:
         if self._leader:
             self._leader.on_lacks(sender, msg, out)
 
@@ -577,10 +577,10 @@ class Replica(Roles):
             self._candidate_s = now
             self._try_to_lead(self._candidate, now, out)
 
-    def _on_recall(self, sender: NodeId, msg: Recall, now: float, out: Effects) -> None:
+    def _on_recall(self, sender: NodeId, msg: FetchVote, now: float, out: Effects) -> None:
         self._acceptor.on_recall(sender, msg, out)
 
-    def _on_recalled(self, sender: NodeId, msg: Recalled, now: float, out: Effects) -> None:
+    def _on_recalled(self, sender: NodeId, msg: FetchVoteReply, now: float, out: Effects) -> None:
         self._repairer.on_recalled(sender, msg, out)
 
     # Reads

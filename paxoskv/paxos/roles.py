@@ -16,7 +16,16 @@ from paxoskv.paxos.disk import SYNCS_MAX
 from paxoskv.paxos.effects import RESIGNED, Effects
 from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.lease import LeaderLease
-from paxoskv.paxos.messages import Ability, Accept, Envelope, Heartbeat, Prepare, PreVote, Standing, TimeoutNow
+from paxoskv.paxos.messages import (
+    Accept,
+    CandidateProgress,
+    Eligibility,
+    Envelope,
+    Heartbeat,
+    Prepare,
+    PreVote,
+    TimeoutNow,
+)
 from paxoskv.paxos.reads import Group, LeaderReads
 from paxoskv.paxos.settings import Role
 from paxoskv.paxos.state import State
@@ -395,7 +404,7 @@ class Roles(State):
         if self._leader_reads and self._leader_reads.wants_round(self._connectivity.round_trip_s, now):
             self._leader_reads.on_round(number, self.log.commit_slot, now)
         if self._candidate:
-            out.send_now += [Envelope(peer, Standing(self._candidate.ballot)) for peer in self._peers]
+            out.send_now += [Envelope(peer, CandidateProgress(self._candidate.ballot)) for peer in self._peers]
 
     def _assess_disks(self, now: float) -> None:
         """Bring the view of all disks up to date. Our own is not blamed for the time in which this node stood still."""
@@ -416,7 +425,7 @@ class Roles(State):
         if not (is_leader_in_doubt or abilities.knows_bad_disk()):
             return
         own = [self.node] if self._is_able(now) else []
-        report = Ability(disk, tuple(sorted(own + abilities.able_peers())))
+        report = Eligibility(disk, tuple(sorted(own + abilities.able_peers())))
         last, last_s = self._reported
         if report == last and now - last_s < self._timing.idle_leader_s:
             return

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from paxoskv.paxos.ability import Abilities
+from paxoskv.paxos.ability import LeaderEligibility
 from paxoskv.paxos.acceptor import Acceptor
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot
 from paxoskv.paxos.candidate import Candidate
@@ -16,9 +16,9 @@ from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.lease import Hold, LeaderLease
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import Ability, DiskState
+from paxoskv.paxos.messages import DiskState, Eligibility
 from paxoskv.paxos.older_peers import OlderPeers
-from paxoskv.paxos.plausibility import Plausibility
+from paxoskv.paxos.plausibility import MessageValidator
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, Group, LeaderReads
 from paxoskv.paxos.repairer import Repairer
@@ -62,8 +62,8 @@ class State:
         self._connectivity = Connectivity(self._peers, settings.timing, rng.getrandbits(62))
         self._election = Election(settings.node, settings.quorums, settings.timing, rng, now)
         self._disk = DiskProgress(settings.timing.election_timeout_s)
-        self._abilities = Abilities(settings.node, settings.quorums, self._connectivity)
-        self._reported: tuple[Ability | None, float] = None, now
+        self._abilities = LeaderEligibility(settings.node, settings.quorums, self._connectivity)
+        self._reported: tuple[Eligibility | None, float] = None, now
         self.older_peers = OlderPeers(self._connectivity, self._abilities)
         self._stalls = Stalls(settings.timing.election_timeout_s)
         self._hold = Hold(settings.lease, now)
@@ -79,7 +79,7 @@ class State:
         self._held_reads = Group()
         self.alone_s = float("-inf")
         self.is_backlogged = False
-        self._plausibility = Plausibility(promised.round)
+        self._plausibility = MessageValidator(promised.round)
         _, log.open_to = self._configurations.at(log.commit_slot)
 
     @property

@@ -25,7 +25,7 @@ from paxoskv.storage.identity import decode_identity
 from paxoskv.storage.records import (
     READ_META,
     Row,
-    Seal,
+    RowChecksums,
     checked_payload,
     decode_compaction,
     decode_promise,
@@ -86,7 +86,7 @@ class CleanStop:
         return Origin.OWN if is_of_this_stop or is_of_next_start else Origin.FOREIGN
 
 
-def encode_stop(seal: Seal, meta: Iterable[Row], merged: Cycle) -> Row | None:
+def encode_stop(seal: RowChecksums, meta: Iterable[Row], merged: Cycle) -> Row | None:
     """Return the parameters of SAVE_STOP, or None if the database is still closed or a row is damaged.
 
     meta: the result of READ_META. merged: a cycle of the log that is durable in the database.
@@ -120,7 +120,7 @@ def read_stop(journal: Path) -> CleanStop | None:
             connection.text_factory = bytes
             connection.executescript("PRAGMA trusted_schema = OFF; PRAGMA cell_size_check = ON")
             rows = _by_name(connection.execute(READ_META))
-        seal = Seal(decode_identity(rows.get(b"identity", _NO_ROW), str(journal)).cluster)
+        seal = RowChecksums(decode_identity(rows.get(b"identity", _NO_ROW), str(journal)).cluster)
     except (sqlite3.Error, UnicodeDecodeError, StorageError) as error:
         if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_CANTOPEN:
             raise OSError(f"{journal}: {error}") from error

@@ -26,7 +26,7 @@ from paxoskv.storage.records import (
     VOTE_COLUMNS,
     CompactionRecord,
     PromiseRecord,
-    Seal,
+    RowChecksums,
     decode_compaction,
     encode_compaction,
     encode_promise,
@@ -90,7 +90,7 @@ def end_reservation(directory: Path) -> None:
 
 def create_tables(connection: sqlite3.Connection, identity: Identity, continues: Head = NOTHING) -> None:
     """Create the tables of a journal and its first rows, in one transaction. Raises: sqlite3.Error."""
-    seal = Seal(identity.cluster)
+    seal = RowChecksums(identity.cluster)
     if continues.slot:
         identity = replace(identity, format=FORMAT_TRIMMED)
     rows = {
@@ -206,7 +206,7 @@ def _copy_rows(journal: Path, old: sqlite3.Connection, draft: Path) -> None:
         raise corrupt(journal, "the promise or the peer records cannot be read from the disk") from error
     rows = {name.decode(errors="replace"): row for name, *row in facts}
     cluster = decode_identity(rows.get("identity", (None, None)), str(journal)).cluster
-    compaction = decode_compaction(Seal(cluster), rows.get("compaction", (None, None)))
+    compaction = decode_compaction(RowChecksums(cluster), rows.get("compaction", (None, None)))
     if compaction is None:
         raise corrupt(journal, "the compaction row fails its checksum")
     os.close(os.open(draft, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE))

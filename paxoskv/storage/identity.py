@@ -7,7 +7,7 @@ import uuid
 from dataclasses import dataclass
 
 from paxoskv.storage.errors import JournalCorrupt, UnknownFormat, WrongIdentity
-from paxoskv.storage.records import Row, Seal, checked_payload
+from paxoskv.storage.records import Row, RowChecksums, checked_payload
 from paxoskv.version import __version__
 
 FORMAT_WHOLE = 1
@@ -18,7 +18,7 @@ FORMAT_TRIMMED = 2
 FORMATS = (FORMAT_WHOLE, FORMAT_TRIMMED)
 """Versions of everything in the journal but the identity row itself, which every version must be able to read."""
 
-IDENTITY_SEAL = Seal("")
+IDENTITY_SEAL = RowChecksums("")
 """The identity row names the cluster, so its checksum cannot use the cluster as its key."""
 
 

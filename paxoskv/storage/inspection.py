@@ -9,7 +9,7 @@ from itertools import islice
 from paxoskv.paxos.ballot import Slot
 from paxoskv.storage.connection import Connection
 from paxoskv.storage.identity import IDENTITY_SEAL
-from paxoskv.storage.records import READ_META, Row, Seal, checked_payload, decode_vote
+from paxoskv.storage.records import READ_META, Row, RowChecksums, checked_payload, decode_vote
 from paxoskv.storage.recovery import SLOT_MAX, Reader
 
 ROWS_MAX = 32
@@ -35,7 +35,7 @@ class Inspection:
 class Inspector:
     """Reads rows again and compares their checksums."""
 
-    def __init__(self, connection: Connection, seal: Seal, reader: Reader) -> None:
+    def __init__(self, connection: Connection, seal: RowChecksums, reader: Reader) -> None:
         self._connection = connection
         self._seal = seal
         self._reader = reader

@@ -7,13 +7,21 @@ from collections.abc import Mapping
 from itertools import chain
 
 from paxoskv.storage.connection import Connection, rows_max
-from paxoskv.storage.records import DROP_PEER, PEER_COLUMNS, PeerRecord, Seal, decode_peer, encode_peer, insert_rows
+from paxoskv.storage.records import (
+    DROP_PEER,
+    PEER_COLUMNS,
+    PeerRecord,
+    RowChecksums,
+    decode_peer,
+    encode_peer,
+    insert_rows,
+)
 
 
 class PeerTable:
     """The table `peers`, and a copy of it in memory from which damaged rows are rewritten."""
 
-    def __init__(self, connection: Connection, seal: Seal, records: dict[int, PeerRecord]) -> None:
+    def __init__(self, connection: Connection, seal: RowChecksums, records: dict[int, PeerRecord]) -> None:
         self.records = records  # verified at startup, with every change since
         self._connection = connection
         self._seal = seal

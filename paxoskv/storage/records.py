@@ -46,7 +46,7 @@ READ_META = "SELECT name, payload, checksum FROM meta"
 SAVE_META = "INSERT OR REPLACE INTO meta(name, payload, checksum) VALUES (?, ?, ?)"
 
 
-class Seal:
+class RowChecksums:
     """Computes the checksums of one cluster's rows.
 
     kind: names the type of row, so that a row of one type is never accepted as another.
@@ -101,7 +101,7 @@ HEADER_COLUMNS = "slot, slot_copy, round, node, commit_slot, seq"
 VOTE_COLUMNS = f"{HEADER_COLUMNS}, checksum, value"
 
 
-def encode_vote(seal: Seal, record: VoteRecord) -> Row:
+def encode_vote(seal: RowChecksums, record: VoteRecord) -> Row:
     """Return the row that stores a vote, with its checksum, in the order of VOTE_COLUMNS.
 
     The slot is stored twice, as the primary key and as `slot_copy`. If a row fails its checksum but the two agree, it
@@ -113,7 +113,7 @@ def encode_vote(seal: Seal, record: VoteRecord) -> Row:
     return slot, slot, ballot.round, ballot.node, commit_slot, seq, checksum, value
 
 
-def decode_vote(seal: Seal, row: Row) -> VoteRecord | None:
+def decode_vote(seal: RowChecksums, row: Row) -> VoteRecord | None:
     """Return the vote in a row of VOTE_COLUMNS, None if the row is damaged."""
     slot, slot_copy, round_, node, commit_slot, seq, checksum, value = row
     if slot != slot_copy or type(value) is not bytes or any(type(number) is not int for number in row[:-1]):
@@ -139,13 +139,13 @@ def claimed_seq(row: Row) -> int:
     return seq if type(seq) is int and seq > 0 else 0
 
 
-def encode_promise(seal: Seal, record: PromiseRecord) -> Row:
+def encode_promise(seal: RowChecksums, record: PromiseRecord) -> Row:
     """Return (payload, checksum)."""
     payload = _PROMISE.pack(record.ballot.round, record.ballot.node, record.seq)
     return payload, seal.checksum(b"promise", payload)
 
 
-def decode_promise(seal: Seal, row: Row) -> PromiseRecord | None:
+def decode_promise(seal: RowChecksums, row: Row) -> PromiseRecord | None:
     """Return the promise in (payload, checksum), None if the row is damaged."""
     payload = checked_payload(seal, b"promise", row)
     if payload is None or len(payload) != _PROMISE.size:
@@ -154,13 +154,13 @@ def decode_promise(seal: Seal, row: Row) -> PromiseRecord | None:
     return PromiseRecord(Ballot(round_, node), seq)
 
 
-def encode_compaction(seal: Seal, record: CompactionRecord) -> Row:
+def encode_compaction(seal: RowChecksums, record: CompactionRecord) -> Row:
     """Return (payload, checksum)."""
     payload = _COMPACTION.pack(record.slot, record.seq)
     return payload, seal.checksum(b"compaction", payload)
 
 
-def decode_compaction(seal: Seal, row: Row) -> CompactionRecord | None:
+def decode_compaction(seal: RowChecksums, row: Row) -> CompactionRecord | None:
     """Return the record in (payload, checksum), None if the row is damaged."""
     payload = checked_payload(seal, b"compaction", row)
     if payload is None or len(payload) != _COMPACTION.size:
@@ -168,13 +168,13 @@ def decode_compaction(seal: Seal, row: Row) -> CompactionRecord | None:
     return CompactionRecord(*_COMPACTION.unpack(payload))
 
 
-def encode_peer(seal: Seal, node: int, peer: PeerRecord) -> Row:
+def encode_peer(seal: RowChecksums, node: int, peer: PeerRecord) -> Row:
     """Return (node, incarnation, seq, checksum)."""
     text = peer.incarnation.encode()
     return node, text, peer.seq, seal.checksum(b"peer", _PEER.pack(node, peer.seq), text)
 
 
-def decode_peer(seal: Seal, row: Row) -> tuple[int, PeerRecord] | None:
+def decode_peer(seal: RowChecksums, row: Row) -> tuple[int, PeerRecord] | None:
     """Return the node and its record, or None if the row is damaged."""
     node, text, seq, checksum = row
     if type(node) is not int or type(text) is not bytes or type(seq) is not int:
@@ -184,7 +184,7 @@ def decode_peer(seal: Seal, row: Row) -> tuple[int, PeerRecord] | None:
     return node, PeerRecord(text.decode(), seq)
 
 
-def checked_payload(seal: Seal, kind: bytes, row: Row) -> bytes | None:
+def checked_payload(seal: RowChecksums, kind: bytes, row: Row) -> bytes | None:
     """Return the payload of (payload, checksum), or None if it is damaged."""
     payload, checksum = row
     if type(payload) is not bytes or checksum != seal.checksum(kind, payload):

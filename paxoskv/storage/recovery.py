@@ -19,7 +19,7 @@ from paxoskv.storage.records import (
     VOTE_COLUMNS,
     PeerRecord,
     Row,
-    Seal,
+    RowChecksums,
     checked_payload,
     decode_compaction,
     decode_peer,
@@ -65,7 +65,7 @@ class Progress:
 class Reader:
     """Reads and verifies the rows of one journal. `path` is for messages."""
 
-    def __init__(self, connection: Connection, seal: Seal, path: Path) -> None:
+    def __init__(self, connection: Connection, seal: RowChecksums, path: Path) -> None:
         self._connection = connection
         self._seal = seal
         self._path = path
@@ -91,7 +91,7 @@ class Reader:
 
     async def _is_unused(self, identity: Identity) -> bool:
         """Whether the directory has no promise, vote, checkpoint or record of a peer."""
-        promise = decode_promise(Seal(identity.cluster), await self.meta("promise"))
+        promise = decode_promise(RowChecksums(identity.cluster), await self.meta("promise"))
         if promise is None or promise.ballot != NO_BALLOT or identity.format != FORMAT_WHOLE:
             return False
         has_rows = await self._connection.query("SELECT 1 FROM votes UNION ALL SELECT 1 FROM peers LIMIT 1")

@@ -28,7 +28,15 @@ from paxoskv.storage.precheck import (
     find_leftovers,
     has_lost_log,
 )
-from paxoskv.storage.records import VOTE_COLUMNS, Row, Seal, VoteRecord, decode_compaction, decode_promise, decode_vote
+from paxoskv.storage.records import (
+    VOTE_COLUMNS,
+    Row,
+    RowChecksums,
+    VoteRecord,
+    decode_compaction,
+    decode_promise,
+    decode_vote,
+)
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 
 BLANK_MAX = 4096
@@ -75,7 +83,7 @@ class SalvagedJournal:
 
     def __init__(self, directory: Path, cluster: str) -> None:
         self.flaws: list[str] = []
-        self._seal = Seal(cluster)
+        self._seal = RowChecksums(cluster)
         self.lacks_latest = ""
         journal, wal = directory / JOURNAL_NAME, directory / WAL_NAME
         for path, origin in find_leftovers(directory).items():
@@ -111,7 +119,7 @@ class SalvagedJournal:
             for slot, row in rows_after(self._connection, after):
                 yield slot, decode_vote(self._seal, row) if row else None
 
-    def _meta(self, name: str, decode: Callable[[Seal, Row], _Record | None]) -> _Record | None:
+    def _meta(self, name: str, decode: Callable[[RowChecksums, Row], _Record | None]) -> _Record | None:
         try:
             row = self._connection.execute("SELECT payload, checksum FROM meta WHERE name = ?", (name,)).fetchone()
             found = decode(self._seal, row) if row else None

@@ -70,7 +70,7 @@ class EmbeddedClient(Client):
         if REDIRECTIONS:
             return super()._connect(may_wait=may_wait)
         self._aio._leave_to_parent()
-        attachment = self._aio._attach()  # not on the loop's thread: see `Attachment`
+        attachment = self._aio._attach()  # not on the loop's thread: see `NodeSupervisor`
         try:
             return self._link_by(partial(self._aio._enter, attachment))
         except BaseException:

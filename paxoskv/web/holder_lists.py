@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.internal.scheduler import Steps
-from paxoskv.kv.holder_info import VALUE_BYTES, Party
+from paxoskv.kv.holder_info import VALUE_BYTES, HolderOrWaiter
 from paxoskv.kv.job_runs import LAST, JobRun
 from paxoskv.kv.leases import LeaseView
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.kv.schema import Origin
 from paxoskv.node import jobs as stored_jobs
 from paxoskv.node.holder_lookup import HolderLookup
@@ -48,7 +48,7 @@ def leases(after: int) -> Work:
                     "keys": one.keys,
                     "first": [{"key": name(key), **identity(key)} for key in view.some_leased(one.lease, FIRST_KEYS)],
                     "origin": _origin(view.origin(one.lease)),
-                    "user": owners.get((Rights.LEASE, one.lease)),
+                    "user": owners.get((Permissions.LEASE, one.lease)),
                 }
             )
             yield
@@ -112,7 +112,7 @@ def _run(run: JobRun) -> dict[str, Any]:
     return {"host": name(run.host.encode()), "pid": run.pid, "started_s": run.started_s, "duration_s": run.duration_s}
 
 
-def _holder(state: State, party: Party) -> dict[str, Any]:
+def _holder(state: State, party: HolderOrWaiter) -> dict[str, Any]:
     return {
         "key": name(party.key),
         **identity(party.key),

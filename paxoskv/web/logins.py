@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.node.answers import Caller
 from paxoskv.node.api import NodeApi, sign, verified
 
@@ -99,7 +99,10 @@ class Logins:
             return login.nonce in self._own
         if is_behind:  # so it does not know of the lease yet
             return True
-        return self._node.reader.has_lease(login.lease) and rights.owners.get((Rights.LEASE, login.lease)) == login.user
+        return (
+            self._node.reader.has_lease(login.lease)
+            and rights.owners.get((Permissions.LEASE, login.lease)) == login.user
+        )
 
     @property
     def _key(self) -> bytes:

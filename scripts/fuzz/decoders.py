@@ -124,7 +124,7 @@ def _take_answer(payload: bytes) -> None:
 
 # Rows of the journal
 
-_SEAL = records.Seal(samples.CLUSTER)
+_SEAL = records.RowChecksums(samples.CLUSTER)
 _VOTE = records.encode_vote(_SEAL, records.VoteRecord(7, Vote(Ballot(3, 2), b"some value"), 6, 99))
 _PROMISE = records.encode_promise(_SEAL, records.PromiseRecord(Ballot(3, 2), 9))
 _COMPACTION = records.encode_compaction(_SEAL, records.CompactionRecord(4, 9))

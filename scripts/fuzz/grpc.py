@@ -18,7 +18,7 @@ from paxoskv.grpc.http2 import frame
 from paxoskv.grpc.protobuf import BadMessage, Field, Message, UInt32, UInt64, decode, encode, fields_of, signed
 from paxoskv.grpc.protojson import from_json, to_json
 from paxoskv.grpc.server import Server, ServerCall, ServerConnection
-from paxoskv.internal.backlog import Backlog
+from paxoskv.internal.backlog import MemoryBudget
 from paxoskv.internal.scheduler import LoopScheduler
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.target import REFUSED, TAKEN, Tally, Target, decoder, demand
@@ -211,7 +211,7 @@ async def _server_frames(noise: Noise, inputs: int, tally: Tally) -> None:
     def answer(call: ServerCall, path: bytes, request: bytes) -> None:
         noise.rng.choice((call.send, call.finish))(request * noise.rng.choice((1, 400)))
 
-    server = Server(answer, {b"/stream"}, Backlog(), LoopScheduler(asyncio.get_running_loop(), time.monotonic))
+    server = Server(answer, {b"/stream"}, MemoryBudget(), LoopScheduler(asyncio.get_running_loop(), time.monotonic))
     for _ in range(inputs):
         frames = noise.pieces(http2.PREFACE + frame(http2.SETTINGS, 0, 0))
         for stream in (1, 3, 5):

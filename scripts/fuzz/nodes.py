@@ -12,7 +12,7 @@ from paxoskv.net.frames import frame
 from paxoskv.node.config import NodeConfig
 from paxoskv.paxos.settings import Role
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT, PEER_PORT, Cluster
-from paxoskv.verification.simulator.machines.links import Mood
+from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.node import DIRECTORY, SimulatedNode, Watcher
 from paxoskv.verification.simulator.plans import knobs
@@ -48,7 +48,7 @@ def running(size: int, seed: int) -> Iterator[Nodes]:
     world, marks = World(seed), Marks()
     members = {node: f"127.0.0.1:{PEER_PORT + node}" for node in range(1, size + 1)}
     configs = [NodeConfig(node=node, directory=DIRECTORY, cluster=members, **_SETTINGS) for node in members]
-    cluster = Cluster(world, Network(world, Mood(), 1 << 20, marks), configs, Watcher(), marks, turn_s=0.0)
+    cluster = Cluster(world, Network(world, LinkFaults(), 1 << 20, marks), configs, Watcher(), marks, turn_s=0.0)
     with ExitStack() as stack:
         stack.enter_context(knobs.turned(_KNOBS, {}, world))
         stack.enter_context(trace.kept(world, marks))  # raises the errors that a real node would only log

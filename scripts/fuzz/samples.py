@@ -9,17 +9,19 @@ from paxoskv.kv import commands, operations
 from paxoskv.kv.gate import FEATURES
 from paxoskv.net import codec, peering, protocol
 from paxoskv.net.flow import MARK, MARKED, PIECE
-from paxoskv.net.peering import Life
+from paxoskv.net.peering import Incarnation
 from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, StateDigests
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot, Vote
 from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
     Accepted,
+    CandidateProgress,
     CatchUp,
+    FetchVote,
+    FetchVoteReply,
     Heartbeat,
     HeartbeatAck,
-    Lacks,
     Learn,
     Message,
     Prepare,
@@ -28,17 +30,15 @@ from paxoskv.paxos.messages import (
     Promise,
     ReadIndex,
     ReadIndexReply,
-    Recall,
-    Recalled,
     Rejected,
-    Standing,
+    ValueNeeded,
 )
 from scripts.fuzz.noise import Tree
 
 CLUSTER, NODE, PEER = "f1e1d", 1, 2
 BALLOT = Ballot(3, PEER)
 SEQ = 9
-INCARNATIONS = {node: Life(f"incarnation-{node}-1", 1) for node in (1, 2, 3)}
+INCARNATIONS = {node: Incarnation(f"incarnation-{node}-1", 1) for node in (1, 2, 3)}
 """As the simulator names them."""
 
 
@@ -102,17 +102,17 @@ def messages(rng: Random, ballot: Ballot = BALLOT, slot: Slot = 1) -> list[Messa
         PreVoteReply(number),
         Prepare(Ballot(ballot.round + 1, PEER), slot),
         Prepare(Ballot(ballot.round + 1, PEER), slot, ((slot, ballot), (slot + 2, ballot))),
-        Standing(ballot),
+        CandidateProgress(ballot),
         AcceptAgain(ballot, slot, rng.choice((ballot, Ballot(1, 1))), max(slot - 1, 0)),
-        Lacks(ballot, slot),
+        ValueNeeded(ballot, slot),
         Promise(ballot, 0, 1, max(slot - 1, 0), 0, votes, (slot + 3,), number, slot),
         Accept(ballot, slot, value, max(slot - 1, 0)),
         Accepted(ballot, slot),
         Rejected(ballot, Ballot(ballot.round + 1, PEER)),
         CatchUp(1, slot),
         Learn(slot, 0, votes),
-        Recall(slot),
-        Recalled(slot, votes[:1]),
+        FetchVote(slot),
+        FetchVoteReply(slot, votes[:1]),
         ReadIndex(number),
         ReadIndexReply(number, ballot, slot, slot),
     ]

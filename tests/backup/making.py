@@ -6,10 +6,10 @@ from functools import cache
 from pathlib import Path
 from random import Random
 
-from paxoskv.backup.draft import Draft
+from paxoskv.backup.draft import BackupWriter
 from paxoskv.backup.reader import Backup
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import Form
+from paxoskv.kv.snapshot import SnapshotKind
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage.pieces import Framer, Head
 from tests.kv.logs import LIMITS, random_log
@@ -26,7 +26,7 @@ def machine_of(seed: int) -> Machine:
     return machine
 
 
-def sent(machine: Machine, form: Form = Form.WHOLE) -> bytes:
+def sent(machine: Machine, form: SnapshotKind = SnapshotKind.WHOLE) -> bytes:
     """What a node sends of its state."""
     framer = Framer()
     parts = [framer.begin(Head(machine.applied_slot, Ballot(7, 2)))]
@@ -37,7 +37,7 @@ def sent(machine: Machine, form: Form = Form.WHOLE) -> bytes:
 
 def write(path: Path, state: bytes, random: Random | None = None, *, overwrite: bool = False) -> Backup:
     """Write a backup of what was sent, in portions of random sizes if `random` is given."""
-    draft = Draft(path, overwrite)
+    draft = BackupWriter(path, overwrite)
     try:
         draft.begin()
         at = 0

@@ -18,7 +18,7 @@ from paxoskv.kv import commands, operations, replies, rights
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.kv.queries import Query
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.kv.snapshot import (
     END,
     EVENTS,
@@ -30,7 +30,7 @@ from paxoskv.kv.snapshot import (
     RIGHTS,
     SESSIONS,
     BadSnapshot,
-    Reading,
+    SnapshotReader,
 )
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover
@@ -141,7 +141,7 @@ async def test_the_members_of_the_old_cluster_are_not_those_of_the_new_one(tmp_p
 def test_a_backup_refuses_an_unknown_kind_of_snapshot_piece() -> None:
     """A new kind of piece needs a decision: a place in the file, and one in a new cluster; or none, as three have."""
     kinds = {HEAD, LEASES, RECORDS, END, MEMBERS, RIGHTS} | {SESSIONS, REPLIES, EVENTS}
-    reading = Reading()
+    reading = SnapshotReader()
     reading.open(msgpack.packb((HEAD, 1, {"revision": 1})))
     for kind in range(100):
         if kind not in kinds:
@@ -160,7 +160,7 @@ async def test_users_come_along_but_no_token_does(tmp_path: Path) -> None:
     for seq, action in enumerate(govern, 1):
         assert d.one(commands.govern(1, seq, 0, action))[0] == replies.APPLIED
     lease = d.one(commands.grant(1, 4, 0, 9000))[3]
-    d.machine.rights.own("root", Rights.LEASE, lease)
+    d.machine.rights.own("root", Permissions.LEASE, lease)
     old, backup = d.machine.rights, write(tmp_path / "backup", sent(d.machine))
     assert backup.facts.users == 1
     assert b"the old secret" not in (tmp_path / "backup").read_bytes()
@@ -174,7 +174,7 @@ async def test_users_come_along_but_no_token_does(tmp_path: Path) -> None:
 
 
 def test_malformed_users_and_roles_are_refused() -> None:
-    held = Rights()
+    held = Permissions()
     held.change(None, (rights.SET_USER, "root", b"verifier", b"s"))
     good = packed(held)
     assert unpacked(good).users == held.users

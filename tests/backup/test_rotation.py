@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from paxoskv.backup.draft import LOCK_SUFFIX, SUFFIX, Draft
+from paxoskv.backup.draft import LOCK_SUFFIX, SUFFIX, BackupWriter
 from paxoskv.backup.reader import open_backup
 from paxoskv.backup.rotation import name_at, rotate
 from paxoskv.kv import backup_job
@@ -152,7 +152,7 @@ async def test_another_failure_deletes_nothing(tmp_path: Path) -> None:
 
 
 async def test_the_draft_of_a_running_backup_stays(tmp_path: Path) -> None:
-    running = Draft(tmp_path / name_at(START_S), overwrite=False)
+    running = BackupWriter(tmp_path / name_at(START_S), overwrite=False)
     running.begin()
     assert await Schedule(tmp_path).run(START_S + DAY_S)
     running.take(STATE)

@@ -15,7 +15,7 @@ from paxoskv.kv import replies
 from paxoskv.kv.commands import CLOSE_SESSION, OPEN_SESSION, encode_batch
 from paxoskv.kv.gate import admit, as_tuple, decode_command
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.line_orders import LineOrders
+from paxoskv.kv.line_orders import WaitQueueIndex
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import PUT_WITH, TXN
 from paxoskv.kv.schema import KINDS
@@ -70,7 +70,7 @@ class FakeStore:
         self.on_applied: list[Callable[[], None]] = []
         self.applied: list[tuple[Any, ...]] = []
         self.session_count = 0
-        self.line_orders = LineOrders()
+        self.line_orders = WaitQueueIndex()
 
     def apply(self, command: bytes) -> tuple[Any, ...]:
         """Put one command into the log; return its reply."""

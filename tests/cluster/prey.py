@@ -8,7 +8,7 @@ from pathlib import Path
 
 from paxoskv.kv.gate import FEATURES
 from paxoskv.net.frames import frame
-from paxoskv.net.peering import PEER_MAGIC, Hello, Life
+from paxoskv.net.peering import PEER_MAGIC, Hello, Incarnation
 from tests.cluster.clusters import Cluster, Node
 from tests.cluster.wire import Wire, wire
 from tests.security import PLAIN, Security
@@ -37,7 +37,7 @@ class Prey:
         """The members that are real."""
         return [node for node in self.cluster if node.number != MEMBER]
 
-    def hello(self, known: dict[int, Life] | None = None) -> Hello:
+    def hello(self, known: dict[int, Incarnation] | None = None) -> Hello:
         """Return how the third member introduces itself to the victim."""
         return Hello(
             self.cluster_id,

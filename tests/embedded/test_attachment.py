@@ -81,7 +81,7 @@ class Application:
         return process
 
     def attach(self, is_required=True, finishes_upgrade=False):
-        self.attachments.append(module.Attachment(self.options, is_required, finishes_upgrade))
+        self.attachments.append(module.NodeSupervisor(self.options, is_required, finishes_upgrade))
         return self.attachments[-1]
 
     def next_node(self):
@@ -270,9 +270,9 @@ def test_a_node_inherits_its_descriptors_and_the_path_and_is_reaped(data, monkey
 
 
 def test_a_forked_child_closes_its_copy_of_the_connection_and_waits_for_nothing(data, monkeypatch):
-    monkeypatch.setattr(module.Attachment, "_keep", lambda self: None)
+    monkeypatch.setattr(module.NodeSupervisor, "_keep", lambda self: None)
     monkeypatch.setattr(module, "_attached", set())
-    worker = module.Attachment(to_options(data, None, None, {}), True, False)
+    worker = module.NodeSupervisor(to_options(data, None, None, {}), True, False)
     ours, node = socket.socketpair()
     with ours, node, ours.dup() as of_the_parent:
         worker._run = module._Run(ours)

@@ -47,7 +47,7 @@ def node(monkeypatch, members):
         return {"why_not_ready": node.answer}
 
     node = Attachment(Greeting(OPTIONS, members[0], members[0], OPTIONS.generation))
-    monkeypatch.setattr(module, "Attachment", lambda *_: node)
+    monkeypatch.setattr(module, "NodeSupervisor", lambda *_: node)
     monkeypatch.setattr(module.EmbeddedClient, "with_timeout", lambda *_: SimpleNamespace(status=status))
     return node
 
@@ -124,7 +124,7 @@ async def test_a_guessed_port_is_used_only_if_its_cluster_has_another_listed_mem
 
 @pytest.mark.parametrize(("require_node", "finish_upgrade"), [(True, True), (False, False)])
 async def test_the_other_replicas_are_dialled_only_if_asked(node, members, monkeypatch, require_node, finish_upgrade):
-    monkeypatch.setattr(module, "Attachment", attach := Mock(return_value=node))
+    monkeypatch.setattr(module, "NodeSupervisor", attach := Mock(return_value=node))
     options = to_options("d", members[1], members[1:3], {})
     node.greeting = Greeting(options, members[0], members[3], options.generation)
     switches = {"require_node": require_node, "finish_upgrade": finish_upgrade}

@@ -73,7 +73,7 @@ async def test_a_worker_warns_of_a_node_that_does_not_start_or_answer(members, m
     node = Mock(started=Future(), ended=Future(), is_released=False, refusal=None)
     node.greeting = Greeting(options, members[0], members[0], options.generation)
     node.ended.set_result(None)
-    monkeypatch.setattr(client, "Attachment", lambda *_: node)
+    monkeypatch.setattr(client, "NodeSupervisor", lambda *_: node)
     monkeypatch.setattr(readiness, "SILENT_S", 0)
     asyncio.get_running_loop().call_soon(node.started.set_result, None)
     async with paxoskv.serve("d", me=A) as kv:

@@ -13,7 +13,7 @@ from paxoskv.kv import rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import ETCD
 from paxoskv.net import protocol
-from paxoskv.node.peers.handshake import Lacking
+from paxoskv.node.peers.handshake import MissingFeature
 from paxoskv.paxos.ballot import Ballot
 from tests.etcd.direct import Direct, create, get, put, ready
 from tests.node.live import idle
@@ -44,7 +44,7 @@ async def test_probes_leave_an_empty_store_alone():
 async def test_the_first_call_names_a_member_that_has_not_consented(has_spoken, leader, error):
     """P35."""
     node = Direct()
-    node.handshake.who_lacks = node.service.proposals.who_lacks = lambda feature: Lacking(3, has_spoken)
+    node.handshake.who_lacks = node.service.proposals.who_lacks = lambda feature: MissingFeature(3, has_spoken)
     node.leadership.leader = leader
     call = await node.begin(methods.RANGE, b"k")
     await asyncio.sleep(10)

@@ -7,7 +7,7 @@ import pytest
 
 from paxoskv.grpc.server import Server
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.internal.backlog import Backlog
+from paxoskv.internal.backlog import MemoryBudget
 from paxoskv.internal.scheduler import LoopScheduler
 
 
@@ -18,7 +18,7 @@ class Echo(Server):
         super().__init__(
             self._dispatch,
             {b"/t/stream", b"/t/unread"},
-            Backlog(),
+            MemoryBudget(),
             LoopScheduler(asyncio.get_running_loop(), time.monotonic),
         )
         self.calls, self.cancelled, self.tasks, self.echoed = [], [], [], 0

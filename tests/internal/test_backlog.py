@@ -11,7 +11,7 @@ from paxoskv.internal.backlog import (
     RELAYED_BYTES,
     SMALL_BYTES,
     STALLED_CHECKS,
-    Backlog,
+    MemoryBudget,
     budget_bytes,
     of_node,
 )
@@ -47,7 +47,7 @@ def wait(backlog, meanwhile=lambda: None):
 
 
 def test_stalled_clients_are_disconnected_until_the_rest_fits_and_readers_are_not():
-    backlog = Backlog()
+    backlog = MemoryBudget()
     reader, streamer = Transport(backlog, 20 * MIB), Transport(backlog, MIB, 20 * MIB)
     unsent = Transport(backlog, 0, 20 * MIB)  # the node is still converting its answer
     stalled = [Transport(backlog, 10 * MIB) for _ in range(50)]
@@ -64,14 +64,14 @@ def test_stalled_clients_are_disconnected_until_the_rest_fits_and_readers_are_no
 
 @pytest.mark.parametrize("clients", [1, 3])
 def test_one_client_may_pause_in_the_largest_response(clients):
-    backlog = Backlog()
+    backlog = MemoryBudget()
     paused = [Transport(backlog, 0, 300 * MIB, has_windows=True) for _ in range(clients)]
     wait(backlog)
     assert sum(not one.is_aborted for one in paused) == 1
 
 
 def test_a_burst_is_cut_off_at_once_at_the_upper_limit():
-    backlog = Backlog()
+    backlog = MemoryBudget()
     small = Transport(backlog, MIB)
     for _ in range(1000):
         Transport(backlog, 5 * MIB)
@@ -80,7 +80,7 @@ def test_a_burst_is_cut_off_at_once_at_the_upper_limit():
 
 
 def test_closed_and_drained_connections_count_for_nothing():
-    backlog = Backlog()
+    backlog = MemoryBudget()
     closed, drained = Transport(backlog, MIB, MIB), Transport(backlog, MIB)
     closed.abort()
     drained.buffered_bytes = 0
@@ -99,7 +99,7 @@ def test_the_budget_follows_the_quota():
 
 
 async def test_reservations_wait_in_their_order_and_small_answers_do_not():
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     first = await backlog.reserve(7 * MIB)
     large, modest = (asyncio.create_task(backlog.reserve(size * MIB)) for size in (5, 1))
     await turns()
@@ -112,7 +112,7 @@ async def test_reservations_wait_in_their_order_and_small_answers_do_not():
 
 
 async def test_an_answer_larger_than_the_budget_is_served_alone():
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     with await backlog.reserve(50 * MIB) as reservation:
         assert not backlog.has_room(MIB)
         assert not reservation.grow(1)
@@ -120,7 +120,7 @@ async def test_an_answer_larger_than_the_budget_is_served_alone():
 
 @pytest.mark.parametrize("pause", range(4))
 async def test_a_cancelled_wait_keeps_nothing(pause):
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     first = await backlog.reserve(10 * MIB)
     waiting = asyncio.create_task(backlog.reserve(MIB))
     await turns()
@@ -134,7 +134,7 @@ async def test_a_cancelled_wait_keeps_nothing(pause):
 
 
 async def test_a_stalled_client_is_disconnected_only_if_another_needs_its_room():
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     stalled = Transport(backlog, 9 * MIB)
     wait(backlog)
     assert not stalled.is_aborted
@@ -146,7 +146,7 @@ async def test_a_stalled_client_is_disconnected_only_if_another_needs_its_room()
 
 
 async def test_room_that_a_transport_frees_silently_is_found_before_the_next_check():
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     transport = Transport(backlog, 10 * MIB)
     waiting = asyncio.create_task(backlog.reserve(MIB))
     await turns()
@@ -157,7 +157,7 @@ async def test_room_that_a_transport_frees_silently_is_found_before_the_next_che
 
 
 async def test_a_client_that_reads_is_not_stalled_whichever_look_notices_that():
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     reader = Transport(backlog, 10 * MIB)
     backlog.hold(2 * MIB, lambda: None)
     for _ in range(2 * STALLED_CHECKS):
@@ -169,7 +169,7 @@ async def test_a_client_that_reads_is_not_stalled_whichever_look_notices_that():
 
 
 def test_only_the_regular_checks_make_a_client_stalled():
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     slow = [Transport(backlog, 6 * MIB) for _ in range(3)]
     for _ in range(STALLED_CHECKS):
         backlog.check(is_due=False)
@@ -178,7 +178,7 @@ def test_only_the_regular_checks_make_a_client_stalled():
 
 @pytest.mark.parametrize("how", ["closed", "sent"])
 async def test_all_who_wait_go_on_when_a_connection_frees_their_room(how):
-    backlog, served = Backlog(10 * MIB), []
+    backlog, served = MemoryBudget(10 * MIB), []
     transport = Transport(backlog, 0, 10 * MIB)
     for number in range(3):
         backlog.hold(MIB, lambda number=number: served.append(number))
@@ -190,7 +190,7 @@ async def test_all_who_wait_go_on_when_a_connection_frees_their_room(how):
 
 
 async def test_an_answer_larger_than_the_budget_waits_until_half_of_it_is_free():
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     with await backlog.reserve(5 * MIB) as reservation:
         assert backlog.has_room(50 * MIB)
         reservation.take(1)
@@ -204,7 +204,7 @@ async def test_work_that_waits_runs_one_in_a_turn_and_later_work_keeps_its_place
         backlog.hold(MIB, lambda: served.append("added"))
         raise ZeroDivisionError
 
-    backlog, served, errors = Backlog(10 * MIB), [], []
+    backlog, served, errors = MemoryBudget(10 * MIB), [], []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context["exception"]))
     for work in (lambda: served.append(1), lambda: served.append(2), fail, lambda: served.append(3)):
         backlog.hold(MIB, work)
@@ -215,7 +215,7 @@ async def test_work_that_waits_runs_one_in_a_turn_and_later_work_keeps_its_place
 
 
 def test_a_connection_is_ended_in_its_own_way_and_counts_no_longer():
-    backlog, ended = Backlog(10 * MIB), []
+    backlog, ended = MemoryBudget(10 * MIB), []
     transport = Transport(backlog)
     backlog.add(transport, lambda: ended.append(True))
     backlog.count(transport, 20 * MIB)
@@ -227,7 +227,7 @@ def test_a_connection_is_ended_in_its_own_way_and_counts_no_longer():
 
 
 async def test_a_stalled_client_stays_while_half_of_the_budget_is_free():
-    backlog = Backlog(10 * MIB)
+    backlog = MemoryBudget(10 * MIB)
     larger, smaller = Transport(backlog, 6 * MIB), Transport(backlog, 5 * MIB)
     backlog.hold(5 * MIB, lambda: None)
     for checks in range(STALLED_CHECKS + 2):
@@ -288,7 +288,7 @@ async def test_a_stalled_client_loses_the_spare_room_if_an_ordinary_answer_waits
 
 @pytest.mark.linux
 async def test_a_client_that_reads_only_from_the_buffer_of_the_kernel_is_not_stalled():
-    backlog, loop = Backlog(10 * MIB), asyncio.get_running_loop()
+    backlog, loop = MemoryBudget(10 * MIB), asyncio.get_running_loop()
     with socket.create_server((LOOPBACK, 0)) as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         transport, _ = await loop.create_connection(asyncio.Protocol, *listener.getsockname())
@@ -319,7 +319,7 @@ def test_a_closing_connection_counts_while_it_holds_answers(run, end):
                 transport.abort()
 
     async def close(transport, client):
-        backlog = Backlog(4 * MIB)
+        backlog = MemoryBudget(4 * MIB)
         backlog.add(transport, abort=lambda: None)  # a protocol that has closed its transport does nothing more
         transport.write(bytes(4 * MIB))
         transport.close()

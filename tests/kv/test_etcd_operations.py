@@ -151,11 +151,11 @@ def test_a_shared_lease_is_for_those_who_may_write_all_its_keys():
 
 def test_the_right_to_a_shared_lease_is_checked_once_for_each_interval(monkeypatch):
     """P42."""
-    d, asked, allows = Users(), [], rights.Rights.allows
+    d, asked, allows = Users(), [], rights.Permissions.allows
     d.govern(rights.ALLOW, "ana", b"x", b"", rights.WRITE)
     d.code("ana", (GRANT_WITH, 900, 7, SHARED))
     d.code("ana", ops.txn([], [ops.put(key, b"", 7) for key in (b"a", b"x", b"y", b"z")]))
-    monkeypatch.setattr(rights.Rights, "allows", lambda *given: asked.append(given[3]) or allows(*given))
+    monkeypatch.setattr(rights.Permissions, "allows", lambda *given: asked.append(given[3]) or allows(*given))
     assert d.machine.may_use_lease("ana", 7)
     assert asked == [b"a", b"x"]
 

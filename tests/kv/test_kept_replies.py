@@ -7,7 +7,7 @@ from paxoskv.kv import commands, operations as ops
 from paxoskv.kv.kept_replies import SHARED_BYTES_MIN, KeptReply, opened
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import COMPARE_FAILED, Reply
-from paxoskv.kv.snapshot import Form
+from paxoskv.kv.snapshot import SnapshotKind
 from tests.kv.driver import Driver
 from tests.kv.snapshots import restored
 
@@ -41,14 +41,14 @@ def test_a_listing_takes_a_tenth_of_its_tuples() -> None:
     assert len(KeptReply(reply).packed) < 20_000
 
 
-@pytest.mark.parametrize("form", [Form.WHOLE, Form.OLD])
-def test_a_thousand_replies_that_tell_one_value_hold_it_once_after_a_restart_too(form: Form) -> None:
+@pytest.mark.parametrize("form", [SnapshotKind.WHOLE, SnapshotKind.OLD])
+def test_a_thousand_replies_that_tell_one_value_hold_it_once_after_a_restart_too(form: SnapshotKind) -> None:
     value, limits = bytes(10_000), KvLimits(session_reply_bytes_max=1 << 30)
     d = Driver(limits)
     d.put(b"k", value)
     d.slot(*[commands.write(1, seq, 0, ops.put_with(b"k", b"", options=ops.IF_ABSENT)) for seq in range(2, 1_000)])
     pieces = list(d.machine.snapshot(form))
-    assert sum(map(len, pieces)) < 100_000 or form is Form.OLD
+    assert sum(map(len, pieces)) < 100_000 or form is SnapshotKind.OLD
     other = restored(pieces, limits)
     kept = [one for one in other._sessions._by_activity[1].replies.values() if isinstance(one, KeptReply)]
     assert len(kept) == 998
@@ -57,7 +57,7 @@ def test_a_thousand_replies_that_tell_one_value_hold_it_once_after_a_restart_too
     (reply,) = other.apply(other.applied_slot + 1, retry)
     assert (reply[0], reply[3][0]) == (COMPARE_FAILED, value)
     assert other._sessions._by_activity[1].reply_bytes == d.machine._sessions._by_activity[1].reply_bytes
-    again = [msgpack.unpackb(piece) for piece in other.snapshot(Form.WHOLE)]
+    again = [msgpack.unpackb(piece) for piece in other.snapshot(SnapshotKind.WHOLE)]
     assert sum(isinstance(item, bytes) and len(item) == 10_000 for piece in again for item in piece) == 1
 
 

@@ -14,7 +14,7 @@ from paxoskv.kv.gate import admit
 from paxoskv.kv.growth import is_essential
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.schema import Origin
-from paxoskv.kv.snapshot import Form, Verification
+from paxoskv.kv.snapshot import SnapshotKind, Verification
 from tests.kv.driver import Driver, restored
 
 pytestmark = pytest.mark.core
@@ -83,7 +83,7 @@ def test_the_lease_lasts_its_ttl_and_keeps_its_origin_through_renewals_and_snaps
         verification.take(piece)
     verification.end()
     assert restored(pieces).origin(9) == Origin(*ORIGIN)
-    assert restored(kv.machine.snapshot(Form.CONTENTS)).origin(9) is None, "released versions take backups"
+    assert restored(kv.machine.snapshot(SnapshotKind.CONTENTS)).origin(9) is None, "released versions take backups"
     kv.advance(5000)
     assert kv.machine.keys == 1
     kv.advance(1)

@@ -92,7 +92,7 @@ def test_an_empty_line_has_no_holder():
 @pytest.mark.parametrize("other_writes", [0, 20])
 def test_the_order_of_a_line_follows_a_change_that_keeps_its_length(monkeypatch, other_writes):
     monkeypatch.setattr(lines, "AHEAD_MAX", 1)
-    store, orders = Store(KvLimits()), line_orders.LineOrders()
+    store, orders = Store(KvLimits()), line_orders.WaitQueueIndex()
     a, b, c = keys = [b"n/.lock/a", b"n/.lock/b", b"n/.lock/c"]
     for key in keys:
         store.put(key, b"")
@@ -106,7 +106,7 @@ def test_the_order_of_a_line_follows_a_change_that_keeps_its_length(monkeypatch,
 def test_only_the_orders_of_the_latest_lines_are_kept(monkeypatch):
     monkeypatch.setattr(lines, "AHEAD_MAX", 1)
     monkeypatch.setattr(line_orders, "KEYS_MAX", 4)
-    store, orders = Store(KvLimits()), line_orders.LineOrders()
+    store, orders = Store(KvLimits()), line_orders.WaitQueueIndex()
     directories = [b"a/.lock/", b"b/.lock/", b"c/.lock/"]
     for directory in directories:
         store.put(directory + b"1", b"")

@@ -16,7 +16,7 @@ from paxoskv.client import ops as client_ops
 from paxoskv.kv import commands, execution, operations as ops
 from paxoskv.kv.commands import COMPACT, EXTEND, GRANT, KEEP_ALIVE, REVOKE, BadCommand
 from paxoskv.kv.gate import admit, as_tuple, decode_command
-from paxoskv.kv.growth import Growth
+from paxoskv.kv.growth import GrowthEstimator
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import (
@@ -87,7 +87,7 @@ def test_every_operation_is_in_the_random_logs_and_counts_toward_the_quota_and_t
     random, machine = Random(1), Machine(KvLimits())
     drawn = [logs.operation(random) for _ in range(500)]
     decoded = [decode_command(commands.write(1, 1, 0, one)) for one in drawn if OPERATIONS[one[0]].writes]
-    growing = {one.op for one in decoded if Growth(machine.store, machine.rights).of(one) > 0}
+    growing = {one.op for one in decoded if GrowthEstimator(machine.store, machine.rights).of(one) > 0}
     steps = [kind for op, kind in OPERATIONS.items() if op != commands.CAS]
     lacking = {
         "tests/kv/logs.py": [one.name for one in steps if one.op not in {op for op, *_ in drawn}],

@@ -7,7 +7,7 @@ import pytest
 
 from paxoskv.kv import commands, operations as ops, quota, rights
 from paxoskv.kv.gate import decode_command, read
-from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential
+from paxoskv.kv.growth import GROWTH_MAX, GrowthEstimator, is_essential
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.quota import GROUP_BYTES, Usage
@@ -83,7 +83,7 @@ def test_no_slot_adds_more_than_its_estimate_and_a_loaded_state_counts_the_same(
         return usage.keys_bytes + usage.leases_bytes - GROUP_BYTES * (len(store._leased) + len(store._named))
 
     for slot, value in enumerate(random_log(seed), 1):
-        before, growth = size(), Growth(machine.store, machine.rights)
+        before, growth = size(), GrowthEstimator(machine.store, machine.rights)
         estimate = sum(map(growth.of, read(slot, value).commands))
         machine.apply(slot, value)
         assert size() - before <= estimate + 20, f"slot {slot}"  # the digits of a counter
@@ -104,7 +104,7 @@ def growths(*operations):
     for name in (b"a", b"b"):
         driver.put(name, bytes(100))
     driver.put(b"n", b"9")
-    growth = Growth(driver.machine.store, driver.machine.rights)
+    growth = GrowthEstimator(driver.machine.store, driver.machine.rights)
     return [growth.of(decode_command(commands.write(1, 9, 0, one))) for one in operations]
 
 
@@ -145,7 +145,7 @@ def test_only_the_keys_that_coordinate_programs_are_essential(operation, expecte
 
 def test_the_cache_of_permissions_is_bounded(monkeypatch):
     monkeypatch.setattr(rights, "COVERED_MAX", 3)
-    known = rights.Rights()
+    known = rights.Permissions()
     known.change(None, (rights.ALLOW, "r", b"a", b"b", rights.READ))
     for name in "abcdefgh":
         known.change(None, (rights.SET_USER, name, b"", b""))

@@ -11,18 +11,8 @@ from paxoskv.kv import commands, operations, rights
 from paxoskv.kv.gate import FEATURES, admit, features_needed
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, DENIED, NO_SUCH_USER
-from paxoskv.kv.rights import (
-    ADMIN,
-    ALLOW,
-    COPY,
-    DROP_ROLE,
-    ENFORCE,
-    GIVE,
-    SET_PASSWORD,
-    SET_USER,
-    Rights,
-)
-from paxoskv.kv.snapshot import Form
+from paxoskv.kv.rights import ADMIN, ALLOW, COPY, DROP_ROLE, ENFORCE, GIVE, SET_PASSWORD, SET_USER, Permissions
+from paxoskv.kv.snapshot import SnapshotKind
 from tests.kv.users import LIMITS, Client
 
 pytestmark = pytest.mark.core
@@ -50,14 +40,14 @@ def test_a_refused_change_leaves_no_secret_behind() -> None:
 def test_a_slot_full_of_changes_reads_the_rules_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """It read them after each change: a thousand intervals in one slot held up every node for half a minute."""
     root, reads = Client(Machine(LIMITS)), 0
-    rules = Rights._rules
+    rules = Permissions._rules
 
-    def counted(self: Rights) -> list[tuple[Any, ...]]:
+    def counted(self: Permissions) -> list[tuple[Any, ...]]:
         nonlocal reads
         reads += 1
         return rules(self)
 
-    monkeypatch.setattr(Rights, "_rules", counted)
+    monkeypatch.setattr(Permissions, "_rules", counted)
     actions = [(ALLOW, "r", b"%04d" % number, b"%04d+" % number, 1) for number in range(1000)]
     assert root.govern((SET_USER, "root", b"v", b"s"), *actions) == APPLIED
     root.machine.digest()
@@ -106,7 +96,7 @@ def test_owners_are_the_same_after_a_restart(seed: int) -> None:
 
 def test_an_interval_is_found_among_many() -> None:
     """As by looking at each, also one that ends before it begins: old logs hold such commands."""
-    random, held = Random(3), Rights()
+    random, held = Random(3), Permissions()
     held.change(None, (SET_USER, "ana", b"", b""))
     bounds = sorted(random.sample(range(1000), 60))
     for start, end in zip(bounds[::2], bounds[1::2], strict=True):
@@ -157,13 +147,13 @@ def test_the_right_to_take_backups_waits_for_all_members() -> None:
 def test_a_snapshot_for_a_backup_omits_the_token_secrets() -> None:
     machine, secret = Machine(LIMITS), bytes(range(32))
     Client(machine).govern((SET_USER, "root", b"verifier", secret))
-    found = {form: secret in b"".join(machine.snapshot(form)) for form in Form}
-    assert found == {Form.WHOLE: True, Form.OLD: True, Form.CONTENTS: False}
+    found = {form: secret in b"".join(machine.snapshot(form)) for form in SnapshotKind}
+    assert found == {SnapshotKind.WHOLE: True, SnapshotKind.OLD: True, SnapshotKind.CONTENTS: False}
 
 
 def test_a_new_password_beside_the_old_one_ends_nothing() -> None:
     """Programs go on, until nobody needs the old one any more."""
-    state = Rights()
+    state = Permissions()
     state.change(None, (SET_USER, "ana", b"old", b"s"))
     epoch = state.epoch_of("ana")
     assert state.change(None, (SET_PASSWORD, "ana", b"new", 3)) == APPLIED
@@ -178,7 +168,7 @@ def test_a_new_password_beside_the_old_one_ends_nothing() -> None:
 
 
 def test_an_ordinary_user_can_change_only_its_own_existing_password() -> None:
-    state = Rights()
+    state = Permissions()
     for user, verifier in (("root", b"r"), ("ana", b"a"), ("machine", b"")):
         state.change(None, (SET_USER, user, verifier, b"s"))
     state.change(None, (GIVE, "root", ADMIN))

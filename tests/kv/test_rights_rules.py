@@ -5,11 +5,11 @@ from itertools import combinations, product
 import pytest
 
 from paxoskv.kv import commands, rights
-from paxoskv.kv.access import Lack, lack_of
+from paxoskv.kv.access import MissingPermission, lack_of
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.operations import BadCommand
 from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
-from paxoskv.kv.rights import ADD_ROLE, ADD_USER, ADMIN, ALLOW, COPY, GIVE, READ, SET_PASSWORD, SET_USER, Rights
+from paxoskv.kv.rights import ADD_ROLE, ADD_USER, ADMIN, ALLOW, COPY, GIVE, READ, SET_PASSWORD, SET_USER, Permissions
 
 pytestmark = pytest.mark.core
 
@@ -23,7 +23,7 @@ START = [
 
 
 def after(*actions):
-    state = Rights()
+    state = Permissions()
     assert {state.change("root", action) for action in (*START, *actions)} == {APPLIED}
     return state
 
@@ -97,28 +97,28 @@ def test_a_costly_verifier_needs_its_feature():
 
 
 def test_all_roles_that_back_up_survive_a_snapshot():
-    loaded = Rights()
+    loaded = Permissions()
     loaded.take(after((COPY, "one", 1), (COPY, "two", 1)).held())
     assert loaded.copiers == {"one", "two"}
 
 
 def test_a_restored_cluster_has_its_own_secret_and_only_the_owners_of_leases():
     state = after()
-    state.own("ana", Rights.SESSION, 1)
-    state.own("ana", Rights.LEASE, 2)
+    state.own("ana", Permissions.SESSION, 1)
+    state.own("ana", Permissions.LEASE, 2)
     heir = state.inherited(b"restored")
-    assert (heir.owners, len(heir.secret)) == ({(Rights.LEASE, 2): "ana"}, 32)
+    assert (heir.owners, len(heir.secret)) == ({(Permissions.LEASE, 2): "ana"}, 32)
     assert heir.secret != state.inherited(b"another").secret
-    assert Rights().inherited(b"restored").secret == b""
+    assert Permissions().inherited(b"restored").secret == b""
 
 
 @pytest.mark.parametrize(
     ("user", "encoded", "lack"),
     [
-        ("ben", commands.open_session(), Lack()),
+        ("ben", commands.open_session(), MissingPermission()),
         ("root", commands.compact(1, 1, 0, 1), None),
-        ("ana", commands.compact(1, 1, 0, 1), Lack()),
-        ("ana", commands.govern(1, 1, 0, (SET_PASSWORD, "root", b"new", 0)), Lack()),
+        ("ana", commands.compact(1, 1, 0, 1), MissingPermission()),
+        ("ana", commands.govern(1, 1, 0, (SET_PASSWORD, "root", b"new", 0)), MissingPermission()),
         ("ana", commands.govern(1, 1, 0, (SET_PASSWORD, "ana", b"new", 0)), None),
     ],
 )
@@ -157,9 +157,9 @@ def test_owners_are_forgotten_and_digested_as_in_earlier_releases():
     """Members of two releases compare their digests during an upgrade."""
     state, counts = after(), []
     for lease in range(1, 10):
-        state.own("ana", Rights.LEASE, lease)
+        state.own("ana", Permissions.LEASE, lease)
         counts.append(len(state.owners))
         if lease == 5:
-            state.end(Rights.LEASE, 1)
+            state.end(Permissions.LEASE, 1)
     assert counts == [1, 2, 3, 4, 5, 6, 7, 7, 8]
     assert state.contents() == (15372441134494169664, 9233922889768416979)

@@ -129,7 +129,7 @@ def test_the_log_has_every_kind_of_command(lived):
     kinds = {step.op for command in lived.log for step in with_steps(command)}
     kinds |= {commands.ON_BEHALF for command in lived.log if command.user}
     assert schema.KINDS.keys() - kinds == {commands.EXTEND}, "only a cluster with a member of the first release logs it"
-    assert {one.action[0] for one in lived.log if isinstance(one, schema.Govern)} == rights._ACTIONS.keys()
+    assert {one.action[0] for one in lived.log if isinstance(one, schema.AuthCommand)} == rights._ACTIONS.keys()
     assert {one.limit for one in lived.log if isinstance(one, schema.SetLimit)} == set(get_args(Settable))
 
 
@@ -153,7 +153,7 @@ NOT_STORED = {
     " _segment_events_max _tail dropped_bytes holds",
     "Leases": "_walk",
     "Sessions": "_known _limits _values",
-    "Rights": "_covered _ended _owned _owned_count _ruled",
+    "Permissions": "_covered _ended _owned _owned_count _ruled",
 }
 """Settings, indexes, caches and work in progress, by class. No checkpoint has them."""
 

@@ -13,16 +13,16 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.peers.messages import FORWARDED, PeerMessage
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.messages import (
-    Ability,
     Accept,
     Accepted,
     CatchUp,
     DiskState,
-    Full,
+    Eligibility,
     Heartbeat,
     HeartbeatAck,
     Learn,
     Message,
+    NoDiskSpace,
     Prepare,
     PreVote,
     PreVoteReply,
@@ -63,8 +63,8 @@ messages = st.one_of(
     st.builds(ReadIndex, numbers),
     st.builds(ReadIndexReply, numbers, ballots, numbers, numbers),
     st.builds(TimeoutNow, ballots, numbers, numbers, numbers),
-    st.builds(Full, ballots),
-    st.builds(Ability, st.builds(DiskState, *[st.booleans()] * 3), st.lists(numbers, max_size=5).map(tuple)),
+    st.builds(NoDiskSpace, ballots),
+    st.builds(Eligibility, st.builds(DiskState, *[st.booleans()] * 3), st.lists(numbers, max_size=5).map(tuple)),
 )
 trees = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats() | st.binary() | st.text(),

@@ -14,7 +14,7 @@ import pytest
 import uvloop
 
 from paxoskv.net import dialling
-from paxoskv.net.dialling import Dialler, Patience
+from paxoskv.net.dialling import Dialler, StallAwareTimeout
 from paxoskv.node.runtime.ports import bind
 from tests.support import LOOPBACK, PortLease, eventually
 from tests.virtual_time import NOW, on_virtual_time
@@ -223,11 +223,11 @@ async def test_an_answer_may_take_longer_than_a_connection() -> None:
 @on_virtual_time
 async def test_our_own_delay_is_no_silence_of_others() -> None:
     """A busy program would give up connections that are nearly made, and make itself busier."""
-    async with Patience(0.3):
+    async with StallAwareTimeout(0.3):
         NOW.now_s += 0.5
         await asyncio.sleep(0.05)
     with pytest.raises(TimeoutError):
-        async with Patience(0.05):
+        async with StallAwareTimeout(0.05):
             await asyncio.sleep(10)
 
 

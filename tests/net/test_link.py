@@ -13,7 +13,7 @@ from paxoskv.internal.sockets import TCP_RTO_MAX_MS
 from paxoskv.net import dialling, protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from paxoskv.net.link import PeerLink
-from paxoskv.net.peering import Hello, Life, Refused, decode_hello, encode_refusal
+from paxoskv.net.peering import Hello, Incarnation, Refused, decode_hello, encode_refusal
 from tests.support import LOOPBACK, PortLease, can_bind, eventually, stop_listening
 from tests.virtual_time import on_virtual_time
 
@@ -179,7 +179,7 @@ async def test_a_peer_whose_port_is_closed_is_gone_and_found_again(link: PeerLin
 
 @pytest.mark.parametrize("forgotten", [None, HELLO.life])
 async def test_a_refusal_is_told_with_what_the_peer_knows_of_us(
-    link: PeerLink, owner: Owner, peer: Peer, forgotten: Life | None
+    link: PeerLink, owner: Owner, peer: Peer, forgotten: Incarnation | None
 ) -> None:
     peer.greeting = frame(encode_refusal("wrong cluster", forgotten))
     await eventually(lambda: owner.events)
@@ -201,7 +201,7 @@ async def test_a_host_that_no_resolver_takes_is_a_peer_out_of_reach(
 
 async def test_a_refusal_of_an_earlier_hello_is_ignored(link: PeerLink, owner: Owner, peer: Peer) -> None:
     """P31: a late copy of the earlier hello arrived first. Accepting its refusal would end this node for good."""
-    peer.greeting = frame(encode_refusal("lost its memory", Life(HELLO.incarnation, HELLO.seq - 1)))
+    peer.greeting = frame(encode_refusal("lost its memory", Incarnation(HELLO.incarnation, HELLO.seq - 1)))
     await eventually(lambda: len(peer.hellos) >= 2)
     assert owner.events == []
     peer.greeting = frame(WELCOME.encode())

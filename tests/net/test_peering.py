@@ -20,7 +20,7 @@ from paxoskv.net.peering import (
     REJOIN,
     Announcement,
     Hello,
-    Life,
+    Incarnation,
     Refused,
     Request,
     decode_hello,
@@ -29,7 +29,7 @@ from paxoskv.net.peering import (
 )
 from paxoskv.net.protocol import ProtocolError, encode
 
-LIVES = {1: Life("life-1", 8), 3: Life("life-3", 5)}
+LIVES = {1: Incarnation("life-1", 8), 3: Incarnation("life-3", 5)}
 THIRD = Announcement(5, frozenset({"b", "c"}), "127.0.0.1:7303", "http://127.0.0.1:7503")
 HELLO = Hello("c1", 1, "life-1", "127.0.0.1:7301", 2, LIVES, 9, frozenset({"a", "b"}), announcements={3: THIRD})
 FIELDS = protocol.decode(HELLO.encode())
@@ -44,7 +44,7 @@ NUMBERS = st.integers(0, NUMBER_MAX)
         st.text(max_size=40),
         st.text(max_size=40),
         NUMBERS,
-        st.dictionaries(NUMBERS, st.builds(Life, st.text(max_size=40), NUMBERS), max_size=8),
+        st.dictionaries(NUMBERS, st.builds(Incarnation, st.text(max_size=40), NUMBERS), max_size=8),
         NUMBERS,
         st.frozensets(st.text(max_size=40), max_size=8),
     )
@@ -65,7 +65,7 @@ def test_the_encoding_of_a_hello_does_not_depend_on_the_order_of_known_peers() -
 
 def test_a_hello_of_the_largest_cluster_fits_in_a_hello() -> None:
     """Nine nodes, incarnations and cluster ids of 32 characters, the longest numbers."""
-    known = {node: Life("f" * 32, NUMBER_MAX) for node in range(1, 10)}
+    known = {node: Incarnation("f" * 32, NUMBER_MAX) for node in range(1, 10)}
     hello = Hello("c" * 32, 9, "f" * 32, "a-host-with-a-long-name.example.org:65535", 8, known, NUMBER_MAX)
     assert len(hello.encode()) < HELLO_FRAME_BYTES_MAX / 2
 
@@ -76,7 +76,7 @@ def test_a_hello_of_the_largest_cluster_fits_in_a_hello() -> None:
         replace(HELLO, cluster="c" * 65),
         replace(HELLO, incarnation="f" * 65),
         replace(HELLO, client_endpoint="h" * 301),
-        replace(HELLO, known={3: Life("f" * 65, 5)}),
+        replace(HELLO, known={3: Incarnation("f" * 65, 5)}),
         replace(HELLO, features=frozenset(["f" * 65])),
     ],
     ids=["cluster", "incarnation", "endpoint", "known life", "feature"],
@@ -87,8 +87,8 @@ def test_names_are_bounded(hello: Hello) -> None:
         decode_hello(hello.encode())
 
 
-@pytest.mark.parametrize("forgotten", [None, Life("a life", 7)])
-def test_a_refusal_carries_its_reason_and_the_forgotten_incarnation(forgotten: Life | None) -> None:
+@pytest.mark.parametrize("forgotten", [None, Incarnation("a life", 7)])
+def test_a_refusal_carries_its_reason_and_the_forgotten_incarnation(forgotten: Incarnation | None) -> None:
     with pytest.raises(Refused, match=r"^the wrong cluster$") as caught:
         decode_hello(encode_refusal("the wrong cluster", forgotten))
     assert caught.value.forgotten == forgotten

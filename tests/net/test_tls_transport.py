@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from paxoskv.internal.backlog import Backlog
+from paxoskv.internal.backlog import MemoryBudget
 from paxoskv.net import tls_transport
 from paxoskv.net.frames import frame
 from paxoskv.net.handshakes import TlsServer
@@ -157,7 +157,7 @@ def test_a_client_that_shuts_down_its_side_counts_against_the_budget_until_it_is
 
     async def story(sender, client):
         send_shutdown(client)
-        (backlog := Backlog()).add(sender.transport)
+        (backlog := MemoryBudget()).add(sender.transport)
         sender.transport.write(DATA)
         await eventually(sender.transport.is_closing)
         received = await read(client, len(DATA) // 3)

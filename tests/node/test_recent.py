@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv.internal.histogram import Histogram
-from paxoskv.node.status.recent import SAMPLES, SYNC_SAMPLES, SYNCS_MIN, Recent, Times, footprint
+from paxoskv.node.status.recent import SAMPLES, SYNC_SAMPLES, SYNCS_MIN, ActivitySamples, Times, footprint
 from tests.support import Clock
 
 pytestmark = pytest.mark.core
@@ -17,7 +17,7 @@ class Node:
     def __init__(self, directory):
         self.clock, self.times = Clock(), Times(Histogram(), Histogram(), Histogram())
         self.totals = SimpleNamespace(writes=50, reads=70, usage=SimpleNamespace(used_bytes=1, quota_bytes=8))
-        self.recent = Recent(directory, lambda: self.totals, self.times, self.clock)
+        self.recent = ActivitySamples(directory, lambda: self.totals, self.times, self.clock)
 
     def step(self, seconds=2, writes=0, reads=0):
         """Take a sample, and return the fields of the status."""

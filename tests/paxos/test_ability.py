@@ -10,11 +10,11 @@ three nodes by default. With `phase2=2`, two votes choose a value, and an electi
 
 import pytest
 
-from paxoskv.paxos.ability import READY, Abilities
+from paxoskv.paxos.ability import READY, LeaderEligibility
 from paxoskv.paxos.ballot import NO_BALLOT
 from paxoskv.paxos.connectivity import Connectivity
 from paxoskv.paxos.effects import Effects
-from paxoskv.paxos.messages import Ability, DiskState, Heartbeat, HeartbeatAck
+from paxoskv.paxos.messages import DiskState, Eligibility, Heartbeat, HeartbeatAck
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.timing import Timing
 
@@ -39,14 +39,14 @@ def view_of_node_1(nodes, phase2=None, trip_s=0.0):
     """
     own, *others = nodes.split()
     links = Connectivity(peers=(2, 3, 4, 5), timing=Timing(), first_round=0)
-    abilities = Abilities(node=1, quorums=Quorums.of(range(1, 6), phase2), connectivity=links)
+    abilities = LeaderEligibility(node=1, quorums=Quorums.of(range(1, 6), phase2), connectivity=links)
     number = links.begin_round(NO_BALLOT, commit_slot=0, quorum_peers=2, now=NOW - trip_s, out=Effects())
     for peer, word in enumerate(others, 2):
         links.on_heartbeat(peer, Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=1, connected=word == "rival"), NOW)
         if word != "cut":
             links.on_ack(peer, HeartbeatAck(ballot=NO_BALLOT, round=number, promised=NO_BALLOT), NOW)
         if word not in ("silent", "rival"):
-            abilities.on_report(peer, Ability(disk=DISKS.get(word, READY), able=()), NOW)
+            abilities.on_report(peer, Eligibility(disk=DISKS.get(word, READY), able=()), NOW)
     abilities.update(DISKS[own], NOW)
     return abilities
 
@@ -95,12 +95,12 @@ def test_a_successor_is_another_voter_that_has_not_declined_itself():
 
     # Node 2 names no usable node. Node 1 cannot succeed itself, and node 6 is no member. Node 3 has declined: it has
     # sent a report of its own, in which it does not call itself able.
-    abilities.on_report(2, Ability(disk=READY, able=(1, 3, 6)), NOW)
+    abilities.on_report(2, Eligibility(disk=READY, able=(1, 3, 6)), NOW)
     assert abilities.successor() is None
 
     # Now node 2 names itself and node 4, and the lower number wins. `able_peers` lists only the peers that have made
     # the claim themselves.
-    abilities.on_report(2, Ability(disk=READY, able=(2, 4)), NOW)
+    abilities.on_report(2, Eligibility(disk=READY, able=(2, 4)), NOW)
     assert (abilities.successor(), abilities.able_peers()) == (2, [2])
 
 

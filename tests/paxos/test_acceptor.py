@@ -10,7 +10,7 @@ and return (not rejected, effects). The default value is "x". A long Promise is 
 `compacted_slot` remain only in a snapshot.
 
 An AcceptAgain is an Accept without the value: it refers to the value of the earlier ballot `of`. An acceptor that does
-not have that value answers Lacks. `send_accept_again` proposes the value of LOW under MID.
+not have that value answers ValueNeeded. `send_accept_again` proposes the value of LOW under MID.
 
 A slot is "open" until it is known to be chosen. A `Log` that is created with a `commit_slot` is that of a restarted
 node: its chosen votes are only on disk. The acceptor asks for them with a Load, and gets them in `on_read_back`.
@@ -30,12 +30,12 @@ from paxoskv.paxos.messages import (
     AcceptAgain,
     Accepted,
     Envelope,
-    Lacks,
+    FetchVote,
+    FetchVoteReply,
     Prepare,
     Promise,
-    Recall,
-    Recalled,
     Rejected,
+    ValueNeeded,
 )
 from paxoskv.paxos.plausibility import Implausible
 
@@ -297,7 +297,7 @@ def test_accept_again_that_does_not_match_the_vote_on_disk_asks_for_the_value() 
     acceptor, _ = restarted_acceptor_after(AcceptAgain(ballot=HIGH, slot=3, of=NO_BALLOT, commit_slot=0))
     out = Effects()
     acceptor.on_read_back(VOTES_ON_DISK, out)
-    assert out == Effects(send_now=[Envelope(to=3, message=Lacks(ballot=HIGH, slot=3))])
+    assert out == Effects(send_now=[Envelope(to=3, message=ValueNeeded(ballot=HIGH, slot=3))])
 
     # The leader sends the value itself, which equals the chosen one.
     out = Effects()
@@ -437,14 +437,14 @@ def test_accept_again_for_a_slot_chosen_under_another_ballot_asks_for_the_value(
     log = Log()
     log.record(1, Vote(Ballot(round=1, node=3), b"x"))
     log.choose()
-    assert send_accept_again(log, slot=1) == Effects(send_now=[Envelope(MID.node, Lacks(ballot=MID, slot=1))])
+    assert send_accept_again(log, slot=1) == Effects(send_now=[Envelope(MID.node, ValueNeeded(ballot=MID, slot=1))])
 
 
 @pytest.mark.parametrize("slot", [2, 3, 4, 5])
 def test_accept_again_asks_for_the_value_if_the_acceptor_cannot_read_a_vote(slot: int) -> None:
     """P5: slot 2 is damaged, the chosen slots 3 and 4 are not loaded yet, and slot 5 has no vote."""
     log = Log(commit_slot=1, open_votes={}, faulty=[2], compacted_slot=0, known_slot=4)
-    assert send_accept_again(log, slot) == Effects(send_now=[Envelope(MID.node, Lacks(ballot=MID, slot=slot))])
+    assert send_accept_again(log, slot) == Effects(send_now=[Envelope(MID.node, ValueNeeded(ballot=MID, slot=slot))])
     assert log.votes == {}
 
 
@@ -457,7 +457,7 @@ def test_a_new_vote_repairs_the_damaged_record_of_a_chosen_slot() -> None:
 
 
 def test_recall_answers_only_for_open_and_undamaged_slots() -> None:
-    """P5: a peer that repairs its journal sends Recall to ask for our vote in a slot.
+    """P5: a peer that repairs its journal sends FetchVote to ask for our vote in a slot.
 
     An empty answer means that we have never voted there, which a damaged record cannot show. Slots that we know to be
     chosen are fetched with another message.
@@ -466,8 +466,8 @@ def test_recall_answers_only_for_open_and_undamaged_slots() -> None:
     log = Log(commit_slot=1, open_votes={5: Vote(LOW, b"e")}, faulty=[2, 6], compacted_slot=0, known_slot=4)
     out = Effects()
     for slot in range(1, 8):
-        Acceptor(node=1, log=log, promised=MID, first_answer=0).on_recall(sender=3, msg=Recall(slot=slot), out=out)
-    answers = [Recalled(slot=5, votes=((5, Vote(LOW, b"e")),)), Recalled(slot=7, votes=())]
+        Acceptor(node=1, log=log, promised=MID, first_answer=0).on_recall(sender=3, msg=FetchVote(slot=slot), out=out)
+    answers = [FetchVoteReply(slot=5, votes=((5, Vote(LOW, b"e")),)), FetchVoteReply(slot=7, votes=())]
     assert out == Effects(send_synced=[Envelope(to=3, message=message) for message in answers])
 
 

@@ -23,7 +23,7 @@ from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.leader import Leader
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Envelope, Lacks
+from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Envelope, ValueNeeded
 from paxoskv.paxos.quorum import Quorums
 
 pytestmark = pytest.mark.core
@@ -270,14 +270,14 @@ def test_a_large_recovered_value_is_sent_only_to_a_peer_that_asks_for_it() -> No
 
     # Node 3 answers that it lacks the large value, and gets it.
     node.out = Effects()
-    node.leader.on_lacks(3, Lacks(ballot=OUR_BALLOT, slot=7), node.out)
+    node.leader.on_lacks(3, ValueNeeded(ballot=OUR_BALLOT, slot=7), node.out)
     assert node.out.send_now == [
         Envelope(to=3, message=Accept(ballot=OUR_BALLOT, slot=7, value=large(b"a"), commit_slot=6))
     ]
 
     # After its vote, a duplicate of that request is ignored.
     node.receive_votes(voters=[3], slot=7)
-    node.leader.on_lacks(3, Lacks(ballot=OUR_BALLOT, slot=7), node.out)
+    node.leader.on_lacks(3, ValueNeeded(ballot=OUR_BALLOT, slot=7), node.out)
     assert len(node.out.send_now) == 1
 
 
@@ -298,9 +298,9 @@ def test_a_large_new_value_is_sent_once_and_repeated_only_by_reference() -> None
     )
 
 
-@pytest.mark.parametrize("lacks", [Lacks(ballot=OLD_BALLOT, slot=2), Lacks(ballot=OUR_BALLOT, slot=3)])
-def test_a_request_for_a_value_of_another_ballot_or_not_in_flight_is_ignored(lacks: Lacks) -> None:
-    """P11: `Lacks` asks for the value of a proposal. Only slots 1 and 2 are in flight, under our ballot."""
+@pytest.mark.parametrize("lacks", [ValueNeeded(ballot=OLD_BALLOT, slot=2), ValueNeeded(ballot=OUR_BALLOT, slot=3)])
+def test_a_request_for_a_value_of_another_ballot_or_not_in_flight_is_ignored(lacks: ValueNeeded) -> None:
+    """P11: `ValueNeeded` asks for the value of a proposal. Only slots 1 and 2 are in flight, under our ballot."""
     node = LeadingNode()
     node.propose_recovered_and_noop()
     node.propose(large(b"x"))

@@ -10,7 +10,7 @@ import pytest
 from paxoskv.paxos.ballot import Ballot, Slot, Vote
 from paxoskv.paxos.log import SLOT_AHEAD_MAX, Log
 from paxoskv.paxos.messages import Promise
-from paxoskv.paxos.plausibility import ROUND_JUMP_MAX, Implausible, Plausibility
+from paxoskv.paxos.plausibility import ROUND_JUMP_MAX, Implausible, MessageValidator
 
 pytestmark = pytest.mark.core
 
@@ -35,7 +35,7 @@ def promise(
 
 @pytest.mark.parametrize("owner", [1, 3])
 def test_a_ballot_is_used_by_its_owner_alone(owner: int) -> None:
-    checks = Plausibility(highest_round=0)
+    checks = MessageValidator(highest_round=0)
     checks.check_owner(2, Ballot(round=1, node=2))
     with pytest.raises(Implausible, match="not its own"):
         checks.check_owner(2, Ballot(round=1, node=owner))
@@ -43,7 +43,7 @@ def test_a_ballot_is_used_by_its_owner_alone(owner: int) -> None:
 
 def test_a_ballots_round_may_exceed_the_highest_known_one_only_by_a_limit() -> None:
     """Otherwise one damaged message could use up all rounds, and no node could outbid it."""
-    checks = Plausibility(highest_round=10)
+    checks = MessageValidator(highest_round=10)
 
     # One round too far is refused, and not remembered.
     with pytest.raises(Implausible, match="jumps too far"):
@@ -69,7 +69,7 @@ def test_a_promise_is_plausible_for_every_slot_that_an_acceptor_has_room_for(com
     assert (log.has_room(last), log.has_room(last + 1)) == (True, False)
 
     # A Promise may report votes or damaged records from the first open slot up to `last`. The tuples list slots.
-    checks = Plausibility(highest_round=0)
+    checks = MessageValidator(highest_round=0)
     checks.check_promise(2, promise(votes=(known + 1, last), commit=commit, known=known))
     checks.check_promise(2, promise(faulty=(known + 1, last), commit=commit, known=known))
 

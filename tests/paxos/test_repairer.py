@@ -1,15 +1,15 @@
 """The repairer rewrites damaged journal records, from memory or from peers (P5).
 
 `wanted` lists the slots that must come from a peer. A CatchUp asks a peer that knows the slot to be chosen. If no peer
-does, a Recall asks all of them for their votes, as phase 1 would.
+does, a FetchVote asks all of them for their votes, as phase 1 would.
 
 The fixture `repairer` is node 1 of three. Slot n holds "vn" under BALLOT, which is round 1 of node 2. Slots 1 to 8 are
 chosen, as peers 2 and 3 know. Only slots 7, 8 and the open slot 9 are still in memory. A request counts as lost after
 REPEAT_S.
 
-`on_damaged` reports unreadable records. A Learn answers a CatchUp, and a Recalled answers a Recall; both hold (slot,
-vote) pairs. A SaveVote in `persist` is a rewritten record, and also carries the node's commit slot. The learner's
-`note` records how far a peer knows the log to be chosen.
+`on_damaged` reports unreadable records. A Learn answers a CatchUp, and a FetchVoteReply answers a FetchVote; both hold
+(slot, vote) pairs. A SaveVote in `persist` is a rewritten record, and also carries the node's commit slot. The
+learner's `note` records how far a peer knows the log to be chosen.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import Effects, Load, SaveVote
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import CatchUp, Envelope, Learn, Recall, Recalled
+from paxoskv.paxos.messages import CatchUp, Envelope, FetchVote, FetchVoteReply, Learn
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.repairer import Repairer
 from paxoskv.paxos.timing import Timing
@@ -113,14 +113,14 @@ def damage_slots_that_no_peer_has_committed(repairer: Repairer, *slots: int) -> 
 def test_peers_are_asked_for_their_votes_until_one_knows_the_chosen_value(repairer: Repairer) -> None:
     # No peer knows that slot 5 is chosen, so both are asked for their votes.
     assert damage_slots_that_no_peer_has_committed(repairer, 5) == Effects(
-        send_now=[Envelope(peer, Recall(slot=5)) for peer in (2, 3)]
+        send_now=[Envelope(peer, FetchVote(slot=5)) for peer in (2, 3)]
     )
 
     # Node 3 answers that it has no vote there, so only node 2 is asked again.
-    repairer.on_recalled(3, Recalled(slot=5, votes=()), Effects())
+    repairer.on_recalled(3, FetchVoteReply(slot=5, votes=()), Effects())
     out = Effects()
     repairer.on_timer(now=10.0 + 1.1 * REPEAT_S, out=out)
-    assert out == Effects(send_now=[Envelope(to=2, message=Recall(slot=5))])
+    assert out == Effects(send_now=[Envelope(to=2, message=FetchVote(slot=5))])
 
     # Node 3 then reports the slot as chosen, so an ordinary catch-up will do.
     repairer._learner.note(sender=3, commit_slot=8)
@@ -140,9 +140,9 @@ def test_the_highest_vote_of_enough_peers_has_the_chosen_value(repairer: Repaire
     out = Effects()
     for peer in order:
         assert out == Effects()
-        repairer.on_recalled(peer, Recalled(slot=5, votes=((5, votes[peer]),)), out)
+        repairer.on_recalled(peer, FetchVoteReply(slot=5, votes=((5, votes[peer]),)), out)
         repairer.on_recalled(
-            peer, Recalled(slot=6, votes=((6, Vote(Ballot(round=9, node=3), b"of another slot")),)), out
+            peer, FetchVoteReply(slot=6, votes=((6, Vote(Ballot(round=9, node=3), b"of another slot")),)), out
         )
     assert out == Effects(persist=[SaveVote(slot=5, vote=Vote(BALLOT, b"v5"), commit_slot=8)])
     assert repairer.wanted == []
@@ -157,13 +157,13 @@ def test_recalled_votes_of_one_slot_do_not_count_for_the_next(repairer: Repairer
     # The votes of both peers repair slot 5.
     out = Effects()
     for peer in (2, 3):
-        repairer.on_recalled(peer, Recalled(slot=5, votes=((5, Vote(BALLOT, b"v5")),)), out)
+        repairer.on_recalled(peer, FetchVoteReply(slot=5, votes=((5, Vote(BALLOT, b"v5")),)), out)
     assert repairer.wanted == [6]
 
     # Both are asked again for slot 6, and one answer is not enough.
     repairer.on_timer(now=10.0, out=out)
-    assert out.send_now == [Envelope(peer, Recall(slot=6)) for peer in (2, 3)]
-    repairer.on_recalled(2, Recalled(slot=6, votes=((6, Vote(BALLOT, b"v6")),)), out)
+    assert out.send_now == [Envelope(peer, FetchVote(slot=6)) for peer in (2, 3)]
+    repairer.on_recalled(2, FetchVoteReply(slot=6, votes=((6, Vote(BALLOT, b"v6")),)), out)
     assert repairer.wanted == [6]
 
 
@@ -215,7 +215,7 @@ def test_current_members_are_not_asked_for_votes_in_slots_of_earlier_members(rep
     # If their membership begins with slot 6 instead, they are asked.
     repairer.on_members(first_slot=6, quorums=Quorums.of([1, 4, 5]))
     repairer.on_timer(now=10.0 + 2 * REPEAT_S, out=out)
-    assert out.send_now == [Envelope(peer, Recall(slot=6)) for peer in (4, 5)]
+    assert out.send_now == [Envelope(peer, FetchVote(slot=6)) for peer in (4, 5)]
 
 
 def test_votes_recalled_before_a_membership_change_are_discarded() -> None:
@@ -225,14 +225,14 @@ def test_votes_recalled_before_a_membership_change_are_discarded() -> None:
     repairer = Repairer(node=1, log=log, learner=learner, timing=Timing(), quorums=Quorums.of([1, 2, 3]))
     out = Effects()
 
-    # No peer is known to have slot 5, so both get a Recall. Node 2 reports a vote that was not chosen.
+    # No peer is known to have slot 5, so both get a FetchVote. Node 2 reports a vote that was not chosen.
     repairer.on_damaged(slots=[5], now=10.0, out=out)
-    repairer.on_recalled(2, Recalled(slot=5, votes=((5, Vote(Ballot(round=1, node=1), b"stale")),)), out)
+    repairer.on_recalled(2, FetchVoteReply(slot=5, votes=((5, Vote(Ballot(round=1, node=1), b"stale")),)), out)
 
     # The members change, and the new node 4 reports no vote. If that counted as the second of two answers, the stale
     # vote would be stored as the chosen value.
     repairer.on_members(first_slot=9, quorums=Quorums.of([1, 4, 5]))
-    repairer.on_recalled(4, Recalled(slot=5, votes=()), out)
+    repairer.on_recalled(4, FetchVoteReply(slot=5, votes=()), out)
     assert out.persist == []
     assert repairer.wanted == [5]
 
@@ -252,11 +252,11 @@ def test_a_repair_waits_while_no_peer_has_reported_a_vote() -> None:
 
     # Two answers are normally enough among four nodes. These hold no vote, so there is no value to store.
     for peer in (2, 3):
-        repairer.on_recalled(peer, Recalled(slot=5, votes=()), out)
+        repairer.on_recalled(peer, FetchVoteReply(slot=5, votes=()), out)
     assert repairer.wanted == [5]
 
     # The third has the value.
-    repairer.on_recalled(4, Recalled(slot=5, votes=((5, Vote(BALLOT, b"v5")),)), out)
+    repairer.on_recalled(4, FetchVoteReply(slot=5, votes=((5, Vote(BALLOT, b"v5")),)), out)
     assert out.persist == [SaveVote(slot=5, vote=Vote(BALLOT, b"v5"), commit_slot=8)]
 
 

@@ -30,16 +30,16 @@ from paxoskv.paxos.effects import Effects, Note, SavePromise, SaveVote
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.log import SLOT_AHEAD_MAX, Log
 from paxoskv.paxos.messages import (
-    Ability,
     Accept,
     AcceptAgain,
     Accepted,
+    CandidateProgress,
     CatchUp,
     DiskState,
+    Eligibility,
     Envelope,
     Heartbeat,
     HeartbeatAck,
-    Lacks,
     Learn,
     Message,
     Prepare,
@@ -49,7 +49,7 @@ from paxoskv.paxos.messages import (
     ReadIndex,
     ReadIndexReply,
     Rejected,
-    Standing,
+    ValueNeeded,
 )
 from paxoskv.paxos.plausibility import ROUND_JUMP_MAX, Implausible
 from paxoskv.paxos.quorum import Quorums
@@ -520,7 +520,7 @@ def test_a_leader_whose_disk_stands_still_steps_down() -> None:
     # For over eight seconds, the links work and node 2 reports that it is able to lead.
     for ms in range(200, 8_800, 10):
         exchange_heartbeats(replica, NOW + ms / 1000, peers=[2, 3])
-        replica.on_message(sender=2, message=Ability(disk=DiskState(), able=(2,)), now=NOW + ms / 1000)
+        replica.on_message(sender=2, message=Eligibility(disk=DiskState(), able=(2,)), now=NOW + ms / 1000)
     assert role_of(replica) is Role.FOLLOWER
 
 
@@ -611,9 +611,9 @@ def test_a_candidate_whose_process_is_gone_is_awaited_no_more() -> None:
     """P46: a slow phase 1 is protected from rivals only while its candidate lives."""
     replica = new_replica()
 
-    # Node 2 has our promise, and its Standing says that its campaign makes progress. So node 3 is refused.
+    # Node 2 has our promise, and its CandidateProgress says that its campaign makes progress. So node 3 is refused.
     replica.on_message(sender=2, message=Prepare(ballot=LOW, from_slot=1), now=NOW)
-    replica.on_message(sender=2, message=Standing(ballot=LOW), now=NOW)
+    replica.on_message(sender=2, message=CandidateProgress(ballot=LOW), now=NOW)
     assert replica.on_message(sender=3, message=PreVote(attempt=77), now=NOW) == Effects()
 
     # Node 2 dies, and the same PreVote is granted.
@@ -835,7 +835,7 @@ def test_a_leader_confirms_a_read_with_a_round_of_its_own() -> None:
         Prepare(ballot=Ballot(round=5, node=3), from_slot=1),
         Accept(ballot=Ballot(round=5, node=3), slot=1, value=b"x", commit_slot=0),
         AcceptAgain(ballot=Ballot(round=5, node=3), slot=1, of=NO_BALLOT, commit_slot=0),
-        Standing(ballot=Ballot(round=5, node=3)),
+        CandidateProgress(ballot=Ballot(round=5, node=3)),
         # The round is absurdly high.
         Prepare(ballot=Ballot(ROUND_JUMP_MAX + 1, node=2), from_slot=1),
         Accept(ballot=Ballot(round=1 << 62, node=2), slot=1, value=b"x", commit_slot=0),
@@ -891,9 +891,9 @@ def test_the_largest_allowed_jump_of_a_ballots_round_is_promised() -> None:
     assert replica.promised == Ballot(ROUND_JUMP_MAX, node=2)
 
 
-@pytest.mark.parametrize("message", [Lacks(ballot=Ballot(round=1, node=1), slot=1), ReadIndex(request=1)])
+@pytest.mark.parametrize("message", [ValueNeeded(ballot=Ballot(round=1, node=1), slot=1), ReadIndex(request=1)])
 def test_a_former_leader_ignores_requests_for_a_leader(message):
-    """`Lacks` asks the leader for the value of a slot, and `ReadIndex` asks it to confirm a read."""
+    """`ValueNeeded` asks the leader for the value of a slot, and `ReadIndex` asks it to confirm a read."""
     restarted = new_replica(promised=Ballot(round=1, node=1))  # It has led under this ballot, and now follows.
     assert restarted.on_message(sender=2, message=message, now=NOW) == Effects()
 

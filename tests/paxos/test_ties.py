@@ -5,8 +5,8 @@ their node.
 
 They are round 7 of nodes 1, 2 and 3. OTHERS lists ballots that differ from MID only in the node or only in the round.
 `new_acceptor` takes a promise and votes by slot. A handler such as `on_accept` takes the sender first, and puts its
-messages and records into an `Effects`. An AcceptAgain refers to its value by the earlier ballot `of`, and Lacks asks
-for that value. `on_commit` is a leader's notice that the slots up to `commit_slot` are chosen.
+messages and records into an `Effects`. An AcceptAgain refers to its value by the earlier ballot `of`, and ValueNeeded
+asks for that value. `on_commit` is a leader's notice that the slots up to `commit_slot` are chosen.
 
 `new_replica` starts node 1 of three at time 100.0. An empty `Effects()` means that nothing is sent or stored. A CatchUp
 requests chosen values, and a Learn carries them as (slot, vote) pairs.
@@ -31,11 +31,11 @@ from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
     Accepted,
+    CandidateProgress,
     CatchUp,
     Envelope,
     Heartbeat,
     HeartbeatAck,
-    Lacks,
     Learn,
     Message,
     Prepare,
@@ -43,7 +43,7 @@ from paxoskv.paxos.messages import (
     PreVoteReply,
     Promise,
     Rejected,
-    Standing,
+    ValueNeeded,
 )
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import LeaderReads
@@ -134,7 +134,7 @@ def test_a_value_sent_by_reference_must_match_the_exact_ballot(of: Ballot) -> No
     acceptor, out = new_acceptor(MID, {1: Vote(MID, b"x")}), Effects()
     newest = Ballot(round=8, node=9)  # It is above MID and all of OTHERS.
     acceptor.on_accept_again(newest.node, AcceptAgain(ballot=newest, slot=1, of=of, commit_slot=0), out)
-    assert out == Effects(send_now=[Envelope(to=newest.node, message=Lacks(ballot=newest, slot=1))])
+    assert out == Effects(send_now=[Envelope(to=newest.node, message=ValueNeeded(ballot=newest, slot=1))])
 
 
 # Phase 1 (P2c)
@@ -197,7 +197,7 @@ def test_a_leader_ignores_replies_to_another_ballot_of_its_round(other: Ballot) 
 
     # Neither a vote nor a request for the value counts if it names another ballot.
     assert not leader.on_accepted(3, Accepted(ballot=other, slot=1))
-    leader.on_lacks(3, Lacks(ballot=other, slot=1), out)
+    leader.on_lacks(3, ValueNeeded(ballot=other, slot=1), out)
     assert out == Effects()
 
 
@@ -322,21 +322,21 @@ def test_a_higher_promise_of_the_same_round_deposes(role: str, kind: str) -> Non
 
 
 def test_a_node_defers_only_to_the_candidate_that_it_promised() -> None:
-    """P46: a candidate sends Standing while its phase 1 makes progress, so that its acceptors ignore rivals.
+    """P46: a candidate sends CandidateProgress while its phase 1 makes progress, so that its acceptors ignore rivals.
 
     A rival needs consent before it campaigns. It asks with a PreVote, and a PreVoteReply grants it.
     """
     replica = new_replica(promised=MID)
 
-    # A Standing for another ballot of the round blocks nobody.
+    # A CandidateProgress for another ballot of the round blocks nobody.
     for node, ballot in ((1, LOW), (3, HIGH)):
-        replica.on_message(node, Standing(ballot=ballot), now=100.0)
+        replica.on_message(node, CandidateProgress(ballot=ballot), now=100.0)
         assert replica.on_message(sender=3, message=PreVote(attempt=77), now=100.0) == Effects(
             send_now=[Envelope(to=3, message=PreVoteReply(attempt=77))]
         )
 
     # One for the promised ballot blocks the pre-votes of all nodes but that candidate.
-    replica.on_message(sender=2, message=Standing(ballot=MID), now=100.0)
+    replica.on_message(sender=2, message=CandidateProgress(ballot=MID), now=100.0)
     assert replica.on_message(sender=3, message=PreVote(attempt=77), now=100.0) == Effects()
     assert replica.on_message(sender=2, message=PreVote(attempt=77), now=100.0) == Effects(
         send_now=[Envelope(to=2, message=PreVoteReply(attempt=77))]

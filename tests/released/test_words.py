@@ -29,6 +29,12 @@ RENAMED = {
     "ReadAsk": "ReadIndex",
     "ReadAnswer": "ReadIndexReply",
     "TakeOver": "TimeoutNow",
+    "Standing": "CandidateProgress",
+    "Lacks": "ValueNeeded",
+    "Recall": "FetchVote",
+    "Recalled": "FetchVoteReply",
+    "Ability": "Eligibility",
+    "Full": "NoDiskSpace",
 }
 """The names that the classes had in a release, and their names today. Only a message's number is sent."""
 HELLOS = {release: WORDS.pop((release, "Card")) for release in RELEASES}

@@ -18,7 +18,7 @@ from typing import Any
 import paxoskv
 from paxoskv.internal.packing import pack
 from paxoskv.net import codec, protocol
-from paxoskv.net.peering import Hello, InitialState, Life, RosterSnapshot
+from paxoskv.net.peering import Hello, Incarnation, InitialState, RosterSnapshot
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.peers.messages import (
@@ -54,29 +54,29 @@ SAMPLES = (
     messages.PreVote(3),
     messages.PreVoteReply(3),
     messages.Prepare(HIGH, 901, ((902, LOW),)),
-    messages.Standing(HIGH),
+    messages.CandidateProgress(HIGH),
     messages.Promise(HIGH, 1, 901, 900, 903, ((902, Vote(LOW, b"value")),), (903,), 0, 2),
     messages.Accept(HIGH, 901, b"value", 900),
     messages.AcceptAgain(HIGH, 902, LOW, 900),
-    messages.Lacks(HIGH, 902),
+    messages.ValueNeeded(HIGH, 902),
     messages.Accepted(HIGH, 901),
     messages.Rejected(LOW, HIGH),
     messages.CatchUp(901, 903),
     messages.Learn(900, 800, ((901, Vote(LOW, b"value")),)),
-    messages.Recall(902),
-    messages.Recalled(902, ((902, Vote(LOW, b"value")),)),
+    messages.FetchVote(902),
+    messages.FetchVoteReply(902, ((902, Vote(LOW, b"value")),)),
     messages.ReadIndex(5),
     messages.ReadIndexReply(5, HIGH, 900, 899),
     messages.TimeoutNow(HIGH, 12, 900, 2),
-    messages.Full(HIGH),
-    messages.Ability(messages.DiskState(is_full=True), (1, 3)),
+    messages.NoDiskSpace(HIGH),
+    messages.Eligibility(messages.DiskState(is_full=True), (1, 3)),
 )
 """One of each message of the core."""
 
 
 def words() -> dict[str, str]:
     """Return what peers say: each message of the core, and how nodes introduce themselves."""
-    lives = {1: Life("a" * 32, 7), 2: Life("b" * 32, 9)}
+    lives = {1: Incarnation("a" * 32, 7), 2: Incarnation("b" * 32, 9)}
     roll = RosterSnapshot(40, 3, ((1, 0, "127.0.0.1:7401", "a" * 32), (2, 0, "node-2.example:7402", "")))
     more = frozenset({"digests", "users"}), roll, InitialState(0, "d" * 16, True), "http://127.0.0.1:7501"
     card = Hello("c" * 32, 1, "a" * 32, "127.0.0.1:7301", 2, lives, 7, *more)

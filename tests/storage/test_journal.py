@@ -15,7 +15,7 @@ from paxoskv.storage import connection, recovery
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed, VoteDamaged
 from paxoskv.storage.journal import STATEMENT_ROWS_MAX
 from paxoskv.storage.precheck import WAL_NAME
-from paxoskv.storage.records import ADDRESSES, CONFIRMED, CompactionRecord, PeerRecord, Seal, encode_compaction
+from paxoskv.storage.records import ADDRESSES, CONFIRMED, CompactionRecord, PeerRecord, RowChecksums, encode_compaction
 from tests.storage.journals import (
     B1,
     B2,
@@ -271,7 +271,7 @@ async def test_replay_comes_in_bounded_pieces(tmp_path: Path) -> None:
 async def test_replay_begins_after_what_was_compacted(tmp_path: Path) -> None:
     """P15: compacted slots are not missing, and are not skipped in silence either."""
     await written(tmp_path, *(vote(slot) for slot in range(1, 8)))
-    payload, checksum = encode_compaction(Seal(CLUSTER), CompactionRecord(slot=3, seq=99))
+    payload, checksum = encode_compaction(RowChecksums(CLUSTER), CompactionRecord(slot=3, seq=99))
     tamper(tmp_path, "UPDATE meta SET payload = ?, checksum = ? WHERE name = 'compaction'", payload, checksum)
     tamper(tmp_path, "DELETE FROM votes WHERE slot <= 2")
     async with opened(tmp_path) as journal:

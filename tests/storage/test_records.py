@@ -10,7 +10,7 @@ from paxoskv.storage.records import (
     CompactionRecord,
     PeerRecord,
     PromiseRecord,
-    Seal,
+    RowChecksums,
     VoteRecord,
     claimed_seq,
     damaged_slot,
@@ -26,7 +26,7 @@ from paxoskv.storage.records import (
 
 pytestmark = pytest.mark.core
 
-SEAL = Seal("a")
+SEAL = RowChecksums("a")
 NUMBERS = st.integers(0, (1 << 63) - 1)
 RECORD = VoteRecord(7, Vote(Ballot(3, 2), b"some value"), 5, 99)
 
@@ -61,10 +61,10 @@ def test_a_damaged_row_tells_its_slot_only_if_key_and_copy_agree() -> None:
 
 
 def test_rows_of_another_cluster_or_kind_do_not_pass() -> None:
-    assert decode_vote(Seal("b"), encode_vote(SEAL, RECORD)) is None
+    assert decode_vote(RowChecksums("b"), encode_vote(SEAL, RECORD)) is None
     promise = encode_promise(SEAL, PromiseRecord(Ballot(3, 2), 9))
     assert decode_promise(SEAL, promise) == PromiseRecord(Ballot(3, 2), 9)
-    assert decode_promise(Seal("b"), promise) is None
+    assert decode_promise(RowChecksums("b"), promise) is None
     assert decode_compaction(SEAL, promise) is None
     compaction = encode_compaction(SEAL, CompactionRecord(4, 9))
     assert decode_compaction(SEAL, compaction) == CompactionRecord(4, 9)

@@ -6,12 +6,20 @@ import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.paxos.ballot import Ballot, Slot, Vote
-from paxoskv.storage.records import CompactionRecord, PromiseRecord, Row, Seal, VoteRecord, decode_vote, encode_vote
+from paxoskv.storage.records import (
+    CompactionRecord,
+    PromiseRecord,
+    Row,
+    RowChecksums,
+    VoteRecord,
+    decode_vote,
+    encode_vote,
+)
 from paxoskv.storage.scan import SEQ_AHEAD_MAX, Recovered, Scan, SlotUnknown
 
 pytestmark = pytest.mark.core
 
-SEAL = Seal("a")
+SEAL = RowChecksums("a")
 B1, B2 = Ballot(1, 1), Ballot(2, 2)
 
 

@@ -7,14 +7,14 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from paxoskv.grpc.protobuf import Parts
-from paxoskv.internal.backlog import Backlog
+from paxoskv.internal.backlog import MemoryBudget
 from paxoskv.web import calls, websocket
 from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
 
 
 @pytest.fixture
 def backlog():
-    return Backlog()
+    return MemoryBudget()
 
 
 @pytest.fixture

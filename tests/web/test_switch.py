@@ -10,7 +10,7 @@ import pytest
 from paxoskv.grpc.http2 import PREFACE
 from paxoskv.node.config import NodeConfig
 from paxoskv.web import server
-from paxoskv.web.server import ADVICE_S, HELD_S, SILENT_S, Switch
+from paxoskv.web.server import ADVICE_S, HELD_S, SILENT_S, ProtocolDetector
 from tests.node.live import LiveNode, idle
 from tests.virtual_time import NOW, on_virtual_time
 
@@ -20,7 +20,7 @@ class Connection:
 
     def __init__(self, prepared=None):
         self.transport, self.protocol, self.chosen, self.undecided = Mock(is_closing=lambda: False), Mock(), [], set()
-        self.switch = Switch(self._choose, lambda is_grpc: prepared, self.undecided, lambda: True)
+        self.switch = ProtocolDetector(self._choose, lambda is_grpc: prepared, self.undecided, lambda: True)
         self.switch.connection_made(self.transport)
 
     def _choose(self, transport, is_grpc):

@@ -18,7 +18,7 @@ from paxoskv.cli.common.options import TIMEOUT_S, as_user, output_option
 from paxoskv.cli.common.output import OutputLost, print_message, print_result
 from paxoskv.cli.diagnose import status
 from paxoskv.cli.local import layout as files, members, processes, startup
-from paxoskv.cli.local.foreground import Narrator, follow
+from paxoskv.cli.local.foreground import EventPrinter, follow
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, with_processes
 from paxoskv.client.admin import survey
@@ -325,7 +325,7 @@ def _reporting_survivors(layout: Layout) -> Iterator[list[Started]]:
 
 def _in_foreground(layout: Layout, started: list[Started], as_json: bool) -> int:
     """Report events until Ctrl-C or until stdout is closed, and then stop every node."""
-    narrator, endpoints, directory = Narrator(as_json), layout.endpoints, str(layout.directory)
+    narrator, endpoints, directory = EventPrinter(as_json), layout.endpoints, str(layout.directory)
     text = f"starting {len(started)} nodes, data and logs in {directory}, clients connect to {','.join(endpoints)}"
     try:
         narrator.print(text, "started", endpoints=endpoints, directory=directory)

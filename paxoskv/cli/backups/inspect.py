@@ -20,7 +20,7 @@ from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document, print_result, table
 from paxoskv.client_config.choices import FILE_NAME
 from paxoskv.node.config import ConfigError, NodeConfig, load
-from paxoskv.node.process.offline import Found, VoteFound, examine
+from paxoskv.node.process.offline import DirectoryContents, VoteFound, examine
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
 
@@ -100,7 +100,7 @@ def _show_backup(path: Path, as_json: bool) -> int:
     return DONE
 
 
-def _document(found: Found) -> dict[str, Any]:
+def _document(found: DirectoryContents) -> dict[str, Any]:
     identity, journal, machine = found.identity, found.journal, found.machine
     return {
         "kind": "node",
@@ -128,7 +128,7 @@ def _document(found: Found) -> dict[str, Any]:
     }
 
 
-def _lines(found: Found) -> list[str]:
+def _lines(found: DirectoryContents) -> list[str]:
     """Return the report as lines of text."""
     lines = [str(found.directory)]
     if found.identity is not None:

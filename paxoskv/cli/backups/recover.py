@@ -9,8 +9,8 @@ from pathlib import Path
 
 import click
 
-from paxoskv.backup.draft import Draft
-from paxoskv.backup.schema import Facts
+from paxoskv.backup.draft import BackupWriter
+from paxoskv.backup.schema import BackupMetadata
 from paxoskv.cli.backups.failures import explained
 from paxoskv.cli.backups.inspect import check_directory, configuration_of
 from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
@@ -18,7 +18,7 @@ from paxoskv.cli.common.failures import CORRUPT, DONE, Failure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.signals import interruptible
-from paxoskv.kv.snapshot import Form
+from paxoskv.kv.snapshot import SnapshotKind
 from paxoskv.node.process.rescue import NothingLeft, Rescued, rescue
 from paxoskv.storage.directory import check_finished
 from paxoskv.storage.pieces import Framer, Head
@@ -42,7 +42,7 @@ def recover_command(directory: Path, path: Path, as_json: bool, file: Path | Non
     """
     found = _rescued(directory, file)
     with interruptible(), explained(path), written_to(path, as_json) as whole:
-        facts = _write(found, Draft(whole, overwrite))
+        facts = _write(found, BackupWriter(whole, overwrite))
     if as_json:
         counted = {"revision": facts.revision, "keys": facts.keys, "leases": facts.leases}
         slots = {"commit_slot": found.chosen_slot, "open_slots": found.kept}
@@ -74,13 +74,13 @@ def _rescued(directory: Path, file: Path | None) -> Rescued:
             raise Failure(CORRUPT, "corrupt", f"nothing was recovered: {error}") from None
 
 
-def _write(found: Rescued, draft: Draft) -> Facts:
+def _write(found: Rescued, draft: BackupWriter) -> BackupMetadata:
     """Write the state as a node would send it to a client that asks for a backup."""
     framer = Framer()
     try:
         draft.begin()
         draft.take(framer.begin(Head(found.machine.applied_slot, found.promised)))
-        for piece in chain(found.machine.snapshot(Form.CONTENTS), [b""]):
+        for piece in chain(found.machine.snapshot(SnapshotKind.CONTENTS), [b""]):
             draft.take(b"".join(framer.add(piece)))
         return draft.finish(found.identity.cluster, found.identity.node).facts
     finally:

@@ -11,7 +11,7 @@ from paxoskv.cli.common.output import print_message
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.client import Client
 from paxoskv.client.admin import members
-from paxoskv.client.admin.members import PROMOTE, Copy, Membership
+from paxoskv.client.admin.members import PROMOTE, CopyStatus, Membership
 from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 
@@ -102,10 +102,10 @@ class _Progress:
     def __init__(self) -> None:
         self._least_behind = float("inf")  # since the last copy
         self._copies = 0
-        self._copy: Copy | None = None
+        self._copy: CopyStatus | None = None
         self._most_bytes = 0  # that any copy has received and read
 
-    def advances(self, behind: int | None, copy: Copy | None) -> bool:
+    def advances(self, behind: int | None, copy: CopyStatus | None) -> bool:
         """Take the latest report, and return whether it shows progress."""
         if copy is not None and self._copy_advances(copy):
             self._least_behind = float("inf")
@@ -115,7 +115,7 @@ class _Progress:
             return True
         return False
 
-    def _copy_advances(self, copy: Copy) -> bool:
+    def _copy_advances(self, copy: CopyStatus) -> bool:
         former, self._copy = self._copy, copy
         if former is None or _done_bytes(copy) < _done_bytes(former):
             self._copies += 1
@@ -123,7 +123,7 @@ class _Progress:
         self._most_bytes = max(self._most_bytes, _done_bytes(copy))
         return is_furthest or (copy != former and self._copies <= COPIES_MAX)
 
-    def advice(self, behind: int | None, copy: Copy | None) -> str:
+    def advice(self, behind: int | None, copy: CopyStatus | None) -> str:
         """Return what to do about a learner that makes no progress."""
         if self._copies > COPIES_MAX:
             return f"It has started to copy the state {self._copies} times. Its log says why"
@@ -132,7 +132,7 @@ class _Progress:
         return "It does not gain on the leader. Read its log, and reduce the writes or give it a faster machine"
 
 
-def _done_bytes(copy: Copy) -> int:
+def _done_bytes(copy: CopyStatus) -> int:
     return copy.received_bytes + copy.read_bytes
 
 
@@ -163,7 +163,7 @@ async def _wait_until_caught_up(kv: Client, node: int, patience_s: float) -> Non
         line.end()
 
 
-def _described(behind: int | None, copy: Copy | None) -> str:
+def _described(behind: int | None, copy: CopyStatus | None) -> str:
     if copy is None:
         return "not connected" if behind is None else f"{behind} slots to go"
     if copy.received_bytes >= copy.size_bytes:

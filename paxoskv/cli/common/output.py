@@ -99,7 +99,7 @@ def table(rows: Sequence[Sequence[str]]) -> str:
     return "\n".join(line.rstrip() for line in lines)
 
 
-class Placed(Protocol):
+class OrderedResult(Protocol):
     """Any result of a client call, with its position in the cluster's order."""
 
     @property
@@ -111,7 +111,7 @@ class Placed(Protocol):
         """The position in the log."""
 
 
-def place(result: Placed) -> dict[str, int]:
+def place(result: OrderedResult) -> dict[str, int]:
     """Return the fields that every document of a read or a write ends with."""
     return {"revision": result.revision, "slot": result.slot}
 

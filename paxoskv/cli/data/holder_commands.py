@@ -18,11 +18,11 @@ from paxoskv.client import Client, ops
 from paxoskv.client.recipes.listing import lines_below, lines_of
 from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import PaxoskvError
-from paxoskv.kv.holder_info import VALUE_BYTES, Line, Party
+from paxoskv.kv.holder_info import VALUE_BYTES, HolderOrWaiter, WaitQueueInfo
 from paxoskv.kv.job_runs import JobRun
 from paxoskv.kv.lines import KINDS
 
-Placed = tuple[Line, Party]
+Placed = tuple[WaitQueueInfo, HolderOrWaiter]
 
 
 @click.command("locks")
@@ -36,7 +36,7 @@ def locks_command(client: ClientOptions, prefix: str) -> int:
     waiters. The last run of each job follows.
     """
 
-    async def listed(kv: Client) -> tuple[list[Line], dict[bytes, JobRun]]:
+    async def listed(kv: Client) -> tuple[list[WaitQueueInfo], dict[bytes, JobRun]]:
         return [line async for line in lines_below(kv, os.fsencode(prefix))], await last_runs(kv, os.fsencode(prefix))
 
     found, runs = perform(client, listed)
@@ -104,7 +104,7 @@ async def describe_holders(kv: Client, name: str, kinds: Sequence[str], but: byt
     ]
 
 
-def _parties(lines: Sequence[Line]) -> list[Placed]:
+def _parties(lines: Sequence[WaitQueueInfo]) -> list[Placed]:
     """Return the parties in order of arrival. A client of etcd is in every line, and holds only if it does in all."""
     found: dict[bytes, Placed] = {}
     for line in lines:
@@ -145,13 +145,13 @@ async def _free(kv: Client, chosen: Sequence[Placed]) -> list[Placed]:
     return freed
 
 
-def _line_document(line: Line) -> dict[str, Any]:
+def _line_document(line: WaitQueueInfo) -> dict[str, Any]:
     holders = [_party_document(party, VALUE_BYTES) for party in line.parties if party.is_holder]
     counts = {"holding": line.holding, "waiting": line.waiting}
     return {**blob_field("name", line.name), "kind": line.kind, **counts, "holders": holders}
 
 
-def _party_document(party: Party, value_bytes: int | None = None) -> dict[str, Any]:
+def _party_document(party: HolderOrWaiter, value_bytes: int | None = None) -> dict[str, Any]:
     origin = party.origin
     return {
         **blob_field("value", party.value[:value_bytes]),
@@ -164,7 +164,7 @@ def _party_document(party: Party, value_bytes: int | None = None) -> dict[str, A
     }
 
 
-def _row(line: Line, party: Party) -> Sequence[str]:
+def _row(line: WaitQueueInfo, party: HolderOrWaiter) -> Sequence[str]:
     value = "" if escape(party.value) == _process(line, party) else escape(party.value[:VALUE_BYTES])
     process, since = _process(line, party) or "-", _since(party) or "-"
     return escape(line.name), line.kind, str(party.token), process, since, str(line.waiting), value
@@ -176,7 +176,7 @@ def _run_row(name: bytes, run: JobRun) -> Sequence[str]:
     return escape(name), time_text(run.started_s), f"{run.duration_s:.1f} s", runner, outcome
 
 
-def _described(line: Line, party: Party) -> str:
+def _described(line: WaitQueueInfo, party: HolderOrWaiter) -> str:
     """Return `TOKEN  VALUE  (KIND, PROCESS, since TIME)`. Without a value, the process takes its place."""
     process, since = _process(line, party), _since(party)
     value = escape(party.value) or process
@@ -184,15 +184,15 @@ def _described(line: Line, party: Party) -> str:
     return f"{party.token}  {value}  ({', '.join(filter(None, details))})"
 
 
-def _process(line: Line, party: Party) -> str:
+def _process(line: WaitQueueInfo, party: HolderOrWaiter) -> str:
     if party.origin is not None:
         return f"{escape(party.origin.host)} process {party.origin.process}"
     return f"etcd client {escape(party.key)}" if _is_etcds(line, party) else ""
 
 
-def _is_etcds(line: Line, party: Party) -> bool:
+def _is_etcds(line: WaitQueueInfo, party: HolderOrWaiter) -> bool:
     return not party.key.startswith(line.name + b"/.")
 
 
-def _since(party: Party) -> str:
+def _since(party: HolderOrWaiter) -> str:
     return "" if party.since_s is None else time_text(party.since_s)

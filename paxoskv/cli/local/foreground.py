@@ -27,7 +27,7 @@ LOOK_INTERVAL_S = 0.5
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
-class Narrator:
+class EventPrinter:
     """Prints one line per event: text, or a JSON document with the field `event`."""
 
     def __init__(self, as_json: bool) -> None:
@@ -49,7 +49,7 @@ class Watcher:
     It also follows nodes that another command has restarted.
     """
 
-    def __init__(self, layout: Layout, started: Collection[Started], narrator: Narrator) -> None:
+    def __init__(self, layout: Layout, started: Collection[Started], narrator: EventPrinter) -> None:
         self._layout = layout
         self._children = {item.node: item for item in started}
         self._narrator = narrator
@@ -124,7 +124,7 @@ class Watcher:
             self._narrator.print(text, "ended", node=node, exit_code=code, log=str(child.process.log))
 
 
-async def follow(layout: Layout, started: Collection[Started], narrator: Narrator) -> int:
+async def follow(layout: Layout, started: Collection[Started], narrator: EventPrinter) -> int:
     """Report events until a stop signal, stop every node, and return the exit code.
 
     A second signal kills the nodes that are still running.

@@ -45,7 +45,7 @@ _LOST = {"lost_lease": "a lease or a time to live", "lost_flags": "flags in Cons
 """The attributes of keys that an import cannot preserve. They are counted separately."""
 
 
-class Rules(NamedTuple):
+class ImportOptions(NamedTuple):
     """The options for a file. strip: the prefix to remove from every key. add: the prefix to add."""
 
     overwrite: bool
@@ -120,7 +120,7 @@ def import_command(
     delete = etcd.pop("delete")
     if any(etcd.values()):
         raise click.UsageError("--once, --keep-revision and the --etcd options need --from-etcd.")
-    rules = Rules(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line, keep_ttl)
+    rules = ImportOptions(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line, keep_ttl)
     try:
         if whole or format == import_settings.FORMAT or (format is None and import_settings.is_settings(path)):
             return _import_settings(client, path, rules, is_whole=whole, delete=delete)
@@ -131,7 +131,7 @@ def import_command(
         raise Failure(USAGE, "wrong_file", f"{path} cannot be imported: {error}") from None
 
 
-def _import_settings(client: ClientOptions, path: str, rules: Rules, *, is_whole: bool, delete: bool) -> int:
+def _import_settings(client: ClientOptions, path: str, rules: ImportOptions, *, is_whole: bool, delete: bool) -> int:
     if rules.keep_ttl or rules.skip_leased or rules.strip or rules.from_line > 1:
         raise click.UsageError("--keep-ttl, --skip-leased, --strip-prefix and --from-line do not apply to settings.")
     prefix = layout.to_folder(rules.add)
@@ -153,7 +153,7 @@ def _import_settings(client: ClientOptions, path: str, rules: Rules, *, is_whole
     return _print(client, *perform(client, run))
 
 
-def _import_file(client: ClientOptions, path: str, format: str | None, rules: Rules) -> int:
+def _import_file(client: ClientOptions, path: str, format: str | None, rules: ImportOptions) -> int:
     progress, remarks, skipped = ProgressLine(), Remarks(), Counter[str]()
     with ExitStack() as stack:
         file = _opened(path, stack)
@@ -218,7 +218,7 @@ def _print(client: ClientOptions, work: _Import, warnings: list[str]) -> int:
     return NOT_MET
 
 
-def _chosen(lines: Iterable[Line], rules: Rules, skipped: Counter[str]) -> Iterator[Line]:
+def _chosen(lines: Iterable[Line], rules: ImportOptions, skipped: Counter[str]) -> Iterator[Line]:
     """Yield the lines to import, with their new keys, and count the others by reason. Raises: BadLine."""
     for line in lines:
         if why := _why_skipped(line, rules):
@@ -234,7 +234,7 @@ def _chosen(lines: Iterable[Line], rules: Rules, skipped: Counter[str]) -> Itera
         yield line._replace(key=key)
 
 
-def _why_skipped(line: Line, rules: Rules) -> str | None:
+def _why_skipped(line: Line, rules: ImportOptions) -> str | None:
     if line.number < rules.from_line:
         return f"before line {rules.from_line}"
     if rules.keep_ttl and line.ttl_s is not None:
@@ -279,7 +279,7 @@ class _Import:
     has_lost_ttls: whether --keep-ttl would have preserved something.
     """
 
-    def __init__(self, kv: Store, rules: Rules, progress: ProgressLine) -> None:
+    def __init__(self, kv: Store, rules: ImportOptions, progress: ProgressLine) -> None:
         self.counts: Counter[str] = Counter()
         self.kept: list[bytes] = []
         self.has_lost_ttls = False

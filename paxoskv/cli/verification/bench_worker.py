@@ -29,7 +29,7 @@ from paxoskv.internal.histogram import Histogram
 
 
 @dataclass(slots=True)
-class Tally:
+class WorkerResults:
     """The results of one process. errors: counts by kind. ended_s: when the last operation ended."""
 
     histogram: Histogram = field(default_factory=Histogram)
@@ -59,7 +59,7 @@ async def run_watchers(
     keys: Keys,
     keep_step: Callable[[], Awaitable[float]],
     seconds: float,
-    tally: Tally,
+    tally: WorkerResults,
 ) -> None:
     """Start a watch on each of `clients`, and count their events while the load runs.
 
@@ -79,7 +79,7 @@ def _watch(kind: str, kv: Client, key: bytes) -> Watch:
     return kv.watch(key=key) if kind == "watch one" else kv.watch(PREFIX)
 
 
-async def _count(watch: Watch, start_s: float, seconds: float, tally: Tally) -> None:
+async def _count(watch: Watch, start_s: float, seconds: float, tally: WorkerResults) -> None:
     """Count the events of one watch until it is cancelled or fails."""
     start_ns = round(start_s * 1e9)
     end_ns = start_ns + round(seconds * 1e9)
@@ -126,7 +126,7 @@ class Job:
         return connect(self.endpoints, timeout_s=self.timeout_s, **Access(*self.access).arguments())
 
 
-async def run_client(job: Job, number: int, kv: Client, start_s: float, tally: Tally) -> None:
+async def run_client(job: Job, number: int, kv: Client, start_s: float, tally: WorkerResults) -> None:
     """Wait for the start, then do one operation after the other until the time is over."""
     make = OPERATIONS[job.op]
     operation = make(kv, Keys(job.keys), Random(f"{job.seed}/{number}"), job.value_bytes)
@@ -135,7 +135,7 @@ async def run_client(job: Job, number: int, kv: Client, start_s: float, tally: T
     await _loop(operation, start_ns, start_ns + round(job.seconds * 1e9), tally)
 
 
-async def _loop(operation: Callable[[], Awaitable[Any]], start_ns: int, end_ns: int, tally: Tally) -> None:
+async def _loop(operation: Callable[[], Awaitable[Any]], start_ns: int, end_ns: int, tally: WorkerResults) -> None:
     """Repeat `operation` until `end_ns`. The latency of a failed one counts in the maximum alone.
 
     A process measures at least one. After a pause it would otherwise report that the cluster served nothing. That
@@ -162,9 +162,9 @@ async def _loop(operation: Callable[[], Awaitable[Any]], start_ns: int, end_ns: 
         began_ns = now_ns
 
 
-async def run_job(job: Job) -> Tally:
+async def run_job(job: Job) -> WorkerResults:
     """Run all clients of `job`, in step with the parent. Raises: PaxoskvError if a client cannot connect."""
-    tally = Tally()
+    tally = WorkerResults()
     async with AsyncExitStack() as stack:
         connections = await _connect(job, stack)
         if job.op in WATCH_KINDS:

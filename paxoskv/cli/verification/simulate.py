@@ -22,12 +22,12 @@ from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, Result, Total
 from paxoskv.verification.simulator.plans import saved
 from paxoskv.verification.simulator.plans.shrink import Shrinker
 from paxoskv.verification.simulator.plans.swarm import draw_small
-from paxoskv.verification.simulator.tracing.chronicle import Chronicle
+from paxoskv.verification.simulator.tracing.chronicle import EventRecorder
 from paxoskv.verification.simulator.tracing.marks import never_hit
 from paxoskv.verification.simulator.tracing.page import life_page
 from paxoskv.verification.simulator.tracing.stories import STORIES
 from paxoskv.verification.simulator.tracing.story_page import story_page
-from paxoskv.verification.simulator.tracing.story_stage import Stage
+from paxoskv.verification.simulator.tracing.story_stage import StoryPlayer
 
 MARKS_DEMANDED_FROM_SEEDS = 1_000
 """A run of this many seeds with all faults fails unless it has seen every mark."""
@@ -213,7 +213,7 @@ def _run_one(as_json: bool, plan: Plan, trace: bool, save: Path | None) -> int:
 def _draw_one(as_json: bool, plan: Plan, html: Path) -> int:
     """Run a short plan and draw it. Raises: Failure, before the run, if the page cannot be written."""
     with replaced(html) as page:
-        chronicle = Chronicle()
+        chronicle = EventRecorder()
         result = run_plan(plan, chronicle=chronicle)
         page.write(life_page(chronicle, result))
     document = _one(result) | {"html": str(html), "slots": sorted(chronicle.chosen)}
@@ -228,7 +228,7 @@ def _tell_story(as_json: bool, name: str, html: Path | None) -> int:
         is_given = context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE
         if is_given and {"--story", "--html", "-o"}.isdisjoint(option.opts):
             raise click.UsageError(f"--story cannot be combined with {option.opts[0]}.")
-    story, stage = STORIES[name], Stage()
+    story, stage = STORIES[name], StoryPlayer()
     story.script(stage)
     told = [f"{step.facts} {step.lesson}".strip() for step in stage.steps]
     if html is None:

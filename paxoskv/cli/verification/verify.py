@@ -274,7 +274,7 @@ def run_exhaustive(kind: str, every: int, as_json: bool) -> int:
 
 
 def _syncs(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, Any], str]:
-    def on_point(tally: syncs.Tally) -> None:
+    def on_point(tally: syncs.SyncResults) -> None:
         progress.show(f"verify: {tally.points} of {-(-tally.syncs // every)} kills, {len(tally.violations)} violations")
 
     tally = run_loop(syncs.SyncRun(root, lambda count: range(1, count + 1, every), on_point).run())
@@ -300,7 +300,7 @@ def _syncs(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, An
 
 
 def _bytes(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, Any], str]:
-    def on_progress(tally: flips.Tally) -> None:
+    def on_progress(tally: flips.FlipResults) -> None:
         wrong = len(tally.violations)
         progress.show(f"verify: {tally.flips:,} flips, {tally.real_starts} real starts, {wrong} violations")
 
@@ -321,7 +321,7 @@ def _bytes(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, An
     return document, _bytes_text(tally, outcomes)
 
 
-def _bytes_text(tally: flips.Tally, outcomes: dict[str, int]) -> str:
+def _bytes_text(tally: flips.FlipResults, outcomes: dict[str, int]) -> str:
     lines = [f"{tally.flips:,} of {tally.bytes_in_all:,} bytes were flipped, one at a time:"]
     lines += [f"  {count:7,} {name}" for name, count in outcomes.items()]
     lines += [

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, Self, TypeVar
 
-from paxoskv.backup.draft import Draft, StateDamaged, StateTooNew
+from paxoskv.backup.draft import BackupWriter, StateDamaged, StateTooNew
 from paxoskv.backup.reader import Backup
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.results import BackupResult
@@ -52,7 +52,7 @@ class _Drafting:
     """
 
     def __init__(self, path: Path, overwrite: bool) -> None:
-        self._draft = Draft(path, overwrite)
+        self._draft = BackupWriter(path, overwrite)
         self._jobs: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
         start_real_thread(self._work, "paxoskv-backup")
 
@@ -76,7 +76,7 @@ class _Drafting:
         await self._do(self._draft.take, data)
 
     async def finish(self, connection: Connection) -> Backup:
-        """Verify the draft from this connection's node, and give it its final name. Raises: as `Draft.finish`."""
+        """Verify the draft from this node, and give it its final name. Raises: as `BackupWriter.finish`."""
         return await self._do(self._draft.finish, connection.cluster, connection.node)
 
     async def _do(self, work: Callable[..., T], *args: Any) -> T:

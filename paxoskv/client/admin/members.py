@@ -34,7 +34,7 @@ class Member(NamedTuple):
     behind: int | None
 
 
-class Copy(NamedTuple):
+class CopyStatus(NamedTuple):
     """How far a member is with copying the state of a peer."""
 
     node: int
@@ -53,7 +53,7 @@ class Membership(NamedTuple):
     phase2_quorum: int
     has_settled: bool
     members: tuple[Member, ...]
-    copies: tuple[Copy, ...] = ()
+    copies: tuple[CopyStatus, ...] = ()
 
     def member(self, node: int) -> Member | None:
         """Return the member with this number, or None."""
@@ -94,7 +94,7 @@ def _membership(answer: Fields) -> Membership:
     if len(answer) < 9:
         raise ProtocolError(f"an answer about members has 9 items, not {len(answer)}")
     node, phase2, has_settled, rows = answer[5:9]
-    copies = tuple(Copy(*map(number, items(one, 4))) for one in items(answer[9])) if len(answer) > 9 else ()
+    copies = tuple(CopyStatus(*map(number, items(one, 4))) for one in items(answer[9])) if len(answer) > 9 else ()
     return Membership(number(node), number(phase2), bool(number(has_settled)), tuple(map(_member, items(rows))), copies)
 
 

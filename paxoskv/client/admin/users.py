@@ -30,7 +30,7 @@ class Permission(NamedTuple):
     access: Number
 
 
-class Known(NamedTuple):
+class UsersAndRoles(NamedTuple):
     """All users and roles.
 
     takes_hard: whether all members can check the default verifier of `make_verifier`.
@@ -81,14 +81,14 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
     return None
 
 
-class Forbidden(NamedTuple):
+class ForbidResult(NamedTuple):
     """The result of `forbid`. has_others: another permission of the role covers some of the keys."""
 
     was_revoked: bool
     has_others: bool
 
 
-async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> Forbidden:
+async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> ForbidResult:
     """Remove a role's permission for exactly these bounds, if it has one.
 
     The log has no reply for a missing permission, so this looks for it first.
@@ -109,12 +109,12 @@ async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> Forbidden:
             f"the role {shown(role)} keeps its access, because it has no entry for exactly these keys, so nothing has"
             " changed: `paxoskv role list` shows its entries. Use --prefix for a prefix entry"
         )
-    return Forbidden(was_revoked=has_entry, has_others=has_others)
+    return ForbidResult(was_revoked=has_entry, has_others=has_others)
 
 
-async def known(kv: Calls) -> Known:
+async def known(kv: Calls) -> UsersAndRoles:
     """Return users and roles. Raises: PermissionDenied."""
-    found: Known = await kv._read(_parse, protocol.RIGHTS)
+    found: UsersAndRoles = await kv._read(_parse, protocol.RIGHTS)
     return found
 
 
@@ -126,6 +126,6 @@ class _Rights(answers.Read):
     copiers: tuple[str, ...] = ()
 
 
-def _parse(answer: Fields) -> Known:
+def _parse(answer: Fields) -> UsersAndRoles:
     read = answers.checked(answer, _Rights)
-    return Known(bool(read.is_enforced), read.users, dict(read.roles), bool(read.takes_hard), read.copiers)
+    return UsersAndRoles(bool(read.is_enforced), read.users, dict(read.roles), bool(read.takes_hard), read.copiers)

@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 
 from paxoskv.client import access
 from paxoskv.client.logs import Log
-from paxoskv.client.recipes.line import Place
+from paxoskv.client.recipes.line import QueuePosition
 from paxoskv.client.recipes.retry import RETRY_S
 from paxoskv.client.recipes.work import Call, Ending, failure_of
 from paxoskv.client.store import Store
@@ -44,7 +44,7 @@ def outcome_of(ending: Ending, told: BaseException | None) -> Outcome:
     return Outcome(failure_of(error), error)
 
 
-class Notice(asyncio.Event):
+class StopSignal(asyncio.Event):
     """The `lost` of a running attempt. was_seen: the work has found it set, and may have stopped early."""
 
     was_seen = False
@@ -66,15 +66,15 @@ class Notice(asyncio.Event):
         return is_lost
 
 
-class Running:
+class RunningAttempt:
     """Work that runs while a job is held. It begins at once.
 
     reason: why it was told to stop. cancellation: that of the caller, which raises it after recording the outcome.
     has_used_guard: the store may have refused its writes.
     """
 
-    def __init__(self, kv: Store, place: Place, what: str, call: Call, time_limit_s: float | None) -> None:
-        self.notice = Notice()
+    def __init__(self, kv: Store, place: QueuePosition, what: str, call: Call, time_limit_s: float | None) -> None:
+        self.notice = StopSignal()
         self.reason: Exception | None = None
         self.cancellation: asyncio.CancelledError | None = None
         self.has_used_guard = False

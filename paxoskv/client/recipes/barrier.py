@@ -14,7 +14,7 @@ from paxoskv.client.caller import acting_holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.recipes.holders import Holders
-from paxoskv.client.recipes.line import Line, Place, described, directory, line_now, next_change, to_store
+from paxoskv.client.recipes.line import QueuePosition, WaitQueue, described, directory, line_now, next_change, to_store
 from paxoskv.client.recipes.retry import asking, is_over, through_outages, unless_lost, until
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
@@ -88,7 +88,7 @@ class Barrier:
         if self._holders.waits_for_itself(me):
             raise RuntimeError(f"{self._what} is already entered: create another object for a second party")
         until_s = until(limit_s)
-        place = Place(self._kv, self._directory, self._ttl_s, self._what, me)
+        place = QueuePosition(self._kv, self._directory, self._ttl_s, self._what, me)
         self._holders.add(place)
         try:
             async with asking(self._kv, self._what, until_s):
@@ -107,7 +107,7 @@ class Barrier:
         """Leave, and wait until all parties of this round have left. Raises: TimeoutError, LeaseLost, after leaving."""
         await self._leave(self._holders.to_release(self._holders.places), timeout_s)
 
-    async def _leave(self, place: Place | None, timeout_s: float | None) -> None:
+    async def _leave(self, place: QueuePosition | None, timeout_s: float | None) -> None:
         patience_s = to_patience_s(timeout_s)
         access.check_loop(self._kv)
         if place is None:
@@ -121,7 +121,7 @@ class Barrier:
         if not was_there:
             raise LeaseLost(f"{self._what} was lost before it was left: {place.why_lost}")
 
-    async def _is_in(self, place: Place, seen: _Seen, until_s: float | None) -> bool:
+    async def _is_in(self, place: QueuePosition, seen: _Seen, until_s: float | None) -> bool:
         """Wait until a round with this party begins, or the deadline. Raises: LeaseLost if it missed its round."""
         if seen.key not in (b"", place.key) and await self._has_begun_without(seen):
             place.has_left = True
@@ -140,7 +140,7 @@ class Barrier:
             if is_late and await self._has_withdrawn(place, now):
                 return False
 
-    async def _has_withdrawn(self, place: Place, now: Entry | None) -> bool:
+    async def _has_withdrawn(self, place: QueuePosition, now: Entry | None) -> bool:
         """Leave the line, unless a round has begun since the last read, because that may include this party.
 
         A round begins only while all its members are in the line. So no round includes a party that has given up.
@@ -173,14 +173,14 @@ class Barrier:
                         return False
         return True
 
-    async def _read(self) -> tuple[Line, Entry | None]:
+    async def _read(self) -> tuple[WaitQueue, Entry | None]:
         """Return the present parties in order of arrival, and the current round."""
         line = await line_now(self._kv, self._directory, keys_only=False)
         now = [entry for entry in line.entries if entry.key == self._directory + _ROUND]
         present = [entry for entry in line.entries if entry.key != self._directory + _ROUND]
-        return Line(present, line.revision), now[0] if now else None
+        return WaitQueue(present, line.revision), now[0] if now else None
 
-    async def _has_declared(self, line: Line) -> bool:
+    async def _has_declared(self, line: WaitQueue) -> bool:
         """Start a round with the earliest parties, if there are enough. Any party may do this."""
         if len(line.entries) < self._parties:
             return False
@@ -195,7 +195,7 @@ class Barrier:
         )
         return True
 
-    async def _has_ended(self, line: Line, now: Entry) -> bool:
+    async def _has_ended(self, line: WaitQueue, now: Entry) -> bool:
         """Remove a round all of whose members have left, so that the next one can begin."""
         members = _members(now, self._directory)
         if any(entry.key in members for entry in line.entries):
@@ -206,7 +206,7 @@ class Barrier:
         )
         return True
 
-    async def _has_changed(self, line: Line, until_s: float | None, place: Place | None = None) -> bool:
+    async def _has_changed(self, line: WaitQueue, until_s: float | None, place: QueuePosition | None = None) -> bool:
         """Wait until a party arrives or leaves, or until the deadline. Raises: LeaseLost if the place is lost."""
         if is_over(until_s):
             return False

@@ -48,7 +48,7 @@ from weakref import WeakKeyDictionary, ref
 
 from paxoskv.client.caller import Holder, PoolCall, caller, present_holders
 from paxoskv.client.logs import Log
-from paxoskv.client.recipes.line import Place
+from paxoskv.client.recipes.line import QueuePosition
 
 log = Log(__name__)
 
@@ -61,13 +61,13 @@ class _Request(NamedTuple):
     call: PoolCall
     refused_at: int = 0
 
-    def was_repeated_by(self, place: Place) -> bool:
+    def was_repeated_by(self, place: QueuePosition) -> bool:
         """Whether a thread has acquired a place since the refusal, and has then left it to other code."""
         if not 0 < self.refused_at < place.number or self.call.is_running or _is_for_itself(place):
             return False
         return place.holder.has_ended or (place.call.has_returned and self.call.pool in ("", place.call.pool))
 
-    def may_release(self, place: Place) -> bool:
+    def may_release(self, place: QueuePosition) -> bool:
         """Whether the caller, which has no place now, may be releasing this one for its user."""
         if place.holder.has_ended:
             return True
@@ -86,18 +86,18 @@ class Holders:
     """
 
     def __init__(self) -> None:
-        self.held: tuple[Place, ...] = ()
-        self._places: dict[Place, None] = {}
+        self.held: tuple[QueuePosition, ...] = ()
+        self._places: dict[QueuePosition, None] = {}
         self._asked: WeakKeyDictionary[Holder, _Request] = WeakKeyDictionary()
         self._newest = 0
         self._is_shared = self._has_warned = False
 
     @property
-    def places(self) -> tuple[Place, ...]:
+    def places(self) -> tuple[QueuePosition, ...]:
         """All places, in the order in which they were taken. The usual paths avoid this, because a line can be long."""
         return tuple(self._places.copy())
 
-    def add(self, place: Place) -> None:
+    def add(self, place: QueuePosition) -> None:
         """Add a place."""
         place.number = self._newest = self._newest + 1
         self._is_shared |= place.number > 1 and place.holder not in self._asked
@@ -105,12 +105,12 @@ class Holders:
         self._asked[place.holder] = _Request(place.call)
         self._places[place] = None
 
-    def give_turn(self, place: Place) -> None:
+    def give_turn(self, place: QueuePosition) -> None:
         """Record that the wait of a place is over."""
         place.has_turn = True
         self.held += (place,)
 
-    def remove(self, place: Place) -> Place:
+    def remove(self, place: QueuePosition) -> QueuePosition:
         """Remove a place, and return it."""
         if place in self._places:
             del self._places[place]
@@ -121,7 +121,7 @@ class Holders:
                 self._asked[place.holder] = _Request(place.call, self._newest)
         return place
 
-    def ours(self, places: Iterable[Place]) -> Place | None:
+    def ours(self, places: Iterable[QueuePosition]) -> QueuePosition | None:
         """Return the caller's place among these, or None.
 
         That is the place of the current holder, or of a holder that it works for. If there is none, a helper acquired
@@ -146,13 +146,13 @@ class Holders:
         helped = (one for one in in_order if any(map(one.holder.may_help, (holder, next(present_holders())))))
         return next(helped, None) or next(filter(request.was_repeated_by, in_order), None)
 
-    def warn_of_guess(self, place: Place) -> None:
+    def warn_of_guess(self, place: QueuePosition) -> None:
         """Log, once for this object, that it cannot know whether a place is the caller's."""
         if not self._has_warned:
             self._has_warned = True
             log.warning("%s cannot tell which of its users is calling. %s", place.what, _REMEDY)
 
-    def to_release(self, places: Sequence[Place], *, ends_block: bool = False) -> Place | None:
+    def to_release(self, places: Sequence[QueuePosition], *, ends_block: bool = False) -> QueuePosition | None:
         """Return the caller's place among these, or else one that may have been handed over to it, or None."""
         if place := self.ours(places):
             return place
@@ -160,7 +160,7 @@ class Holders:
         request = next(filter(None, map(self._asked.get, present_holders())), None)
         return next(filter(request.may_release, held), None) if request else None
 
-    def lost_by(self, me: Holder) -> Place | None:
+    def lost_by(self, me: Holder) -> QueuePosition | None:
         """Return a lost place that a new acquisition replaces. One that other code may use keeps its failing guard."""
         lost = (place for place in self.held if place.holder is me and place.lease.is_lost)
         return next((place for place in lost if place.is_used or place.call.is_running or _is_for_itself(place)), None)
@@ -172,13 +172,13 @@ class Holders:
         return any(place.holder is me and _is_for_itself(place) for place in self.places)
 
 
-def is_behind_itself(place: Place) -> bool:
+def is_behind_itself(place: QueuePosition) -> bool:
     """Whether the holder of a waiting place already holds the same name, through any object."""
     others = (reference() for reference in place.holder.held.copy())
     own = (one for one in others if one and (one.is_in_block or not one.call.has_returned))
     return any(one.has_turn and one.line == place.line and not one.lease.is_lost for one in own)
 
 
-def _is_for_itself(place: Place) -> bool:
+def _is_for_itself(place: QueuePosition) -> bool:
     """Outside a block, a thread of a pool may have acquired its place for code that releases it elsewhere."""
     return place.is_in_block or not place.holder.is_worker

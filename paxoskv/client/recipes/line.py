@@ -61,7 +61,7 @@ def described(directory: bytes) -> str:
 T = TypeVar("T")
 
 
-class Place(LeasedKey):
+class QueuePosition(LeasedKey):
     """A place in a waiting line: a key under its own lease. The key's creation revision gives its position.
 
     directory: the line's key prefix. suffix: follows the lease number in the key. what: the recipe's name in messages.
@@ -189,17 +189,17 @@ class Place(LeasedKey):
         await self.wait_for_deletions(where, lambda deleted, _: not deleted.isdisjoint(keys))
 
 
-class Line(NamedTuple):
+class WaitQueue(NamedTuple):
     """The waiters of a line at a revision, in order of arrival."""
 
     entries: list[Entry]
     revision: int
 
 
-async def line_now(kv: Store, directory: bytes, *, keys_only: bool = True) -> Line:
+async def line_now(kv: Store, directory: bytes, *, keys_only: bool = True) -> WaitQueue:
     """Read a line."""
     entries, revision = await read_all(kv, interval(directory, None, None), keys_only)
-    return Line(sorted(entries, key=lambda entry: entry.created), revision)
+    return WaitQueue(sorted(entries, key=lambda entry: entry.created), revision)
 
 
 async def next_change(kv: Store, directory: bytes, revision: int) -> None:

@@ -15,16 +15,16 @@ from paxoskv.client.transport.features import FOLLOW_AND_HOLDERS
 from paxoskv.errors import BadRequest, PermissionDenied
 from paxoskv.internal.untrusted import Fields
 from paxoskv.kv import lines
-from paxoskv.kv.holder_info import Line, Party
+from paxoskv.kv.holder_info import HolderOrWaiter, WaitQueueInfo
 from paxoskv.net import protocol
 
 
 class _Page(answers.Read):
-    lines: list[Line]
+    lines: list[WaitQueueInfo]
     resume: bytes | None
 
 
-async def lines_below(kv: Client, prefix: bytes) -> AsyncIterator[Line]:
+async def lines_below(kv: Client, prefix: bytes) -> AsyncIterator[WaitQueueInfo]:
     """Yield the lines whose names begin with a prefix. Raises: BadRequest if the node is too old."""
     if not access.features(kv).supports(FOLLOW_AND_HOLDERS):
         raise BadRequest("the node runs a version that cannot list locks: upgrade it, or use `paxoskv lock --who NAME`")
@@ -32,7 +32,7 @@ async def lines_below(kv: Client, prefix: bytes) -> AsyncIterator[Line]:
         yield line
 
 
-async def lines_of(kv: Client, name: bytes) -> list[Line]:
+async def lines_of(kv: Client, name: bytes) -> list[WaitQueueInfo]:
     """Return the lines of a name, of every kind, with all their waiters and whole values."""
     directory(name, "lock")  # refuses a name that no recipe can have
     if access.features(kv).supports(FOLLOW_AND_HOLDERS):
@@ -41,7 +41,7 @@ async def lines_of(kv: Client, name: bytes) -> list[Line]:
     found, denials = [], []
     for kind in lines.KINDS:
         try:
-            found.append(await _read(kv, Line(name, kind.decode(), 0, 0, [])))
+            found.append(await _read(kv, WaitQueueInfo(name, kind.decode(), 0, 0, [])))
         except PermissionDenied as error:  # a role may cover only one recipe's directory
             denials.append(error)
     if not found:
@@ -50,7 +50,7 @@ async def lines_of(kv: Client, name: bytes) -> list[Line]:
     return ours or [line for line in found[:1] if line.parties]  # etcd's clients are in every line
 
 
-async def _ask(kv: Client, text: bytes, is_name: bool) -> AsyncIterator[Line]:
+async def _ask(kv: Client, text: bytes, is_name: bool) -> AsyncIterator[WaitQueueInfo]:
     start = b""
     while True:
         page: _Page = await access.read(kv, _page_answer, protocol.HOLDERS, text, start, int(is_name))
@@ -65,12 +65,12 @@ def _page_answer(answer: Fields) -> _Page:
     return answers.checked(answer, _Page)
 
 
-async def _read(kv: Client, known: Line) -> Line:
+async def _read(kv: Client, known: WaitQueueInfo) -> WaitQueueInfo:
     """Read a line from its keys, and keep what the node has said about its parties."""
     where, said = directory(known.name, known.kind), {(party.key, party.token): party for party in known.parties}
     entries = (await waiters_now(kv, where, keys_only=False)).entries
     holders, parties = lines.count_holders(where, [entry.key for entry in entries]), []
     for at, entry in enumerate(entries):
-        bare = Party(entry.key, b"", entry.created, entry.modified, entry.lease, False)
+        bare = HolderOrWaiter(entry.key, b"", entry.created, entry.modified, entry.lease, False)
         parties.append(replace(said.get((entry.key, entry.created), bare), value=entry.value, is_holder=at < holders))
-    return Line(known.name, known.kind, holders, len(parties) - holders, parties)
+    return WaitQueueInfo(known.name, known.kind, holders, len(parties) - holders, parties)

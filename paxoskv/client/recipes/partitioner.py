@@ -12,7 +12,7 @@ from paxoskv.client import access, ops
 from paxoskv.client.arguments import to_items, to_key, to_limit_s
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.lease import GIVE_UP_S, Lease
-from paxoskv.client.recipes.line import Place, described, directory, line_now, next_change, to_store
+from paxoskv.client.recipes.line import QueuePosition, described, directory, line_now, next_change, to_store
 from paxoskv.client.recipes.retry import asking, is_over, unless_lost, until
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
@@ -60,7 +60,7 @@ class Partitioner(Generic[NameT]):
         self._parts = self._directory + b"parts/"
         self._what = described(self._directory)
         self._ttl_s = ttl_s
-        self._place: Place | None = None
+        self._place: QueuePosition | None = None
         self._ours: dict[bytes, int] = {}
         self._watched: tuple[Lease, dict[bytes, int]] | None = None
 
@@ -70,7 +70,7 @@ class Partitioner(Generic[NameT]):
     async def __aenter__(self) -> Self:
         if self._place is not None:
             raise RuntimeError(f"{self._what} is already entered: create another object for a second member")
-        self._place = place = Place(self._kv, self._members, self._ttl_s, self._what, acting_holder())
+        self._place = place = QueuePosition(self._kv, self._members, self._ttl_s, self._what, acting_holder())
         try:
             await place.enter()
             place.hold()
@@ -130,7 +130,7 @@ class Partitioner(Generic[NameT]):
         """Whether the share, or a part of it, may have been lost to other members. `share` then returns a new one."""
         return self._entered().lease.is_lost
 
-    async def _settled(self, place: Place) -> dict[bytes, int]:
+    async def _settled(self, place: QueuePosition) -> dict[bytes, int]:
         """Release the parts meant for others, take the free ones meant for this member, and return its parts."""
         while True:
             division = await self._read(place)
@@ -145,7 +145,7 @@ class Partitioner(Generic[NameT]):
                 taking = [ops.put(self._parts + part, b"", lease=place.lease) for part in parts]
                 await self._kv.txn(compare=nobodys, then=taking)
 
-    def _watch(self, place: Place, division: _Division) -> None:
+    def _watch(self, place: QueuePosition, division: _Division) -> None:
         """Watch the keys of the parts that this member keeps, unless it already does."""
         surplus = set(division.surplus)
         kept = {self._parts + part: created for part, created in division.ours.items() if part not in surplus}
@@ -153,7 +153,7 @@ class Partitioner(Generic[NameT]):
             self._watched = place.lease, kept
             place.hold(kept, division.revision)
 
-    async def _read(self, place: Place) -> _Division:
+    async def _read(self, place: QueuePosition) -> _Division:
         """Read the members and the owner of each part. Raises: LeaseLost if this member is not among them."""
         entries, revision = await line_now(self._kv, self._directory)
         # A key that a put has detached from its lease would count as a member for ever.
@@ -170,7 +170,7 @@ class Partitioner(Generic[NameT]):
             revision,
         )
 
-    def _entered(self) -> Place:
+    def _entered(self) -> QueuePosition:
         if self._place is None:
             raise RuntimeError(f"{self._what} is not entered: use it in a block")
         access.refuse_fork(self._kv)

@@ -51,7 +51,7 @@ class Caller(NamedTuple):
     waited_s: float = 0.0
 
 
-class Step(NamedTuple):
+class JobDecision(NamedTuple):
     """What is to be done, and the record as it should be now.
 
     attempt: take the lock, and run the work. take over: an attempt has begun, and has failed if the lock can be taken.
@@ -63,7 +63,7 @@ class Step(NamedTuple):
     wait_s: float = 0.0
 
 
-def decide(records: Records, caller: Caller, now_s: float) -> Step:
+def decide(records: Records, caller: Caller, now_s: float) -> JobDecision:
     """Return what a caller has to do now. Raises: InvalidValue for a damaged record."""
     schedule = caller.schedule
     period = schedule.at(now_s)
@@ -71,27 +71,27 @@ def decide(records: Records, caller: Caller, now_s: float) -> Step:
     wanted = () if caller.wanted is None else (caller.wanted, period)
     is_done = any(records.is_done(schedule, span, now_s) for span in wanted)
     if stored is not None and stored.attempt is not None:
-        return Step("wait" if is_done else "take over", stored)
+        return JobDecision("wait" if is_done else "take over", stored)
     record = _bring_up_to_date(records, _adopt(records, caller, now_s), caller, now_s)
     if wanted:
-        return Step("wait" if is_done or record.is_paused else "attempt", record)
+        return JobDecision("wait" if is_done or record.is_paused else "attempt", record)
     wait_s = period.end_s - now_s
     if record.due_s <= now_s and not record.is_paused:
         pause_s = min((record.retry_s or now_s) - now_s, (record.pause_s or 0.0) - caller.waited_s)
         if pause_s <= 0:
-            return Step("attempt", record)
+            return JobDecision("attempt", record)
         wait_s = min(wait_s, pause_s)
     if stored is None:
-        return Step("store", record)
+        return JobDecision("store", record)
     if stored.schedule == schedule.name:
         has_moved_on = record.due_s > stored.due_s or record.has_failed != stored.has_failed
-        return Step("store" if has_moved_on else "wait", record, wait_s)
+        return JobDecision("store" if has_moved_on else "wait", record, wait_s)
     # Replicas with two schedules must not overwrite each other. The older one waits until the newer one misses a run.
     abandoned_s = stored.due_s + stored.grace_s / 2
     is_abandoned = abandoned_s <= now_s < record.due_s and not record.is_paused
     if caller.began_s > stored.since_s or is_abandoned:
-        return Step("store", record)
-    return Step("wait", record, min(wait_s, abandoned_s - now_s) if abandoned_s > now_s else wait_s)
+        return JobDecision("store", record)
+    return JobDecision("wait", record, min(wait_s, abandoned_s - now_s) if abandoned_s > now_s else wait_s)
 
 
 def _adopt(records: Records, caller: Caller, now_s: float) -> JobRecord:

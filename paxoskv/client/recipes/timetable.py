@@ -19,7 +19,7 @@ from paxoskv.client.recipes.attempts import Outcome
 from paxoskv.client.recipes.job_records import Records
 from paxoskv.client.recipes.line import described, directory, line_now, next_change
 from paxoskv.client.recipes.retry import cancel_all
-from paxoskv.client.recipes.rounds import Caller, Step, decide
+from paxoskv.client.recipes.rounds import Caller, JobDecision, decide
 from paxoskv.client.recipes.schedules import Schedule
 from paxoskv.client.recipes.work import UnusableWork
 from paxoskv.client.store import Store
@@ -44,14 +44,14 @@ STANDBY_S = 2.0
 _WITHIN: ContextVar[Timetable | None] = ContextVar("paxoskv_timetable", default=None)
 
 
-class Tried(NamedTuple):
+class FinishedAttempt(NamedTuple):
     """An attempt that has ended. pause_s: until the next one if it has failed, or None if it was the last."""
 
     outcome: Outcome
     pause_s: float | None
 
 
-Decide = Callable[[Records, float], Step]
+Decide = Callable[[Records, float], JobDecision]
 
 
 class Timed(NamedTuple):
@@ -59,7 +59,7 @@ class Timed(NamedTuple):
 
     name: bytes
     schedule: Schedule
-    attempt: Callable[[Decide], Awaitable[Tried | None]]
+    attempt: Callable[[Decide], Awaitable[FinishedAttempt | None]]
     tell: Callable[[Exception], None]
 
 
@@ -185,7 +185,7 @@ class _Follower:
     def _is_over(self) -> bool:
         return self._stopping.is_set() or bool(access.why_closed(self._kv))
 
-    async def _take_step(self) -> Tried | None:
+    async def _take_step(self) -> FinishedAttempt | None:
         records = await Records.read(self._kv, self.job.name)
         step = self._decide(records, periods.now_s())
         if step.action == "store":
@@ -204,12 +204,12 @@ class _Follower:
             return tried
         return None
 
-    def _decide_as_holder(self, records: Records, now_s: float) -> Step:
+    def _decide_as_holder(self, records: Records, now_s: float) -> JobDecision:
         self.is_busy = True
         step = self._decide(records, now_s)
         return step._replace(action="wait") if self._is_over() else step
 
-    def _decide(self, records: Records, now_s: float) -> Step:
+    def _decide(self, records: Records, now_s: float) -> JobDecision:
         schedule = self.job.schedule
         clock_s = asyncio.get_running_loop().time()
         created = records.created(schedule)
@@ -223,7 +223,7 @@ class _Follower:
         self._looked_s = now_s
         return decide(records, Caller(schedule, self._began_s, waited_s=clock_s - self._failure_seen_s), now_s)
 
-    async def _has_hesitated(self, step: Step) -> bool:
+    async def _has_hesitated(self, step: JobDecision) -> bool:
         """Return True if it is time to ask for the lock. Otherwise wait a little, so that another replica can."""
         line = await line_now(self._kv, self._line)
         clock_s = asyncio.get_running_loop().time()
@@ -256,7 +256,7 @@ class _Follower:
             self._watching = None
             await cancel_all(watching)
 
-    def _log_failure(self, tried: Tried) -> None:
+    def _log_failure(self, tried: FinishedAttempt) -> None:
         failure, error, _ = tried.outcome
         traceback = error if error is not None and error.__traceback__ else None
         if self._is_over():

@@ -19,7 +19,7 @@ from paxoskv.internal.sockets import progress
 from paxoskv.internal.untrusted import Fields, shown
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX, items, lease_number, number, text, words
-from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, Patience
+from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, StallAwareTimeout
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import FLUSH_BYTES, FrameStream
@@ -340,8 +340,8 @@ async def dial(
         dialler = Dialler(host, port, security.context, endpoint.host)
     begun_s = loop.time()
     try:
-        # `Patience` is a timeout that does not count the delays of this process's own event loop.
-        async with Patience(timeout_s):
+        # `StallAwareTimeout` is a timeout that does not count the delays of this process's own event loop.
+        async with StallAwareTimeout(timeout_s):
             await dialler.connect(lambda: connection, timeout_s)
             await connection.welcome()
         dialler.on_answer()  # The dialler may now forget its earlier failures.

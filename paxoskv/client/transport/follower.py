@@ -35,7 +35,7 @@ OnCount = Callable[[int | None], None]
 """Receives the number of a lease's keys. None is the last call: the node is too old, or refuses the login."""
 
 
-class LeaseFollower:
+class LeaseNotifications:
     """Follows the leases of a client's recipes, in one task that runs while there are any."""
 
     def __init__(self, channel: Channel, background: BackgroundTasks) -> None:

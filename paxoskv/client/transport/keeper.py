@@ -77,7 +77,7 @@ class LeaseOwner:
             log.warning("%s %s", self._what, warning)
 
 
-class Stage(Enum):
+class LeaseStage(Enum):
     """How far a lease has come. At any stage, it can also be lost by the clock."""
 
     ASKED = auto()  # ACQUIRE has had no answer, and may still be under way.
@@ -104,7 +104,7 @@ class KeptLease:
         self.ttl_s = ttl_s
         self.lease_owner = lease_owner
         self.lost = asyncio.Event()
-        self.stage = Stage.GRANTED
+        self.stage = LeaseStage.GRANTED
         self.founding = 0
         self.was_lost_by_closing = False
         self.expires_s = self.awaited_s = self.renew_s = -math.inf
@@ -138,7 +138,7 @@ def _nothing() -> None:
     """The default of `KeptLease.on_end`."""
 
 
-class LeaseKeeper:
+class LeaseKeepalive:
     """Renews all leases of a client, in one task that runs while there are any.
 
     clock: monotonic seconds, including suspended time. is_closed: whether it accepts no more leases.
@@ -194,7 +194,7 @@ class LeaseKeeper:
     def on_revoked(self, kept: KeptLease) -> None:
         """Stop renewing a lease that has ended together with the work that it protected."""
         self.drop(kept)
-        kept.stage = Stage.RELEASED
+        kept.stage = LeaseStage.RELEASED
         kept.expires_s = math.inf
 
     def drop(self, kept: KeptLease) -> None:
@@ -207,7 +207,7 @@ class LeaseKeeper:
     def lose_key(self, kept: KeptLease) -> None:
         """Mark a lease as lost, because a key that its owner relies on was deleted."""
         if not kept.is_lost:  # otherwise the key went with the lease
-            kept.stage = Stage.LOST_KEY
+            kept.stage = LeaseStage.LOST_KEY
         self._lose(kept)
 
     def close(self) -> None:
@@ -270,7 +270,7 @@ class LeaseKeeper:
         return True
 
     async def _revoke(self, lease: int, kept: KeptLease | None) -> bool:
-        if kept is not None and kept.stage is Stage.ASKED:
+        if kept is not None and kept.stage is LeaseStage.ASKED:
             await self._outwait_grant()
         was_tried = False
         while not self._writer.is_closed:
@@ -290,8 +290,8 @@ class LeaseKeeper:
         if kept is not None and kept.founding != self._founding:
             raise LeaseNotFound(f"lease {lease} has ended with the cluster that granted it")
         _, reply = await self._writer.write(deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,))
-        if kept is not None and kept.stage is Stage.HAS_KEY and not reply[_DELETED_KEYS]:
-            kept.stage = Stage.LOST_KEY
+        if kept is not None and kept.stage is LeaseStage.HAS_KEY and not reply[_DELETED_KEYS]:
+            kept.stage = LeaseStage.LOST_KEY
 
     async def _outwait_grant(self) -> None:
         """Make an empty write. It acknowledges the abandoned grant, so no late copy of that follows the revocation."""
@@ -319,7 +319,7 @@ class LeaseKeeper:
 
     def _granted(self) -> list[KeptLease]:
         """Return the leases that may be renewed. A renewal must not overtake the grant."""
-        return [kept for kept in self._kept if kept.stage is not Stage.ASKED]
+        return [kept for kept in self._kept if kept.stage is not LeaseStage.ASKED]
 
     def _renew_due(self, now_s: float) -> None:
         granted = self._granted()

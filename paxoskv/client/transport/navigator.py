@@ -13,7 +13,7 @@ from paxoskv.client.transport.connection import Connection, LoginDoubted, Silenc
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import AnotherCluster, LoginFailed, PaxoskvError, ProtocolMismatch, Unavailable
-from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, SLOW_LOOKUP, Dialler, Patience
+from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, SLOW_LOOKUP, Dialler, StallAwareTimeout
 
 log = Log(__name__)
 
@@ -38,7 +38,7 @@ _SPARE = 3
 """The dial timeout is this multiple of the time that the last successful attempt took."""
 
 
-class Navigator:
+class EndpointSelector:
     """Keeps the channel connected while it is busy, and moves it to the leader.
 
     dial_timeout_s: the initial timeout of one attempt to connect, including the handshake. It grows up to
@@ -167,9 +167,9 @@ class Navigator:
                     endpoint = untried.pop(0)
                     self._attempts[asyncio.create_task(self._dial(endpoint, self._answer_s))] = endpoint
                 pause_s = login_s + (self._dial_timeout_s_min if untried else self._dial_timeout_s)
-                # `Patience` is a timeout that does not count the delays of this process's own event loop.
+                # `StallAwareTimeout` is a timeout that does not count the delays of this process's own event loop.
                 with suppress(TimeoutError):
-                    async with Patience(pause_s):
+                    async with StallAwareTimeout(pause_s):
                         await asyncio.wait(self._attempts, return_when=asyncio.FIRST_COMPLETED)
                 done = [task for task in self._attempts if task.done()]
                 for task in done:

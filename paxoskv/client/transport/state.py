@@ -14,8 +14,8 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import SyncAnswer
 from paxoskv.client.transport.background import BackgroundTasks, Cleanups
 from paxoskv.client.transport.channel import Channel
-from paxoskv.client.transport.follower import LeaseFollower
-from paxoskv.client.transport.keeper import LeaseKeeper
+from paxoskv.client.transport.follower import LeaseNotifications
+from paxoskv.client.transport.keeper import LeaseKeepalive
 from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.session import Writer
 from paxoskv.errors import AnotherCluster, PaxoskvError, WrongLoop
@@ -129,8 +129,8 @@ class ClientState:
     channel: Channel
     writer: Writer
     keepalive: WatchKeepalive
-    keeper: LeaseKeeper
-    follower: LeaseFollower
+    keeper: LeaseKeepalive
+    follower: LeaseNotifications
     cleanups: Cleanups
     stops: list[Callable[[], Awaitable[None]]]
 

@@ -17,7 +17,7 @@ from paxoskv.kv.commands import CLOSE_SESSION, GOVERN, GRANT_WITH, keep_alive
 from paxoskv.kv.gate import Entry, admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.kv.schema import Acquire, Command, KeepAlive, Txn
 from paxoskv.node.keys.queues import Submitted
 from paxoskv.node.replication.log_time import LogClock
@@ -125,7 +125,7 @@ class EarlyRenewals:
         if not rights.is_enforced or rights.is_admin(user):
             return True
         are_owners_known = self._machine.applied_slot >= self.shared_slot
-        return are_owners_known and all(rights.owns(user, Rights.LEASE, lease) for lease in renewal.leases)
+        return are_owners_known and all(rights.owns(user, Permissions.LEASE, lease) for lease in renewal.leases)
 
     def add(self, commands: Iterable[Submitted]) -> None:
         """These commands are proposed without the time that has passed before them."""

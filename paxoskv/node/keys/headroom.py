@@ -29,7 +29,7 @@ HEARD_S = 2.0
 log = logging.getLogger(__name__)
 
 
-class Headroom:
+class MemoryPressure:
     """Measures this node's memory, and tells the quota which voters are short of theirs."""
 
     def __init__(self, engine: Engine, mesh: Mesh, quota: Quota, gauge: Gauge) -> None:

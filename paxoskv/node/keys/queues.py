@@ -13,7 +13,7 @@ from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.schema import Command
-from paxoskv.kv.weights import Scale
+from paxoskv.kv.weights import CostEstimator
 from paxoskv.node.answers import Waiter
 from paxoskv.paxos.ballot import Slot
 
@@ -176,8 +176,8 @@ class LargeQueue(deque[Submitted]):
         return None
 
 
-def _scale(machine: Machine, pending: Iterable[list[Submitted]]) -> Scale:
-    return Scale(machine.store, (one.fields for batch in pending for one in batch))
+def _scale(machine: Machine, pending: Iterable[list[Submitted]]) -> CostEstimator:
+    return CostEstimator(machine.store, (one.fields for batch in pending for one in batch))
 
 
 def _take_older(queue: deque[Submitted], before_s: float) -> list[Submitted]:

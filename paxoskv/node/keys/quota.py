@@ -13,11 +13,11 @@ from typing import Any
 
 from paxoskv.kv.commands import NUMBER_MAX, close_session
 from paxoskv.kv.gate import Entry, admit
-from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential, is_long_grant, is_small_change
+from paxoskv.kv.growth import GROWTH_MAX, GrowthEstimator, is_essential, is_long_grant, is_small_change
 from paxoskv.kv.limits import QUOTA_BYTES_MAX
 from paxoskv.kv.members import VOTER
 from paxoskv.kv.quota import WARNING_SHARE, Usage, is_too_small, megabytes
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.kv.schema import Command
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal, Waiter
@@ -45,7 +45,7 @@ class Quota:
         self._handshake = handshake
         self._smallest = engine.replica.node  # the member whose quota applies
         self._applied = (0, False)  # the quota from which `unchecked_bytes` was counted, and whether memory was short
-        self.short_of_memory: list[NodeId] = []  # the voters that have no memory for more data; see `Headroom`
+        self.short_of_memory: list[NodeId] = []  # the voters that have no memory for more data; see `MemoryPressure`
         self._level = logging.INFO
         self._log_s = 0.0
         self._reserve_end_bytes: int | None = None  # the size of the data at which the reserve is used up
@@ -122,7 +122,7 @@ class Quota:
         retry is never refused if its first copy is known to have run, or is in flight (P25).
         """
         machine = self._engine.machine
-        usage, growth = machine.usage(), Growth(machine.store, machine.rights)
+        usage, growth = machine.usage(), GrowthEstimator(machine.store, machine.rights)
         room_bytes, admitted = self._room_bytes(usage), set()
         for command in proposed:
             room_bytes -= growth.of(command)
@@ -185,7 +185,7 @@ class Quota:
         excess_bytes = usage.sessions_bytes - usage.sessions_room_bytes * 7 // 8
         closes: list[Entry] = []
         for session, size_bytes in machine.session_table.largest_idle():
-            owner = rights.owners.get((Rights.SESSION, session))
+            owner = rights.owners.get((Permissions.SESSION, session))
             if not rights.is_enforced or owner in rights.users:  # nobody can use or close any other, so it expires
                 closes.append(admit(close_session(session, NUMBER_MAX, NUMBER_MAX - 1), self._limits, owner))
             excess_bytes -= size_bytes

@@ -12,7 +12,7 @@ from paxoskv.kv.history import unpack_event
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.records import VERSION
 from paxoskv.net import protocol
-from paxoskv.node.keys.watch_groups import Cohort, Position, Subscription, Watch
+from paxoskv.node.keys.watch_groups import Position, Subscription, Watch, WatchCohort
 
 FAR_REVISIONS = 50_000
 """Watches that are further behind have a pass of their own, so that they do not hold up those that just reconnected."""
@@ -24,7 +24,7 @@ _SEARCH_STEPS_MAX = 16
 class _Pass:
     """One pass over the history for all watches of its cohort. The waiting ones take part in the next."""
 
-    cohort: Cohort = field(default_factory=lambda: Cohort(Position(1)))
+    cohort: WatchCohort = field(default_factory=lambda: WatchCohort(Position(1)))
     waiting: dict[Watch, None] = field(default_factory=dict)
 
 
@@ -43,7 +43,9 @@ class UnsyncedWatches:
     watch whose next revision has left the history skips to the next change of its keys, unless it would miss one (P29).
     """
 
-    def __init__(self, machine: Machine, synced: Cohort, clock: Callable[[], float], wake: Callable[[], None]) -> None:
+    def __init__(
+        self, machine: Machine, synced: WatchCohort, clock: Callable[[], float], wake: Callable[[], None]
+    ) -> None:
         """wake: schedules a call of `step`."""
         self._machine = machine
         self._synced = synced
@@ -124,7 +126,7 @@ class UnsyncedWatches:
     def _skip(self, search: _Search) -> list[Watch]:
         """Move watches to the end of their gap. Return those that begin before it."""
         gap, events, lost = search.gap, list(map(unpack_event, search.gap.events)), []
-        cohort = Cohort(Position(gap.after))
+        cohort = WatchCohort(Position(gap.after))
         lacks_previous = any(one.record is None or one.record[VERSION] > 1 for one in events)
         for watch in search.watches:
             is_whole = events and not (lacks_previous and watch.options & protocol.PREVIOUS)

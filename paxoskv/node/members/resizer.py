@@ -23,11 +23,21 @@ from paxoskv.node.answers import Refusal
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.members import resizing
 from paxoskv.node.members.member_changes import MemberChanges, MemberList
-from paxoskv.node.members.resizing import STAYS, STOPS, WANTS_TO_STOP, Picture, Presence, Record, Records, Report, Step
+from paxoskv.node.members.resizing import (
+    STAYS,
+    STOPS,
+    WANTS_TO_STOP,
+    ClusterView,
+    MemberView,
+    Record,
+    Records,
+    Report,
+    ResizeStep,
+)
 from paxoskv.node.members.tolerance import disk_of, is_heard, keeps_up
 from paxoskv.node.members.waits import LOOK_S, Reminder, State, Unready
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
-from paxoskv.node.peers.mesh import Disconnected, Mesh, Volunteer
+from paxoskv.node.peers.mesh import Disconnected, JoinOffer, Mesh
 from paxoskv.node.peers.messages import Listing
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.freshness import Freshness
@@ -103,7 +113,7 @@ class Resizer:
         mesh.handshake.roster.on_changed.append(self._note_removals)
         mesh.on(Listing, self._on_listing)
         mesh.on(Disconnected, lambda peer, _: self._reports.pop(peer, None))
-        mesh.on(Volunteer, self._on_volunteer)
+        mesh.on(JoinOffer, self._on_volunteer)
 
     def follow(self, address: str, listed: Iterable[str], is_surplus: bool = False, token: str = "") -> None:
         """Take the list of this replica. address: its own entry. is_surplus: its application has omitted that.
@@ -170,21 +180,21 @@ class Resizer:
             return True
         return is_heard(self._engine, node)
 
-    def _picture(self) -> Picture:
+    def _picture(self) -> ClusterView:
         known = self._changes.known()
         seen = {member.node: self._presence(member) for member in known.members if member.part != FORMER}
-        return Picture(self._node, known, self._changes.has_settled, seen, self._records)
+        return ClusterView(self._node, known, self._changes.has_settled, seen, self._records)
 
-    def _presence(self, member: Member) -> Presence:
+    def _presence(self, member: Member) -> MemberView:
         node = member.node
         was_listed = resizing.was_listed(self._records, member)
         disk = disk_of(self._engine, node)
         if node == self._node:
-            return Presence(self._own, runs=True, is_able=True, silent_s=0.0, was_listed=was_listed, disk=disk)
+            return MemberView(self._own, runs=True, is_able=True, silent_s=0.0, was_listed=was_listed, disk=disk)
         report = self._reports[node][0] if node in self._reports else None
         is_older = not self._mesh.handshake.supports(node, features.MEMBER_LISTS)
         is_able = keeps_up(self._engine, node) and (report is not None or (is_older and node in self._mesh.connected))
-        return Presence(report, self._runs(node), is_able, self._silent_s.get(node, 0.0), was_listed, disk)
+        return MemberView(report, self._runs(node), is_able, self._silent_s.get(node, 0.0), was_listed, disk)
 
     # Records
 
@@ -220,7 +230,7 @@ class Resizer:
 
     # Changes
 
-    def _on_volunteer(self, _: NodeId, volunteer: Volunteer) -> None:
+    def _on_volunteer(self, _: NodeId, volunteer: JoinOffer) -> None:
         """Take the next step towards adding a replica. It asks again until the cluster has a place for it."""
         inbound, (address, has_been_member, token_digest) = volunteer
         roster, picture = self._mesh.handshake.roster, self._picture()
@@ -239,7 +249,7 @@ class Resizer:
             inbound.send(protocol.encode(PEER_MAGIC, REJOIN, progress, leader))
             inbound.close(progress)
 
-    def _admit(self, picture: Picture, address: str) -> str:
+    def _admit(self, picture: ClusterView, address: str) -> str:
         """Return how far the admission of a replica is."""
         if not self._engine.leads:
             return "only the leader adds a replica"
@@ -251,7 +261,7 @@ class Resizer:
         self._take(picture, step)
         return self._why_refused or "the leader is adding this replica"
 
-    def _take(self, picture: Picture, step: Step) -> None:
+    def _take(self, picture: ClusterView, step: ResizeStep) -> None:
         """Spread the records of a step, or make its change if the members have them."""
         if resizing.is_prepared(picture, step):
             self._ask(step.request)

@@ -83,7 +83,7 @@ class Report(NamedTuple):
     leavers: frozenset[int] = frozenset()
 
 
-class Presence(NamedTuple):
+class MemberView(NamedTuple):
     """A member as one node sees it. report: None if it is not connected, or runs an older version.
 
     silent_s: for how long the cluster has worked without a sign of it. is_able: it is heard, has caught up, and has
@@ -114,7 +114,7 @@ class Presence(NamedTuple):
         return frozenset() if self.report is None else self.report.listed
 
 
-class Step(NamedTuple):
+class ResizeStep(NamedTuple):
     """A change, and the record that the members must have before it is made."""
 
     request: ChangeRequest
@@ -128,13 +128,13 @@ class Wait(NamedTuple):
     at_most_s: float
 
 
-class Picture(NamedTuple):
+class ClusterView(NamedTuple):
     """The cluster as `node` sees it. seen: each member that is not removed, including `node` itself."""
 
     node: int
     known: Membership
     has_settled: bool
-    seen: Mapping[int, Presence]
+    seen: Mapping[int, MemberView]
     records: Records
 
     @property
@@ -195,7 +195,7 @@ def is_invited(records: Records, address: str) -> bool:
     return address in records and records[address].event == INVITED
 
 
-def is_prepared(picture: Picture, step: Step) -> bool:
+def is_prepared(picture: ClusterView, step: ResizeStep) -> bool:
     """Return whether each member that could be the next leader has the records of a step, or later ones."""
     reports = [one.report for one in picture.seen.values() if one.is_able and one.report is not None]
     return all(
@@ -208,7 +208,7 @@ def is_prepared(picture: Picture, step: Step) -> bool:
 # Growing
 
 
-def why_not_welcome(picture: Picture, address: str, has_been_member: bool) -> str | None:
+def why_not_welcome(picture: ClusterView, address: str, has_been_member: bool) -> str | None:
     """Return why only an operator can add a replica, or None.
 
     has_been_member: its directory is that of a removed member. Without a record, an older version has removed it.
@@ -221,7 +221,7 @@ def why_not_welcome(picture: Picture, address: str, has_been_member: bool) -> st
     return "an operator has removed it" if has_been_member and (record is None or record.event == LISTED) else None
 
 
-def admission(picture: Picture, address: str) -> Step | str:
+def admission(picture: ClusterView, address: str) -> ResizeStep | str:
     """Return the step that adds a welcome replica, or why it has to wait."""
     if arriving := _arriving(picture):
         return f"replicas join one at a time, and node {arriving[0].node} is still catching up"
@@ -229,10 +229,10 @@ def admission(picture: Picture, address: str) -> Step | str:
         return "too few members have reported their lists"
     known = picture.records.get(address)
     record = known if known is not None and known.event == INVITED else Record(picture.known.highest + 1, INVITED)
-    return Step(ChangeRequest(ADD, 0, address), {address: record})
+    return ResizeStep(ChangeRequest(ADD, 0, address), {address: record})
 
 
-def _arriving(picture: Picture) -> list[Member]:
+def _arriving(picture: ClusterView) -> list[Member]:
     """Return the learners that are on their way to a vote: invited ones, and those that replace a lost directory."""
     voting = {member.address for member in picture.members if member.part == VOTER}
     return [
@@ -248,26 +248,26 @@ def _arriving(picture: Picture) -> list[Member]:
 # The leader's next change
 
 
-def next_step(picture: Picture, address: str) -> Step | None:
+def next_step(picture: ClusterView, address: str) -> ResizeStep | None:
     """Return the change that is due, if one is possible. address: the `me` of this node, or ""."""
     return next((step for step in _steps(picture, address) if _is_possible(picture, step.request)), None)
 
 
-def _steps(picture: Picture, address: str) -> Iterator[Step]:
+def _steps(picture: ClusterView, address: str) -> Iterator[ResizeStep]:
     members, seen = picture.members, picture.seen
     # Among several members, a new address could be that of a copied directory.
     if len(members) == 1 and address and members[0].address not in seen[members[0].node].listed:
-        yield Step(ChangeRequest(MOVE, members[0].node, address), {})
+        yield ResizeStep(ChangeRequest(MOVE, members[0].node, address), {})
     gone = [member for member in _surplus(picture) if seen[member.node].silent_s >= GONE_S]
     for member in gone or _in_the_way(picture):
-        yield Step(ChangeRequest(REMOVE, member.node), {member.address: Record(member.node, UNLISTED)})
+        yield ResizeStep(ChangeRequest(REMOVE, member.node), {member.address: Record(member.node, UNLISTED)})
     addresses = [member.address for member in members]
     for member in _arriving(picture):
         if seen[member.node].can_vote and addresses.count(member.address) == 1:  # or else `tidying` promotes it
-            yield Step(ChangeRequest(PROMOTE, member.node), {})
+            yield ResizeStep(ChangeRequest(PROMOTE, member.node), {})
 
 
-def _is_possible(picture: Picture, request: ChangeRequest) -> bool:
+def _is_possible(picture: ClusterView, request: ChangeRequest) -> bool:
     try:
         planned = plan(picture.known, request)
     except Refused:  # a fixed phase-2 quorum limits the number of voters
@@ -278,11 +278,11 @@ def _is_possible(picture: Picture, request: ChangeRequest) -> bool:
 # Shrinking
 
 
-def _remaining(picture: Picture) -> list[Member]:
+def _remaining(picture: ClusterView) -> list[Member]:
     return [one for one in picture.members if picture.seen[one.node].runs and picture.seen[one.node].intent == STAYS]
 
 
-def _unlisted(picture: Picture) -> list[Member]:
+def _unlisted(picture: ClusterView) -> list[Member]:
     """Return the members that no remaining member lists any more, the newest first.
 
     There are none while a remaining member does not list itself. It has no list, or spells the addresses differently.
@@ -294,14 +294,14 @@ def _unlisted(picture: Picture) -> list[Member]:
     return [one for one in once_listed if not any(one.address in listed for listed in lists.values())]
 
 
-def _surplus(picture: Picture) -> list[Member]:
+def _surplus(picture: ClusterView) -> list[Member]:
     """Return the unlisted members, if all others run and have the same list."""
     remaining, unlisted = _remaining(picture), _unlisted(picture)
     is_complete = len(remaining) + len(unlisted) == len(picture.members)
     return unlisted if is_complete and len({picture.seen[one.node].listed for one in remaining}) == 1 else []
 
 
-def _in_the_way(picture: Picture) -> list[Member]:
+def _in_the_way(picture: ClusterView) -> list[Member]:
     """Return the unlisted and the replaced voters, if the announced stops would otherwise cost the quorum.
 
     The cluster cannot wait for GONE_S or for equal lists then, because without a quorum it could remove nobody.
@@ -321,7 +321,7 @@ def _in_the_way(picture: Picture) -> list[Member]:
     return [member for member in removable if seen[member.node].runs or len(able) - stopping > len(rest) // 2]
 
 
-def _replaced(picture: Picture) -> list[Member]:
+def _replaced(picture: ClusterView) -> list[Member]:
     """Return the silent voters that some remaining member omits, if there are more voters than any list has addresses.
 
     Then a replica at a new address has taken a place, and the others have not got the new list yet.
@@ -337,7 +337,7 @@ def _replaced(picture: Picture) -> list[Member]:
 # The gates of a deploy
 
 
-def why_not_arrived(picture: Picture) -> str | None:
+def why_not_arrived(picture: ClusterView) -> str | None:
     """Return what a deploy has to wait for, after it has started this node and before it stops another, or None."""
     seen = picture.seen
     if not picture.has_settled:
@@ -352,7 +352,7 @@ def why_not_arrived(picture: Picture) -> str | None:
     return None
 
 
-def why_not_stop(picture: Picture) -> Wait | None:
+def why_not_stop(picture: ClusterView) -> Wait | None:
     """Return why this node should not stop yet, or None if it may, or if waiting cannot help.
 
     Of several nodes that want to stop, the lowest goes first.

@@ -27,7 +27,7 @@ REMEDY = (
 log = logging.getLogger(__name__)
 
 
-class Founders:
+class FoundingMembers:
     """The founding states of the voters. Only they count towards a majority."""
 
     def __init__(self, config: NodeConfig, machine: Machine, roster: Roster) -> None:

@@ -11,12 +11,12 @@ from paxoskv.internal.untrusted import prose
 from paxoskv.kv.founding import Founding
 from paxoskv.kv.machine import Machine
 from paxoskv.net.dialling import retrieve_error
-from paxoskv.net.peering import Hello, InitialState, Life, Refused, RosterSnapshot
+from paxoskv.net.peering import Hello, Incarnation, InitialState, Refused, RosterSnapshot
 from paxoskv.net.phrases import COPY, OTHER_CLUSTER, OTHER_INCARNATION, REMOVED, SAME_NUMBER
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.features import FEATURES
 from paxoskv.node.peers.announcements import Announcements
-from paxoskv.node.peers.founders import Founders
+from paxoskv.node.peers.founders import FoundingMembers
 from paxoskv.node.peers.roster import Roster
 from paxoskv.node.runtime.exits import Quarantined
 from paxoskv.node.runtime.supervisor import Supervisor
@@ -47,7 +47,7 @@ SYNC_S_MAX = 2.0
 Save = Callable[[Mapping[int, PeerRecord]], Awaitable[None]]
 
 
-class Lacking(NamedTuple):
+class MissingFeature(NamedTuple):
     """A member that has not announced a feature."""
 
     node: int
@@ -80,7 +80,7 @@ class Handshake:
         self.cluster = identity.cluster
         self.node = identity.node
         self.roster = Roster(config.cluster, joined)
-        self.founders = Founders(config, machine, self.roster)
+        self.founders = FoundingMembers(config, machine, self.roster)
         self.announcements = Announcements(journal, supported)
         self.memory = PeerMemory(journal.peers, self.announcements.save_peers)
         self.etcd_url = ""
@@ -108,7 +108,7 @@ class Handshake:
         me = self._identity
         known = self.memory.lives().items()
         met = {node: life for node, life in known if node in self.roster and life.incarnation == self.incarnation(node)}
-        lives = {**met, me.node: Life(me.incarnation, self.seq())}
+        lives = {**met, me.node: Incarnation(me.incarnation, self.seq())}
         founding = self.founders.own()
         return Hello(
             me.cluster,
@@ -136,7 +136,7 @@ class Handshake:
         """
         return all(self.will_support(member.node, feature) for member in self.roster.members)
 
-    def who_lacks(self, feature: str) -> Lacking | None:
+    def who_lacks(self, feature: str) -> MissingFeature | None:
         """Return a member that has not announced `feature`, by preference one that has spoken. None if all have.
 
         A feature that the log already uses needs no check. A member that is down has supported it, and a node without
@@ -146,7 +146,7 @@ class Handshake:
             return None
         lacking = [member.node for member in self.roster.members if not self.will_support(member.node, feature)]
         node = max(lacking, key=self.has_spoken, default=None)
-        return None if node is None else Lacking(node, self.has_spoken(node))
+        return None if node is None else MissingFeature(node, self.has_spoken(node))
 
     def has_spoken(self, node: int) -> bool:
         """Return whether a member has sent a hello to this process."""
@@ -346,14 +346,14 @@ class PeerMemory:
         if seq > self._seen.get(node, 0):
             self._seen[node] = seq
 
-    def hear(self, node: int, life: Life) -> None:
+    def hear(self, node: int, life: Incarnation) -> None:
         """Record a number that another node has passed on, if it belongs to the accepted incarnation."""
         if self._incarnations.get(node) == life.incarnation and life.seq > self._relayed.get(node, 0):
             self._relayed[node] = life.seq
 
-    def lives(self) -> dict[int, Life]:
+    def lives(self) -> dict[int, Incarnation]:
         """Return all known incarnations and numbers, for a hello."""
-        return {node: Life(incarnation, self._highest(node)) for node, incarnation in self._incarnations.items()}
+        return {node: Incarnation(incarnation, self._highest(node)) for node, incarnation in self._incarnations.items()}
 
     async def meet(self, node: int, incarnation: str) -> None:
         """Accept the first incarnation of a node. It is durable when this returns.

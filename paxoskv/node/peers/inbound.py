@@ -14,7 +14,7 @@ from paxoskv.net.node_names import PeerNames
 from paxoskv.net.offers import Offer, decode_offer
 from paxoskv.net.peering import Hello, Refused, Request, decode_hello, decode_request, encode_refusal
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.standing import Standing, decode_standing
+from paxoskv.net.standing import NodeIdentity, decode_standing
 from paxoskv.net.stream import Act, FrameStream
 from paxoskv.paxos.plausibility import Implausible
 
@@ -40,7 +40,7 @@ class Host(Protocol):
     def on_offer(self, inbound: Inbound, offer: Offer) -> None:
         """Answer a replica that asks to be added."""
 
-    def on_standing(self, inbound: Inbound, standing: Standing) -> None:
+    def on_standing(self, inbound: Inbound, standing: NodeIdentity) -> None:
         """Answer a node that asks whether it belongs together with this one."""
 
     def on_question(self, inbound: Inbound) -> None:

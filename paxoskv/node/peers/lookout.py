@@ -23,10 +23,10 @@ from paxoskv.net.founding import Question, decode_answer
 from paxoskv.net.peering import Refused
 from paxoskv.net.phrases import COPY, OTHER_CLUSTER, SAME_NUMBER
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.standing import Standing, decode_standing
+from paxoskv.net.standing import NodeIdentity, decode_standing
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers import rival_nodes
-from paxoskv.node.peers.mesh import Inquirer, Mesh, Rebuff
+from paxoskv.node.peers.mesh import HandshakeRefused, IdentityQuery, Mesh
 from paxoskv.node.runtime.exits import USAGE, NodeFailure
 from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.settings import parse_address
@@ -54,7 +54,7 @@ class Outranked(NodeFailure):
         self.is_final = is_final
 
 
-class Lookout:
+class SplitBrainDetector:
     """Asks, answers and reports. process: a name that no other run of any node has."""
 
     def __init__(
@@ -74,8 +74,8 @@ class Lookout:
         self._loss: Outranked | None = None
         self._diallers: dict[str, Dialler] = {}
         self._seen_s: dict[str, float] = {}
-        mesh.on(Inquirer, self._on_inquirer)
-        mesh.on(Rebuff, self._on_rebuff)
+        mesh.on(IdentityQuery, self._on_inquirer)
+        mesh.on(HandshakeRefused, self._on_rebuff)
 
     def follow(self, address: str, listed: Iterable[str]) -> None:
         """Take the list of this replica's application before the node starts. Raises: NodeFailure for a copy."""
@@ -138,7 +138,7 @@ class Lookout:
             async with asyncio.timeout(ANSWER_S):
                 other = decode_standing(await exchange(dialler, question))
                 if other is None:
-                    other = Standing(decode_answer(await exchange(dialler, Question("", 0, 0).encode)).cluster)
+                    other = NodeIdentity(decode_answer(await exchange(dialler, Question("", 0, 0).encode)).cluster)
         except (OSError, Refused, ProtocolError) as error:
             log.debug("a listed address does not say who it is", extra={"address": address, "reason": str(error)})
             return
@@ -147,7 +147,7 @@ class Lookout:
         if other.cluster and is_relevant and rival_nodes.are_rivals(own, other):
             self._meet(own, replace(other, address=address), has_lost=rival_nodes.loser(own, other) is own)
 
-    def _on_inquirer(self, _: NodeId, inquirer: Inquirer) -> None:
+    def _on_inquirer(self, _: NodeId, inquirer: IdentityQuery) -> None:
         inbound, other = inquirer
         if stranger := inbound.is_not(other.node):
             inbound.refuse_peer(stranger)
@@ -163,12 +163,12 @@ class Lookout:
     def _members(self) -> dict[NodeId, str]:
         return {member.node: member.address for member in self._roster.members}
 
-    def _standing(self, other: str) -> Standing:
+    def _standing(self, other: str) -> NodeIdentity:
         """Return what this node says to the one at an address."""
         node, members, listed = self._config.node, self._members, self._listed
         voters = {member.address for member in self._roster.members if member.part == VOTER}
         address = self._address or members.get(node, self._config.listen_peer)
-        return Standing(
+        return NodeIdentity(
             self._mesh.handshake.cluster,
             node,
             self._process,
@@ -185,7 +185,7 @@ class Lookout:
             dials_other=other != members.get(node) and other in members.values(),
         )
 
-    def _meet(self, own: Standing, other: Standing, has_lost: bool) -> None:
+    def _meet(self, own: NodeIdentity, other: NodeIdentity, has_lost: bool) -> None:
         conflict = rival_nodes.conflict(own, other)
         if not has_lost:
             self._report(conflict)
@@ -199,7 +199,7 @@ class Lookout:
 
     # Reports
 
-    def _on_rebuff(self, peer: NodeId, rebuff: Rebuff) -> None:
+    def _on_rebuff(self, peer: NodeId, rebuff: HandshakeRefused) -> None:
         """Report a refused handshake if it shows a rival. Its text is all that earlier versions send."""
         hello, reason = rebuff
         cluster, node = self._mesh.handshake.cluster, self._config.node

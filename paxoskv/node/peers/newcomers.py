@@ -36,7 +36,7 @@ class Changes(Protocol):
         """Have the log add a new member at the address of `node`, whose directory is lost."""
 
 
-class Step(Enum):
+class JoinDecision(Enum):
     """What a member does with a request."""
 
     ANSWER = "send the newcomer its number"
@@ -44,7 +44,7 @@ class Step(Enum):
     RENEW = "the number belongs to another directory, so the newcomer needs a new one"
 
 
-def next_step(member: Member, met: str | None, incarnation: str, has_leader: bool) -> Step:
+def next_step(member: Member, met: str | None, incarnation: str, has_leader: bool) -> JoinDecision:
     """Decide on a request for the place of `member`.
 
     met: the incarnation that is known for it. incarnation: the newcomer's, or "" if its version sends none. Such a one
@@ -52,12 +52,12 @@ def next_step(member: Member, met: str | None, incarnation: str, has_leader: boo
     A voter is never new. A node that starts afresh under a voter's number would have forgotten its votes (P3).
     """
     if member.part == VOTER:
-        return Step.RENEW
+        return JoinDecision.RENEW
     if incarnation and member.incarnation == incarnation:
-        return Step.ANSWER
+        return JoinDecision.ANSWER
     if member.incarnation or met is not None:
-        return Step.RENEW
-    return Step.ANSWER if has_leader and not incarnation else Step.CLAIM
+        return JoinDecision.RENEW
+    return JoinDecision.ANSWER if has_leader and not incarnation else JoinDecision.CLAIM
 
 
 def answer(
@@ -69,20 +69,20 @@ def answer(
         _answer_unknown(inbound, request, handshake)
         return
     step = next_step(member, handshake.incarnation(member.node), request.incarnation, bool(changes.leader))
-    if step is Step.RENEW and not request.has_lost:
+    if step is JoinDecision.RENEW and not request.has_lost:
         inbound.refuse_peer(
             Refused(
                 f"node {member.node} has already started with another directory: put that back, or replace the node"
                 f" with `paxoskv member replace {member.node} {member.address}`"
             )
         )
-    elif stranger := inbound.is_not(roster.latest.highest + 1 if step is Step.RENEW else member.node):
+    elif stranger := inbound.is_not(roster.latest.highest + 1 if step is JoinDecision.RENEW else member.node):
         inbound.refuse_peer(stranger)
-    elif step is Step.ANSWER:
+    elif step is JoinDecision.ANSWER:
         inbound.send(protocol.encode(PEER_MAGIC, JOIN, member.node, json.dumps(cluster_settings), roster.latest))
         inbound.close(f"node {member.node} was sent its identity")
     else:
-        why_not = (changes.claim if step is Step.CLAIM else changes.renew)(member.node, request.incarnation)
+        why_not = (changes.claim if step is JoinDecision.CLAIM else changes.renew)(member.node, request.incarnation)
         inbound.send(protocol.encode(PEER_MAGIC, REJOIN, why_not, roster.addresses.get(changes.leader, "")))
         inbound.close(why_not)
 

@@ -1,8 +1,8 @@
 """Decides which of two nodes that do not belong together may serve, without I/O (P63).
 
 Two nodes are *rivals* if they are of different clusters, or run on copies of one directory. A replica asks each address
-in its list who is there. Question and answer each carry a `Standing`. Both nodes apply `loser` to the same two, so they
-agree without another message.
+in its list who is there. Question and answer each carry a `NodeIdentity`. Both nodes apply `loser` to the same two, so
+they agree without another message.
 
 A replica opens its peer port before it asks, and serves only after it has asked. So of two replicas that can reach each
 other, the later one meets the earlier one before it serves.
@@ -13,17 +13,17 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from paxoskv.internal.untrusted import prose
-from paxoskv.net.standing import Standing
+from paxoskv.net.standing import NodeIdentity
 
 
-def are_rivals(one: Standing, other: Standing) -> bool:
+def are_rivals(one: NodeIdentity, other: NodeIdentity) -> bool:
     """Whether two nodes may hold different histories."""
     if one.process == other.process:
         return False
     return one.cluster != other.cluster or one.node == other.node or _has_forked(one, other) or _has_forked(other, one)
 
 
-def _has_forked(one: Standing, other: Standing) -> bool:
+def _has_forked(one: NodeIdentity, other: NodeIdentity) -> bool:
     """Whether `one` is a copy from before its cluster grew. The real sole voter would have given out that number.
 
     Right after its start, the real one may not have applied its last slots yet.
@@ -31,7 +31,7 @@ def _has_forked(one: Standing, other: Standing) -> bool:
     return one.voters == 1 and (one.has_leader or not one.is_at_home) and other.node > one.highest
 
 
-def loser(asker: Standing, asked: Standing) -> Standing | None:
+def loser(asker: NodeIdentity, asked: NodeIdentity) -> NodeIdentity | None:
     """Return the one of two rivals that has to stop. None if neither does, or not yet."""
     if asked.lists_other:
         if asker.cluster != asked.cluster and all(one.holds_list and not one.has_leader for one in (asker, asked)):
@@ -48,7 +48,7 @@ def loser(asker: Standing, asked: Standing) -> Standing | None:
     return None if asker.holds_list and asker.is_serving and asked.node else asker
 
 
-def _rank(one: Standing, is_copy: bool) -> tuple[object, ...]:
+def _rank(one: NodeIdentity, is_copy: bool) -> tuple[object, ...]:
     """Order rivals. The members of one cluster differ in revision, and must not get different verdicts from that."""
     is_original = is_copy and one.is_at_home
     has_cluster = one.holds_list, one.holds_list and is_original, one.voters > 1
@@ -65,7 +65,7 @@ def is_stranded(node: int, address: str, members: Mapping[int, str], named: Coll
     return bool(peers) and members.get(node, address) != address and peers.isdisjoint(named)
 
 
-def conflict(own: Standing, other: Standing) -> str:
+def conflict(own: NodeIdentity, other: NodeIdentity) -> str:
     """Return a sentence that names both rivals."""
     this, that = (f"{prose(one.address)}, {_named(one)}" for one in (own, other))
     if own.cluster != other.cluster:
@@ -73,5 +73,5 @@ def conflict(own: Standing, other: Standing) -> str:
     return f"this is {this}, but a copy of the same directory runs at {that}"
 
 
-def _named(one: Standing) -> str:
+def _named(one: NodeIdentity) -> str:
     return f"{f'node {one.node}' if one.node else 'a node'} of cluster {prose(one.cluster)}"

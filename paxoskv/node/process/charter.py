@@ -14,7 +14,7 @@ RESTORED_NAME = "restored.json"
 """The charter that `paxoskv restore` leaves. With it, an application starts without knowing the new token."""
 
 
-class Charter(msgspec.Struct, frozen=True):
+class FoundingRecord(msgspec.Struct, frozen=True):
     """The settings that identify a founding member. They stay the same when `members` changes."""
 
     node: int
@@ -22,10 +22,10 @@ class Charter(msgspec.Struct, frozen=True):
     cluster_token: str
 
 
-def read_charter(file: Path) -> Charter | None:
+def read_charter(file: Path) -> FoundingRecord | None:
     """Return the charter in a file, or None if there is no such file. Raises: NodeFailure."""
     try:
-        return msgspec.json.decode(file.read_bytes(), type=Charter)
+        return msgspec.json.decode(file.read_bytes(), type=FoundingRecord)
     except FileNotFoundError:
         return None
     except (OSError, msgspec.MsgspecError) as error:
@@ -35,4 +35,4 @@ def read_charter(file: Path) -> Charter | None:
 
 def save_charter(file: Path, config: NodeConfig) -> None:
     """Save the charter of a founding member durably. Raises: StorageError."""
-    replace_file(file, msgspec.json.encode(Charter(config.node, dict(config.cluster), config.cluster_token)))
+    replace_file(file, msgspec.json.encode(FoundingRecord(config.node, dict(config.cluster), config.cluster_token)))

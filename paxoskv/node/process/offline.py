@@ -16,7 +16,7 @@ from pathlib import Path
 from paxoskv.kv.commands import BadBatch
 from paxoskv.kv.founding import digest_of_rules
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import BadSnapshot, Reading, translated
+from paxoskv.kv.snapshot import BadSnapshot, SnapshotReader, translated
 from paxoskv.kv.words import value_in_words
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover
@@ -57,7 +57,7 @@ class VoteFound:
 
 
 @dataclass(slots=True)
-class Found:
+class DirectoryContents:
     """The contents of a directory.
 
     pid: the process that is using it, or None. files: name -> size. peers: the nodes that it has met. journal: its
@@ -85,7 +85,9 @@ class ReadOnlyFolder(Folder):
         """Do nothing."""
 
 
-async def examine(directory: Path, configuration: Callable[[int], NodeConfig | None], votes: int = 0) -> Found:
+async def examine(
+    directory: Path, configuration: Callable[[int], NodeConfig | None], votes: int = 0
+) -> DirectoryContents:
     """Return the contents of a directory.
 
     configuration: returns a node's configuration, if it is known. It gives the limits under which the state was made.
@@ -93,7 +95,7 @@ async def examine(directory: Path, configuration: Callable[[int], NodeConfig | N
     Raises: OSError, if the directory cannot be read at all, or there is no room for a copy of the journal.
     """
     files = _sizes(directory)
-    found = Found(directory, holder(directory), files)
+    found = DirectoryContents(directory, holder(directory), files)
     reason = reason_of_quarantine(directory)
     if reason is not None:
         found.problems.append(f"it is in quarantine: {reason}")
@@ -139,7 +141,7 @@ def _sizes(directory: Path) -> dict[str, int]:
 
 async def examine_checkpoint(checkpoints: Checkpoints, name: str) -> tuple[CheckpointFound, int | None]:
     """Verify every piece of a checkpoint; return it, and a digest of the limits under which it was made."""
-    reading, slot, problem = Reading(), 0, None
+    reading, slot, problem = SnapshotReader(), 0, None
     try:
         slot = (await checkpoints.head(name)).slot
         async for piece in checkpoints.read(name):
@@ -161,7 +163,7 @@ def copy_journal(directory: Path, copy: Path) -> list[str]:
     return unreadable
 
 
-async def _open(found: Found, checkpoints: Checkpoints, config: NodeConfig, copy: Path, votes: int) -> None:
+async def _open(found: DirectoryContents, checkpoints: Checkpoints, config: NodeConfig, copy: Path, votes: int) -> None:
     """Recover from a copy of the journal, as a node does at startup."""
     unreadable = await asyncio.to_thread(copy_journal, found.directory, copy)
     found.problems += [f"{problem}. It is treated like damaged data" for problem in unreadable]

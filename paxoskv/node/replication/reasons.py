@@ -25,7 +25,7 @@ class _Case:
     logged_s: float = float("-inf")
 
 
-class Reasons:
+class RefusalReasons:
     """The latest occurrence of each reason. There are few reasons, so this stays small. clock: seconds."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

@@ -16,7 +16,7 @@ SILENCE_S = 3.0
 CHECK_S = 0.5
 
 
-class Redial:
+class DeadLinkDetector:
     """Redials a link that is connected but carries nothing."""
 
     def __init__(self, config: NodeConfig, engine: Engine, mesh: Mesh) -> None:

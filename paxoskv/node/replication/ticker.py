@@ -20,7 +20,7 @@ STALL_S = 0.05
 """A tick that is later than this is reported to the core as a stall (P57)."""
 
 
-class Timed(Protocol):
+class Tickable(Protocol):
     """The service, as the timer sees it."""
 
     def on_timer(self) -> None:
@@ -40,7 +40,7 @@ class _Job:
 class Ticker:
     """Lets time pass in the engine and the service. tick_s: the time between two ticks while there is work."""
 
-    def __init__(self, engine: Engine, service: Timed, watchdog: Watchdog, loop: Loop, tick_s: float) -> None:
+    def __init__(self, engine: Engine, service: Tickable, watchdog: Watchdog, loop: Loop, tick_s: float) -> None:
         self._engine = engine
         self._service = service
         self._watchdog = watchdog

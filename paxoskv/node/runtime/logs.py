@@ -45,7 +45,7 @@ _SEPARATORS = {code: f"\\u{code:04x}" for code in (*range(127, 160), 0x2028, 0x2
 _CONTROL = {code: f"\\x{code:02x}" for code in range(32)} | _SEPARATORS | {10: "\\n", 13: "\\r", 9: "\\t"}
 
 
-class Untruncated(list[str]):
+class UntruncatedList(list[str]):
     """A list of strings that is logged without truncation. The caller must limit its length."""
 
 
@@ -190,7 +190,7 @@ def plain(value: object) -> Any:
     """Return `value` in a form that JSON can hold, truncated to a length that suits a log."""
     if value is None or isinstance(value, bool | int | float):
         return value
-    if isinstance(value, Untruncated):
+    if isinstance(value, UntruncatedList):
         return value
     if isinstance(value, list | tuple) and len(value) <= ITEMS_MAX:
         return [item if item is None or isinstance(item, bool | int | float) else cut(str(item)) for item in value]

@@ -50,7 +50,7 @@ CONFIRMATION_S = 3.0
 log = logging.getLogger(__name__)
 
 
-class DiskRoom:
+class DiskSpace:
     """Checks the free space periodically, and more often the faster the disk fills."""
 
     def __init__(self, folder: Folder, journal: Journal, checkpointer: Checkpointer, writer: JournalWriter) -> None:

@@ -36,7 +36,7 @@ one that is, which a member that is far behind needs in order to break a tie bet
 """
 
 
-class Facts(NamedTuple):
+class ScheduleInputs(NamedTuple):
     """What the decision depends on. The log is the part of the journal after the newest checkpoint."""
 
     log_bytes: int = 0
@@ -54,7 +54,7 @@ class Facts(NamedTuple):
     is_idle: bool = False  # the writes have stopped, and no voter needs what would be trimmed
 
 
-def is_due(facts: Facts) -> bool:
+def is_due(facts: ScheduleInputs) -> bool:
     """Whether to write a checkpoint now."""
     slots_s = SLOT_S * (facts.journal_slots + facts.log_slots)
     start_s = slots_s + OPERATION_S * facts.log_operations + LOG_BYTE_S * facts.log_bytes
@@ -70,7 +70,7 @@ def is_due(facts: Facts) -> bool:
     return facts.is_rested and (slots_s if facts.is_young else start_s) >= max(START_S_MIN, checkpoint_s)
 
 
-def log_bytes_min(facts: Facts) -> int:
+def log_bytes_min(facts: ScheduleInputs) -> int:
     """Return the log that a busy node waits for, so that checkpoints write at most two bytes for each of its bytes."""
     size = max(GROWTH_BYTES_MIN, facts.file_bytes // 2 + max(0, facts.file_bytes - AMPLE_BYTES) // 10)
     if facts.is_sending:
@@ -78,7 +78,7 @@ def log_bytes_min(facts: Facts) -> int:
     return size + WAITING_BYTES if facts.files == 2 and not facts.is_confirmed else size
 
 
-def log_bytes_max(facts: Facts) -> int:
+def log_bytes_max(facts: ScheduleInputs) -> int:
     """Return the longest log that the planned disk space allows.
 
     Of five times the state, checkpoints and a backup take three, or four for a small state. Two logs share the rest.

@@ -63,7 +63,7 @@ class Totals(NamedTuple):
     usage: Usage
 
 
-class Recent:
+class ActivitySamples:
     """The samples of one node. clock: seconds."""
 
     def __init__(self, directory: Path, totals: Callable[[], Totals], times: Times, clock: Callable[[], float]) -> None:

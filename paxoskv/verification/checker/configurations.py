@@ -18,7 +18,7 @@ _Place = tuple[int, State | Group]
 """A bit mask of the open operations that have taken effect, and the state of the key or group of keys."""
 
 
-class Judged(NamedTuple):
+class SearchResult(NamedTuple):
     """The result of a search.
 
     linearizable: None if the budget ran out. culprit: if the history is not linearizable, the operation whose
@@ -30,7 +30,7 @@ class Judged(NamedTuple):
     steps: int
 
 
-def search(history: KeyHistory, budget: int) -> Judged:
+def search(history: KeyHistory, budget: int) -> SearchResult:
     """Follow all configurations through the history, for at most `budget` steps. A step tries one operation."""
     return _Sweep(history, budget, exact=False).run()
 
@@ -67,7 +67,7 @@ class _Sweep:
         self._configurations: Frontier[_Place] = Frontier()
         self._configurations.add((0, model.initial), 0)
 
-    def run(self) -> Judged:
+    def run(self) -> SearchResult:
         bits: dict[int, int] = {}
         for _, is_completion, number in self._events():
             if number >= len(self._history.required):
@@ -82,11 +82,11 @@ class _Sweep:
             if self.watched in self._open.values():
                 self.met.update(state for (_, state), _ in visited)
             if self._steps > self._budget:
-                return Judged(None, None, self._steps)
+                return SearchResult(None, None, self._steps)
             del self._open[bit]
             if not len(self._configurations):
-                return Judged(False, operation, self._steps)
-        return Judged(True, None, self._steps)
+                return SearchResult(False, operation, self._steps)
+        return SearchResult(True, None, self._steps)
 
     def _events(self) -> list[tuple[int, bool, int]]:
         """Return (position, is a completion, number of the operation), in order.

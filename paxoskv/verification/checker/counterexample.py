@@ -11,7 +11,7 @@ from paxoskv.verification.checker import configurations
 from paxoskv.verification.checker.events import APPEND, CAS, DELETE, FAIL, GET, INFO, OK
 from paxoskv.verification.checker.history import Operation
 from paxoskv.verification.checker.model import Held
-from paxoskv.verification.checker.revisions import Disorder
+from paxoskv.verification.checker.revisions import OrderViolation
 from paxoskv.verification.checker.shrink import Pieces, known_at, seen_by, shrink
 from paxoskv.verification.checker.unknowns import adds_up, product, settle
 from paxoskv.verification.checker.words import held_text, operation_text, sight_text, value_text
@@ -61,7 +61,7 @@ def from_search(operations: Sequence[Operation], culprit: Operation) -> Countere
     return Counterexample(kind, why, contradiction, accused, answers, core.is_minimal, context)
 
 
-def from_disorder(operations: Iterable[Operation], disorder: Disorder) -> Counterexample:
+def from_disorder(operations: Iterable[Operation], disorder: OrderViolation) -> Counterexample:
     """Return the contradiction for inconsistent revisions or slots. operations: the whole history."""
     contradiction = tuple(sorted(disorder.operations, key=lambda op: op.began))
     keys = {op.key for op in contradiction}

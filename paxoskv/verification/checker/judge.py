@@ -11,7 +11,7 @@ from paxoskv.verification.checker.counterexample import Counterexample
 from paxoskv.verification.checker.events import INFO, text_field
 from paxoskv.verification.checker.history import Operation, end_of
 from paxoskv.verification.checker.model import flaw, split
-from paxoskv.verification.checker.revisions import VIOLATED, Disorder, RevisionReport, check_revisions
+from paxoskv.verification.checker.revisions import VIOLATED, OrderViolation, RevisionReport, check_revisions
 from paxoskv.verification.checker.unknowns import settle
 
 BUDGET_STEPS = 2_000_000
@@ -185,6 +185,6 @@ def _key(key: KeyVerdict) -> dict[str, Any]:
     return {**text_field("key", key.key), "ops": key.operations, "steps": key.steps}
 
 
-def _disorder(disorder: Disorder) -> dict[str, Any]:
+def _disorder(disorder: OrderViolation) -> dict[str, Any]:
     operations = [operation_document(op) for op in disorder.operations]
     return {"kind": disorder.kind, "why": disorder.why, "operations": operations}

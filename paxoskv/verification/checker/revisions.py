@@ -41,7 +41,7 @@ Chain = tuple["Chain", tuple[Operation, ...]] | None
 """The operations so far, as a linked list with the latest at the head."""
 
 
-class Disorder(NamedTuple):
+class OrderViolation(NamedTuple):
     """Operations whose revisions or slots contradict what happened.
 
     kind: wrong reply, shared revision, real time or slot. why: a sentence.
@@ -61,7 +61,7 @@ class RevisionReport(NamedTuple):
 
     status: str
     checked: int
-    disorders: tuple[Disorder, ...]
+    disorders: tuple[OrderViolation, ...]
     orders: dict[bytes, tuple[Operation, ...]]
 
 
@@ -91,7 +91,7 @@ def check_revisions(by_key: Mapping[bytes, Sequence[Operation]]) -> RevisionRepo
 
 def _disorders(
     stamped: Sequence[Operation], changes: Sequence[Operation], replays: Mapping[bytes, Replayed]
-) -> Iterator[Disorder]:
+) -> Iterator[OrderViolation]:
     """Yield all violations, the simplest first."""
     for replayed in replays.values():
         if replayed.mismatch is not None:
@@ -104,24 +104,24 @@ def _disorders(
     yield from _slots_against_revisions(with_slot, own)
 
 
-def _wrong_reply(mismatch: Mismatch) -> Disorder:
+def _wrong_reply(mismatch: Mismatch) -> OrderViolation:
     op = mismatch.operation
     held = " or ".join(sorted(map(held_text, mismatch.possible)))
     what = "its keys" if op.txn is not None else f"the key {value_text(op.key)}"
     why = f"The {operation_text(op)} carries revision {op.revision}, but at that revision {what} {held}."
-    return Disorder("wrong reply", why, (op,))
+    return OrderViolation("wrong reply", why, (op,))
 
 
-def _shared(changes: Iterable[Operation]) -> Iterator[Disorder]:
+def _shared(changes: Iterable[Operation]) -> Iterator[OrderViolation]:
     owner: dict[int, Operation] = {}
     for op in changes:
         first = owner.setdefault(revision_of(op), op)
         if first is not op:
             why = f"Two changes carry revision {op.revision}: {operation_text(first)}, and {operation_text(op)}."
-            yield Disorder("shared revision", why, (first, op))
+            yield OrderViolation("shared revision", why, (first, op))
 
 
-def _against_real_time(stamped: Sequence[Operation], own: set[int]) -> Iterator[Disorder]:
+def _against_real_time(stamped: Sequence[Operation], own: set[int]) -> Iterator[OrderViolation]:
     """Look for an operation with a lower revision than one that completed before it began.
 
     own: `began` of the changes. A change precedes other operations with its revision. Whether a delete is a change may
@@ -140,10 +140,10 @@ def _against_real_time(stamped: Sequence[Operation], own: set[int]) -> Iterator[
             f"The {operation_text(later)} carries revision {later.revision}, although an operation with revision "
             f"{earlier.revision} had completed before it began: {operation_text(earlier)}."
         )
-        yield Disorder("real time", why, (earlier, later))
+        yield OrderViolation("real time", why, (earlier, later))
 
 
-def _slots_against_real_time(stamped: Sequence[Operation]) -> Iterator[Disorder]:
+def _slots_against_real_time(stamped: Sequence[Operation]) -> Iterator[OrderViolation]:
     """Look for a command whose slot is not later than that of an operation answered before it was sent."""
     placed = [_Placed(op, low=_slot(op), high=_slot(op) - (op.f != GET)) for op in stamped]
     for earlier, later in _inversions(placed):
@@ -151,7 +151,7 @@ def _slots_against_real_time(stamped: Sequence[Operation]) -> Iterator[Disorder]
             f"The {operation_text(later)} carries slot {later.slot}, although an operation with slot {earlier.slot} "
             f"had completed before it began: {operation_text(earlier)}."
         )
-        yield Disorder("slot", why, (earlier, later))
+        yield OrderViolation("slot", why, (earlier, later))
 
 
 def _inversions(placed: Sequence[_Placed]) -> Iterator[tuple[Operation, Operation]]:
@@ -169,7 +169,7 @@ def _inversions(placed: Sequence[_Placed]) -> Iterator[tuple[Operation, Operatio
             yield last.operation, item.operation
 
 
-def _slots_against_revisions(stamped: Sequence[Operation], own: set[int]) -> Iterator[Disorder]:
+def _slots_against_revisions(stamped: Sequence[Operation], own: set[int]) -> Iterator[OrderViolation]:
     """Look for replies whose revision and slot are inconsistent.
 
     A delete is ignored if it is unknown whether it removed something.
@@ -180,7 +180,7 @@ def _slots_against_revisions(stamped: Sequence[Operation], own: set[int]) -> Ite
     yield from _left_out(known, own)
 
 
-def _too_early(ordered: Iterable[Operation], own: set[int]) -> Iterator[Disorder]:
+def _too_early(ordered: Iterable[Operation], own: set[int]) -> Iterator[OrderViolation]:
     last: Operation | None = None
     for op in ordered:
         if last is not None and _slot(last) > _slot(op):
@@ -189,12 +189,12 @@ def _too_early(ordered: Iterable[Operation], own: set[int]) -> Iterator[Disorder
                 f"but {operation_text(last)}, which has the lower or equal revision {last.revision}, "
                 f"was applied later, in slot {last.slot}."
             )
-            yield Disorder("slot", why, (last, op))
+            yield OrderViolation("slot", why, (last, op))
         if op.began in own and (last is None or _slot(op) > _slot(last)):
             last = op
 
 
-def _left_out(ordered: Sequence[Operation], own: set[int]) -> Iterator[Disorder]:
+def _left_out(ordered: Sequence[Operation], own: set[int]) -> Iterator[OrderViolation]:
     """Look for a reply from a slot that includes a change of a higher revision than the reply's own."""
     following: Operation | None = None
     for op in reversed(ordered):
@@ -205,7 +205,7 @@ def _left_out(ordered: Sequence[Operation], own: set[int]) -> Iterator[Disorder]
                 f"The {operation_text(op)} carries slot {op.slot} and only revision {op.revision}, "
                 f"but {operation_text(following)} made revision {following.revision} in slot {following.slot}."
             )
-            yield Disorder("slot", why, (following, op))
+            yield OrderViolation("slot", why, (following, op))
 
 
 def _slot(operation: Operation) -> int:

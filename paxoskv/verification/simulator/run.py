@@ -18,30 +18,30 @@ from paxoskv.paxos.effects import Effects, Note
 from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
 from paxoskv.paxos.replica import Replica
 from paxoskv.storage.journal import Journal
-from paxoskv.verification.simulator.checks.ending import Ending, excesses
-from paxoskv.verification.simulator.checks.expiry import ExpiryWatch
+from paxoskv.verification.simulator.checks.ending import FinalPhase, excesses
+from paxoskv.verification.simulator.checks.expiry import ExpiryCheck
 from paxoskv.verification.simulator.checks.judge import Judge
 from paxoskv.verification.simulator.checks.oracle import Oracle
-from paxoskv.verification.simulator.checks.read_watch import ReadWatch
+from paxoskv.verification.simulator.checks.read_watch import ReadCheck
 from paxoskv.verification.simulator.faults import CATALOGUE
 from paxoskv.verification.simulator.machines.cluster import PEER_PORT, Cluster
-from paxoskv.verification.simulator.machines.links import Mood
+from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.node import SimulatedNode, Watcher
 from paxoskv.verification.simulator.plans import knobs
-from paxoskv.verification.simulator.plans.bulk import Reign
+from paxoskv.verification.simulator.plans.bulk import StableLeaderCheck
 from paxoskv.verification.simulator.plans.plan import Plan
 from paxoskv.verification.simulator.plans.quota import QuotaCheck
-from paxoskv.verification.simulator.plans.read_leases import LeaseWatch
+from paxoskv.verification.simulator.plans.read_leases import LeaderLeaseCheck
 from paxoskv.verification.simulator.plans.swarm import ALL, draw
 from paxoskv.verification.simulator.reference.model import Model
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 from paxoskv.verification.simulator.tracing import trace
-from paxoskv.verification.simulator.tracing.chronicle import Chronicle, Cuts
+from paxoskv.verification.simulator.tracing.chronicle import Cuts, EventRecorder
 from paxoskv.verification.simulator.tracing.marks import Marks
-from paxoskv.verification.simulator.tracing.sightings import Sightings
+from paxoskv.verification.simulator.tracing.sightings import RareEventDetector
 from paxoskv.verification.simulator.tracing.trace import in_words
-from paxoskv.verification.simulator.workloads.client import Habits, Program
+from paxoskv.verification.simulator.workloads.client import Program, WorkloadMix
 from paxoskv.verification.simulator.workloads.deploys import Orchestrator
 from paxoskv.verification.simulator.workloads.sessionless import Sessionless
 from paxoskv.verification.simulator.workloads.users import PROGRAM, Users
@@ -90,7 +90,7 @@ def run_seed(
 
 
 def run_plan(
-    plan: Plan, story: Callable[[float, str], None] | None = None, chronicle: Chronicle | None = None
+    plan: Plan, story: Callable[[float, str], None] | None = None, chronicle: EventRecorder | None = None
 ) -> Result:
     """Run a plan. `story` receives the trace line by line, with the simulated time.
 
@@ -119,23 +119,23 @@ def _is_news(replica: Replica, message: Message) -> bool:
 class Run(Watcher):
     """The parts of one run. It passes what the cores do to the oracle and to the other observers."""
 
-    def __init__(self, plan: Plan, world: World, chronicle: Chronicle | None = None) -> None:
+    def __init__(self, plan: Plan, world: World, chronicle: EventRecorder | None = None) -> None:
         self._chronicle = chronicle
         self.marks = Marks()
         self._plan = plan
         self._world = world
         self._faults: Counter[str] = Counter()
         configs = [node_config(plan, node) for node in range(1, plan.nodes + 1)]
-        self._network = network = Network(world, Mood(**plan.mood), plan.kernel_bytes, self.marks)
+        self._network = network = Network(world, LinkFaults(**plan.mood), plan.kernel_bytes, self.marks)
         self._model = Model(configs[0].kv_limits)
         self._oracle = Oracle(world, configs[0].quorums, self._model)
-        self._sightings = Sightings(self.marks, configs[0], self._oracle)
-        self._leases = leases = LeaseWatch(world, self.marks)
-        self._reads = ReadWatch(world)
-        self._reign = Reign(world, plan)
+        self._sightings = RareEventDetector(self.marks, configs[0], self._oracle)
+        self._leases = leases = LeaderLeaseCheck(world, self.marks)
+        self._reads = ReadCheck(world)
+        self._reign = StableLeaderCheck(world, plan)
         self._notes: dict[NodeId, Note] = {}
         self._cluster = cluster = Cluster(world, network, configs, self, self.marks, plan.turn_s)
-        self._expiry = ExpiryWatch(world, cluster, self._model, self.marks)
+        self._expiry = ExpiryCheck(world, cluster, self._model, self.marks)
         leases.cluster = cluster
         leases.let_drift(world.rng("clocks"))
         self._oracle.disks = cluster.disks
@@ -147,11 +147,11 @@ class Run(Watcher):
         self._judge = Judge(world, self._model, self.marks)
         if "quota_bytes" in plan.limits:
             self._judge.quota = QuotaCheck(world, self._model, self.marks, cluster.slowest_slot)
-        habits = Habits(**plan.habits)
+        habits = WorkloadMix(**plan.habits)
         hosts = range(PROGRAM_HOST, PROGRAM_HOST + plan.programs)
         self._programs = [Program(world, network, host, cluster.nodes, habits, self._judge) for host in hosts]
         self._users = Users(world, network, cluster.nodes, hosts, self._judge) if plan.users else None
-        self._scene = Scene(world, network, cluster, self._programs, self._judge, plan.sync_s)
+        self._scene = FaultTargets(world, network, cluster, self._programs, self._judge, plan.sync_s)
 
     def _equip(self, node: SimulatedNode) -> None:
         node.disk.sync_s = self._plan.sync_s
@@ -185,7 +185,7 @@ class Run(Watcher):
                 self._users.end()
             if self._chronicle is not None:
                 self._chronicle.close()
-            Ending(self._scene, Random(self._plan.ending)).run()
+            FinalPhase(self._scene, Random(self._plan.ending)).run()
             for program in self._programs:  # without a quorum, operations are still open, and may have been applied
                 program.kill()
             self._judge.finish()

@@ -15,13 +15,13 @@ from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.machines.process import Process
 from paxoskv.verification.simulator.workloads.client import Program
 from paxoskv.verification.simulator.workloads.replacement import Rejoins, Replacement
-from paxoskv.verification.simulator.workloads.rude import RudeClient
+from paxoskv.verification.simulator.workloads.rude import DuplicatingClient
 from paxoskv.verification.simulator.world import Act, World
 
 DEMANDING_HOST = 90
 
 
-class Scene:
+class FaultTargets:
     """What a fault can reach.
 
     sync_s: how long a sync takes on a healthy disk.
@@ -143,7 +143,7 @@ class Scene:
     def rude(self, rng: Random) -> None:
         """Start a rude client."""
         self._rude += 1
-        RudeClient(self.world, self.network, self._rude, self.ids, self.judge, Random(rng.getrandbits(32)))
+        DuplicatingClient(self.world, self.network, self._rude, self.ids, self.judge, Random(rng.getrandbits(32)))
 
     def replace(self, old: SimulatedNode, rng: Random) -> None:
         """Replace a member with a new node, unless another replacement is under way."""

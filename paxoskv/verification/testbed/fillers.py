@@ -29,7 +29,7 @@ class Written(NamedTuple):
     old_bytes: int = 0
 
 
-class Way(NamedTuple):
+class FillMethod(NamedTuple):
     """A way to fill a store. write: makes the write with a number. writers: how many run at the same time."""
 
     write: Callable[[Client, int], Awaitable[PutResult | GrantResult]]
@@ -46,25 +46,27 @@ async def _leave_session(kv: Client, value_bytes: int) -> PutResult:
     return PutResult(revision=reply[1], slot=reply[2], ballot=ballot, written=reply[0] == replies.APPLIED)
 
 
-LARGE_VALUES = Way(lambda kv, at: kv.put(PREFIX + b"large/%d" % at, os.urandom(1 << 20)), 16, Written(1, 1 << 20))
+LARGE_VALUES = FillMethod(
+    lambda kv, at: kv.put(PREFIX + b"large/%d" % at, os.urandom(1 << 20)), 16, Written(1, 1 << 20)
+)
 WAYS = {
     "large values": LARGE_VALUES,
-    "tiny keys": Way(
+    "tiny keys": FillMethod(
         lambda kv, at: kv.put_many({PREFIX + b"%d/%d" % (at, one): b"" for one in range(100)}), 8, Written(100)
     ),
-    "leases": Way(lambda kv, _: kv.grant(LEASE_TTL_S), 256, Written(0)),
-    "sessions": Way(lambda kv, _: _leave_session(kv, 0), 256, Written(1)),
-    "kept replies": Way(lambda kv, _: _leave_session(kv, 1 << 19), 16, Written(1, 1 << 19, 1 << 19)),
-    "history": Way(
+    "leases": FillMethod(lambda kv, _: kv.grant(LEASE_TTL_S), 256, Written(0)),
+    "sessions": FillMethod(lambda kv, _: _leave_session(kv, 0), 256, Written(1)),
+    "kept replies": FillMethod(lambda kv, _: _leave_session(kv, 1 << 19), 16, Written(1, 1 << 19, 1 << 19)),
+    "history": FillMethod(
         lambda kv, at: kv.put(PREFIX + b"again/%d" % (at % 600), os.urandom(100_000)), 16, Written(1, 100_000, 100_000)
     ),
 }
 
 
 async def write_forever(
-    endpoints: Sequence[str], way: Way, is_full: asyncio.Event, writes: list[tuple[range, Written]]
+    endpoints: Sequence[str], way: FillMethod, is_full: asyncio.Event, writes: list[tuple[range, Written]]
 ) -> None:
-    """Write until cancelled, whatever the answers are. is_full: set at the first refusal. writes: see `Churn`."""
+    """Write until cancelled, whatever the answers are. is_full: set at the first refusal. writes: see `WriteVolume`."""
     numbers = count()
 
     async def write(kv: Client) -> None:

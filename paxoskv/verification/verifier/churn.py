@@ -8,7 +8,7 @@ CHECKPOINT_CHANGES, CHECKPOINT_BYTES = 10_000, 8 << 20
 CHANGE_BYTES = 110  # the memory of a change, apart from its old value
 
 
-class Churn:
+class WriteVolume:
     """The writes of the fault, each with the revisions among which it took effect."""
 
     def __init__(self) -> None:

@@ -17,7 +17,7 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.verification.checker import Step, Txn, TxnOutcome
-from paxoskv.verification.verifier.churn import Churn
+from paxoskv.verification.verifier.churn import WriteVolume
 from paxoskv.verification.verifier.watch_recorder import SETTLE_TIMEOUT_S, WatchEvent
 from paxoskv.verification.verifier.workload import OPERATION_TIMEOUTS_S, PAUSE_AFTER_ERROR_S, Workload, accounts_of
 
@@ -264,7 +264,7 @@ class EtcdWatch:
             self._told.setdefault(kv.key, []).append(WatchEvent(kv.mod_revision, None if event.type else kv.value))
             self._reached = kv.mod_revision
 
-    async def compare(self, ours: Mapping[bytes, Sequence[WatchEvent]], churn: Churn) -> list[str]:
+    async def compare(self, ours: Mapping[bytes, Sequence[WatchEvent]], churn: WriteVolume) -> list[str]:
         """Wait until the watch has come as far as our own watches. Return the differences, in words."""
         expected = {key: list(news) for key, news in ours.items() if news and key.startswith(self._prefix)}
         goal = max((news[-1].revision for news in expected.values()), default=0)

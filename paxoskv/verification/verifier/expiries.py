@@ -51,7 +51,7 @@ class Skew(NamedTuple):
 
 
 @dataclass(slots=True)
-class Life:
+class ObservedLifetime:
     """What a client saw of one lease, or of one key with a TTL.
 
     name: describes it in messages. started_s: when the last acknowledged request that started its TTL was sent.
@@ -66,7 +66,7 @@ class Life:
     gone_s: float | None = None
 
 
-def wrong_expiries(lives: Sequence[Life], skews: Sequence[Skew], stops: Sequence[Period]) -> Iterator[str]:
+def wrong_expiries(lives: Sequence[ObservedLifetime], skews: Sequence[Skew], stops: Sequence[Period]) -> Iterator[str]:
     """Yield a message for each life that was too short or too long. stops: the faults of STOPPING_TIME."""
     fast, slow = [skew for skew in skews if skew.rate > 1], [skew for skew in skews if skew.rate < 1]
     for life in lives:
@@ -74,7 +74,7 @@ def wrong_expiries(lives: Sequence[Life], skews: Sequence[Skew], stops: Sequence
             yield message
 
 
-def _too_short(life: Life, fast: Sequence[Skew]) -> str | None:
+def _too_short(life: ObservedLifetime, fast: Sequence[Skew]) -> str | None:
     if life.gone_s is None:
         return None
     lived_s = life.gone_s - life.started_s
@@ -84,7 +84,7 @@ def _too_short(life: Life, fast: Sequence[Skew]) -> str | None:
     return f"{life.name} ended early: it was gone {lived_s:.3f} s after its TTL of {life.ttl_s:g} s was requested"
 
 
-def _too_long(life: Life, slow: Sequence[Skew], stops: Sequence[Period]) -> str | None:
+def _too_long(life: ObservedLifetime, slow: Sequence[Skew], stops: Sequence[Period]) -> str | None:
     """Look for two probes of one leader that are too far apart. At the first, at most the TTL was left."""
     if life.was_renewed:  # a renewal has no sequence number, so a delayed copy may renew the lease again
         return None

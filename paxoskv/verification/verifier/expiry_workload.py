@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import count
 
 from paxoskv import Client, LeaseNotFound, PaxoskvError, connect
-from paxoskv.verification.verifier.expiries import Life, Probe
+from paxoskv.verification.verifier.expiries import ObservedLifetime, Probe
 from paxoskv.verification.verifier.workload import CAUSED_BY_FAULTS
 
 TTLS_S = (0.5, 2.0, 8.0)
@@ -25,7 +25,7 @@ class ExpiryWorkload:
     """All of these clients. lives: what they saw. unexplained: the errors that no fault explains."""
 
     def __init__(self, endpoints: Callable[[], Sequence[str]]) -> None:
-        self.lives: list[Life] = []
+        self.lives: list[ObservedLifetime] = []
         self.unexplained: list[PaxoskvError] = []
         self._endpoints = endpoints
         self._keys = map("expiring-{}".format, count(1))
@@ -53,7 +53,7 @@ class ExpiryWorkload:
     async def _live(self, kv: Client, ttl_s: float, is_leased: bool, renews: bool, stop: asyncio.Event) -> None:
         """Create a key that expires, and follow it. Raises: PaxoskvError."""
         key = next(self._keys)
-        life = Life(f"the lease of {key}" if is_leased else f"the key {key}", ttl_s, time.monotonic())
+        life = ObservedLifetime(f"the lease of {key}" if is_leased else f"the key {key}", ttl_s, time.monotonic())
         lease = (await kv.grant(ttl_s)).lease if is_leased else None
         self.lives.append(life)
         with suppress(LeaseNotFound):
@@ -68,7 +68,7 @@ class ExpiryWorkload:
         life.gone_s = time.monotonic()
 
 
-async def _may_be_alive(kv: Client, key: str, life: Life) -> bool:
+async def _may_be_alive(kv: Client, key: str, life: ObservedLifetime) -> bool:
     """Probe a key with a write, because its answer proves that a leader had a quorum."""
     sent_s = time.monotonic()
     try:
@@ -80,7 +80,7 @@ async def _may_be_alive(kv: Client, key: str, life: Life) -> bool:
     return found.written
 
 
-async def _renew(kv: Client, key: str, lease: int | None, life: Life) -> None:
+async def _renew(kv: Client, key: str, lease: int | None, life: ObservedLifetime) -> None:
     """Start the TTL again. Raises: LeaseNotFound."""
     life.was_renewed, sent_s = True, time.monotonic()
     with suppress(*CAUSED_BY_FAULTS):

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from paxoskv.client.admin import quota
 from paxoskv.client.admin.survey import Survey, answered, silent
-from paxoskv.verification.verifier.stage import Stage, Status
+from paxoskv.verification.verifier.stage import ClusterUnderTest, Status
 
 CHECK_S = 0.5
 FALSE_CALM_S = 10.0
@@ -15,7 +15,7 @@ FALSE_ALARM_S = 5.0
 """How long the reports may be wrong in either way."""
 
 
-class Honesty:
+class StatusAccuracyCheck:
     """Compares the reports with the revision. It counts checks, because a busy verifier's clients cannot write."""
 
     def __init__(self) -> None:
@@ -37,7 +37,7 @@ class Honesty:
             return f"writes succeeded for {FALSE_ALARM_S:g} s, but `status` said that the cluster takes none"
         return None
 
-    async def run(self, stage: Stage, stop: asyncio.Event) -> None:
+    async def run(self, stage: ClusterUnderTest, stop: asyncio.Event) -> None:
         """Check until the clients stop."""
         while not stop.is_set():
             if complaint := self.check({node: stage.observer.latest.get(node) for node in stage.cluster.nodes}):

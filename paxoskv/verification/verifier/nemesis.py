@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from random import Random
 
 from paxoskv.verification.verifier.faults import Fault, Lane, Need
-from paxoskv.verification.verifier.stage import Stage
+from paxoskv.verification.verifier.stage import ClusterUnderTest
 
 REST_S = (0.1, 0.8)
 
@@ -44,7 +44,7 @@ def unavailable(fault: Fault, nodes: int, shim_trouble: str | None, has_workers:
 class Nemesis:
     """Injects the faults of one run. injections: those that are over. current: those in effect, by lane."""
 
-    def __init__(self, stage: Stage, faults: list[Fault], seed: int) -> None:
+    def __init__(self, stage: ClusterUnderTest, faults: list[Fault], seed: int) -> None:
         self.injections: list[Injection] = []
         self.current: dict[Lane, str] = {}
         self._stage = stage
@@ -82,7 +82,7 @@ class Nemesis:
         self.injections.append(injection)
 
 
-async def mend(stage: Stage) -> None:
+async def mend(stage: ClusterUnderTest) -> None:
     """Heal every link, disk and clock, resume every paused node, and start every node that is down."""
     await stage.cluster.heal()
     await stage.bring_back_all(stage.cluster.nodes)

@@ -19,10 +19,10 @@ from paxoskv.verification.verifier.etcd_workload import EtcdWatch, EtcdWorkload
 from paxoskv.verification.verifier.expiry_workload import ExpiryWorkload
 from paxoskv.verification.verifier.faults import Fault
 from paxoskv.verification.verifier.faults.base import in_background
-from paxoskv.verification.verifier.honesty import Honesty
+from paxoskv.verification.verifier.honesty import StatusAccuracyCheck
 from paxoskv.verification.verifier.nemesis import Nemesis, mend, unavailable
 from paxoskv.verification.verifier.recipes import RecipeWorkers
-from paxoskv.verification.verifier.stage import Observer, Stage
+from paxoskv.verification.verifier.stage import ClusterUnderTest, Observer
 from paxoskv.verification.verifier.verdict import Counter, Evidence, Final
 from paxoskv.verification.verifier.watch_recorder import WatchRecorder, last_changes
 from paxoskv.verification.verifier.workload import CONNECT_TIMEOUT_S, Workload
@@ -129,7 +129,7 @@ class Run:
     ) -> Evidence:
         await start_all(cluster)
         self._observer = observer = Observer(cluster)
-        stage = Stage(cluster, observer, workers)
+        stage = ClusterUnderTest(cluster, observer, workers)
         self._nemesis = nemesis = Nemesis(stage, faults, self._options.seed)
         expiring = ExpiryWorkload(lambda: cluster.endpoints)
         async with in_background(
@@ -191,20 +191,20 @@ class Run:
             errors = [error for error in errors if not isinstance(error, BadRequest)]
         return list(dict.fromkeys(f"a client received {type(error).__name__}: {error}" for error in errors))
 
-    async def _etcd_unseen(self, stage: Stage) -> list[str]:
+    async def _etcd_unseen(self, stage: ClusterUnderTest) -> list[str]:
         if stage.cluster.build not in (THIS, NEXT) and not self._etcd.answered:  # an older version lacks that API
             return []
         ours = self._watch_recorder.told
         return [line for watch in self._etcd_watches for line in await watch.compare(ours, stage.churn)]
 
-    async def _load(self, stage: Stage, nemesis: Nemesis, expiring: ExpiryWorkload) -> tuple[int, int]:
+    async def _load(self, stage: ClusterUnderTest, nemesis: Nemesis, expiring: ExpiryWorkload) -> tuple[int, int]:
         """Run the clients while faults are injected. Return when the faults began and ended."""
         cluster, stop = stage.cluster, asyncio.Event()
         if stage.workers is not None:
             await stage.workers.start()
         async with asyncio.TaskGroup() as group:
             group.create_task(expiring.run(stop))
-            group.create_task(Honesty().run(stage, stop))
+            group.create_task(StatusAccuracyCheck().run(stage, stop))
             for number in range(self._options.clients):
                 if number < self._options.clients - self._options.etcd_clients:
                     group.create_task(self._workload.run_client(number, lambda: cluster.endpoints, stop))
@@ -220,7 +220,7 @@ class Run:
             stop.set()
         return began_ns, ended_ns
 
-    async def _read_back(self, cluster: Cluster, stage: Stage) -> dict[bytes, Final]:
+    async def _read_back(self, cluster: Cluster, stage: ClusterUnderTest) -> dict[bytes, Final]:
         """Read every key that was ever used, as part of the history."""
         finals: dict[bytes, Final] = {}
         keys = iter(self._workload.every_key)

@@ -12,7 +12,7 @@ from paxoskv.launcher.process import NodeProcess
 from paxoskv.verification.testbed.cluster import Cluster
 from paxoskv.verification.testbed.links.disturbance import CLIENTS
 from paxoskv.verification.testbed.links.network import Direction
-from paxoskv.verification.verifier.churn import Churn
+from paxoskv.verification.verifier.churn import WriteVolume
 from paxoskv.verification.verifier.expiries import Skew
 from paxoskv.verification.verifier.recipes import RecipeWorkers
 
@@ -30,7 +30,7 @@ Status = Mapping[str, Any] | None
 """The status of a node, or None if it did not answer."""
 
 
-class Stage:
+class ClusterUnderTest:
     """A running cluster.
 
     surprises: messages about unexpected behaviour. Any of them fails the run. skews: when clocks ran at a wrong speed.
@@ -42,7 +42,7 @@ class Stage:
         self.workers = workers
         self.surprises: list[str] = []
         self.skews: list[Skew] = []
-        self.churn = Churn()
+        self.churn = WriteVolume()
         cluster.on_end = self._on_end
 
     def surprise(self, what: str) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from paxoskv.verification.checker import Operation, Verdict as HistoryVerdict, judge
 from paxoskv.verification.checker.unknowns import product
-from paxoskv.verification.verifier.expiries import STOPPING_TIME, Life, Period, Skew, wrong_expiries
+from paxoskv.verification.verifier.expiries import STOPPING_TIME, ObservedLifetime, Period, Skew, wrong_expiries
 from paxoskv.verification.verifier.nemesis import Injection
 from paxoskv.verification.verifier.stage import Sample
 from paxoskv.verification.verifier.watch_recorder import WatchEvent, unseen
@@ -74,7 +74,7 @@ class Evidence:
     etcd_unseen: Sequence[str] = ()
     recipe_writes: int | None = None
     recipe_flaws: Sequence[str] = ()
-    lives: Sequence[Life] = ()
+    lives: Sequence[ObservedLifetime] = ()
     skews: Sequence[Skew] = ()
     compacted: Mapping[bytes, int] = field(default_factory=dict)
 

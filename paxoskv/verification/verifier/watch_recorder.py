@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from paxoskv import Client, Compacted, PaxoskvError
 from paxoskv.verification.checker import Operation
-from paxoskv.verification.verifier.churn import Churn
+from paxoskv.verification.verifier.churn import WriteVolume
 
 SETTLE_TIMEOUT_S = 60.0
 _POLL_S = 0.05
@@ -59,7 +59,7 @@ class WatchRecorder:
                     reached = (await kv.sync()).revision
                 await asyncio.sleep(_PAUSE_S)
 
-    async def settled(self, finals: Mapping[bytes, int], churn: Churn) -> None:
+    async def settled(self, finals: Mapping[bytes, int], churn: WriteVolume) -> None:
         """Wait until the watch of every key has reached its revision. Record those that fail to without an excuse."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + SETTLE_TIMEOUT_S

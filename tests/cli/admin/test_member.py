@@ -7,7 +7,7 @@ from msgpack import unpackb
 
 from paxoskv.cli.admin.member import _how_to_start
 from paxoskv.cli.common import member_changes
-from paxoskv.client.admin.members import Copy, Member, Membership
+from paxoskv.client.admin.members import CopyStatus, Member, Membership
 from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.net import protocol
 from paxoskv.node.replication.membership import ADD, PROMOTE
@@ -103,7 +103,7 @@ def test_only_a_lag_below_all_since_the_last_copy_is_progress():
     progress = member_changes._Progress()
     lags = (900, 700, 900, 800, None, 700, 699)
     assert [lag for lag in lags if progress.advances(lag, None)] == [900, 700, 699]
-    assert progress.advances(5_000, Copy(4, 100, 10, 0))
+    assert progress.advances(5_000, CopyStatus(4, 100, 10, 0))
     assert [lag for lag in (5_000, 6_000, 4_000) if progress.advances(lag, None)] == [5_000, 4_000]
 
 
@@ -111,7 +111,7 @@ def test_a_copy_that_keeps_starting_over_is_progress_only_where_it_gets_further(
     progress = member_changes._Progress()
 
     def attempt(*received):
-        return [progress.advances(900, Copy(4, 100, one, 0)) for one in received]
+        return [progress.advances(900, CopyStatus(4, 100, one, 0)) for one in received]
 
     for _ in range(member_changes.COPIES_MAX):
         assert attempt(10, 20, 20) == [True, True, False]

@@ -11,7 +11,7 @@ from hypothesis import given, strategies as st
 
 from paxoskv.cli.verification import bench_operations
 from paxoskv.cli.verification.bench import _merge, _shares
-from paxoskv.cli.verification.bench_worker import Job, Tally, _loop
+from paxoskv.cli.verification.bench_worker import Job, WorkerResults, _loop
 from paxoskv.internal.histogram import Histogram
 from paxoskv.kv import commands
 from paxoskv.net import protocol
@@ -161,7 +161,7 @@ async def test_an_operation_is_measured_after_a_long_pause(monkeypatch: pytest.M
         now_ns += next(latencies_ns)
 
     monkeypatch.setattr("paxoskv.cli.verification.bench_worker.time", SimpleNamespace(monotonic_ns=lambda: now_ns))
-    tally = Tally()
+    tally = WorkerResults()
     await _loop(operation, 1_000_000, 2_000_000, tally)
     assert (tally.histogram.count, tally.histogram.max_ns) == (1, 4_000_000)
 

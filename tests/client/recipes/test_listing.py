@@ -7,7 +7,7 @@ import pytest
 
 from paxoskv import BadRequest, Election, Lock, PermissionDenied, Semaphore
 from paxoskv.client.recipes.listing import lines_below, lines_of
-from paxoskv.kv.holder_info import VALUE_BYTES, Line, Party
+from paxoskv.kv.holder_info import VALUE_BYTES, HolderOrWaiter, WaitQueueInfo
 from paxoskv.net import protocol
 from tests.client import fake
 from tests.client.fake import BALLOT, raw, refuse, serve
@@ -32,7 +32,7 @@ def asked(node):
 
 @pytest.mark.parametrize("last", [None, b"b", b"a"], ids=["the end", "the same again", "backwards"])
 async def test_pages_are_read_as_long_as_they_advance(node, kv, last):
-    first, second = Line(b"xa", "lock", 0, 0, []), Line(b"xb", "lock", 0, 0, [])
+    first, second = WaitQueueInfo(b"xa", "lock", 0, 0, []), WaitQueueInfo(b"xb", "lock", 0, 0, [])
     node.plan["holders"] += [page(first, resume=b"b"), page(second, resume=last)]
     assert [line async for line in lines_below(kv, b"x")] == [first, second]
     assert asked(node) == [(b"x", b"", 0), (b"x", b"b", 0)]
@@ -43,11 +43,11 @@ async def test_a_line_that_was_cut_is_read_from_its_keys_and_keeps_the_times_of_
     async with Semaphore(kv, "name", 2, value=value) as first, Semaphore(kv, "name", 2) as second:
         waiter = await kv.put("name/.semaphore/z.2", "waits")
         said = [
-            Party(first.key, value[: VALUE_BYTES + 1], first.token, 1, 1, True, came_s=7.0),
-            Party(second.key, b"", second.token + 9, 1, 1, True, came_s=8.0),  # an earlier key of that name
+            HolderOrWaiter(first.key, value[: VALUE_BYTES + 1], first.token, 1, 1, True, came_s=7.0),
+            HolderOrWaiter(second.key, b"", second.token + 9, 1, 1, True, came_s=8.0),  # an earlier key of that name
         ]
-        whole, other = Line(b"name", "lock", 1, 0, said[1:]), Line(b"name", "barrier", 2, 0, [])
-        node.plan["holders"].append(page(Line(b"name", "semaphore", 1, 9, said), whole, other))
+        whole, other = WaitQueueInfo(b"name", "lock", 1, 0, said[1:]), WaitQueueInfo(b"name", "barrier", 2, 0, [])
+        node.plan["holders"].append(page(WaitQueueInfo(b"name", "semaphore", 1, 9, said), whole, other))
         line, *rest = await lines_of(kv, b"name")
         assert [(one.value, one.token, one.is_holder, one.came_s) for one in line.parties] == [
             (value, first.token, True, 7.0),

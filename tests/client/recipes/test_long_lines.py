@@ -64,7 +64,7 @@ async def test_a_part_of_a_line_blocks_a_waiter_exactly_if_the_whole_does(kv, mo
 def test_the_order_that_was_used_longest_ago_makes_room(monkeypatch):
     monkeypatch.setattr(lines, "AHEAD_MAX", 2)
     monkeypatch.setattr(line_orders, "KEYS_MAX", 6)
-    kv, orders = Driver(), line_orders.LineOrders()
+    kv, orders = Driver(), line_orders.WaitQueueIndex()
     for directory in (b"a/.lock/", b"b/.lock/", b"a/.lock/", b"c/.lock/"):
         for name in (b"1", b"2", b"3"):
             kv.put(directory + name, b"")
@@ -74,7 +74,7 @@ def test_the_order_that_was_used_longest_ago_makes_room(monkeypatch):
 
 def test_a_line_is_sorted_again_if_its_changes_have_left_the_history(monkeypatch):
     monkeypatch.setattr(lines, "AHEAD_MAX", 2)
-    kv, orders = Driver(), line_orders.LineOrders()
+    kv, orders = Driver(), line_orders.WaitQueueIndex()
     for number in range(5):
         kv.put(b"a/.lock/%d" % number, b"")
         kv.machine.store.history.restart(kv.machine.revision)

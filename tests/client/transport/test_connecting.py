@@ -14,7 +14,7 @@ from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.probe import Destination
 from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import protocol
-from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Patience, Target
+from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, StallAwareTimeout, Target
 from paxoskv.net.frames import frame
 from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse, serve
 from tests.support import PortLease, eventually
@@ -128,11 +128,11 @@ async def test_each_round_without_a_welcome_waits_longer_than_the_last(
     """P20: at a constant rate, the attempts of many clients would pile up at a slow node."""
     waits_s: list[float] = []
 
-    def patience(wait_s: float) -> Patience:
+    def patience(wait_s: float) -> StallAwareTimeout:
         waits_s.append(wait_s)
-        return Patience(wait_s)
+        return StallAwareTimeout(wait_s)
 
-    monkeypatch.setattr("paxoskv.client.transport.navigator.Patience", patience)
+    monkeypatch.setattr("paxoskv.client.transport.navigator.StallAwareTimeout", patience)
     node.greeting = b""
     entering = asyncio.create_task(client.connect(node.endpoint, timeout_s=PATIENCE_S).open())
     await eventually(lambda: len(waits_s) >= 3, PATIENCE_S)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.node.keys.headroom import HEARD_S, REPORT_S, SLEEP_S_MAX, Headroom
+from paxoskv.node.keys.headroom import HEARD_S, REPORT_S, SLEEP_S_MAX, MemoryPressure
 from paxoskv.node.peers.messages import ShortOfMemory
 from paxoskv.node.runtime.memory import GROWTH_BYTES_PER_S
 from tests.node.lab import Lab
@@ -18,7 +18,7 @@ class Node:
     def __init__(self):
         self.lab, self.short_of_memory = Lab(3), []
         self.room_bytes = PLENTY
-        self._headroom = Headroom(self.lab.engine, self.lab.mesh, self, self)
+        self._headroom = MemoryPressure(self.lab.engine, self.lab.mesh, self, self)
 
     def spare_bytes(self):
         return self.room_bytes

@@ -10,7 +10,7 @@ from paxoskv.kv import commands, operations as ops, replies, rights as actions
 from paxoskv.kv.gate import admit_own
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import LEARNER, VOTER
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.net import protocol
 from paxoskv.net.peering import Announcement
 from paxoskv.node.answers import Waiter
@@ -382,7 +382,7 @@ def test_the_idlest_sessions_with_large_replies_are_closed_and_their_retries_do_
     rights, swaps = leader.machine.rights, []
     for _ in range(40):
         session = leader.run(OPEN)[2][3]
-        rights.own(user, Rights.SESSION, session)
+        rights.own(user, Permissions.SESSION, session)
         swaps.append(commands.write(session, 1, 0, ops.put_with(b"k", VALUE, options=ops.PREVIOUS)))
         leader.run(swaps[-1])
     rights.users, rights.is_enforced = {user: None}, user is not None
@@ -405,7 +405,7 @@ def test_the_sessions_of_a_deleted_user_are_left_to_expire(leader):
     """The log denies a command that closes one, and takes it for a sign of life."""
     rights, sessions = leader.machine.rights, leader.machine.session_table
     while (usage := leader.machine.usage()).sessions_bytes <= usage.sessions_room_bytes:
-        rights.own("deleted", Rights.SESSION, sessions.open(leader.machine.now_ms))
+        rights.own("deleted", Permissions.SESSION, sessions.open(leader.machine.now_ms))
     rights.is_enforced, slot = True, leader.lab.engine.replica.next_slot
     leader.proposals.on_timer()
     leader.lab.end_turn()

@@ -21,8 +21,8 @@ from paxoskv.node.members.resizing import (
     STOPS,
     UNLISTED,
     WANTS_TO_STOP,
-    Picture,
-    Presence,
+    ClusterView,
+    MemberView,
     Record,
     Report,
 )
@@ -32,23 +32,23 @@ from paxoskv.paxos.messages import DiskState
 pytestmark = pytest.mark.core
 
 THREE, FIVE = (1, 2, 3), (1, 2, 3, 4, 5)
-GONE = Presence(None, runs=False, is_able=False, silent_s=GONE_S)
+GONE = MemberView(None, runs=False, is_able=False, silent_s=GONE_S)
 AWAY = GONE._replace(silent_s=2.0)
-OLDER = Presence(None, runs=True, is_able=True, silent_s=0.0)
+OLDER = MemberView(None, runs=True, is_able=True, silent_s=0.0)
 
 
-def lists(*nodes: int, intent: int = STAYS, leavers=FIVE, records=None, is_able: bool = True) -> Presence:
+def lists(*nodes: int, intent: int = STAYS, leavers=FIVE, records=None, is_able: bool = True) -> MemberView:
     report = Report(frozenset(f"a:{node}" for node in nodes), records or {}, intent, frozenset(leavers))
-    return Presence(report, runs=True, is_able=is_able, silent_s=0.0)
+    return MemberView(report, runs=True, is_able=is_able, silent_s=0.0)
 
 
-def cluster(*seen: Presence, node: int = 1, learners=(), records=None, phase2: int = 0) -> Picture:
+def cluster(*seen: MemberView, node: int = 1, learners=(), records=None, phase2: int = 0) -> ClusterView:
     by_node = dict(enumerate(seen, start=1))
     members = tuple(Member(one, LEARNER if one in learners else VOTER, f"a:{one}", "") for one in by_node)
-    return Picture(node, Membership(phase2, len(seen), members), True, by_node, records or {})
+    return ClusterView(node, Membership(phase2, len(seen), members), True, by_node, records or {})
 
 
-def due(picture: Picture) -> ChangeRequest | None:
+def due(picture: ClusterView) -> ChangeRequest | None:
     step = resizing.next_step(picture, "a:1")
     return step and step.request
 
@@ -219,7 +219,7 @@ def test_a_member_counts_as_listed_unless_its_address_was_vacated_before_it_came
 
 
 def test_a_voter_can_be_removed_after_the_learner_that_was_to_replace_it() -> None:
-    step = resizing.Step(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
+    step = resizing.ResizeStep(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
     assert resizing.is_prepared(cluster(lists(1, records={"a:2": Record(3, UNLISTED)})), step)
     assert not resizing.is_prepared(cluster(lists(1, records={"a:2": Record(2, LISTED)})), step)
 
@@ -305,7 +305,7 @@ def test_a_token_fits_the_cluster_that_was_founded_or_restored_with_it(token) ->
 # Bad disks
 
 
-def full(presence: Presence) -> Presence:
+def full(presence: MemberView) -> MemberView:
     return presence._replace(disk=DiskState(is_full=True))
 
 
@@ -336,7 +336,7 @@ def test_a_stop_waits_for_a_full_disk_only_if_it_would_end_the_writes() -> None:
 
 @given(st.lists(presences, min_size=1, max_size=4), st.sets(st.sampled_from(FIVE), min_size=1))
 def test_a_bad_disk_never_lets_a_stop_or_a_change_go_ahead_sooner(others, bad) -> None:
-    step = resizing.Step(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
+    step = resizing.ResizeStep(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
     good = cluster(lists(*THREE, intent=WANTS_TO_STOP, records=step.records), *others)
     worse = cluster(*(full(one) if node in bad else one for node, one in good.seen.items()))
     assert resizing.why_not_stop(worse) or not resizing.why_not_stop(good)

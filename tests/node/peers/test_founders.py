@@ -12,8 +12,8 @@ from paxoskv.kv.founding import Founding
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
-from paxoskv.net.peering import InitialState, Life, Refused, RosterSnapshot, decode_hello
-from paxoskv.node.peers.founders import Founders
+from paxoskv.net.peering import Incarnation, InitialState, Refused, RosterSnapshot, decode_hello
+from paxoskv.node.peers.founders import FoundingMembers
 from paxoskv.node.peers.roster import Roster
 from tests.node.altered import reloaded
 from tests.node.lab import configured
@@ -28,9 +28,11 @@ OLD_LOG = Founding(700, "c" * 16, is_first=False)
 """Of a cluster whose first version did not keep the founding state."""
 
 
-def founders(own: Founding | None, count: int = 3, **told: Founding | None) -> Founders:
+def founders(own: Founding | None, count: int = 3, **told: Founding | None) -> FoundingMembers:
     """Node 1, after the others have introduced themselves: node2=..."""
-    one = Founders(configured(), SimpleNamespace(founding=own), Roster(dict.fromkeys(range(1, count + 1), "a:1")))
+    one = FoundingMembers(
+        configured(), SimpleNamespace(founding=own), Roster(dict.fromkeys(range(1, count + 1), "a:1"))
+    )
     for name, founding in told.items():
         try:
             one.check(int(name.removeprefix("node")), founding)
@@ -110,7 +112,7 @@ async def test_a_founder_with_another_state_is_refused_without_side_effects() ->
     harness = HandshakeHarness()
     harness.handshake.founders.own = lambda: MONDAY
     roster = RosterSnapshot(9_000, 9, ((2, 1, "b:2", ""), (9, 1, "b:9", "")))
-    known = {1: Life("a former life", 99), 3: Life("life-3b", 99)}
+    known = {1: Incarnation("a former life", 99), 3: Incarnation("life-3b", 99)}
     odd = replace(TWO, founding=InitialState(*LATER), known=known, roster=roster)
     for expected in (None, 2):
         refused = await harness.refusal(odd, expected)

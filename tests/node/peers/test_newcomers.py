@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from paxoskv.kv.members import LEARNER, VOTER, Member, MembersChange
-from paxoskv.net.peering import Life, Refused, decode_request, encode_refusal
+from paxoskv.net.peering import Incarnation, Refused, decode_request, encode_refusal
 from paxoskv.node.config import NodeConfig, settings
-from paxoskv.node.peers.newcomers import Step, next_step
+from paxoskv.node.peers.newcomers import JoinDecision, next_step
 from paxoskv.node.process import joining
 from paxoskv.node.process.joining import JoinRequest
 from paxoskv.node.replication.membership import CLAIM, ChangeRequest, Membership, plan
@@ -21,15 +21,15 @@ pytestmark = pytest.mark.core
 @pytest.mark.parametrize(
     ("part", "logged", "met", "asking", "has_leader", "step"),
     [
-        (LEARNER, "", None, "a", True, Step.CLAIM),
-        (LEARNER, "a", "a", "a", False, Step.ANSWER),
-        (LEARNER, "a", "a", "b", True, Step.RENEW),
-        (LEARNER, "", "a", "b", True, Step.RENEW),
-        (VOTER, "a", "a", "a", True, Step.RENEW),
-        (VOTER, "", None, "a", True, Step.RENEW),
-        (LEARNER, "", None, "", True, Step.ANSWER),
-        (LEARNER, "", None, "", False, Step.CLAIM),
-        (LEARNER, "a", "a", "", True, Step.RENEW),
+        (LEARNER, "", None, "a", True, JoinDecision.CLAIM),
+        (LEARNER, "a", "a", "a", False, JoinDecision.ANSWER),
+        (LEARNER, "a", "a", "b", True, JoinDecision.RENEW),
+        (LEARNER, "", "a", "b", True, JoinDecision.RENEW),
+        (VOTER, "a", "a", "a", True, JoinDecision.RENEW),
+        (VOTER, "", None, "a", True, JoinDecision.RENEW),
+        (LEARNER, "", None, "", True, JoinDecision.ANSWER),
+        (LEARNER, "", None, "", False, JoinDecision.CLAIM),
+        (LEARNER, "a", "a", "", True, JoinDecision.RENEW),
     ],
 )
 def test_a_number_goes_only_to_the_directory_that_the_log_names(part, logged, met, asking, has_leader, step):
@@ -47,7 +47,7 @@ async def test_a_node_that_the_log_names_does_not_stop_for_a_peer_that_met_anoth
     harness = HandshakeHarness()
     members = tuple(Member(node, VOTER, f"a:{node}", f"life-{node}") for node in (1, 2, 3))
     harness.handshake.roster.follow([MembersChange(9, 73, 0, 3, members)])
-    await harness.handshake.admit(replace(TWO, known={1: Life("an empty directory", 5)}))
+    await harness.handshake.admit(replace(TWO, known={1: Incarnation("an empty directory", 5)}))
     assert harness.failures == []
 
 

@@ -7,21 +7,21 @@ from hypothesis import assume, given, strategies as st
 from msgspec.structs import replace
 
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.standing import Standing, decode_standing
+from paxoskv.net.standing import NodeIdentity, decode_standing
 from paxoskv.node.peers.rival_nodes import are_rivals, is_stranded, loser
 
 pytestmark = pytest.mark.core
 
-MEMBER = Standing("real", 2, "p1", "a:2", 3, 3, 9, True, holds_list=True, has_leader=True, is_serving=True)
+MEMBER = NodeIdentity("real", 2, "p1", "a:2", 3, 3, 9, True, holds_list=True, has_leader=True, is_serving=True)
 RESTARTING = replace(MEMBER, has_leader=False, is_serving=False)
-STRAY = Standing("stray", 1, "p2", "a:3", 1, 1, 99, has_leader=True, is_serving=True)
-STARTING = Standing("zzz", 1, "p3", "a:1", 1, 1, 999)
+STRAY = NodeIdentity("stray", 1, "p2", "a:3", 1, 1, 99, has_leader=True, is_serving=True)
+STARTING = NodeIdentity("zzz", 1, "p3", "a:1", 1, 1, 999)
 COPY = replace(MEMBER, process="p4", address="a:1", is_at_home=False)
 
 
 def standings(process):
     small, flags = st.integers(1, 3), [st.booleans()] * 4
-    return st.builds(Standing, st.sampled_from("ab"), small, st.just(process), st.just("a:1"), *[small] * 3, *flags)
+    return st.builds(NodeIdentity, st.sampled_from("ab"), small, st.just(process), st.just("a:1"), *[small] * 3, *flags)
 
 
 @given(standings("p1"), standings("p2"))
@@ -60,12 +60,12 @@ def test_a_foreign_node_at_a_listed_address_fails_a_start_but_stops_no_running_c
     assert [loser(asker, STRAY) for asker in (MEMBER, RESTARTING)] == [None, RESTARTING]
     assert loser(replace(RESTARTING, dials_other=True), STRAY) is None
     assert loser(unlisted := replace(MEMBER, holds_list=False), STRAY) is unlisted
-    assert loser(MEMBER, Standing("of an earlier version, which may have the same list")) is MEMBER
+    assert loser(MEMBER, NodeIdentity("of an earlier version, which may have the same list")) is MEMBER
 
 
 def test_members_of_one_cluster_are_no_rivals():
-    founder = Standing("real", 1, "p5", "a:1", 1, 1, is_at_home=True)  # it has not applied its last slots yet
-    for other in (MEMBER, replace(MEMBER, node=3, process="p9"), founder, Standing("real")):
+    founder = NodeIdentity("real", 1, "p5", "a:1", 1, 1, is_at_home=True)  # it has not applied its last slots yet
+    for other in (MEMBER, replace(MEMBER, node=3, process="p9"), founder, NodeIdentity("real")):
         assert not are_rivals(MEMBER, other)
 
 
@@ -90,4 +90,6 @@ def test_a_damaged_standing_is_refused_or_understood():
     for at in range(len(payload)):
         for byte in (0, 0x7F, 0x90, 0xA1, 0xC0, 0xC3, 0xCF, 0xFF):
             with suppress(ProtocolError):
-                assert isinstance(decode_standing(payload[:at] + bytes([byte]) + payload[at + 1 :]), Standing | None)
+                assert isinstance(
+                    decode_standing(payload[:at] + bytes([byte]) + payload[at + 1 :]), NodeIdentity | None
+                )

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.node.replication.redial import SILENCE_S, Redial
+from paxoskv.node.replication.redial import SILENCE_S, DeadLinkDetector
 from tests.node.lab import configured
 
 pytestmark = pytest.mark.core
@@ -25,7 +25,7 @@ class Links:
 
 
 class RedialHarness:
-    """A `Redial` of node 1 and its clock. heard: the peers with which round trips come back."""
+    """A `DeadLinkDetector` of node 1 and its clock. heard: the peers with which round trips come back."""
 
     def __init__(self, heartbeat_s: float = 0.0) -> None:
         self.links = Links()
@@ -33,7 +33,7 @@ class RedialHarness:
         self.now = 50.0
         replica = SimpleNamespace(hears=lambda peer, now: peer in self.heard)
         engine = SimpleNamespace(replica=replica, clock=lambda: self.now)
-        self.redial = Redial(configured(heartbeat_s=heartbeat_s), engine, self.links)
+        self.redial = DeadLinkDetector(configured(heartbeat_s=heartbeat_s), engine, self.links)
         self.redial.check()
 
     def pass_time(self, seconds: float) -> None:

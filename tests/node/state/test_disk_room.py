@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv.node.state import disk_room
-from paxoskv.node.state.disk_room import LOG_BYTES, SLACK_BYTES_MAX, DiskRoom
+from paxoskv.node.state.disk_room import LOG_BYTES, SLACK_BYTES_MAX, DiskSpace
 from paxoskv.storage.folder import Folder
 from tests.support import eventually
 
@@ -31,7 +31,7 @@ class Disk:
         self.saves = 0
         self.told = []
         self.waits = []
-        self.room = DiskRoom(self, self, self, self)
+        self.room = DiskSpace(self, self, self, self)
 
     def hold_back(self, reason):
         self.told.append(reason)

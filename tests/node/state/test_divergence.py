@@ -14,7 +14,7 @@ from paxoskv.kv.founding import Founding
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from paxoskv.net.peering import Refused
-from paxoskv.node.peers.founders import Founders
+from paxoskv.node.peers.founders import FoundingMembers
 from paxoskv.node.peers.messages import StateDigests, StatePart, StateRequest
 from paxoskv.node.state import divergence as module
 from paxoskv.node.state.checkpointer import Checkpointer
@@ -45,7 +45,9 @@ class DivergenceHarness:
         self.asked, self.sent_away = [], []
         self.checkpoints = Checkpoints(Folder(directory))
         self.mesh = mesh = FakeMesh(1, self.lab.seats)
-        self.founders = mesh.handshake.founders = Founders(configured(), self.engine.machine, mesh.handshake.roster)
+        self.founders = mesh.handshake.founders = FoundingMembers(
+            configured(), self.engine.machine, mesh.handshake.roster
+        )
         clock, config = self.lab.clock, configured(scrub_s=0)
         scheduler = LoopScheduler(asyncio.get_running_loop(), clock)
         self.checkpointer = Checkpointer(config, self.engine, mesh, journal, self.checkpoints, scheduler)

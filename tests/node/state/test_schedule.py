@@ -4,14 +4,14 @@ from itertools import count
 
 import pytest
 
-from paxoskv.node.state.schedule import Facts, is_due, log_bytes_max
+from paxoskv.node.state.schedule import ScheduleInputs, is_due, log_bytes_max
 from paxoskv.storage.checkpoints import LARGE_BYTES
 
 MIB = 1 << 20
 
 
 def state_of(mib):
-    return Facts(state_bytes=mib * MIB, file_bytes=mib * MIB, files=2, is_large=mib * MIB >= LARGE_BYTES)
+    return ScheduleInputs(state_bytes=mib * MIB, file_bytes=mib * MIB, files=2, is_large=mib * MIB >= LARGE_BYTES)
 
 
 def due_after_mib(state_mib, put_bytes, **more):

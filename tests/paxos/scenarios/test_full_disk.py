@@ -15,7 +15,7 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
-from paxoskv.paxos.messages import Accept, AcceptAgain, CatchUp, Lacks, Prepare, PreVote, Promise
+from paxoskv.paxos.messages import Accept, AcceptAgain, CatchUp, Prepare, PreVote, Promise, ValueNeeded
 from paxoskv.paxos.replica import Role
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TICK_S, Cluster
@@ -275,7 +275,7 @@ def test_a_full_follower_asks_for_no_value_that_it_could_not_keep() -> None:
         repetitions += len(cluster.on_wire(AcceptAgain))
         while cluster.wire:
             cluster.hand(cluster.wire.pop(0))
-            assert not cluster.on_wire(Lacks, Accept)
+            assert not cluster.on_wire(ValueNeeded, Accept)
     assert repetitions > 1
 
     # With space, node 3 votes.

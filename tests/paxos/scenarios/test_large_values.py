@@ -1,7 +1,7 @@
 """A large value is not sent to a node that probably has it (P46), and recovery is still safe (P2c).
 
 A Prepare lists the candidate's own large votes in `held`. An AcceptAgain refers to a value by its ballot, and an
-acceptor that does not have the value answers Lacks.
+acceptor that does not have the value answers ValueNeeded.
 
 In `propose_large_value_and_crash`, leader 1 and `voters` vote for LARGE, and node 1 dies.
 `settle_and_list_large_values` delivers all messages, and returns each large value that they have carried.
@@ -19,7 +19,7 @@ import pytest
 
 from paxoskv.paxos import acceptor
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
-from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Lacks, Prepare, Promise
+from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Prepare, Promise, ValueNeeded
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import TIMEOUT_S, Cluster, Packet
 
@@ -128,9 +128,9 @@ def test_a_promise_reports_a_large_vote_of_a_higher_ballot_than_the_candidate_ho
     assert cluster.nodes[2].journal.votes[slot].value == OTHER
 
 
-@pytest.mark.parametrize("lost", [Lacks, Accept, Accepted, AcceptAgain])
+@pytest.mark.parametrize("lost", [ValueNeeded, Accept, Accepted, AcceptAgain])
 def test_a_large_value_is_chosen_despite_a_lost_message(lost: type) -> None:
-    """P31: the retry takes four messages (AcceptAgain, Lacks, Accept, Accepted), and any of them may be lost."""
+    """P31: the retry takes four messages (AcceptAgain, ValueNeeded, Accept, Accepted), and any of them may be lost."""
     cluster = Cluster()
     cluster.elect(1)
 

@@ -1,7 +1,7 @@
-"""A leader with a bad disk still resigns in a cluster with nodes of 0.7.0, which send no `Ability` reports.
+"""A leader with a bad disk still resigns in a cluster with nodes of 0.7.0, which send no `Eligibility` reports.
 
-In such a report, a newer node says whether it could lead. Older nodes only report a full disk, with `Full`. A follower
-that gets `Full` from its leader offers to take over by sending it a `PreVote`.
+In such a report, a newer node says whether it could lead. Older nodes only report a full disk, with `NoDiskSpace`. A
+follower that gets `NoDiskSpace` from its leader offers to take over by sending it a `PreVote`.
 
 In a `MixedCluster`, node 1 leads, and each node lists all others in `older_peers`. `fill` makes disks full.
 `resignations` collects the reasons of leaders that have resigned, and `starved_by` lists the full disks that block
@@ -14,7 +14,7 @@ leads in time.
 
 import pytest
 
-from paxoskv.paxos.messages import Ability, Full, PreVote
+from paxoskv.paxos.messages import Eligibility, NoDiskSpace, PreVote
 from paxoskv.paxos.timing import Timing
 from tests.paxos.slow_links import SlowCluster
 from tests.paxos.world import TIMEOUT_S, Packet
@@ -31,7 +31,7 @@ class MixedCluster(SlowCluster):
             self.replica(node).older_peers.nodes = self.nodes.keys() - {node}
 
     def hand(self, packet):
-        if not isinstance(packet.message, Ability):
+        if not isinstance(packet.message, Eligibility):
             super().hand(packet)
 
     def fill(self, *nodes, is_full=True):
@@ -117,7 +117,7 @@ def test_a_follower_with_a_full_disk_does_not_offer_to_take_over():
     cluster.tick(1.0)
 
     # The leader reports a full disk too. Node 2 sends no PreVote, which would be its offer.
-    cluster.hand(Packet(frm=1, to=2, message=Full(ballot=cluster.replica(1).ballot)))
+    cluster.hand(Packet(frm=1, to=2, message=NoDiskSpace(ballot=cluster.replica(1).ballot)))
     assert not cluster.on_wire(PreVote, frm=2)
 
 
@@ -129,7 +129,7 @@ def test_only_full_disk_reports_of_members_for_the_current_ballot_count():
     # Nodes 2 and 3 report full disks, and the reports are delayed.
     cluster.fill(2, 3)
     cluster.run_timers()
-    late = cluster.take(Full)
+    late = cluster.take(NoDiskSpace)
     assert {(packet.frm, packet.to) for packet in late} == {(2, 1), (3, 1)}
 
     # Their disks get space, and node 1 is elected again under a higher ballot.
@@ -139,7 +139,7 @@ def test_only_full_disk_reports_of_members_for_the_current_ballot_count():
     assert cluster.replica(1).ballot > former
 
     # It ignores the old reports, and a current one from node 4, which has no vote.
-    from_non_voter = Packet(frm=4, to=1, message=Full(ballot=cluster.replica(1).ballot))
+    from_non_voter = Packet(frm=4, to=1, message=NoDiskSpace(ballot=cluster.replica(1).ballot))
     cluster.put([*late, from_non_voter])
     cluster.tick(0.1)
     assert cluster.replica(1).can_propose()
@@ -181,7 +181,7 @@ def test_a_leader_reports_its_full_disk_only_to_older_followers_and_only_if_a_me
 ):
     """Such a follower may still reach the silent member, and could then take over.
 
-    `older` are the nodes of 0.7.0, and `reports` is the number of `Full` messages that the leader sends.
+    `older` are the nodes of 0.7.0, and `reports` is the number of `NoDiskSpace` messages that the leader sends.
     """
     cluster = MixedCluster()
     cluster.replica(1).older_peers.nodes = older
@@ -194,7 +194,7 @@ def test_a_leader_reports_its_full_disk_only_to_older_followers_and_only_if_a_me
     cluster.tick(0.1)
     cluster.fill(1)
     cluster.run_timers()
-    assert len(cluster.on_wire(Full, frm=1)) == reports
+    assert len(cluster.on_wire(NoDiskSpace, frm=1)) == reports
 
 
 def test_a_leader_does_not_report_its_full_disk_while_it_hears_a_quorum_with_room():
@@ -205,7 +205,7 @@ def test_a_leader_does_not_report_its_full_disk_while_it_hears_a_quorum_with_roo
     cluster.tick(1.0)
     cluster.fill(1)
     cluster.run_timers()
-    assert not cluster.on_wire(Full)
+    assert not cluster.on_wire(NoDiskSpace)
 
 
 @pytest.mark.parametrize(("dead", "stays"), [((), False), ((3,), True)])

@@ -1,8 +1,8 @@
 """Who leads when disks are full or hang, and links are cut (P68).
 
 A node is "able" if its disk takes votes and it reaches enough such nodes to be elected and to choose values. Nodes tell
-each other in `Ability` reports. A leader that is not able resigns only if another node is able. Otherwise it stays and
-serves reads. In a `SlowCluster`, node 1 leads at first.
+each other in `Eligibility` reports. A leader that is not able resigns only if another node is able. Otherwise it stays
+and serves reads. In a `SlowCluster`, node 1 leads at first.
 
 A `Case` lists the disks, from node 1 on, and the cut links. A `Run` causes these faults while it keeps writing. Its
 `problem()` is None if the writes go on under a stable ballot.
@@ -26,7 +26,7 @@ import random
 import pytest
 
 from paxoskv.paxos.ballot import NO_BALLOT
-from paxoskv.paxos.messages import Ability, CatchUp, DiskState, Full, Heartbeat, PreVote, PreVoteReply
+from paxoskv.paxos.messages import CatchUp, DiskState, Eligibility, Heartbeat, NoDiskSpace, PreVote, PreVoteReply
 from paxoskv.paxos.replica import Role
 from paxoskv.paxos.timing import Timing
 from tests.paxos.members import change
@@ -335,8 +335,8 @@ def test_a_disk_is_not_blamed_for_the_time_in_which_its_node_stood_still():
     cluster.write(1, b"a")
     cluster.replica(1).on_stall(stall_s=2 * TIMEOUT_S, now=cluster.now)
 
-    # Otherwise the disk would count as slow after one timeout, and the leader would begin to send Ability reports.
-    assert count_sent(cluster, Ability, seconds=2 * TIMEOUT_S) == 0
+    # Otherwise the disk would count as slow after one timeout, and the leader would begin to send Eligibility reports.
+    assert count_sent(cluster, Eligibility, seconds=2 * TIMEOUT_S) == 0
 
 
 def test_a_node_that_repairs_its_journal_or_has_no_vote_does_not_call_itself_able():
@@ -358,18 +358,18 @@ def test_a_change_of_disk_state_is_reported_at_once_and_repeated_only_at_interva
     cluster.fill_disk(3)
     cluster.tick(TIMEOUT_S)
     intervals_per_second = 1 / Timing().idle_leader_s
-    assert count_sent(cluster, Ability, seconds=1, frm=3) <= 2 * intervals_per_second
+    assert count_sent(cluster, Eligibility, seconds=1, frm=3) <= 2 * intervals_per_second
 
     # A change goes to both peers in the next tick.
     for is_full in (True, False):
         cluster.fill_disk(2, is_full)
-        assert count_sent(cluster, Ability, seconds=TICK_S, frm=2) == 2
+        assert count_sent(cluster, Eligibility, seconds=TICK_S, frm=2) == 2
 
 
 def test_a_leader_whose_slow_disk_holds_up_writes_finds_a_successor_in_a_quiet_cluster():
     cluster = SlowCluster()
 
-    # A healthy cluster sends no Ability reports, so those from the election expire.
+    # A healthy cluster sends no Eligibility reports, so those from the election expire.
     cluster.tick(3 * TIMEOUT_S)
 
     # Writes queue up behind the leader's disk. It has to restart the reports to learn who can take over.
@@ -423,7 +423,7 @@ def test_a_node_with_a_full_disk_drops_a_won_pre_vote_when_it_learns_of_an_able_
 
     # Node 3 grants it, but first reports a good disk and calls itself able. So node 2 does not become a candidate.
     cluster.deliver(PreVote, to=3)
-    cluster.hand(Packet(frm=3, to=2, message=Ability(disk=DiskState(), able=(3,))))
+    cluster.hand(Packet(frm=3, to=2, message=Eligibility(disk=DiskState(), able=(3,))))
     cluster.deliver(PreVoteReply)
     assert cluster.replica(2).role is Role.FOLLOWER
 
@@ -445,15 +445,15 @@ def test_a_candidate_stays_able_while_its_campaign_keeps_a_slow_disk_busy():
 def test_a_healthy_cluster_sends_no_reports_also_after_a_disk_was_full():
     cluster = SlowCluster()
 
-    # A full disk causes Ability reports. The older message `Full` is only for nodes of 0.7.0.
+    # A full disk causes Eligibility reports. The older message `NoDiskSpace` is only for nodes of 0.7.0.
     cluster.fill_disk(3)
-    assert count_sent(cluster, Full, seconds=0.5) == 0
-    assert count_sent(cluster, Ability, seconds=0.5) > 0
+    assert count_sent(cluster, NoDiskSpace, seconds=0.5) == 0
+    assert count_sent(cluster, Eligibility, seconds=0.5) > 0
 
     # The reports stop once the disk has space.
     cluster.fill_disk(3, is_full=False)
     cluster.tick(3 * TIMEOUT_S)
-    assert count_sent(cluster, Ability, seconds=1) == 0
+    assert count_sent(cluster, Eligibility, seconds=1) == 0
 
 
 def test_the_disk_of_a_node_without_a_vote_does_not_matter():
@@ -462,8 +462,8 @@ def test_the_disk_of_a_node_without_a_vote_does_not_matter():
     cluster.tick(3 * TIMEOUT_S)
 
     # The leader ignores the report of listener 4. For a voter's full disk, it would send reports itself.
-    cluster.hand(Packet(frm=4, to=1, message=Ability(disk=DiskState(is_full=True), able=(4,))))
-    assert count_sent(cluster, Ability, seconds=0.5, frm=1) == 0
+    cluster.hand(Packet(frm=4, to=1, message=Eligibility(disk=DiskState(is_full=True), able=(4,))))
+    assert count_sent(cluster, Eligibility, seconds=0.5, frm=1) == 0
 
 
 def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_that_it_has_become_a_voter():
@@ -517,7 +517,7 @@ def test_a_leader_with_slow_links_does_not_resign_for_followers_whose_slow_disks
     Otherwise its heartbeats would offer to lead, and the leader would resign for a node that is no faster.
     """
     cluster = SlowCluster(nodes=4)
-    cluster.fill_disk(4)  # A full disk makes all nodes exchange Ability reports.
+    cluster.fill_disk(4)  # A full disk makes all nodes exchange Eligibility reports.
 
     # Nodes 2 and 3 take two election timeouts to sync a vote, twice in a row.
     for value in (b"a", b"b"):

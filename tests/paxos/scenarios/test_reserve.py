@@ -4,7 +4,7 @@ A new leader serves reads only after the values that it has recovered in phase 1
 These slots are "urgent". A full disk has a reserve of FULL_BYTES_MAX for its votes in them.
 
 A value of NAMED_BYTES_MIN or more is large. Its proposal is repeated without it (AcceptAgain), and a follower that
-wants the value answers Lacks. WINDOW is the number of slots that may be in flight at once.
+wants the value answers ValueNeeded. WINDOW is the number of slots that may be in flight at once.
 
 In `just_elected`, node 1 has been elected again, and has recovered `values` from slot 2 on. No other node has them yet,
 and the nodes in `full` have full disks. `leader_that_recovers` is the same cluster two seconds later. `run_a_while`
@@ -19,7 +19,7 @@ import pytest
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
 from paxoskv.paxos.ballot import NOOP
 from paxoskv.paxos.log import FULL_BYTES_MAX
-from paxoskv.paxos.messages import AcceptAgain, Accepted, Lacks
+from paxoskv.paxos.messages import AcceptAgain, Accepted, ValueNeeded
 from tests.paxos.world import TICK_S, Cluster
 
 pytestmark = pytest.mark.core
@@ -113,7 +113,7 @@ def test_a_value_that_is_larger_than_the_reserve_is_not_fetched_again_and_again(
     # The followers have found that the value does not fit. The leader repeats its proposal, but they ask no more.
     sent = run_a_while(cluster)
     assert AcceptAgain in sent
-    assert Lacks not in sent
+    assert ValueNeeded not in sent
 
     # One more disk with room makes a quorum.
     cluster.fill_disk(2, is_full=False)

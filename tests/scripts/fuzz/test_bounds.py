@@ -66,7 +66,7 @@ def test_a_request_fits_its_bound() -> None:
 
 def test_a_hello_names_no_more_lives_than_there_can_be_nodes() -> None:
     """H3: the first words of a stranger on the peer port."""
-    life = peering.Life("life", 1)
+    life = peering.Incarnation("life", 1)
     hello = peering.Hello("c", 1, "life", "127.0.0.1:1", 2, dict.fromkeys(range(1, 256), life), 1)
     assert peering.decode_hello(hello.encode()) == hello
     too_many = peering.Hello("c", 1, "life", "127.0.0.1:1", 2, dict.fromkeys(range(1, 258), life), 1)

@@ -7,7 +7,7 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any
 
-from paxoskv.verification.simulator.machines.links import Mood
+from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.process import Process
 from paxoskv.verification.simulator.tracing.marks import Marks
@@ -22,7 +22,7 @@ class Place:
     def __init__(self, kernel_bytes: int = 1 << 16, **mood: Any) -> None:
         self.world = World(seed=1)
         self.marks = Marks()
-        self.network = Network(self.world, Mood(**mood), kernel_bytes, self.marks)
+        self.network = Network(self.world, LinkFaults(**mood), kernel_bytes, self.marks)
         self.server = Process(self.world, self.network, 1, "server")
         self.client = Process(self.world, self.network, 2, "client")
         self.network.hosts[PORT] = 1

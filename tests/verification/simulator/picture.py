@@ -9,7 +9,7 @@ from pathlib import Path
 
 from paxoskv.verification.simulator.tracing.stories import STORIES
 from paxoskv.verification.simulator.tracing.story_page import story_page
-from paxoskv.verification.simulator.tracing.story_stage import Stage
+from paxoskv.verification.simulator.tracing.story_stage import StoryPlayer
 from tests.manual import ROOT
 from tests.web.browser import browser
 
@@ -22,7 +22,7 @@ AREA = """(({ x, y, width, height }) => ({ x: x - 12, y: y + 1, width: width + 2
 
 async def picture(directory: Path) -> bytes:
     """Return a screenshot of the step in which the new leader finds the old leader's write."""
-    STORIES["leader-dies"].script(stage := Stage())
+    STORIES["leader-dies"].script(stage := StoryPlayer())
     steps, page = stage.steps, directory / "story.html"
     page.write_text(story_page("A story", steps), encoding="utf-8")
     async with browser(directory / "profile") as chromium, chromium.tab() as tab:

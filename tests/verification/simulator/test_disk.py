@@ -16,7 +16,7 @@ from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import Unreadable
 from paxoskv.storage.identity import Identity
 from paxoskv.verification.simulator.machines.disk import Disk, SimulatedBallast, SimulatedFolder
-from paxoskv.verification.simulator.machines.links import Mood
+from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.process import Process
 from paxoskv.verification.simulator.tracing.marks import Marks
@@ -34,7 +34,7 @@ class Bench:
         self.disk = Disk(self.world, Identity("cluster", 1, "life"), self.marks)
         self.done: list[int] = []
         self.errors: list[str] = []
-        self._network = Network(self.world, Mood(), 1 << 16, self.marks)
+        self._network = Network(self.world, LinkFaults(), 1 << 16, self.marks)
 
     def run(self, work: Callable[[], Coroutine[Any, Any, None]]) -> Process:
         process = Process(self.world, self._network, 1, "writer")

@@ -14,7 +14,7 @@ from paxoskv.paxos.replica import Replica
 from paxoskv.verification.simulator import CATALOGUE, draw, run_plan
 from paxoskv.verification.simulator.plans import swarm
 from paxoskv.verification.simulator.plans.plan import FaultEvent
-from paxoskv.verification.simulator.plans.read_leases import BEYOND_BOUNDS, LeaseWatch, with_leases
+from paxoskv.verification.simulator.plans.read_leases import BEYOND_BOUNDS, LeaderLeaseCheck, with_leases
 from paxoskv.verification.simulator.run import Result
 from tests.support import seeds
 
@@ -85,7 +85,7 @@ def test_a_clock_beyond_its_bound_lets_a_node_lead_within_another_lease() -> Non
 @pytest.mark.long
 def test_a_clock_beyond_its_bound_causes_a_stale_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """With nobody looking into the cores, the clients find out."""
-    monkeypatch.setattr(LeaseWatch, "on_step", lambda self, replica: None)
+    monkeypatch.setattr(LeaderLeaseCheck, "on_step", lambda self, replica: None)
     assert first_failure(("zombie clock",)).rule == "I4"
 
 

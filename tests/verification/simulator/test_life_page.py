@@ -11,22 +11,22 @@ from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.messages import Accept
 from paxoskv.verification.simulator import Result, run_plan
 from paxoskv.verification.simulator.plans.swarm import draw_small
-from paxoskv.verification.simulator.tracing.chronicle import Chronicle, Learned, Moment, Passage
+from paxoskv.verification.simulator.tracing.chronicle import EventRecorder, Learned, Moment, SentMessage
 from paxoskv.verification.simulator.tracing.page import life_page
 from tests.reports import body, text_in
 
 
-def live(chronicle: Chronicle | None) -> Result:
+def live(chronicle: EventRecorder | None) -> Result:
     return run_plan(draw_small(8, None, ("kill",), operations=2), chronicle=chronicle)
 
 
 @pytest.fixture(scope="module")
-def life() -> tuple[Chronicle, Result]:
-    chronicle = Chronicle()
+def life() -> tuple[EventRecorder, Result]:
+    chronicle = EventRecorder()
     return chronicle, live(chronicle)
 
 
-def test_the_page_tells_every_slot_and_both_phases(life: tuple[Chronicle, Result]) -> None:
+def test_the_page_tells_every_slot_and_both_phases(life: tuple[EventRecorder, Result]) -> None:
     chronicle, result = life
     page = life_page(chronicle, result)
     assert result.passed
@@ -36,7 +36,7 @@ def test_the_page_tells_every_slot_and_both_phases(life: tuple[Chronicle, Result
         assert phase in page
 
 
-def test_every_drawn_element_has_a_title_and_takes_focus(life: tuple[Chronicle, Result]) -> None:
+def test_every_drawn_element_has_a_title_and_takes_focus(life: tuple[EventRecorder, Result]) -> None:
     groups = list(body(life_page(*life)).iter("g"))
     assert groups
     for group in groups:
@@ -44,8 +44,8 @@ def test_every_drawn_element_has_a_title_and_takes_focus(life: tuple[Chronicle, 
         assert group.findtext("title")
 
 
-def test_a_seed_is_drawn_the_same_and_watching_changes_nothing(life: tuple[Chronicle, Result]) -> None:
-    again = Chronicle()
+def test_a_seed_is_drawn_the_same_and_watching_changes_nothing(life: tuple[EventRecorder, Result]) -> None:
+    again = EventRecorder()
     assert live(again).trace_hash == life[1].trace_hash == live(None).trace_hash
     assert life_page(again, life[1]) == life_page(*life)
 
@@ -54,7 +54,7 @@ def test_text_of_users_stays_text(life) -> None:
     evil = b"<script>alert(1)</script>&\"'"
     value = commands.encode_batch(0, [commands.put(1, 1, 0, b"k\x00", evil)])
     first, then = Moment(1, 0.0), Moment(2, 0.1)
-    chronicle = Chronicle(nodes=(1, 2), chosen={1: value})
-    chronicle.passages.append(Passage(1, 2, Accept(Ballot(1, 1), 1, value, 0), first, True, then))
+    chronicle = EventRecorder(nodes=(1, 2), chosen={1: value})
+    chronicle.passages.append(SentMessage(1, 2, Accept(Ballot(1, 1), 1, value, 0), first, True, then))
     chronicle.learned.append(Learned(then, 1, 1, value, is_first=True))
     assert r"k\x00 = <script>alert(1)</script>" in text_in(life_page(chronicle, life[1]))

@@ -14,7 +14,7 @@ from paxoskv.verification.simulator import draw, run_plan
 from paxoskv.verification.simulator.checks import ending
 from paxoskv.verification.simulator.plans import swarm
 from paxoskv.verification.simulator.plans.changing_members import MADE, MEMBERS, REJOIN, REPLACEMENT, RIVALS
-from paxoskv.verification.simulator.reference.electorate import Electorate
+from paxoskv.verification.simulator.reference.electorate import MembershipHistory
 from tests.verification.simulator.scripted import Bench
 
 FOUNDING = Quorums.of([1, 2, 3])
@@ -112,7 +112,7 @@ def test_a_hold_that_the_wrong_leader_gets_is_seen(monkeypatch: pytest.MonkeyPat
 
 
 def test_the_electorate_knows_who_decides_a_slot() -> None:
-    one = Electorate()
+    one = MembershipHistory()
     assert one.change(5, 0, 0, named(4, 5, 6)) == APPLIED
     assert one.change(5 + ALPHA, 0, 0, named(1)) == MEMBERS_CHANGED
     assert one.of(4 + ALPHA, FOUNDING) == FOUNDING

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from paxoskv.net.frames import FrameError, FrameReader, frame
-from paxoskv.verification.simulator.machines.links import Mood, flip_bit, frames_in, tag_of
+from paxoskv.verification.simulator.machines.links import LinkFaults, flip_bit, frames_in, tag_of
 from paxoskv.verification.simulator.machines.transport import USER_TIMEOUT_S
 from tests.verification.simulator.hosts import PORT, Place
 
@@ -123,7 +123,7 @@ def test_a_link_that_is_no_longer_narrow_keeps_the_order() -> None:
     link = place.network.link(2, 1)
     place.say("client", b"a" * 50 + b"b" * 50)
     place.wait(0.1)
-    link.mood = Mood()
+    link.mood = LinkFaults()
     place.say("client", b"c")
     place.wait(2)
     assert place.heard["server"] == b"a" * 50 + b"b" * 50 + b"c"

@@ -44,14 +44,14 @@ def renew_no_lock_again(monkeypatch):
 
 
 def let_readers_put_in_bulk(monkeypatch):
-    allows_keys = rights.Rights.allows_keys
+    allows_keys = rights.Permissions.allows_keys
     monkeypatch.setattr(
-        rights.Rights, "allows_keys", lambda self, user, _, keys: allows_keys(self, user, rights.READ, keys)
+        rights.Permissions, "allows_keys", lambda self, user, _, keys: allows_keys(self, user, rights.READ, keys)
     )
 
 
 def renew_without_rights(monkeypatch):
-    monkeypatch.setattr(rights.Rights, "may_keep", lambda *_: True)
+    monkeypatch.setattr(rights.Permissions, "may_keep", lambda *_: True)
 
 
 def open_shared_leases_to_all(monkeypatch):

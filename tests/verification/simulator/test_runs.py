@@ -17,7 +17,7 @@ from paxoskv import paxos
 from paxoskv.net import read_ahead
 from paxoskv.node.state import receivers, sender
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds
-from paxoskv.verification.simulator.checks.ending import Ending
+from paxoskv.verification.simulator.checks.ending import FinalPhase
 from paxoskv.verification.simulator.checks.judge import Judge
 from paxoskv.verification.simulator.faults import wrong_states
 from paxoskv.verification.simulator.plans.knobs import TICK, turned
@@ -46,7 +46,7 @@ def test_without_faults_nothing_is_lost_or_unknown(seed: int) -> None:
 def test_operations_that_are_open_at_the_end_count_as_unknown_in_the_verdict(monkeypatch) -> None:
     """A run without a quorum ends like this. An open increment may have been applied."""
     unknown, finish = [], Judge.finish
-    monkeypatch.setattr(Ending, "run", lambda _: None)
+    monkeypatch.setattr(FinalPhase, "run", lambda _: None)
     monkeypatch.setattr(Judge, "finish", lambda judge: (unknown.append(judge.unknown), finish(judge)))
     result = run_seed(1, kinds=())
     assert result.passed, result.violation

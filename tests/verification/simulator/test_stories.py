@@ -8,7 +8,7 @@ from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
 from paxoskv.paxos.candidate import Candidate
 from paxoskv.verification.simulator.tracing.stories import STORIES
 from paxoskv.verification.simulator.tracing.story_page import story_page
-from paxoskv.verification.simulator.tracing.story_stage import Stage
+from paxoskv.verification.simulator.tracing.story_stage import StoryPlayer
 from tests.web.browser import CHROMIUM, PHONE, browser
 
 A, B = b"x = A", b"x = B"
@@ -24,7 +24,7 @@ LOGS = {
 
 
 def play(name):
-    stage = Stage()
+    stage = StoryPlayer()
     STORIES[name].script(stage)
     return stage.steps
 

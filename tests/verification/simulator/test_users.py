@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import Permissions
 from paxoskv.verification.simulator import run_seed
 from paxoskv.verification.simulator.workloads.users import are_wanted
 
@@ -21,5 +21,5 @@ def test_a_guest_is_denied_what_no_role_allows() -> None:
 
 
 def test_a_guest_that_gets_what_no_role_allows_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Rights, "allows", lambda *question: True)
+    monkeypatch.setattr(Permissions, "allows", lambda *question: True)
     assert run_seed(SEED, nodes=3).rule in ("rights", "I6")

@@ -12,12 +12,12 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.reference.model_history import EVERYTHING, Interval
 from paxoskv.verification.simulator.tracing.marks import Marks
-from paxoskv.verification.simulator.workloads.watches import WatchCheck, Wish
+from paxoskv.verification.simulator.workloads.watches import WatchCheck, WatchOptions
 from paxoskv.verification.simulator.world import World
 
 Told = tuple[bytes, Entry | None, Entry | None]
 
-ALL = Wish(EVERYTHING)
+ALL = WatchOptions(EVERYTHING)
 ONE = Entry(b"k", b"1", 1, 1, 1, 0)
 TWO = Entry(b"k", b"2", 1, 3, 2, 0)
 OTHER = Entry(b"o", b"x", 2, 2, 1, 0)
@@ -40,7 +40,7 @@ class WatchCheckHarness:
         for slot, command in enumerate(log, start=1):
             self.model.apply(slot, commands.encode_batch(0, [command]))
 
-    def sight(self, wish: Wish = ALL, told: int = 0) -> WatchCheck:
+    def sight(self, wish: WatchOptions = ALL, told: int = 0) -> WatchCheck:
         return WatchCheck(self.world, self.model, self.marks, wish, told)
 
     @property
@@ -67,7 +67,7 @@ def test_everything_in_order_passes() -> None:
 
 def test_a_watch_of_one_key_is_told_of_nothing_else_and_of_what_it_was() -> None:
     harness = WatchCheckHarness()
-    sight = harness.sight(Wish(Interval(b"k", b"k\0"), previous=True), told=1)
+    sight = harness.sight(WatchOptions(Interval(b"k", b"k\0"), previous=True), told=1)
     sight.take(3, put(TWO, ONE), node=1)
     sight.take(4, [(b"k", None, TWO)], node=2)
     assert harness.verdict == ""
@@ -76,10 +76,10 @@ def test_a_watch_of_one_key_is_told_of_nothing_else_and_of_what_it_was() -> None
 
 def test_a_filtered_watch_needs_only_the_events_that_it_asked_for() -> None:
     harness = WatchCheckHarness()
-    puts = harness.sight(Wish(EVERYTHING, deletes=False), told=3)
+    puts = harness.sight(WatchOptions(EVERYTHING, deletes=False), told=3)
     assert puts.is_complete
     puts.take(4, [], node=1)
-    deletes = harness.sight(Wish(EVERYTHING, puts=False))
+    deletes = harness.sight(WatchOptions(EVERYTHING, puts=False))
     deletes.take(4, GONE, node=1)
     assert harness.verdict == ""
 
@@ -135,14 +135,14 @@ def test_a_quiet_watch_may_only_be_refused_after_a_compaction_by_a_client(is_com
     harness = WatchCheckHarness()
     harness.model.forgotten.add(4)
     harness.model.apply(6, commands.encode_batch(0, [commands.compact(1, 5, 0, 4 if is_compacted else 0)]))
-    harness.sight(Wish(Interval(b"o", b"p")), told=2).compacted(4, was_open)
+    harness.sight(WatchOptions(Interval(b"o", b"p")), told=2).compacted(4, was_open)
     assert (harness.verdict == "") == is_right
 
 
 def test_a_watch_that_resumes_beyond_the_history_of_its_node_is_a_mark():
     harness = WatchCheckHarness()
     harness.model.oldest[1] = 4
-    sight = harness.sight(Wish(Interval(b"o", b"p")), told=2)
+    sight = harness.sight(WatchOptions(Interval(b"o", b"p")), told=2)
     sight.restart()
     sight.take(4, [], node=1)
     assert (harness.verdict, harness.marks.hits["quiet watch resumes"]) == ("", 1)

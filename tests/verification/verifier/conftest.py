@@ -16,7 +16,7 @@ from paxoskv import PaxoskvError, connect
 from paxoskv.verification.testbed.cluster import Cluster
 from paxoskv.verification.testbed.shim.library import prepare
 from paxoskv.verification.verifier.nemesis import mend
-from paxoskv.verification.verifier.stage import Observer, Stage
+from paxoskv.verification.verifier.stage import ClusterUnderTest, Observer
 from tests.support import eventually
 
 START_TIMEOUT_S = 60
@@ -26,7 +26,7 @@ START_TIMEOUT_S = 60
 class Live:
     """A cluster under a little load. written: what was acknowledged last. shim_trouble: why disks cannot be broken."""
 
-    stage: Stage
+    stage: ClusterUnderTest
     shim_trouble: str | None
     written: int = 0
 
@@ -68,7 +68,7 @@ async def live_cluster(root: Path, nodes: int, **options: Any) -> AsyncIterator[
         for node in cluster.nodes:
             assert await cluster.wait_until_it_answers(node, START_TIMEOUT_S)
         observer = Observer(cluster)
-        live = Live(Stage(cluster, observer), shim.trouble)
+        live = Live(ClusterUnderTest(cluster, observer), shim.trouble)
         tasks = [asyncio.create_task(observer.run()), asyncio.create_task(live.write())]
         await live.progresses()
         yield live

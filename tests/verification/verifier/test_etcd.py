@@ -10,7 +10,7 @@ from paxoskv.cli.app import run
 from paxoskv.etcd import messages as m
 from paxoskv.verification.testbed.fillers import Written
 from paxoskv.verification.verifier import etcd_workload
-from paxoskv.verification.verifier.churn import Churn
+from paxoskv.verification.verifier.churn import WriteVolume
 from paxoskv.verification.verifier.etcd_workload import EtcdWatch
 from paxoskv.verification.verifier.watch_recorder import WatchEvent
 
@@ -39,7 +39,7 @@ async def test_a_watch_may_skip_only_what_was_compacted(oldest, revisions, is_ri
         m.WatchResponse(m.ResponseHeader(revision=4), created=True, canceled=oldest > 0, compact_revision=oldest)
     )
     watch.take(m.WatchResponse(events=[m.Event(kv=m.KeyValue(b"k", mod_revision=one)) for one in revisions]))
-    assert (await watch.compare({b"k": [WatchEvent(one, b"") for one in (2, 3, 4)]}, Churn()) == []) is is_right
+    assert (await watch.compare({b"k": [WatchEvent(one, b"") for one in (2, 3, 4)]}, WriteVolume()) == []) is is_right
 
 
 @pytest.mark.parametrize(("store_revision", "is_excused"), [(20, False), (20_000, True)])
@@ -50,7 +50,7 @@ async def test_a_compacted_watch_is_judged_by_the_revision_that_a_read_returns(s
     monkeypatch.setattr(etcd_workload, "stream", lambda channel, method: stream)
     monkeypatch.setattr(etcd_workload, "call", read)
     monkeypatch.setattr(etcd_workload, "MOVE_CHANCE", 0)
-    watch, churn = EtcdWatch(b"k", seed=1), Churn()
+    watch, churn = EtcdWatch(b"k", seed=1), WriteVolume()
     churn.quota_bytes = 1 << 30
     churn.writes.append((range(1, store_revision), Written(1)))
     await watch._watch(Mock())

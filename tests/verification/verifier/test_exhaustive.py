@@ -14,7 +14,7 @@ from paxoskv.verification.testbed.cluster import PipedProcess
 from paxoskv.verification.testbed.shim.library import prepare
 from paxoskv.verification.verifier.exhaustive import flips, syncs
 from paxoskv.verification.verifier.exhaustive.crash import Loss
-from paxoskv.verification.verifier.exhaustive.syncs import Ledger, SyncRun, Tally
+from paxoskv.verification.verifier.exhaustive.syncs import Ledger, SyncResults, SyncRun
 from paxoskv.verification.verifier.run import CannotRun
 
 pytestmark = pytest.mark.cluster
@@ -37,11 +37,11 @@ def shim(tmp_path_factory: pytest.TempPathFactory) -> None:
         pytest.skip(f"no library under nodes here: {trouble}")
 
 
-def quietly(tally: Tally) -> None:
+def quietly(tally: SyncResults) -> None:
     """Nobody looks."""
 
 
-async def run_at(root: Path, choose: Callable[[int], list[int]]) -> Tally:
+async def run_at(root: Path, choose: Callable[[int], list[int]]) -> SyncResults:
     return await SyncRun(root, choose, quietly).run()
 
 
@@ -86,8 +86,8 @@ async def test_a_sync_that_does_not_come_is_not_counted_as_passed(tmp_path: Path
 def test_a_run_without_a_single_kill_does_not_pass(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def pretend(self: SyncRun) -> Tally:
-        return Tally(syncs=50)
+    async def pretend(self: SyncRun) -> SyncResults:
+        return SyncResults(syncs=50)
 
     monkeypatch.setattr(SyncRun, "run", pretend)
     assert run_command(["verify", "--exhaustive", "syncs", "-o", "json"]) == 1
@@ -128,8 +128,8 @@ def test_the_command_prints_counts_of_flips(
 def test_the_command_prints_counts_of_kills_and_fails_on_violations(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def pretend(self: SyncRun) -> Tally:
-        return Tally(syncs=50, points=5, restarts=15, acknowledged=400, violations=["sync 7: gone"])
+    async def pretend(self: SyncRun) -> SyncResults:
+        return SyncResults(syncs=50, points=5, restarts=15, acknowledged=400, violations=["sync 7: gone"])
 
     monkeypatch.setattr(SyncRun, "run", pretend)
     code = run_command(["verify", "--exhaustive", "syncs", "--every", "10"])

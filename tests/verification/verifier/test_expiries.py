@@ -9,7 +9,7 @@ import pytest
 
 from paxoskv.node.replication import log_time
 from paxoskv.verification.verifier import expiries
-from paxoskv.verification.verifier.expiries import STOPPING_TIME, Life, Period, Probe, Skew, wrong_expiries
+from paxoskv.verification.verifier.expiries import STOPPING_TIME, ObservedLifetime, Period, Probe, Skew, wrong_expiries
 from paxoskv.verification.verifier.faults import FAULTS
 from paxoskv.verification.verifier.nemesis import Injection
 from paxoskv.verification.verifier.report import document_of, figures_of
@@ -17,19 +17,19 @@ from paxoskv.verification.verifier.verdict import judge_run
 from tests.verification.verifier.evidences import S, evidence
 
 
-def gone_after(lived_s: float) -> Life:
+def gone_after(lived_s: float) -> ObservedLifetime:
     """Return a lease of 2 s that was requested at 100 s."""
-    return Life("the lease", 2.0, 100.0, gone_s=100 + lived_s)
+    return ObservedLifetime("the lease", 2.0, 100.0, gone_s=100 + lived_s)
 
 
-def alive_for(lived_s: float, every_s: float = 0.1, leadership_s: float = 1000.0) -> Life:
+def alive_for(lived_s: float, every_s: float = 0.1, leadership_s: float = 1000.0) -> ObservedLifetime:
     """Return a lease of 2 s that was requested at 100 s, and never seen to end."""
     ages_s = [step * every_s for step in range(round(lived_s / every_s) + 1)]
     probes = [Probe(100 + age_s, 100.001 + age_s, (int(age_s / leadership_s), 1)) for age_s in ages_s]
-    return Life("the lease", 2.0, 100.0, probes=probes)
+    return ObservedLifetime("the lease", 2.0, 100.0, probes=probes)
 
 
-def is_blamed(life: Life, skews=(), stops=()) -> bool:
+def is_blamed(life: ObservedLifetime, skews=(), stops=()) -> bool:
     return any(wrong_expiries([life], skews, stops))
 
 
@@ -100,7 +100,7 @@ def test_no_delay_of_requests_or_answers_gets_a_correct_cluster_blamed():
         return random.random() * random.choice((0.001, 0.001, 0.1, slowest_s))
 
     for _ in range(300):
-        slowest_s, life = random.choice((0.001, 1, 10)), Life("the lease", random.choice((0.5, 2, 8)), 0.0)
+        slowest_s, life = random.choice((0.001, 1, 10)), ObservedLifetime("the lease", random.choice((0.5, 2, 8)), 0.0)
         granted_s = delay_s()
         ends_s = granted_s + life.ttl_s + random.choice((0, 2 + life.ttl_s / 10))
         sent_s = granted_s + delay_s()

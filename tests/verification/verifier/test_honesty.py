@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.verification.verifier.honesty import CHECK_S, Honesty
+from paxoskv.verification.verifier.honesty import CHECK_S, StatusAccuracyCheck
 from tests.client.admin.worlds import DEAD, FULL, WELL, World
 
 HEALTHY = World({1: WELL, 2: WELL, 3: WELL})
@@ -12,7 +12,7 @@ TWO_DEAD = World({1: WELL, 2: DEAD, 3: DEAD})
 
 def complaints(*periods):
     """Play periods, each a world, its seconds, and whether writes succeed in it."""
-    honesty, revision, found = Honesty(), 0, []
+    honesty, revision, found = StatusAccuracyCheck(), 0, []
     for world, seconds, writes in periods:
         for _ in range(round(seconds / CHECK_S)):
             revision += writes

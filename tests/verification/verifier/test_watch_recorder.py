@@ -7,7 +7,7 @@ import pytest
 from paxoskv import connect
 from paxoskv.etcd import messages as m
 from paxoskv.verification.testbed.fillers import LARGE_VALUES, WAYS, Written
-from paxoskv.verification.verifier.churn import Churn
+from paxoskv.verification.verifier.churn import WriteVolume
 from paxoskv.verification.verifier.etcd_workload import EtcdWatch
 from paxoskv.verification.verifier.faults.base import in_background
 from paxoskv.verification.verifier.watch_recorder import WatchRecorder
@@ -17,8 +17,8 @@ from tests.web.nodes import config_in, running
 QUOTA_BYTES = 32 << 20
 
 
-def churn_of(written: Written, revisions: range) -> Churn:
-    churn = Churn()
+def churn_of(written: Written, revisions: range) -> WriteVolume:
+    churn = WriteVolume()
     churn.quota_bytes = QUOTA_BYTES
     churn.writes += [(range(revision, revision + 1), written) for revision in revisions]
     return churn

@@ -17,7 +17,7 @@ import click
 
 from paxoskv.cli.common.options import from_base64
 from paxoskv.cli.data.txn import fields
-from paxoskv.cli.data.txn.fields import Plan, Step
+from paxoskv.cli.data.txn.fields import Plan, TxnStep
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.internal.textfiles import json_hint, unique_fields
@@ -72,12 +72,12 @@ def _compare(item: dict[str, Any]) -> ops.Compare:
     return fields.compare(given.pop("target"), given, relation, operand)
 
 
-def _step(item: dict[str, Any], depth: int) -> Step:
+def _step(item: dict[str, Any], depth: int) -> TxnStep:
     rest = dict(item)
     op = rest.pop("op", None)
     if op == "txn":
         plan = _plan(rest, depth + 1)
-        return Step(op, ops.txn(**plan.arguments()), plan)
+        return TxnStep(op, ops.txn(**plan.arguments()), plan)
     if not isinstance(op, str) or op not in fields.OPERATIONS:
         raise BadRequest(f"op must be one of {', '.join(fields.OPERATIONS)}, txn")
     return fields.step(op, _read(rest, fields.OPERATIONS[op].fields))

@@ -15,7 +15,7 @@ from paxoskv.errors import BadRequest
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class TxnStep:
     """One operation. op: its name. plan: of a nested transaction, else None."""
 
     op: str
@@ -28,11 +28,11 @@ class Plan:
     """A transaction. Results are printed in the order of the branch that ran. warnings: those not yet printed."""
 
     compare: list[ops.Compare] = field(default_factory=list)
-    then: list[Step] = field(default_factory=list)
-    otherwise: list[Step] = field(default_factory=list)
+    then: list[TxnStep] = field(default_factory=list)
+    otherwise: list[TxnStep] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
-    def branch(self, succeeded: bool) -> Sequence[Step]:
+    def branch(self, succeeded: bool) -> Sequence[TxnStep]:
         """Return the steps that were carried out."""
         return self.then if succeeded else self.otherwise
 
@@ -50,7 +50,7 @@ Fields = Mapping[str, Any]
 _SPAN = {"prefix": bytes, "start": bytes, "end": bytes}
 
 
-class Form(NamedTuple):
+class Syntax(NamedTuple):
     """The syntax of an operation.
 
     make: builds it from its fields. fields: their names and types. unnamed: how many leading fields are positional in
@@ -89,13 +89,13 @@ def _flags(make: Callable[..., object]) -> dict[str, type]:
     return {name: bool for name, annotation in make.__annotations__.items() if annotation == "bool"}
 
 
-OPERATIONS: dict[str, Form] = {
-    "put": Form(ops.put, {"key": bytes, "value": bytes, "lease": int, "ttl_s": float, **_flags(ops.put)}, 2, 2),
-    "get": Form(ops.get, {"key": bytes}, 1, 1),
-    "delete": Form(_delete, {"key": bytes, **_SPAN, "limit": int, "previous": bool}, 1, 0),
-    "range": Form(_range, {**_SPAN, "limit": int, **_flags(ops.sorted_range), "count": bool, "sort_by": bytes}, 1, 0),
-    "incr": Form(ops.incr, {"key": bytes, "by": int, "ttl_s": float}, 2, 1),
-    "append": Form(lambda key, text: ops.append(key, text), {"key": bytes, "text": bytes}, 2, 2, "size_bytes"),
+OPERATIONS: dict[str, Syntax] = {
+    "put": Syntax(ops.put, {"key": bytes, "value": bytes, "lease": int, "ttl_s": float, **_flags(ops.put)}, 2, 2),
+    "get": Syntax(ops.get, {"key": bytes}, 1, 1),
+    "delete": Syntax(_delete, {"key": bytes, **_SPAN, "limit": int, "previous": bool}, 1, 0),
+    "range": Syntax(_range, {**_SPAN, "limit": int, **_flags(ops.sorted_range), "count": bool, "sort_by": bytes}, 1, 0),
+    "incr": Syntax(ops.incr, {"key": bytes, "by": int, "ttl_s": float}, 2, 1),
+    "append": Syntax(lambda key, text: ops.append(key, text), {"key": bytes, "text": bytes}, 2, 2, "size_bytes"),
 }
 """Every operation that a text or a document may name."""
 
@@ -104,13 +104,13 @@ TARGETS = ("value", *NUMBERS, "absent", "present")
 RELATIONS: dict[str | None, ops.Relation] = {relation: relation for relation in get_args(ops.Relation)}
 
 
-def step(op: str, fields: Fields) -> Step:
+def step(op: str, fields: Fields) -> TxnStep:
     """Return an operation. Raises: BadRequest."""
     form = OPERATIONS[op]
     for name in list(form.fields)[: form.needed]:
         if name not in fields:
             raise BadRequest(f"{op} needs its {name}")
-    return Step(op, form.make(**fields))
+    return TxnStep(op, form.make(**fields))
 
 
 def compare(target: str, span: Fields, relation: str | None, operand: bytes | int | None) -> ops.Compare:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from paxoskv.cli.common.output import entry_document, format_key, format_value, optional_document
-from paxoskv.cli.data.txn.fields import OPERATIONS, Plan, Step
+from paxoskv.cli.data.txn.fields import OPERATIONS, Plan, TxnStep
 from paxoskv.client import Entry, SortedResult, TxnResult
 from paxoskv.client.outcomes import Deleted, Page, Written
 
@@ -23,7 +23,7 @@ def lines(plan: Plan, outcome: TxnResult) -> Iterator[bytes]:
         yield from _lines(step, result)
 
 
-def _document(step: Step, result: Any) -> dict[str, Any]:
+def _document(step: TxnStep, result: Any) -> dict[str, Any]:
     op = {"op": step.op}
     match result:
         case TxnResult():
@@ -48,7 +48,7 @@ def _document(step: Step, result: Any) -> dict[str, Any]:
             return {**op, "entry": optional_document(result)}
 
 
-def _lines(step: Step, result: Any) -> Iterator[bytes]:
+def _lines(step: TxnStep, result: Any) -> Iterator[bytes]:
     op = step.op.encode()
     match result:
         case TxnResult():

@@ -12,7 +12,7 @@ from typing import Any
 
 from paxoskv.cli.common.options import lease_number
 from paxoskv.cli.data.txn import fields
-from paxoskv.cli.data.txn.fields import Plan, Step
+from paxoskv.cli.data.txn.fields import Plan, TxnStep
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.internal.durations import parse_seconds
@@ -229,7 +229,7 @@ def _compare(words: Sequence[Word]) -> ops.Compare:
     return fields.compare(target, _span(given, "key"), relation, operand)
 
 
-def _step(words: Iterator[Word], warnings: list[str]) -> Step:
+def _step(words: Iterator[Word], warnings: list[str]) -> TxnStep:
     """Parse an operation: its name, arguments and options. Add to `warnings`. Raises: BadRequest."""
     typed = next(words).text.decode(errors="replace")
     op = _SHORT_OPERATIONS.get(typed, typed)

@@ -16,7 +16,7 @@ from paxoskv.storage.checkpoints import NEWEST, WRONG
 from paxoskv.verification.simulator.checks.expiry import deadlines
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES
 from paxoskv.verification.simulator.machines.node import SimulatedNode
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 from paxoskv.verification.simulator.workloads.sessionless import put_expiring
 
 PROGRESS_S = 30.0
@@ -49,10 +49,10 @@ SAFE_HALT_S = 3.0
 OPERATIONS_MIN = 3
 
 
-class Ending:
+class FinalPhase:
     """What happens after the faults."""
 
-    def __init__(self, scene: Scene, rng: Random) -> None:
+    def __init__(self, scene: FaultTargets, rng: Random) -> None:
         self._scene = scene
         self._world = scene.world
         self._rng = rng

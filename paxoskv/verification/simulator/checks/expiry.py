@@ -81,7 +81,7 @@ class _Wait:
         return waited_s - excused_s - self.left_s - ROUNDING_S
 
 
-class ExpiryWatch:
+class ExpiryCheck:
     """Follows each leader while it waits for the earliest deadline."""
 
     def __init__(self, world: World, cluster: Cluster, model: Model, marks: Marks) -> None:

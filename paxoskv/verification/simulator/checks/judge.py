@@ -56,7 +56,7 @@ _CODES: dict[type[PaxoskvError], tuple[int, ...]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Open:
+class PendingOperation:
     """An operation under way.
 
     f: put, get, delete or cas; incr, append or write; range, past or lease.
@@ -116,7 +116,7 @@ class Judge:
 
     def invoke(
         self, process: int, f: str, key: bytes, value: bytes = b"", expected: bytes | None = None, strict: bool = True
-    ) -> Open:
+    ) -> PendingOperation:
         """A put, get, delete, cas or range begins. All but a range are also recorded for the black-box checker."""
         recorded = strict and f != "range"
         if recorded:
@@ -124,14 +124,14 @@ class Judge:
             self._history.invoke(process, f, key, written, time_ns=self._time_ns())
         return self._opened(process if recorded else -1, f, key, value, strict, _deed(f, key, value, expected))
 
-    def attempt(self, f: str, key: bytes, value: bytes, deed: Deed) -> Open:
+    def attempt(self, f: str, key: bytes, value: bytes, deed: Deed) -> PendingOperation:
         """A write begins that is checked only against the log.
 
         f: "write", or incr or append of a key reserved for it.
         """
         return self._opened(-1, f, key, value, True, deed)
 
-    def ask(self, f: str, key: bytes = b"", strict: bool = True) -> Open:
+    def ask(self, f: str, key: bytes = b"", strict: bool = True) -> PendingOperation:
         """A read begins that is checked only against the log."""
         return self._opened(-1, f, key, b"", strict, ())
 
@@ -142,7 +142,7 @@ class Judge:
 
     # Without an answer
 
-    def fail(self, op: Open, error: str) -> None:
+    def fail(self, op: PendingOperation, error: str) -> None:
         """An operation was certainly not applied."""
         self.failed += 1
         self._look_for_marks(error)
@@ -159,7 +159,7 @@ class Judge:
         if op.process >= 0:
             self._history.fail(op.process, time_ns=self._time_ns(), error=error)
 
-    def lose(self, op: Open, error: str) -> bool:
+    def lose(self, op: PendingOperation, error: str) -> bool:
         """An operation may have happened. Return whether its process has to continue under a new number."""
         self.unknown += 1
         self._look_for_marks(error)
@@ -174,7 +174,7 @@ class Judge:
 
     # Writes
 
-    def wrote(self, op: Open, reply: replies.Reply) -> None:
+    def wrote(self, op: PendingOperation, reply: replies.Reply) -> None:
         """A write was answered."""
         code, revision, slot = reply[:3]
         if self._check_slot(op, slot):
@@ -188,7 +188,7 @@ class Judge:
         elif op.process >= 0:
             self._history.fail(op.process, time_ns=self._time_ns(), revision=revision, slot=slot)
 
-    def refused(self, op: Open, error: PaxoskvError) -> None:
+    def refused(self, op: PendingOperation, error: PaxoskvError) -> None:
         """A write was answered with a refusal, which names no slot; index: of the operation of a transaction."""
         self.done += 1
         self._tell(op, f"is refused: {error!r}")
@@ -201,10 +201,10 @@ class Judge:
         ]
         self._claim(op, fitting, error)
 
-    def _executed(self, op: Open) -> list[Done]:
+    def _executed(self, op: PendingOperation) -> list[Done]:
         return [one for one in self.model.done.get(op.deed, ()) if not one.is_claimed]
 
-    def _claim(self, op: Open, fitting: list[Done], told: object) -> None:
+    def _claim(self, op: PendingOperation, fitting: list[Done], told: object) -> None:
         """Match an answer to an execution. Two answers for one execution mean that a write was lost (I6, I9)."""
         if fitting:
             fitting[0].is_claimed = True
@@ -214,7 +214,7 @@ class Judge:
 
     # Reads
 
-    def read(self, op: Open, revision: int, slot: int, record: Record | None) -> None:
+    def read(self, op: PendingOperation, revision: int, slot: int, record: Record | None) -> None:
         """A get was answered."""
         if self._check_slot(op, slot):
             expected = self.model.record_at(op.key, slot)
@@ -225,7 +225,7 @@ class Judge:
             value = None if record is None else record[0]
             self._history.ok(op.process, value, time_ns=self._time_ns(), revision=revision, slot=slot)
 
-    def read_past(self, op: Open, asked: int, slot: int, record: Record | None) -> None:
+    def read_past(self, op: PendingOperation, asked: int, slot: int, record: Record | None) -> None:
         """A get at a past revision was answered."""
         if self._check_slot(op, slot) and self._check_readable(op, asked, slot):
             expected = self.model.past.record_in(op.key, asked)
@@ -233,7 +233,9 @@ class Judge:
                 told = f"{record!r:.200} for revision {asked}"
                 self._fail("I4", f"get of {op.key!r} was answered {told}, expected {expected!r:.200}")
 
-    def read_many(self, op: Open, revision: int, slot: int, keys: Sequence[bytes], found: dict[bytes, Entry]) -> None:
+    def read_many(
+        self, op: PendingOperation, revision: int, slot: int, keys: Sequence[bytes], found: dict[bytes, Entry]
+    ) -> None:
         """Several keys were read at one revision."""
         if self._check_slot(op, slot):
             records = [None if key not in found else tuple(found[key][1:]) for key in keys]
@@ -241,7 +243,9 @@ class Judge:
             if records != expected or revision != self.model.revision_at(slot):
                 self._fail("I4", f"{keys} were {records!r:.200} at revision {revision}, not {expected!r:.200}")
 
-    def ranged(self, op: Open, slot: int, entries: list[tuple[bytes, Record]], limit: int, more: bool) -> None:
+    def ranged(
+        self, op: PendingOperation, slot: int, entries: list[tuple[bytes, Record]], limit: int, more: bool
+    ) -> None:
         """A range over all keys, as they are, was answered."""
         if slot <= self.model.applied_slot:
             self.paged(op, Question(limit=limit), self.model.revision_at(slot), slot, entries, more)
@@ -250,7 +254,7 @@ class Judge:
 
     def paged(
         self,
-        op: Open,
+        op: PendingOperation,
         question: Question,
         revision: int,
         slot: int,
@@ -281,7 +285,7 @@ class Judge:
             told = f"{entries!r:.300}{', more follow' if more else ''}"
             self._fail("I4", f"{question} at revision {revision} was answered {told}, expected {expected!r:.300}")
 
-    def counted(self, op: Open, question: Question, revision: int, slot: int, keys: int) -> None:
+    def counted(self, op: PendingOperation, question: Question, revision: int, slot: int, keys: int) -> None:
         """The keys of a range were counted."""
         if not self._check_slot(op, slot):
             return
@@ -289,7 +293,7 @@ class Judge:
         if keys != expected or not self.model.revision_at(op.floor) <= revision <= self.model.revision_at(slot):
             self._fail("I4", f"{question} at revision {revision} has {expected} keys, but the answer was {keys}")
 
-    def cannot_read(self, op: Open, asked: int | None, oldest: int | None) -> None:
+    def cannot_read(self, op: PendingOperation, asked: int | None, oldest: int | None) -> None:
         """A revision could not be read. oldest: the oldest readable one; None if the revision does not exist yet."""
         self.done += 1
         if asked is None:
@@ -303,7 +307,7 @@ class Judge:
         if asked >= oldest or oldest not in self.model.forgotten:
             self._fail("P29", f"revision {asked} was refused as compacted, but no compaction to {oldest} explains it")
 
-    def _check_readable(self, op: Open, asked: int | None, slot: int) -> bool:
+    def _check_readable(self, op: PendingOperation, asked: int | None, slot: int) -> bool:
         """A revision that was compacted by then is not readable on any node."""
         if asked is None or asked >= self.model.compacted_at(slot):
             return True
@@ -312,7 +316,7 @@ class Judge:
 
     # Leases: these answers name no slot
 
-    def renewed(self, op: Open, lease: int, ttl_ms: int) -> None:
+    def renewed(self, op: PendingOperation, lease: int, ttl_ms: int) -> None:
         """A lease was kept alive. A `ttl_ms` of 0 says that it does not exist."""
         self.done += 1
         leases = self.model.leases
@@ -323,7 +327,7 @@ class Judge:
         if not ttl_ms and lease in leases.alive and leases.granted[lease] <= op.floor:
             self._fail("I8", f"lease {lease} was reported as gone, but still exists")
 
-    def looked_up(self, op: Open, lease: int, keys: tuple[bytes, ...]) -> None:
+    def looked_up(self, op: PendingOperation, lease: int, keys: tuple[bytes, ...]) -> None:
         """A lease was looked up, and the keys that it holds."""
         self.done += 1
         slots = range(op.floor, self.model.applied_slot + 1)
@@ -353,12 +357,12 @@ class Judge:
         if verdict.linearizable is not True:
             self._fail("I4", f"the history is {'undecided' if verdict.linearizable is None else 'not linearizable'}")
 
-    def _opened(self, process: int, f: str, key: bytes, value: bytes, strict: bool, deed: Deed) -> Open:
-        op = Open(process, f, key, value, self._floor, strict, deed)
+    def _opened(self, process: int, f: str, key: bytes, value: bytes, strict: bool, deed: Deed) -> PendingOperation:
+        op = PendingOperation(process, f, key, value, self._floor, strict, deed)
         self._tell(op, "asks")
         return op
 
-    def _check_slot(self, op: Open, slot: int) -> bool:
+    def _check_slot(self, op: PendingOperation, slot: int) -> bool:
         """Check that an answer's slot respects real time (I4). Return whether the model knows the slot."""
         self.done += 1
         self._tell(op, f"is done, slot {slot}")
@@ -377,7 +381,7 @@ class Judge:
             if part in error:
                 self.marks.hit(mark)
 
-    def _tell(self, op: Open, what: str) -> None:
+    def _tell(self, op: PendingOperation, what: str) -> None:
         if self._world.telling:
             value = op.value.decode()
             self._world.tell(f"client {op.process}: {op.f} {op.key.decode()} {value} {what}")

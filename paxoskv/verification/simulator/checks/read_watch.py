@@ -12,7 +12,7 @@ from paxoskv.paxos.replica import Replica
 from paxoskv.verification.simulator.world import World
 
 
-class ReadWatch:
+class ReadCheck:
     """A read must see each slot that a node knew to be chosen when it began, and must wait until a leader is heard."""
 
     def __init__(self, world: World) -> None:

@@ -6,14 +6,14 @@ from random import Random
 
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.plans.bulk import BANDWIDTH
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 _VALUE_TAKES_S = (0.01, 0.08, 0.3, 1.0)
 """How long the largest value keeps a link busy: as long as 1 MiB does at 100, 12.5, 3 and 1 MB/s."""
 
 
 @fault(BANDWIDTH, "S32 P46", "links between nodes have limited, unequal bandwidth, and values are large")
-def bandwidth(scene: Scene, rng: Random) -> None:
+def bandwidth(scene: FaultTargets, rng: Random) -> None:
     """The limit remains after healing, because a link of 1 MB/s counts as healthy."""
     value_bytes = scene.cluster.nodes[scene.ids[0]].config.value_bytes_max
     takes_s, slow = rng.choice(_VALUE_TAKES_S), rng.choice(scene.ids)

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
-Inject = Callable[[Scene, Random], None]
+Inject = Callable[[FaultTargets, Random], None]
 
 
 @dataclass(frozen=True, slots=True)

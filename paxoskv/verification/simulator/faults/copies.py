@@ -5,10 +5,10 @@ from __future__ import annotations
 from random import Random
 
 from paxoskv.verification.simulator.faults.catalogue import fault
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 
 @fault("rude client", "S28", "a client sends duplicates of a write to several nodes, some of them late")
-def rude_client(scene: Scene, rng: Random) -> None:
+def rude_client(scene: FaultTargets, rng: Random) -> None:
     """Every copy gets the same answer, or none (P25)."""
     scene.rude(rng)

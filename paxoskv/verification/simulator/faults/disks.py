@@ -10,11 +10,11 @@ from paxoskv.storage.identity import Identity
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES, Disk
 from paxoskv.verification.simulator.machines.node import SimulatedNode
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 
 @fault("slow disk", "S18", "syncs take 10 to 1000 times as long")
-def slow_disk(scene: Scene, rng: Random) -> None:
+def slow_disk(scene: FaultTargets, rng: Random) -> None:
     """The node must give up leading if its disk alone is stuck for an election timeout."""
     disk, usual_s = scene.disk(rng), scene.sync_s
     disk.sync_s = usual_s * rng.choice((10, 100, 1000))
@@ -22,7 +22,7 @@ def slow_disk(scene: Scene, rng: Random) -> None:
 
 
 @fault("hung sync", "S18", "syncs do not return for up to 10 s")
-def hung_sync(scene: Scene, rng: Random) -> None:
+def hung_sync(scene: FaultTargets, rng: Random) -> None:
     """Heartbeats and rejections must not wait for it."""
     disk = scene.disk(rng)
     disk.hangs = True
@@ -30,7 +30,7 @@ def hung_sync(scene: Scene, rng: Random) -> None:
 
 
 @fault("disk full", "S17", "a disk is full; space is freed later")
-def disk_full(scene: Scene, rng: Random) -> None:
+def disk_full(scene: FaultTargets, rng: Random) -> None:
     """Nothing is lost, and the node continues when there is room (P9)."""
     disk = scene.disk(rng)
     disk.full = True
@@ -38,7 +38,7 @@ def disk_full(scene: Scene, rng: Random) -> None:
 
 
 @fault("little room", "S17", "a disk is nearly full but accepts writes; space is freed later")
-def little_room(scene: Scene, rng: Random) -> None:
+def little_room(scene: FaultTargets, rng: Random) -> None:
     """The node stops voting, and so leading, while there is still room for a checkpoint (P9)."""
     disk = scene.disk(rng)
     disk.room = 0
@@ -46,13 +46,13 @@ def little_room(scene: Scene, rng: Random) -> None:
 
 
 @fault("write error", "S16", "a write fails with EIO, but may have stored the data")
-def write_error(scene: Scene, rng: Random) -> None:
+def write_error(scene: FaultTargets, rng: Random) -> None:
     """The process ends without answering. The next start finds out what was stored (P6)."""
     scene.disk(rng).failing = rng.choice(("EIO", "false"))
 
 
 @fault("rot", "S12", "a bit flips in a stored record", per_minute=12)
-def rot(scene: Scene, rng: Random) -> None:
+def rot(scene: FaultTargets, rng: Random) -> None:
     """The record is an open or chosen vote, the promise, or another. It must count as damaged, never as absent (P5)."""
     node = scene.victim(rng)
     if not scene.may_ruin(node, rng):
@@ -96,7 +96,7 @@ def flipped(content: int | bytes, rng: Random) -> int | bytes:
 
 
 @fault("rotten checkpoint", "S12", "a bit flips in the newest checkpoint", per_minute=12)
-def rotten_checkpoint(scene: Scene, rng: Random) -> None:
+def rotten_checkpoint(scene: FaultTargets, rng: Random) -> None:
     """The older checkpoint and the journal after it are as good. If that is lost too, the node must not guess."""
     disk = _disk_with_a_state_to_lose(scene, rng)
     if disk is not None:
@@ -104,14 +104,14 @@ def rotten_checkpoint(scene: Scene, rng: Random) -> None:
 
 
 @fault("bad sector", "S12", "part of a checkpoint cannot be read", per_minute=12)
-def bad_sector(scene: Scene, rng: Random) -> None:
+def bad_sector(scene: FaultTargets, rng: Random) -> None:
     """Like a flipped bit, but the disk reports an error. The older checkpoint is unused while the newest is intact."""
     disk = _disk_with_a_state_to_lose(scene, rng)
     if disk is not None:
         disk.unreadable = rng.choice((NEWEST, OLDER))
 
 
-def _disk_with_a_state_to_lose(scene: Scene, rng: Random) -> Disk | None:
+def _disk_with_a_state_to_lose(scene: FaultTargets, rng: Random) -> Disk | None:
     """Return a disk whose newest checkpoint may be damaged now."""
     node = scene.victim(rng)
     disk = node.disk
@@ -134,7 +134,7 @@ def _may_remove_older_state(node: SimulatedNode) -> bool:
 
 
 @fault("lost record", "S13", "a stored record vanishes, as after a misdirected write", per_minute=6)
-def lost_record(scene: Scene, rng: Random) -> None:
+def lost_record(scene: FaultTargets, rng: Random) -> None:
     """Found at the next start if a later record shows that it was there."""
     node = scene.victim(rng)
     database = node.disk.database
@@ -147,7 +147,7 @@ def lost_record(scene: Scene, rng: Random) -> None:
 
 
 @fault("lying disk", "S13", "a disk acknowledges writes, but loses them in the next crash", per_minute=6)
-def lying_disk(scene: Scene, rng: Random) -> None:
+def lying_disk(scene: FaultTargets, rng: Random) -> None:
     """If power is lost while the disk lies, the node comes back with an older journal (P4)."""
     node = scene.victim(rng)
     if not scene.may_ruin(node, rng):
@@ -159,7 +159,7 @@ def lying_disk(scene: Scene, rng: Random) -> None:
 
 
 @fault("older image", "S14", "a node is started on a copy of its directory made earlier", per_minute=12)
-def older_image(scene: Scene, rng: Random) -> None:
+def older_image(scene: FaultTargets, rng: Random) -> None:
     """Peers know that it has gone further: it must not vote again (P3, P4)."""
     node = scene.victim(rng)
     if not scene.may_ruin(node, rng):
@@ -169,7 +169,7 @@ def older_image(scene: Scene, rng: Random) -> None:
 
 
 @fault("emptied directory", "S15", "a directory is emptied, and the node bootstrapped again", per_minute=4)
-def emptied(scene: Scene, rng: Random) -> None:
+def emptied(scene: FaultTargets, rng: Random) -> None:
     """Peers know the node in another incarnation: it must not take part (P3).
 
     A peer that has never met it could not tell it from a founder. The operator must not bootstrap it again then.
@@ -193,7 +193,7 @@ def emptied(scene: Scene, rng: Random) -> None:
     "two nodes are started on each other's directories, then on their own again",
     per_minute=4,
 )
-def swapped(scene: Scene, rng: Random) -> None:
+def swapped(scene: FaultTargets, rng: Random) -> None:
     """Each must refuse the other's."""
     a, b = rng.sample(list(scene.cluster.nodes.values()), 2)
     if scene.cluster.exchange(a, b):

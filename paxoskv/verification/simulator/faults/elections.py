@@ -16,7 +16,7 @@ from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.faults.disks import flipped
 from paxoskv.verification.simulator.machines.links import Link
 from paxoskv.verification.simulator.machines.node import SimulatedNode
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 _PAUSES = 4
 _STRANDED_WRITES = 12
@@ -34,7 +34,7 @@ _LEARN = codec.TAGS[Learn]
     "a leader's links flap, and a rival that it cannot reach receives promises late",
     per_minute=30,
 )
-def late_promises(scene: Scene, rng: Random) -> None:
+def late_promises(scene: FaultTargets, rng: Random) -> None:
     """A promise may be outdated when the rival campaigns again under another ballot (P11, P31).
 
     Each pause of the leader lets the rival campaign. Each return lets the leader choose values that the rival does not
@@ -75,7 +75,7 @@ def _trade_places(leader: SimulatedNode, rival: SimulatedNode, timeout_s: float)
 
 
 @fault("hasty restart", "P24", "nodes that acknowledged a leader crash and forget that they did", per_minute=15)
-def hasty_restart(scene: Scene, rng: Random) -> None:
+def hasty_restart(scene: FaultTargets, rng: Random) -> None:
     """The other nodes do not hear the leader, and ask for consent. A restarted node might grant it at once."""
     leader = scene.leader()
     if leader is None:
@@ -96,7 +96,7 @@ def hasty_restart(scene: Scene, rng: Random) -> None:
 
 
 @fault("overtaken leader", "S5", "a leader is cut off, and returns just as its successor is cut off", per_minute=30)
-def overtaken_leader(scene: Scene, rng: Random) -> None:
+def overtaken_leader(scene: FaultTargets, rng: Random) -> None:
     """The third leader finds what the first one proposed alone, in slots after those of the second (P26).
 
     The first leader keeps getting writes, and the second one gets a renewal of all leases.
@@ -144,7 +144,7 @@ def _submit(at: SimulatedNode, command: bytes) -> None:
 
 
 @fault("transfers", "P37", "several leadership transfers are requested in a row", per_minute=30)
-def transfers(scene: Scene, rng: Random) -> None:
+def transfers(scene: FaultTargets, rng: Random) -> None:
     """Whatever the outcome, writes continue and no read is stale (P24).
 
     Sometimes votes reach the leader late, so that it transfers leadership while slots are open. Sometimes its
@@ -172,7 +172,7 @@ def _want(at: SimulatedNode, successor: int) -> None:
 
 
 @fault("finish upgrade", "P35", "the upgrade is finished, which changes how keys and leases expire", per_minute=10)
-def finish_upgrade(scene: Scene, rng: Random) -> None:
+def finish_upgrade(scene: FaultTargets, rng: Random) -> None:
     """All nodes change their behavior at the same slot, whatever happens to the leader meanwhile."""
     leader = scene.leader()
     if leader is not None and leader.process is not None and leader.server is not None:
@@ -184,7 +184,7 @@ def _ignore(*answer: object) -> None:
 
 
 @fault("rotten votes", "S12", "all nodes die, votes in open slots rot, and a sound node comes back late", per_minute=8)
-def rotten_votes(scene: Scene, rng: Random) -> None:
+def rotten_votes(scene: FaultTargets, rng: Random) -> None:
     """A quorum restarts. It is reliable for every slot but one, until the late node is back (P5, P13).
 
     The candidate waits for that node, and meanwhile receives all messages of phase 1 twice (P12).
@@ -200,7 +200,7 @@ def rotten_votes(scene: Scene, rng: Random) -> None:
     scene.while_it_lasts(scene.network.links(scene.ids), 4.0, _repeat_phase_1)
 
 
-def _rot_open_vote(scene: Scene, node: SimulatedNode, rng: Random) -> bool:
+def _rot_open_vote(scene: FaultTargets, node: SimulatedNode, rng: Random) -> bool:
     """Damage the vote of a node in its newest slot, unless that is known to be chosen; return whether it was done."""
     if not scene.may_ruin(node, rng):
         return False

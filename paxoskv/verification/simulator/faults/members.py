@@ -15,11 +15,11 @@ from paxoskv.paxos.ballot import NodeId
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.plans.changing_members import MEMBERS, REJOIN, REPLACEMENT
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 
 @fault(MEMBERS, "S33 P17", "the voters change, possibly with a different quorum size")
-def members(scene: Scene, rng: Random) -> None:
+def members(scene: FaultTargets, rng: Random) -> None:
     """The leader proposes the change, and the log shows its outcome. Former voters stay, and may vote again later."""
     leader = scene.leader()
     if leader is not None:
@@ -28,7 +28,7 @@ def members(scene: Scene, rng: Random) -> None:
 
 
 @fault(REPLACEMENT, "S36 P17", "a new node replaces a permanently lost member")
-def replacement(scene: Scene, rng: Random) -> None:
+def replacement(scene: FaultTargets, rng: Random) -> None:
     """A broken node is replaced if there is one. Otherwise a healthy one is, which may break down first."""
     nodes = list(scene.cluster.nodes.values())
     broken = [node for node in nodes if node.retired]
@@ -40,7 +40,7 @@ def replacement(scene: Scene, rng: Random) -> None:
 
 
 @fault(REJOIN, "S38 P3 P17", "a voter or a learner loses its disk, or gets it late, and rejoins by itself")
-def rejoin(scene: Scene, rng: Random) -> None:
+def rejoin(scene: FaultTargets, rng: Random) -> None:
     """Often the next disk is lost at the very moment when the node reports that it is ready."""
     if rng.random() < 0.2:
         scene.rejoins.add_learner(rng)
@@ -50,7 +50,7 @@ def rejoin(scene: Scene, rng: Random) -> None:
         machine.on_ready = lambda: scene.later(0.0, lambda: rejoin(scene, rng))
 
 
-def propose(scene: Scene, leader: SimulatedNode, voters: Collection[NodeId], phase2: int) -> bool:
+def propose(scene: FaultTargets, leader: SimulatedNode, voters: Collection[NodeId], phase2: int) -> bool:
     """Have a leader propose new voters; return whether it was asked. All other nodes become learners."""
     server = leader.server
     if server is None or leader.process is None:
@@ -61,7 +61,7 @@ def propose(scene: Scene, leader: SimulatedNode, voters: Collection[NodeId], pha
     return True
 
 
-def _submit(scene: Scene, server: Node, phase2: int, named: list[Member]) -> None:
+def _submit(scene: FaultTargets, server: Node, phase2: int, named: list[Member]) -> None:
     """Propose the change, unless the situation has changed while the process was paused."""
     engine, asked = server.service.proposals._engine, scene.judge.model.electorate.asked
     if engine.leads and scene.anything_goes and {member.node for member in named} <= {*scene.ids}:

@@ -14,7 +14,7 @@ from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.plans.bulk import scaled_knobs
 from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
-from paxoskv.verification.simulator.scene import DEMANDING_HOST, Scene
+from paxoskv.verification.simulator.scene import DEMANDING_HOST, FaultTargets
 
 OVERLOAD = "overload"
 SCALE = 64
@@ -42,7 +42,7 @@ def overload_plan(usual: Plan) -> Plan:
 
 
 @fault(OVERLOAD, "P33 I15", "a burst of large puts must not lower their rate or end a lock; only if named alone")
-def overload(scene: Scene, rng: Random) -> None:
+def overload(scene: FaultTargets, rng: Random) -> None:
     """In some runs the clients cannot reach the leader, so that followers forward all writes."""
     for link in scene.network.links(scene.ids):
         link.set_bandwidth(PUTS_PER_S * VALUE_BYTES)
@@ -54,7 +54,7 @@ def overload(scene: Scene, rng: Random) -> None:
 class _Burst:
     """Starts puts at a fixed rate, however many are still open."""
 
-    def __init__(self, scene: Scene, rng: Random) -> None:
+    def __init__(self, scene: FaultTargets, rng: Random) -> None:
         self._scene = scene
         self._rng = rng
         self._done = 0

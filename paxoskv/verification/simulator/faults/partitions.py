@@ -7,16 +7,16 @@ from random import Random
 
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.links import Link
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 
-def _keep(scene: Scene, rng: Random, kept: set[tuple[int, int]]) -> None:
+def _keep(scene: FaultTargets, rng: Random, kept: set[tuple[int, int]]) -> None:
     """Cut every link among nodes but the pairs in `kept`, in one of the ways in which links are cut."""
     network = scene.network
     _cut_for_a_while(scene, rng, [link for link in network.links(scene.ids) if (link.frm, link.to) not in kept])
 
 
-def _cut_for_a_while(scene: Scene, rng: Random, links: list[Link]) -> None:
+def _cut_for_a_while(scene: FaultTargets, rng: Random, links: list[Link]) -> None:
     scene.cut(links, rng.choice(("hold", "drop", "reset")))
     scene.later(rng.choice((0.3, 1.0, 3.0, 8.0)), lambda: scene.restore(links))
 
@@ -30,7 +30,7 @@ def _around(ids: list[int], hub: int) -> list[tuple[int, int]]:
 
 
 @fault("isolate", "S5", "one node is cut off from all others")
-def isolate(scene: Scene, rng: Random) -> None:
+def isolate(scene: FaultTargets, rng: Random) -> None:
     """Its clients may still reach it, and it must not serve them stale data."""
     node = scene.victim(rng).node
     links = [link for link in scene.network.links(scene.ids) if node in (link.frm, link.to)]
@@ -38,7 +38,7 @@ def isolate(scene: Scene, rng: Random) -> None:
 
 
 @fault("split", "S5", "the nodes are split into two groups")
-def split(scene: Scene, rng: Random) -> None:
+def split(scene: FaultTargets, rng: Random) -> None:
     """Clients can reach both groups."""
     ids = list(scene.ids)
     rng.shuffle(ids)
@@ -47,7 +47,7 @@ def split(scene: Scene, rng: Random) -> None:
 
 
 @fault("one way", "S6", "one node can send but not receive, or the reverse")
-def one_way(scene: Scene, rng: Random) -> None:
+def one_way(scene: FaultTargets, rng: Random) -> None:
     """The node must not lead, or keep deposing leaders (P21)."""
     node, deaf = scene.victim(rng).node, rng.random() < 0.5
     links = [link for link in scene.network.links(scene.ids) if node == (link.to if deaf else link.frm)]
@@ -55,14 +55,14 @@ def one_way(scene: Scene, rng: Random) -> None:
 
 
 @fault("random links", "S6", "every directed link is cut with some probability")
-def random_links(scene: Scene, rng: Random) -> None:
+def random_links(scene: FaultTargets, rng: Random) -> None:
     """The cuts have no pattern."""
     share = rng.choice((0.2, 0.5, 0.8))
     _cut_for_a_while(scene, rng, [link for link in scene.network.links(scene.ids) if rng.random() < share])
 
 
 @fault("quorum loss", "S7", "all nodes can reach only one follower (P20a)")
-def quorum_loss(scene: Scene, rng: Random) -> None:
+def quorum_loss(scene: FaultTargets, rng: Random) -> None:
     """The leader is alive, and seen, but has no quorum."""
     ids = scene.ids
     leader = scene.victim(rng).node
@@ -71,7 +71,7 @@ def quorum_loss(scene: Scene, rng: Random) -> None:
 
 
 @fault("constrained election", "S7", "only one node has a quorum, and its log may be old (P20b)")
-def constrained_election(scene: Scene, rng: Random) -> None:
+def constrained_election(scene: FaultTargets, rng: Random) -> None:
     """The leader is gone altogether; the others reach one node, and not each other."""
     ids = scene.ids
     leader = scene.victim(rng).node
@@ -80,7 +80,7 @@ def constrained_election(scene: Scene, rng: Random) -> None:
 
 
 @fault("chained", "S7", "a chain: neighbours hear each other, the ends do not (P20c)")
-def chained(scene: Scene, rng: Random) -> None:
+def chained(scene: FaultTargets, rng: Random) -> None:
     """Ballots must not circulate along the chain for ever."""
     ids = list(scene.ids)
     rng.shuffle(ids)
@@ -88,7 +88,7 @@ def chained(scene: Scene, rng: Random) -> None:
 
 
 @fault("bridge", "S7", "two groups, and one node that reaches both")
-def bridge(scene: Scene, rng: Random) -> None:
+def bridge(scene: FaultTargets, rng: Random) -> None:
     """The groups do not hear each other."""
     ids = list(scene.ids)
     rng.shuffle(ids)
@@ -100,7 +100,7 @@ def bridge(scene: Scene, rng: Random) -> None:
 
 
 @fault("ring", "S7", "each node reaches only its two neighbours")
-def ring(scene: Scene, rng: Random) -> None:
+def ring(scene: FaultTargets, rng: Random) -> None:
     """A ring of three nodes has all links, so one direction is cut instead."""
     ids = list(scene.ids)
     rng.shuffle(ids)
@@ -109,7 +109,7 @@ def ring(scene: Scene, rng: Random) -> None:
 
 
 @fault("flap", "S7", "a link goes down and up again quickly", per_minute=10)
-def flap(scene: Scene, rng: Random) -> None:
+def flap(scene: FaultTargets, rng: Random) -> None:
     """Ten times or so, each time for about 100 ms."""
     a, b = rng.sample(scene.ids, 2)
     links = [scene.network.link(a, b), scene.network.link(b, a)]
@@ -120,7 +120,7 @@ def flap(scene: Scene, rng: Random) -> None:
 
 
 @fault("unreachable for clients", "S5", "clients cannot reach some nodes, or do not hear their answers (S23)")
-def unreachable(scene: Scene, rng: Random) -> None:
+def unreachable(scene: FaultTargets, rng: Random) -> None:
     """A lost response leaves its client in doubt."""
     node = scene.victim(rng).node
     hosts = [program.host for program in scene.programs if rng.random() < 0.7]

@@ -12,36 +12,36 @@ from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.machines.process import Process
 from paxoskv.verification.simulator.plans.long_slots import LONG_SLOTS
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 from paxoskv.verification.simulator.workloads.sessionless import put_expiring
 
 WORK_STEP_S = 0.02
 """A long slot calls its pulse this often."""
 
 
-def _restart_later(scene: Scene, node: SimulatedNode, delay_s: float) -> None:
+def _restart_later(scene: FaultTargets, node: SimulatedNode, delay_s: float) -> None:
     scene.later(delay_s, lambda: scene.cluster.start_again(node))
 
 
-def _kill_and_restart(scene: Scene, rng: Random, node: SimulatedNode, reset: bool = True) -> None:
+def _kill_and_restart(scene: FaultTargets, rng: Random, node: SimulatedNode, reset: bool = True) -> None:
     node.kill(reset)
     _restart_later(scene, node, rng.choice((0.01, 0.2, 1.0, 4.0)))
 
 
 @fault("kill", "S8", "SIGKILL; started again after a while", per_minute=30)
-def kill(scene: Scene, rng: Random) -> None:
+def kill(scene: FaultTargets, rng: Random) -> None:
     """What was not durable is lost."""
     _kill_and_restart(scene, rng, scene.victim(rng))
 
 
 @fault("power loss", "S8", "a machine loses power, so connections are neither closed nor refused")
-def power_loss(scene: Scene, rng: Random) -> None:
+def power_loss(scene: FaultTargets, rng: Random) -> None:
     """Peers notice it only by the silence (R22)."""
     _kill_and_restart(scene, rng, scene.victim(rng), reset=False)
 
 
 @fault("kill loop", "S9", "one node is killed again and again, every 200 ms or so", per_minute=6)
-def kill_loop(scene: Scene, rng: Random) -> None:
+def kill_loop(scene: FaultTargets, rng: Random) -> None:
     """It never gets far."""
     node = scene.victim(rng)
     for turn in range(rng.randrange(3, 12)):
@@ -51,7 +51,7 @@ def kill_loop(scene: Scene, rng: Random) -> None:
 
 
 @fault("kill all", "S9", "all nodes are killed at once", per_minute=6)
-def kill_all(scene: Scene, rng: Random) -> None:
+def kill_all(scene: FaultTargets, rng: Random) -> None:
     """All acknowledged writes must be on the disks."""
     reset = rng.random() < 0.5
     for node in scene.cluster.nodes.values():
@@ -59,7 +59,7 @@ def kill_all(scene: Scene, rng: Random) -> None:
 
 
 @fault("kill in a write", "S10", "a node is killed in the middle of its next transaction", per_minute=40)
-def kill_in_a_write(scene: Scene, rng: Random) -> None:
+def kill_in_a_write(scene: FaultTargets, rng: Random) -> None:
     """The transaction may or may not be durable. It was not acknowledged in either case.
 
     Some kills wait for a checkpoint that is being written or received, which few would meet by chance.
@@ -81,13 +81,13 @@ def kill_in_a_write(scene: Scene, rng: Random) -> None:
 
 
 @fault("terminate", "P37", "SIGTERM: the node finishes what it has begun and hands leadership over")
-def terminate(scene: Scene, rng: Random) -> None:
+def terminate(scene: FaultTargets, rng: Random) -> None:
     """Started again when it has ended."""
     scene.victim(rng).terminate()
 
 
 @fault("pause", "S19", "SIGSTOP for 1 ms to 60 s", per_minute=30)
-def pause(scene: Scene, rng: Random) -> None:
+def pause(scene: FaultTargets, rng: Random) -> None:
     """The node wakes up with an outdated view of the cluster."""
     process = scene.process(rng)
     if process is not None:
@@ -95,7 +95,7 @@ def pause(scene: Scene, rng: Random) -> None:
 
 
 @fault("stall", "S21", "one turn of the event loop takes up to 2 s", per_minute=30)
-def stall(scene: Scene, rng: Random) -> None:
+def stall(scene: FaultTargets, rng: Random) -> None:
     """The turn's messages leave at its end, but are based on the state at its beginning."""
     process = scene.process(rng)
     if process is not None:
@@ -103,7 +103,7 @@ def stall(scene: Scene, rng: Random) -> None:
 
 
 @fault(LONG_SLOTS, "S21", "each slot with commands takes up to 1.2 s to apply, once or for seconds")
-def long_slots(scene: Scene, rng: Random) -> None:
+def long_slots(scene: FaultTargets, rng: Random) -> None:
     """Mostly on all nodes, since they apply the same commands. A key has to expire meanwhile (I13)."""
     put_expiring(scene, ttl_ms=2000)
     slot_s, until_s = rng.choice((0.1, 0.3, 0.3, 0.6, 1.2)), scene.world.now + rng.choice((0.2, 1.0, 3.0, 8.0))
@@ -123,7 +123,7 @@ def long_slots(scene: Scene, rng: Random) -> None:
 
 
 @fault("late timers", "S21", "timers do not run for a while, messages do")
-def late_timers(scene: Scene, rng: Random) -> None:
+def late_timers(scene: FaultTargets, rng: Random) -> None:
     """The node does not notice that time has passed."""
     process = scene.process(rng)
     if process is not None:
@@ -132,13 +132,13 @@ def late_timers(scene: Scene, rng: Random) -> None:
 
 
 @fault("zombie leader", "S19", "a leader is cut off from its peers, and does not notice that time passes")
-def zombie_leader(scene: Scene, rng: Random) -> None:
+def zombie_leader(scene: FaultTargets, rng: Random) -> None:
     """A client that mostly reads still reaches it. Only a heartbeat round can show that its state is stale (P23)."""
     _make_zombie(scene, rng, scene.leader() or scene.victim(rng))
 
 
 @fault("zombie clock", "S20", "a leader is cut off from its peers, and its clock stands still", per_minute=10)
-def zombie_clock(scene: Scene, rng: Random) -> None:
+def zombie_clock(scene: FaultTargets, rng: Random) -> None:
     """No time passes for this leader, as in a virtual machine whose host stops its clock."""
     node = scene.leader() or scene.victim(rng)
     _set_rate(node, 0.0)
@@ -146,7 +146,7 @@ def zombie_clock(scene: Scene, rng: Random) -> None:
     scene.later(rng.choice((1.0, 3.0)), lambda: _set_rate(node, 1.0))
 
 
-def _make_zombie(scene: Scene, rng: Random, node: SimulatedNode) -> None:
+def _make_zombie(scene: FaultTargets, rng: Random, node: SimulatedNode) -> None:
     process, network = node.process, scene.network
     if process is None:
         return
@@ -163,7 +163,7 @@ def _make_zombie(scene: Scene, rng: Random, node: SimulatedNode) -> None:
 
 
 @fault("pause a client", "S19", "a client is paused, or is killed and started again", per_minute=10)
-def pause_client(scene: Scene, rng: Random) -> None:
+def pause_client(scene: FaultTargets, rng: Random) -> None:
     """What it had open has an unknown outcome."""
     program = rng.choice(scene.programs)
     if rng.random() < 0.5:
@@ -174,7 +174,7 @@ def pause_client(scene: Scene, rng: Random) -> None:
 
 
 @fault("clock rate", "S20", "a monotonic clock runs fast or slow", per_minute=10)
-def clock_rate(scene: Scene, rng: Random) -> None:
+def clock_rate(scene: FaultTargets, rng: Random) -> None:
     """From half to twice the speed, until it is corrected."""
     node = scene.victim(rng)
     _set_rate(node, rng.choice((0.5, 0.9, 1.1, 1.5, 2.0)))
@@ -182,7 +182,7 @@ def clock_rate(scene: Scene, rng: Random) -> None:
 
 
 @fault("clock drift", "P24", "a monotonic clock runs fast or slow, within the drift that leases allow", per_minute=20)
-def clock_drift(scene: Scene, rng: Random) -> None:
+def clock_drift(scene: FaultTargets, rng: Random) -> None:
     """The clock drifts as far as the bound allows, until the next such fault."""
     node = scene.victim(rng)
     drift_max = node.config.clock_drift_max
@@ -190,7 +190,7 @@ def clock_drift(scene: Scene, rng: Random) -> None:
 
 
 @fault("clock stops", "S20", "a monotonic clock stands still", per_minute=10)
-def clock_stops(scene: Scene, rng: Random) -> None:
+def clock_stops(scene: FaultTargets, rng: Random) -> None:
     """Nothing becomes due on this node."""
     node = scene.victim(rng)
     _set_rate(node, 0.0)
@@ -198,7 +198,7 @@ def clock_stops(scene: Scene, rng: Random) -> None:
 
 
 @fault("clock jumps", "S20", "a monotonic clock jumps ahead, as after a suspended machine", per_minute=10)
-def clock_jumps(scene: Scene, rng: Random) -> None:
+def clock_jumps(scene: FaultTargets, rng: Random) -> None:
     """By up to an hour: everything becomes due at once."""
     process = scene.process(rng)
     if process is not None:
@@ -212,7 +212,7 @@ def _set_rate(node: SimulatedNode, rate: float) -> None:
 
 
 @fault("duel", "S22", "all nodes believe that the leader is gone, at the same moment", per_minute=15)
-def duel(scene: Scene, rng: Random) -> None:
+def duel(scene: FaultTargets, rng: Random) -> None:
     """Simultaneous attempts must end soon (P19)."""
     for node in scene.cluster.nodes.values():
         if node.process is not None and rng.random() < 0.8:

@@ -13,7 +13,7 @@ from paxoskv.verification.simulator.faults.members import propose
 from paxoskv.verification.simulator.machines.links import Link
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.plans.changing_members import RIVAL_NODES, RIVALS
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 _LOOK_S = 0.005
 _ACCEPT = codec.TAGS[Accept]
@@ -21,7 +21,7 @@ _PREPARE = codec.TAGS[Prepare]
 
 
 @fault(RIVALS, "S37 P17 P24", "after a membership change, former members that missed it elect a second leader")
-def rivals(scene: Scene, rng: Random) -> None:
+def rivals(scene: FaultTargets, rng: Random) -> None:
     """Two nodes lead different members, and some of the new members hear both.
 
     Three members change to a new three: their leader, one of the other two, and a third node. The two former followers
@@ -48,7 +48,13 @@ class _Parting:
     """
 
     def __init__(
-        self, scene: Scene, rng: Random, leader: SimulatedNode, former: list[NodeId], rival: NodeId, third: NodeId
+        self,
+        scene: FaultTargets,
+        rng: Random,
+        leader: SimulatedNode,
+        former: list[NodeId],
+        rival: NodeId,
+        third: NodeId,
     ) -> None:
         self._scene = scene
         self._rng = rng

@@ -14,7 +14,7 @@ from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES
 from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 SLOWNESS = "slowness"
 ROUND_TRIPS_S = (0.0, 0.002, 0.03, 0.15)
@@ -42,7 +42,7 @@ def slow_plan(usual: Plan) -> Plan:
 
 
 @fault(SLOWNESS, "S3 S18 I14", "links are long, disks are slow, and progress is demanded; only if named alone")
-def slowness(scene: Scene, rng: Random) -> None:
+def slowness(scene: FaultTargets, rng: Random) -> None:
     """Nothing may fail or be elected. Then one leader is killed, and the next one may be cut off beside a full disk."""
     scene.demand(_Demands(scene, rng).run())
 
@@ -50,7 +50,7 @@ def slowness(scene: Scene, rng: Random) -> None:
 class _Demands:
     """A client that knows how long its calls may take."""
 
-    def __init__(self, scene: Scene, rng: Random) -> None:
+    def __init__(self, scene: FaultTargets, rng: Random) -> None:
         self._scene = scene
         self._rng = rng
         self._trip_s, self._sync_s = rng.choice(ROUND_TRIPS_S), rng.choice(SYNCS_S)

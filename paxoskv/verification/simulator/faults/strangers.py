@@ -14,8 +14,8 @@ from paxoskv.net.peering import (
     PEER_MAGIC,
     PEER_PROTOCOL,
     Hello,
+    Incarnation,
     InitialState,
-    Life,
     Refused,
     RosterSnapshot,
     decode_hello,
@@ -25,7 +25,7 @@ from paxoskv.node.features import FEATURES
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT, PEER_PORT
 from paxoskv.verification.simulator.machines.process import Process
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 _STRANGERS_HOST = 200
 
@@ -48,12 +48,12 @@ class _Stranger(asyncio.Protocol):
         transport.write(self._speech)
 
 
-def _knock(scene: Scene, rng: Random, port_base: int, speech: bytes) -> None:
+def _knock(scene: FaultTargets, rng: Random, port_base: int, speech: bytes) -> None:
     """Send a message to any node."""
     _send(scene, port_base + rng.choice(scene.ids), speech)
 
 
-def _send(scene: Scene, port: int, speech: bytes, on_answer: Callable[[bytes], None] | None = None) -> None:
+def _send(scene: FaultTargets, port: int, speech: bytes, on_answer: Callable[[bytes], None] | None = None) -> None:
     """Connect to a port and send a message. The process ends a little later."""
     process = Process(scene.world, scene.network, _STRANGERS_HOST, "stranger")
 
@@ -69,7 +69,7 @@ def _send(scene: Scene, port: int, speech: bytes, on_answer: Callable[[bytes], N
     scene.world.after(3.0, process.die)
 
 
-def _card(scene: Scene, rng: Random, **changed: Any) -> bytes:
+def _card(scene: FaultTargets, rng: Random, **changed: Any) -> bytes:
     """A hello of one node to another, with something wrong in it."""
     frm, to = rng.sample(scene.ids, 2)
     cluster = scene.cluster.nodes[frm].config.cluster_id
@@ -86,13 +86,13 @@ def _card(scene: Scene, rng: Random, **changed: Any) -> bytes:
 
 
 @fault("wrong cluster", "S27", "a node of another cluster connects", per_minute=10)
-def wrong_cluster(scene: Scene, rng: Random) -> None:
+def wrong_cluster(scene: FaultTargets, rng: Random) -> None:
     """It is refused with a reason, and nothing else happens."""
     _knock(scene, rng, PEER_PORT, _card(scene, rng, cluster="another cluster"))
 
 
 @fault("second self", "S27", "a connection claims a member's number, or addresses the wrong node")
-def second_self(scene: Scene, rng: Random) -> None:
+def second_self(scene: FaultTargets, rng: Random) -> None:
     """A number belongs to one incarnation, so a node that every peer has met cannot be impersonated."""
     if not all(scene.cluster.is_known_to_all(node) for node in scene.cluster.nodes.values()):
         return
@@ -102,7 +102,7 @@ def second_self(scene: Scene, rng: Random) -> None:
         _impersonate(scene, rng)
 
 
-def _impersonate(scene: Scene, rng: Random) -> None:
+def _impersonate(scene: FaultTargets, rng: Random) -> None:
     """Send a hello in which only the incarnation is wrong."""
     claimed, node = rng.sample(list(scene.cluster.nodes.values()), 2)
 
@@ -121,16 +121,16 @@ def _impersonate(scene: Scene, rng: Random) -> None:
 
 
 @fault("wrong founding", "S35", "a founding member with a different initial state connects", per_minute=10)
-def wrong_founding(scene: Scene, rng: Random) -> None:
+def wrong_founding(scene: FaultTargets, rng: Random) -> None:
     """It claims other incarnations and other members. A node that believed it would exit, or be isolated."""
-    known = {node: Life("one of its cluster", 1 << 40) for node in scene.ids}
+    known = {node: Incarnation("one of its cluster", 1 << 40) for node in scene.ids}
     roster = RosterSnapshot(1 << 40, 99, ((99, VOTER, "127.0.0.1:1", ""),))
     founding = InitialState(rng.choice((0, 1, 1 << 40)), "another state", is_first=True)
     _knock(scene, rng, PEER_PORT, _card(scene, rng, known=known, seq=1 << 40, roster=roster, founding=founding))
 
 
 @fault("other version", "S26", "a peer or a client of another protocol version connects", per_minute=10)
-def other_version(scene: Scene, rng: Random) -> None:
+def other_version(scene: FaultTargets, rng: Random) -> None:
     """It is refused with a reason, not half understood (P35)."""
     if rng.random() < 0.5:
         _knock(scene, rng, PEER_PORT, frame(encode(PEER_MAGIC, PEER_PROTOCOL + 1, "c", 1, "i", "e", 2, [])))
@@ -139,7 +139,7 @@ def other_version(scene: Scene, rng: Random) -> None:
 
 
 @fault("wrong port", "S27", "a client connects to the peer port, or a peer to the client port", per_minute=10)
-def wrong_port(scene: Scene, rng: Random) -> None:
+def wrong_port(scene: FaultTargets, rng: Random) -> None:
     """Send a client's hello to the peer port, or the reverse. The node must refuse it."""
     if rng.random() < 0.5:
         _knock(scene, rng, PEER_PORT, frame(encode(MAGIC, PROTOCOL)))
@@ -148,7 +148,7 @@ def wrong_port(scene: Scene, rng: Random) -> None:
 
 
 @fault("silent stranger", "H5", "a connection sends nothing, or half a hello", per_minute=10)
-def silent(scene: Scene, rng: Random) -> None:
+def silent(scene: FaultTargets, rng: Random) -> None:
     """The connection ends when its time is over."""
     hello = frame(encode(MAGIC, PROTOCOL))
     _knock(scene, rng, rng.choice((CLIENT_PORT, PEER_PORT)), hello[: rng.randrange(len(hello))])

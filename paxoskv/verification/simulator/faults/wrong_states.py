@@ -7,7 +7,7 @@ from random import Random
 from paxoskv.storage.checkpoints import WRONG
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.node import SimulatedNode
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 
 LOOK_S = 0.1
 KILL_LOOK_S = 0.002
@@ -15,7 +15,7 @@ KILL_LOOK_S = 0.002
 
 
 @fault("wrong state", "S34", "a node's applied state diverges from the others", per_minute=6)
-def wrong_state(scene: Scene, rng: Random) -> None:
+def wrong_state(scene: FaultTargets, rng: Random) -> None:
     """The digest changes at once. The values change when the node has noticed, because it must not answer after that.
 
     Only a minority has a wrong state at a time. Otherwise the nodes could not know which state is correct. A node that
@@ -33,7 +33,7 @@ def wrong_state(scene: Scene, rng: Random) -> None:
         _restart_once_noticed(scene, node)
 
 
-def _restart_once_noticed(scene: Scene, node: SimulatedNode) -> None:
+def _restart_once_noticed(scene: FaultTargets, node: SimulatedNode) -> None:
     """Kill the node before it has replaced its state. Its next process must not trust the checkpoints (P49)."""
     if WRONG in node.disk.files:
         node.kill()
@@ -42,7 +42,7 @@ def _restart_once_noticed(scene: Scene, node: SimulatedNode) -> None:
         scene.later(KILL_LOOK_S, lambda: _restart_once_noticed(scene, node))
 
 
-def _spoil_once_noticed(scene: Scene, node: SimulatedNode) -> None:
+def _spoil_once_noticed(scene: FaultTargets, node: SimulatedNode) -> None:
     """Make every value wrong, so that the judge notices any answer. A node that loads a state has no values."""
     if not node.disk.has_wrong_state:
         return

@@ -24,7 +24,14 @@ from paxoskv.storage.files import Ballast
 from paxoskv.storage.folder import Folder, HeldFile, Unreadable
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.pieces import HEAD_BYTES, head_of
-from paxoskv.storage.records import SAVE_META, PromiseRecord, Seal, decode_compaction, decode_promise, encode_promise
+from paxoskv.storage.records import (
+    SAVE_META,
+    PromiseRecord,
+    RowChecksums,
+    decode_compaction,
+    decode_promise,
+    encode_promise,
+)
 from paxoskv.verification.simulator.tracing.marks import Marks
 from paxoskv.verification.simulator.world import World
 
@@ -243,7 +250,7 @@ class Disk:
 
     def inherit(self) -> None:
         """Make the new journal look as if an earlier release had used it."""
-        promise = encode_promise(Seal(self.identity.cluster), PromiseRecord(NO_BALLOT, seq=2))
+        promise = encode_promise(RowChecksums(self.identity.cluster), PromiseRecord(NO_BALLOT, seq=2))
         self.database.execute(SAVE_META, ("promise", *promise))
 
     # For the oracle
@@ -251,7 +258,7 @@ class Disk:
     def promised(self) -> Ballot:
         """Return the durable promise, NO_BALLOT if there is no readable one."""
         row = self.database.execute("SELECT payload, checksum FROM meta WHERE name = 'promise'").fetchone()
-        record = decode_promise(Seal(self.identity.cluster), row) if row else None
+        record = decode_promise(RowChecksums(self.identity.cluster), row) if row else None
         return record.ballot if record else NO_BALLOT
 
     def vote(self, slot: Slot) -> Vote | None:
@@ -268,7 +275,7 @@ class Disk:
     def compacted_slot(self) -> Slot:
         """Return up to where votes were trimmed, 0 if that cannot be read."""
         row = self.database.execute("SELECT payload, checksum FROM meta WHERE name = 'compaction'").fetchone()
-        record = decode_compaction(Seal(self.identity.cluster), row) if row else None
+        record = decode_compaction(RowChecksums(self.identity.cluster), row) if row else None
         return record.slot if record else 0
 
     def has_older_state(self) -> bool:
@@ -285,7 +292,7 @@ class Disk:
     def seq(self) -> int:
         """Return the number of the last transaction that any record on the disk mentions."""
         row = self.database.execute("SELECT payload, checksum FROM meta WHERE name = 'promise'").fetchone()
-        promise = decode_promise(Seal(self.identity.cluster), row) if row else None
+        promise = decode_promise(RowChecksums(self.identity.cluster), row) if row else None
         votes = self.database.execute("SELECT max(seq) FROM votes").fetchone()[0]
         return max(promise.seq if promise else 0, votes or 0)
 

@@ -16,7 +16,7 @@ from paxoskv.verification.simulator.world import World
 
 
 @dataclass(slots=True)
-class Mood:
+class LinkFaults:
     """How a link treats its traffic.
 
     delay_s: the mean of an exponential delay, added to `base_s`.
@@ -59,7 +59,7 @@ class Link:
 
     __slots__ = ("bottleneck", "calm_mood", "cut", "frm", "mood", "record", "to")
 
-    def __init__(self, world: World, frm: int, to: int, mood: Mood) -> None:
+    def __init__(self, world: World, frm: int, to: int, mood: LinkFaults) -> None:
         self.frm = frm
         self.to = to
         self.cut = ""

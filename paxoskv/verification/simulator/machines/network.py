@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from paxoskv.verification.simulator.machines.links import Link, Mood
+from paxoskv.verification.simulator.machines.links import Link, LinkFaults
 from paxoskv.verification.simulator.machines.transport import Transport
 from paxoskv.verification.simulator.tracing.marks import Marks
 from paxoskv.verification.simulator.world import World
@@ -45,7 +45,7 @@ class Network:
     kernel_bytes: what the kernel buffers for a connection. Further data stays in the transport's own buffer.
     """
 
-    def __init__(self, world: World, mood: Mood, kernel_bytes: int, marks: Marks) -> None:
+    def __init__(self, world: World, mood: LinkFaults, kernel_bytes: int, marks: Marks) -> None:
         self.world = world
         self.rng = world.rng("network")
         self.kernel_bytes = kernel_bytes

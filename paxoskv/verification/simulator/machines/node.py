@@ -15,7 +15,7 @@ from paxoskv.kv.gate import Decoded
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
-from paxoskv.kv.snapshot import Loading
+from paxoskv.kv.snapshot import SnapshotLoader
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.peering import RosterSnapshot
 from paxoskv.node.config import NodeConfig
@@ -292,7 +292,7 @@ class WatchedMachine(Machine):
         self._node = node
         self._watcher = watcher
 
-    def loaded(self, loading: Loading) -> None:
+    def loaded(self, loading: SnapshotLoader) -> None:
         super().loaded(loading)
         self._watcher.on_state(self._node, self)
 

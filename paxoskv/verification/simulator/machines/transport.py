@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from paxoskv.verification.simulator.machines.links import Link, Mood, flip_bit, frames_in, tag_of
+from paxoskv.verification.simulator.machines.links import Link, LinkFaults, flip_bit, frames_in, tag_of
 
 if TYPE_CHECKING:
     import asyncio
@@ -229,7 +229,7 @@ class Transport:
         """Schedule one arrival. It delivers the oldest data in transit at that time, because TCP keeps the order."""
         self._network.world.at(self.next_arrival(departs), self._arrive_in_order)
 
-    def _write_meddled(self, data: bytes, mood: Mood) -> None:
+    def _write_meddled(self, data: bytes, mood: LinkFaults) -> None:
         """Apply the faults of the mood to every frame. Unaffected frames stay in order."""
         rng = self._network.rng
         for frame in frames_in(data):

@@ -121,7 +121,7 @@ def _real(name: str) -> int:
     return value
 
 
-class Reign:
+class StableLeaderCheck:
     """Checks that the leader does not change in a run whose only faults are narrow links and large values."""
 
     def __init__(self, world: World, plan: Plan) -> None:

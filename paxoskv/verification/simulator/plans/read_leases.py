@@ -42,7 +42,7 @@ def with_leases(plan: Plan, rng: Random) -> Plan:
     )
 
 
-class LeaseWatch:
+class LeaderLeaseCheck:
     """Checks that a leader with a lease knows all chosen slots, and that no other node leads under a higher ballot.
 
     This detects more than a check of reads would. A node that still leads former members is harmless, because it

@@ -12,12 +12,12 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.node.config import settings
 from paxoskv.node.settings import Setting
 from paxoskv.verification.simulator.faults import CATALOGUE
-from paxoskv.verification.simulator.machines.links import Mood
+from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.plans.bulk import SCALED
 from paxoskv.verification.simulator.plans.knobs import current_name
 from paxoskv.verification.simulator.plans.plan import Plan
 from paxoskv.verification.simulator.run import node_config
-from paxoskv.verification.simulator.workloads.client import Habits
+from paxoskv.verification.simulator.workloads.client import WorkloadMix
 
 _SEED_MAX = math.inf
 _MOST: dict[str, float] = {
@@ -41,8 +41,8 @@ _TABLES: dict[str, Mapping[str, Any]] = {
     "settings": settings(),
     "forced": dict.fromkeys(settings(), 1),
     "limits": {field.name: field.default for field in fields(KvLimits)},
-    "mood": {field.name: field.default for field in fields(Mood)},
-    "habits": {field.name: field.default for field in fields(Habits)},
+    "mood": {field.name: field.default for field in fields(LinkFaults)},
+    "habits": {field.name: field.default for field in fields(WorkloadMix)},
 }
 """Field of a plan -> what may be in it, with an example of each. `knobs` may hold any constant of ours."""
 _EXAMPLE = Plan(seed=1, nodes=3, safety_s=1.0)

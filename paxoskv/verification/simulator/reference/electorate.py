@@ -22,7 +22,7 @@ class Term(NamedTuple):
     quorums: Quorums
 
 
-class Electorate:
+class MembershipHistory:
     """terms: every change that took effect, ascending; empty while the founding members decide.
 
     is_replacing: an operator is replacing a member with a new node.

@@ -16,7 +16,7 @@ from paxoskv.kv import commands, operations as ops, quota, replies, schema
 from paxoskv.kv.gate import as_tuple, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import HEADER_BYTES
-from paxoskv.verification.simulator.reference.electorate import Electorate
+from paxoskv.verification.simulator.reference.electorate import MembershipHistory
 from paxoskv.verification.simulator.reference.key_leases import KeyLeases
 from paxoskv.verification.simulator.reference.model_history import Past, Record
 from paxoskv.verification.simulator.reference.model_lines import line_of, names_of
@@ -87,7 +87,7 @@ class Model:
         self.lapsed = self.beside_overdue = 0
         self.repeats = self.txn_repeats = self.expired = self.late = self.refused = self.extended = self.resumed = 0
         self.quota_bytes = self.closed = self.governed_slot = 0
-        self.electorate = Electorate()
+        self.electorate = MembershipHistory()
         self._batch_slot = 0
         self.limits = limits
         self._opened = 0

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Value
 from paxoskv.paxos.effects import Effects
-from paxoskv.paxos.messages import Ability, Heartbeat, HeartbeatAck, Message
+from paxoskv.paxos.messages import Eligibility, Heartbeat, HeartbeatAck, Message
 from paxoskv.paxos.replica import Replica
 from paxoskv.paxos.settings import Role
 
@@ -30,7 +30,7 @@ _BEGINNING = Moment(0, 0.0)
 
 
 @dataclass(slots=True)
-class Passage:
+class SentMessage:
     """A message between two nodes. arrived: None if it never did. is_told: whether the diagram shows it."""
 
     frm: NodeId
@@ -51,7 +51,7 @@ class Learned(NamedTuple):
     is_first: bool
 
 
-class Turn(NamedTuple):
+class RoleChange(NamedTuple):
     """A node changes its role or, if `role` is None, its process starts or ends. ballot: the one that it leads."""
 
     moment: Moment
@@ -62,7 +62,7 @@ class Turn(NamedTuple):
     is_up: bool = True
 
 
-class Trouble(NamedTuple):
+class InjectedFault(NamedTuple):
     """A fault is injected, or links are cut or work again. codes: as `simulate --list-faults` prints them."""
 
     moment: Moment
@@ -72,25 +72,25 @@ class Trouble(NamedTuple):
 
 
 @dataclass(slots=True)
-class Chronicle:
+class EventRecorder:
     """The events of one run, until `close`.
 
     chosen: slot -> value, in the order in which they became known.
     """
 
     nodes: tuple[NodeId, ...] = ()
-    passages: list[Passage] = field(default_factory=list)
+    passages: list[SentMessage] = field(default_factory=list)
     learned: list[Learned] = field(default_factory=list)
-    turns: list[Turn] = field(default_factory=list)
-    troubles: list[Trouble] = field(default_factory=list)
+    turns: list[RoleChange] = field(default_factory=list)
+    troubles: list[InjectedFault] = field(default_factory=list)
     chosen: dict[Slot, Value] = field(default_factory=dict)
     _clock: Callable[[], float] = lambda: 0.0
     _cuts: Callable[[], Cuts] = frozenset
     _cut: Cuts = frozenset()
     _moment: Moment = _BEGINNING
     _closed: bool = False
-    _under_way: dict[tuple[NodeId, NodeId, Message], list[Passage]] = field(default_factory=dict)
-    _heard: dict[NodeId, Passage] = field(default_factory=dict)
+    _under_way: dict[tuple[NodeId, NodeId, Message], list[SentMessage]] = field(default_factory=dict)
+    _heard: dict[NodeId, SentMessage] = field(default_factory=dict)
     _roles: dict[NodeId, Role] = field(default_factory=dict)
 
     def open(self, nodes: list[NodeId], clock: Callable[[], float], cuts: Callable[[], Cuts]) -> None:
@@ -112,7 +112,7 @@ class Chronicle:
         if passage is None:
             if not known:
                 return  # sent before the recording began, or made up by a fault
-            passage = Passage(sender, replica.node, message, known[-1].sent, known[-1].is_told)
+            passage = SentMessage(sender, replica.node, message, known[-1].sent, known[-1].is_told)
             self.passages.append(passage)
         passage.arrived = moment
         self._heard[replica.node] = passage
@@ -129,12 +129,12 @@ class Chronicle:
             if heard is not None:
                 heard.is_told = True  # also a heartbeat, if it brings news
         if replica.role is not self._roles.get(replica.node, Role.FOLLOWER):
-            self.turns.append(Turn(moment, replica.node, replica.role.value, replica.role, replica.ballot))
+            self.turns.append(RoleChange(moment, replica.node, replica.role.value, replica.role, replica.ballot))
         self._roles[replica.node] = replica.role
         for envelope in (*out.send_now, *out.send_synced):
             if envelope.to != replica.node:
                 is_told = not _is_routine(envelope.message)
-                passage = Passage(replica.node, envelope.to, envelope.message, moment, is_told)
+                passage = SentMessage(replica.node, envelope.to, envelope.message, moment, is_told)
                 self.passages.append(passage)
                 self._under_way.setdefault((replica.node, envelope.to, envelope.message), []).append(passage)
 
@@ -142,19 +142,19 @@ class Chronicle:
         """A process begins or ends."""
         if not self._closed:
             self._roles.pop(node, None)
-            self.turns.append(Turn(self._next(), node, text, is_up=is_up))
+            self.turns.append(RoleChange(self._next(), node, text, is_up=is_up))
 
     def on_fault(self, kind: str, text: str, codes: tuple[str, ...]) -> None:
         """A fault is injected."""
         if not self._closed:
-            self.troubles.append(Trouble(self._next(), f"fault: {kind}", text, codes))
+            self.troubles.append(InjectedFault(self._next(), f"fault: {kind}", text, codes))
 
     def _look_at_links(self) -> None:
         cut = self._cuts()
         if cut != self._cut:
             told = ", ".join(f"{frm} → {to}" for frm, to in sorted(cut))
             text = f"links cut: {told}" if cut else "all links work again"
-            self.troubles.append(Trouble(self._next(), text, "What is sent on a cut link waits, or is lost."))
+            self.troubles.append(InjectedFault(self._next(), text, "What is sent on a cut link waits, or is lost."))
             self._cut = cut
 
     def _next(self) -> Moment:
@@ -164,4 +164,6 @@ class Chronicle:
 
 def _is_routine(message: Message) -> bool:
     """Whether a message is repeated all the time, and would only crowd the picture."""
-    return isinstance(message, Heartbeat | HeartbeatAck) or (isinstance(message, Ability) and not message.disk.is_full)
+    return isinstance(message, Heartbeat | HeartbeatAck) or (
+        isinstance(message, Eligibility) and not message.disk.is_full
+    )

@@ -46,7 +46,7 @@ MARKS: dict[str, str] = {
     "two votes reported for one slot": "acceptors report different ballots in one slot",
     "two values reported for one slot": "acceptors report different values in one slot",
     "gap filled with no-op": "an open slot without votes lies below one with a vote (P13)",
-    "candidate still receives": "a Standing: phase 1 goes on, since parts of promises arrive (P46)",
+    "candidate still receives": "a CandidateProgress: phase 1 goes on, since parts of promises arrive (P46)",
     "phase 1 outlasts a timeout": "phase 1 succeeds after more than an election timeout (P46)",
     # phase 2
     "vote repeated": "an Accepted that was counted already (P11)",

@@ -10,16 +10,16 @@ from typing import NamedTuple
 
 from paxoskv.paxos.ballot import Value
 from paxoskv.paxos.messages import (
-    Ability,
     Accept,
     AcceptAgain,
     Accepted,
     CatchUp,
     DiskState,
-    Full,
+    Eligibility,
     Heartbeat,
     Learn,
     Message,
+    NoDiskSpace,
     Prepare,
     PreVote,
     PreVoteReply,
@@ -44,7 +44,14 @@ from paxoskv.verification.report.document import (
 )
 from paxoskv.verification.report.viewer import render
 from paxoskv.verification.simulator.run import Result
-from paxoskv.verification.simulator.tracing.chronicle import Chronicle, Learned, Moment, Passage, Trouble, Turn
+from paxoskv.verification.simulator.tracing.chronicle import (
+    EventRecorder,
+    InjectedFault,
+    Learned,
+    Moment,
+    RoleChange,
+    SentMessage,
+)
 from paxoskv.verification.simulator.tracing.trace import in_words, value_text
 
 GUIDE = (
@@ -72,7 +79,7 @@ DOWN = "grid dashed"
 PHASE_1, PHASE_2, TROUBLE, OTHER = "amber", "blue", "red", "grey pale"
 
 
-def life_page(chronicle: Chronicle, result: Result) -> str:
+def life_page(chronicle: EventRecorder, result: Result) -> str:
     """Return the page of a recorded run."""
     verdict = "no rule was broken" if result.passed else f"a rule was broken: {result.violation}"
     facts = {"nodes": str(len(chronicle.nodes)), "slots chosen": str(len(chronicle.chosen))}
@@ -91,14 +98,14 @@ def life_page(chronicle: Chronicle, result: Result) -> str:
 class Diagram:
     """The positions of everything that a chronicle has recorded."""
 
-    def __init__(self, chronicle: Chronicle) -> None:
+    def __init__(self, chronicle: EventRecorder) -> None:
         self._life = chronicle
         self._passages = [one for one in chronicle.passages if one.is_told]
         self._x = {node: LEFT_PX + COLUMN_PX * place for place, node in enumerate(chronicle.nodes)}
         self._log_x = LEFT_PX + COLUMN_PX * (len(chronicle.nodes) - 1) + 110
         self._width = self._log_x + LOG_PX
-        self._signs: dict[Moment, list[Turn | Trouble]] = {}
-        signs: list[Turn | Trouble] = [*chronicle.turns, *chronicle.troubles]
+        self._signs: dict[Moment, list[RoleChange | InjectedFault]] = {}
+        signs: list[RoleChange | InjectedFault] = [*chronicle.turns, *chronicle.troubles]
         for sign in signs:
             self._signs.setdefault(sign.moment, []).append(sign)
         self._first, self._last = self._rows()
@@ -149,7 +156,7 @@ class Diagram:
                 yield label(f"{moment.now:.3f} s", 8, y, "grey")
                 told = moment.now
 
-    def _arrow(self, passage: Passage) -> Element:
+    def _arrow(self, passage: SentMessage) -> Element:
         lesson = explain(passage.message)
         x, end = self._x[passage.frm], float(self._x[passage.to])
         y = self._last[passage.sent]
@@ -182,10 +189,10 @@ class Diagram:
         )
         return _item("green solid strong", told, ("P2a", "I1", "P11"), circle, number, entry)
 
-    def _sign(self, sign: Turn | Trouble, place: int) -> Element:
+    def _sign(self, sign: RoleChange | InjectedFault, place: int) -> Element:
         lesson = explain_sign(sign)
         y = self._last[sign.moment] - SIGN_ROWS * ROW_PX * (len(self._signs[sign.moment]) - 1 - place)
-        if isinstance(sign, Trouble):
+        if isinstance(sign, InjectedFault):
             left, width = LEFT_PX - 40.0, self._log_x - LEFT_PX + 20.0
         else:
             width = 14 + CHARACTER_PX * len(lesson.label)
@@ -203,7 +210,7 @@ def _item(style: str, text: str, rules: tuple[str, ...], *shapes: Element) -> El
 # Explains messages to a reader who is learning Multi-Paxos: phase by phase, with the rules of docs/rules.md
 
 
-class Lesson(NamedTuple):
+class Annotation(NamedTuple):
     """label: a word or two beside the arrow. style: how it is drawn. rules: codes, the most important one first."""
 
     label: str
@@ -217,73 +224,73 @@ def short_value(value: Value) -> str:
     return value_text(value, with_sessions=False)
 
 
-def explain(message: Message) -> Lesson:
+def explain(message: Message) -> Annotation:
     """Return what a message means in the protocol."""
     match message:
         case Prepare(ballot, from_slot):
             text = f"Phase 1a. Will you promise ballot {ballot}? One question covers every slot from {from_slot} on."
-            return Lesson(f"prepare {ballot}", PHASE_1, text, ("P12", "P65"))
+            return Annotation(f"prepare {ballot}", PHASE_1, text, ("P12", "P65"))
         case Promise(ballot=ballot, votes=votes):
             found = f"Earlier votes reported: {len(votes)}. They count only if they arrive in time." if votes else ""
             text = (
                 f"Phase 1b. Promised: no vote in any ballot below {ballot}. The promise is on the disk already. {found}"
             )
-            return Lesson(f"promise {ballot}", PHASE_1, text.strip(), ("P1a", "P64", "P2c"))
+            return Annotation(f"promise {ballot}", PHASE_1, text.strip(), ("P1a", "P64", "P2c"))
         case Accept(ballot, slot, value):
             text = f"Phase 2a. The leader of ballot {ballot} asks for votes in slot {slot}, for: {short_value(value)}."
-            return Lesson(f"accept {slot}", PHASE_2, text, ("P2c",))
+            return Annotation(f"accept {slot}", PHASE_2, text, ("P2c",))
         case AcceptAgain(ballot, slot, of):
             text = (
                 f"Phase 2a. Votes for slot {slot} in ballot {ballot}; the value is that of ballot {of}, known already."
             )
-            return Lesson(f"accept {slot}", PHASE_2, text, ("P46",))
+            return Annotation(f"accept {slot}", PHASE_2, text, ("P46",))
         case Accepted(ballot, slot):
             text = (
                 f"Phase 2b. A vote in slot {slot}, ballot {ballot}, written to disk before it is sent. "
                 "With the votes of a quorum the value is chosen."
             )
-            return Lesson(f"accepted {slot}", PHASE_2, text, ("P64", "P11"))
+            return Annotation(f"accepted {slot}", PHASE_2, text, ("P64", "P11"))
         case Rejected(ballot, promised):
             text = f"Refused: ballot {ballot} is too low, since {promised} is promised already."
-            return Lesson("rejected", TROUBLE, text, ("P1a", "P19"))
+            return Annotation("rejected", TROUBLE, text, ("P1a", "P19"))
         case PreVote() | PreVoteReply():
             asks = isinstance(message, PreVote)
             text = "May I start an election?" if asks else "Yes: I hear no leader either."
             text += " A pre-vote precedes a new ballot, so that rivals do not outbid one another. It is not binding."
-            return Lesson("pre-vote" if asks else "pre-vote reply", OTHER, text, ("P19", "P20"))
+            return Annotation("pre-vote" if asks else "pre-vote reply", OTHER, text, ("P19", "P20"))
         case Heartbeat(commit_slot=commit_slot):
             text = f"A heartbeat of the leader. It brings news: every slot up to {commit_slot} is chosen."
-            return Lesson("heartbeat", OTHER, text, ("P14",))
+            return Annotation("heartbeat", OTHER, text, ("P14",))
         case CatchUp() | Learn():
             text = "A node that fell behind learns what was chosen meanwhile. No vote is needed for it: " + in_words(
                 message
             )
-            return Lesson("catch up" if isinstance(message, CatchUp) else "learn", OTHER, text, ("P15", "P22"))
+            return Annotation("catch up" if isinstance(message, CatchUp) else "learn", OTHER, text, ("P15", "P22"))
         case TimeoutNow(successor=successor):
-            return Lesson(
+            return Annotation(
                 "timeout now", OTHER, f"The leader wants node {successor} to lead, and asks it to start an election."
             )
-        case Full() | Ability(disk=DiskState(is_full=True)):
+        case NoDiskSpace() | Eligibility(disk=DiskState(is_full=True)):
             text = "My disk is full: I keep my promises, and vote for nothing new."
-            return Lesson("disk full", TROUBLE, text, ("P9",))
-    return Lesson(type(message).__name__.lower(), OTHER, in_words(message))
+            return Annotation("disk full", TROUBLE, text, ("P9",))
+    return Annotation(type(message).__name__.lower(), OTHER, in_words(message))
 
 
-def explain_sign(sign: Turn | Trouble) -> Lesson:
+def explain_sign(sign: RoleChange | InjectedFault) -> Annotation:
     """Explain a change of a node, or a fault."""
-    if isinstance(sign, Trouble):
-        return Lesson(sign.text, TROUBLE, f"{sign.text}. {sign.why}", sign.codes)
+    if isinstance(sign, InjectedFault):
+        return Annotation(sign.text, TROUBLE, f"{sign.text}. {sign.why}", sign.codes)
     who = f"Node {sign.node}"
     match sign.role:
         case Role.LEADER:
             text = f"{who} has the promises of a quorum: it leads with ballot {sign.ballot}, in all later slots."
-            return Lesson(f"leads {sign.ballot}", PHASE_2, text, ("P11", "P12"))
+            return Annotation(f"leads {sign.ballot}", PHASE_2, text, ("P11", "P12"))
         case Role.CANDIDATE:
             text = f"{who} hears no leader and has the consent of a quorum, so it asks for promises."
-            return Lesson("stands", "", text, ("P19", "P20"))
+            return Annotation("stands", "", text, ("P19", "P20"))
         case Role.FOLLOWER:
-            return Lesson("follows", "", f"{who} steps down. It continues as acceptor and learner.", ("P19",))
+            return Annotation("follows", "", f"{who} steps down. It continues as acceptor and learner.", ("P19",))
     if sign.is_up:
         text = f"{sign.text}. It reads its promises and votes from its disk, and stays bound by them."
-        return Lesson("starts", "", text, ("P64", "I2"))
-    return Lesson("down", TROUBLE, f"{sign.text}. The data on its disk is kept.", ("P64",))
+        return Annotation("starts", "", text, ("P64", "I2"))
+    return Annotation("down", TROUBLE, f"{sign.text}. The data on its disk is kept.", ("P64",))

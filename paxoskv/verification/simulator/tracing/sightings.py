@@ -17,12 +17,12 @@ from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
     Accepted,
+    CandidateProgress,
     Heartbeat,
     Learn,
     Message,
     Promise,
     ReadIndexReply,
-    Standing,
     TimeoutNow,
 )
 from paxoskv.paxos.replica import Replica, Role
@@ -69,7 +69,7 @@ def _name(message: Accept | Heartbeat) -> tuple[Ballot, int]:
     return message.ballot, message.slot if isinstance(message, Accept) else -message.round
 
 
-class Sightings:
+class RareEventDetector:
     """Sees each message before the core and the oracle do, and each step after it was made."""
 
     def __init__(self, marks: Marks, config: NodeConfig, agreement: Agreement) -> None:
@@ -100,7 +100,7 @@ class Sightings:
                 self._on_accepted(replica, sender, message)
             case Promise():
                 self._on_promise(replica, sender, message)
-            case Standing():
+            case CandidateProgress():
                 self._hit("candidate still receives")
             case Learn() if message.votes and replica.role is not Role.LEADER:
                 is_partial = replica.log.commit_slot < message.votes[-1][0] < message.commit_slot

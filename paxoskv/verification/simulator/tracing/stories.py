@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Learn, Prepare, Promise, Rejected
-from paxoskv.verification.simulator.tracing.story_stage import Stage
+from paxoskv.verification.simulator.tracing.story_stage import StoryPlayer
 
 _NO_OP = "A new leader always proposes a no-op, an empty value. Once that is chosen, the leader's log is up to date."
 
@@ -16,15 +16,15 @@ class Story(NamedTuple):
     """A script with its title."""
 
     title: str
-    script: Callable[[Stage], None]
+    script: Callable[[StoryPlayer], None]
 
 
-def _vote(stage: Stage, leader: NodeId, follower: NodeId, lesson: str = "") -> None:
+def _vote(stage: StoryPlayer, leader: NodeId, follower: NodeId, lesson: str = "") -> None:
     stage.deliver(Accept, leader, follower)
     stage.deliver(Accepted, follower, leader, lesson)
 
 
-def _elect_node_1(stage: Stage) -> None:
+def _elect_node_1(stage: StoryPlayer) -> None:
     stage.campaign(1, "This is phase 1. Ballot 1.1 means round 1 of node 1.")
     stage.deliver(Prepare, 1, 2)
     stage.deliver(Promise, 2, 1, f"Nodes 1 and 2 have promised, and two of three nodes are a quorum. {_NO_OP}")
@@ -34,7 +34,7 @@ def _elect_node_1(stage: Stage) -> None:
     stage.announce(1, 3)
 
 
-def _write(stage: Stage) -> None:
+def _write(stage: StoryPlayer) -> None:
     stage.begin("Three new nodes have empty logs. They need a leader before a client can write.")
     _elect_node_1(stage)
     stage.write(1, "x = A", "The promises cover all later slots, so a write needs only phase 2.")
@@ -45,7 +45,7 @@ def _write(stage: Stage) -> None:
     stage.announce(1, 3, "All nodes have the same log. Each applies it in order, so all have the same keys.")
 
 
-def _leader_dies(stage: Stage) -> None:
+def _leader_dies(stage: StoryPlayer) -> None:
     _elect_node_1(stage)
     stage.begin("Node 1 leads with ballot 1.1. Slot 1 holds the no-op, an empty value, with which every leader begins.")
     stage.write(1, "x = A")
@@ -63,7 +63,7 @@ def _leader_dies(stage: Stage) -> None:
     stage.announce(3, 2, "The write has survived its leader. In the story two-candidates, two votes disagree.")
 
 
-def _two_candidates(stage: Stage) -> None:
+def _two_candidates(stage: StoryPlayer) -> None:
     stage.begin("Three new nodes have no leader. The network is slow, and two nodes will try to lead at once.")
     stage.campaign(1)
     next_round = (
@@ -96,7 +96,7 @@ def _two_candidates(stage: Stage) -> None:
     stage.announce(1, 2, "Slot 2 still holds B, as the client was told.")
 
 
-def _old_leader(stage: Stage) -> None:
+def _old_leader(stage: StoryPlayer) -> None:
     _elect_node_1(stage)
     stage.begin("Node 1 leads with ballot 1.1. Its machine is about to freeze.")
     stage.stop(1, "paused", "Node 1 is paused. The other nodes cannot tell a paused node from a dead one.")

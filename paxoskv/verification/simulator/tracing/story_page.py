@@ -10,7 +10,7 @@ from paxoskv.verification.report.document import Element, Report, Section, Slide
 from paxoskv.verification.report.viewer import render
 from paxoskv.verification.simulator.tracing.page import PHASE_1, PHASE_2, TROUBLE
 from paxoskv.verification.simulator.tracing.stories import STORIES
-from paxoskv.verification.simulator.tracing.story_stage import NODES, Incident, NodeState, Packet, Step, value_text
+from paxoskv.verification.simulator.tracing.story_stage import NODES, Incident, NodeState, Packet, StoryStep, value_text
 
 TERMS = (
     "The nodes must agree on one value for each slot of a log. A ballot is one attempt to lead: ballot 2.3 is round 2 "
@@ -26,7 +26,7 @@ _COLOURS: dict[type, str] = {Prepare: PHASE_1, Promise: PHASE_1, Accept: PHASE_2
 _ROLE_COLOURS = {"candidate": PHASE_1, "leader": PHASE_2, "follower": "grey"}
 
 
-def story_page(title: str, steps: Sequence[Step]) -> str:
+def story_page(title: str, steps: Sequence[StoryStep]) -> str:
     """Return the page of a story that has been played."""
     commands = [(one.title, f"paxoskv simulate --story {name} --html story.html") for name, one in STORIES.items()]
     sections = [
@@ -37,7 +37,7 @@ def story_page(title: str, steps: Sequence[Step]) -> str:
     return render(Report(title, TERMS, True, {}, sections))
 
 
-def _slide(steps: Sequence[Step], index: int) -> Element:
+def _slide(steps: Sequence[StoryStep], index: int) -> Element:
     step, former = steps[index], steps[max(index - 1, 0)]
     slots = sorted({slot for state in steps[-1].nodes.values() for slot in state.votes})
     facts = element("p", element("small", f"Step {index + 1} of {len(steps)}. "), step.facts)

@@ -17,7 +17,7 @@ from paxoskv.paxos.timing import Timing
 NODES = (1, 2, 3)
 _TICK_S = 0.01
 _PATIENCE_S = 60.0
-_BACKGROUND = (m.Heartbeat, m.HeartbeatAck, m.Ability, m.PreVote, m.PreVoteReply)
+_BACKGROUND = (m.Heartbeat, m.HeartbeatAck, m.Eligibility, m.PreVote, m.PreVoteReply)
 """These messages decide when a node campaigns. Safety does not depend on them, so the stories leave them out."""
 
 
@@ -45,7 +45,7 @@ class NodeState(NamedTuple):
     commit_slot: Slot
 
 
-class Step(NamedTuple):
+class StoryStep(NamedTuple):
     """An event and the state after it. facts: what the replicas did. lesson: the story's comment."""
 
     event: Packet | Incident | None
@@ -54,11 +54,11 @@ class Step(NamedTuple):
     nodes: dict[NodeId, NodeState]
 
 
-class Stage:
+class StoryPlayer:
     """Plays a story and records its `steps`."""
 
     def __init__(self) -> None:
-        self.steps: list[Step] = []
+        self.steps: list[StoryStep] = []
         self._now = 0.0
         self._replicas = {
             node: Replica(Settings(node, Quorums.of(NODES), Timing()), Log(), NO_BALLOT, Random(node), self._now)
@@ -143,7 +143,7 @@ class Stage:
             )
             for node, one in self._replicas.items()
         }
-        self.steps.append(Step(event, " ".join(self._facts), lesson, nodes))
+        self.steps.append(StoryStep(event, " ".join(self._facts), lesson, nodes))
         self._facts.clear()
         # An old heartbeat must not arrive in a later step, where it would change a node without an explanation.
         self._wire = [one for one in self._wire if not isinstance(one.message, _BACKGROUND)]

@@ -53,8 +53,8 @@ def in_words(message: m.Message) -> str:
         case m.Prepare(ballot, from_slot, held):
             named = f", holds {{{', '.join(f'{slot}:{of}' for slot, of in held[:_VOTES_SHOWN])}}}" if held else ""
             return f"Prepare {ballot} from slot {from_slot} on{named}"
-        case m.Standing(ballot):
-            return f"Standing {ballot}"
+        case m.CandidateProgress(ballot):
+            return f"CandidateProgress {ballot}"
         case m.Promise(ballot=ballot, part=part, parts=parts, commit_slot=commit_slot, votes=votes, faulty=faulty):
             piece = f" part {part + 1}/{parts}" if parts > 1 else ""
             damage = f", faulty {list(faulty)}" if faulty else ""
@@ -63,12 +63,12 @@ def in_words(message: m.Message) -> str:
             return f"Accept {ballot} slot {slot}: {value_text(value)}, commit {commit_slot}"
         case m.AcceptAgain(ballot, slot, of, commit_slot):
             return f"AcceptAgain {ballot} slot {slot}: the value of {of}, commit {commit_slot}"
-        case m.Recall(slot):
-            return f"Recall slot {slot}"
-        case m.Recalled(slot, votes):
-            return f"Recalled slot {slot}: votes {_votes(votes)}"
-        case m.Lacks(ballot, slot):
-            return f"Lacks {ballot} slot {slot}"
+        case m.FetchVote(slot):
+            return f"FetchVote slot {slot}"
+        case m.FetchVoteReply(slot, votes):
+            return f"FetchVoteReply slot {slot}: votes {_votes(votes)}"
+        case m.ValueNeeded(ballot, slot):
+            return f"ValueNeeded {ballot} slot {slot}"
         case m.Accepted(ballot, slot):
             return f"Accepted {ballot} slot {slot}"
         case m.Rejected(ballot, promised):
@@ -79,11 +79,11 @@ def in_words(message: m.Message) -> str:
             return f"Learn {_votes(votes)}, commit {commit_slot}"
         case m.TimeoutNow(ballot, _, commit_slot, successor):
             return f"TimeoutNow: {ballot} hands over to node {successor}, commit {commit_slot}"
-        case m.Ability(disk, able):
+        case m.Eligibility(disk, able):
             faults = [name for name, is_so in zip(("full", "slow", "hung"), disk, strict=True) if is_so]
-            return f"Ability: the disk is {' and '.join(faults) or 'good'}, and nodes {list(able)} are able to lead"
-        case m.Full(ballot):
-            return f"Full: no votes for {ballot}, because the disk is full"
+            return f"Eligibility: the disk is {' and '.join(faults) or 'good'}, and nodes {list(able)} are able to lead"
+        case m.NoDiskSpace(ballot):
+            return f"NoDiskSpace: no votes for {ballot}, because the disk is full"
         case m.ReadIndexReply(_, ballot, read_slot, commit_slot):
             return f"ReadIndexReply {ballot}: read at slot {read_slot}, commit {commit_slot}"
 

@@ -12,12 +12,12 @@ from paxoskv.client.calls.base import Consistency
 from paxoskv.client.client import Client
 from paxoskv.client.lease import Lease
 from paxoskv.errors import LeaseLost, OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Refused, Unavailable
-from paxoskv.verification.simulator.checks.judge import Judge, Open
+from paxoskv.verification.simulator.checks.judge import Judge, PendingOperation
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.process import Process
 from paxoskv.verification.simulator.workloads.calls import CallContext, draw
-from paxoskv.verification.simulator.workloads.watches import Onlooker
+from paxoskv.verification.simulator.workloads.watches import Watcher
 from paxoskv.verification.simulator.world import World
 
 _SHARES_OF_READS = (0.1, 0.4, 0.9, 1.0)
@@ -28,7 +28,7 @@ _POLL_S = 0.02
 
 
 @dataclass(frozen=True, slots=True)
-class Habits:
+class WorkloadMix:
     """How a program uses the store.
 
     workers: tasks that share one client. think_s: mean pause between two operations of a worker. keys: how many.
@@ -63,7 +63,7 @@ class Program:
     """
 
     def __init__(
-        self, world: World, network: Network, host: int, nodes: Collection[int], habits: Habits, judge: Judge
+        self, world: World, network: Network, host: int, nodes: Collection[int], habits: WorkloadMix, judge: Judge
     ) -> None:
         self.host = host
         self.completed = 0
@@ -83,7 +83,7 @@ class Program:
         self._life = 0
         self._begun = 0
         self._open: dict[CallContext, None] = {}
-        self.onlookers = [Onlooker(world, judge, world.rng(f"onlooker {host}.{n}")) for n in range(habits.onlookers)]
+        self.onlookers = [Watcher(world, judge, world.rng(f"onlooker {host}.{n}")) for n in range(habits.onlookers)]
         self._holders = [Holder(judge, world.rng(f"holder {host}.{n}")) for n in range(habits.holders)]
 
     @property
@@ -210,7 +210,7 @@ class Program:
         return self._judge.new_process() if self._judge.lose(_opened(context), error) else context.process
 
 
-def _opened(context: CallContext) -> Open:
+def _opened(context: CallContext) -> PendingOperation:
     assert context.op is not None, "a call begins with the invocation of an operation"
     return context.op
 

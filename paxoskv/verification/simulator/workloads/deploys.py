@@ -18,7 +18,7 @@ from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.replication.membership import ADD, PROMOTE, REMOVE, ChangeRequest
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.machines.process import Process
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 from paxoskv.verification.simulator.workloads.users import OPERATOR
 from paxoskv.verification.simulator.world import Violation
 
@@ -43,7 +43,7 @@ class Machine:
     """
 
     def __init__(
-        self, scene: Scene, address: str, node: SimulatedNode | None, token: str = "", is_replica: bool = True
+        self, scene: FaultTargets, address: str, node: SimulatedNode | None, token: str = "", is_replica: bool = True
     ) -> None:
         self.address = address
         self.node = node
@@ -135,7 +135,7 @@ class Machine:
 class Orchestrator:
     """Deploys while the world runs. Each method returns when its deploy is complete. Raises: Violation."""
 
-    def __init__(self, scene: Scene, rng: Random) -> None:
+    def __init__(self, scene: FaultTargets, rng: Random) -> None:
         self._scene = scene
         self._world = scene.world
         self._rng = rng

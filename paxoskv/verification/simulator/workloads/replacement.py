@@ -27,7 +27,7 @@ from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT, PEER_PO
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.machines.process import Process
-from paxoskv.verification.simulator.reference.electorate import Electorate
+from paxoskv.verification.simulator.reference.electorate import MembershipHistory
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.workloads.users import OPERATOR, PROGRAM
 from paxoskv.verification.simulator.world import World
@@ -46,7 +46,7 @@ class Replacement:
         world: World,
         network: Network,
         cluster: Cluster,
-        electorate: Electorate,
+        electorate: MembershipHistory,
         old: SimulatedNode,
         rng: Random,
     ) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 from paxoskv.kv import commands, replies
 from paxoskv.net import protocol
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, FrameReader, frame
-from paxoskv.verification.simulator.checks.judge import Judge, Open
+from paxoskv.verification.simulator.checks.judge import Judge, PendingOperation
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.process import Process
@@ -27,7 +27,7 @@ _LIFE_S = 6.0
 class _Wire(asyncio.Protocol):
     """One connection; every answer goes to `client.on_answer`."""
 
-    def __init__(self, client: RudeClient) -> None:
+    def __init__(self, client: DuplicatingClient) -> None:
         self._client = client
         self._reader = FrameReader(ANSWER_FRAME_BYTES_MAX)
         self.transport: Any = None
@@ -47,7 +47,7 @@ class _Wire(asyncio.Protocol):
         self.transport.write(frame(protocol.encode(*fields)))
 
 
-class RudeClient:
+class DuplicatingClient:
     """One session, a few writes, many copies of each."""
 
     def __init__(
@@ -60,7 +60,7 @@ class RudeClient:
         self._number = number
         self._session = 0
         self._answers: dict[int, replies.Reply] = {}
-        self._open: dict[int, Open] = {}
+        self._open: dict[int, PendingOperation] = {}
         self._wires: list[_Wire] = []
         self.process = Process(world, network, _HOST, f"rude client {number}")
         self.process.start(self._main())

@@ -19,9 +19,9 @@ from paxoskv.node.api import NodeApi, WriteResult
 from paxoskv.node.keys.retries import Write
 from paxoskv.node.reader import Reading
 from paxoskv.node.view import NoRoom
-from paxoskv.verification.simulator.checks.judge import Open
+from paxoskv.verification.simulator.checks.judge import PendingOperation
 from paxoskv.verification.simulator.reference.model_history import Interval, Question
-from paxoskv.verification.simulator.scene import Scene
+from paxoskv.verification.simulator.scene import FaultTargets
 from paxoskv.verification.simulator.workloads.calls.context import ANY
 from paxoskv.verification.simulator.workloads.users import FICKLE_KEY, PROGRAM
 
@@ -37,7 +37,7 @@ def are_wanted(seed: int) -> bool:
     return Random(f"{seed}/sessionless").random() < SHARE
 
 
-def put_expiring(scene: Scene, ttl_ms: int) -> list[WriteResult | Refusal]:
+def put_expiring(scene: FaultTargets, ttl_ms: int) -> list[WriteResult | Refusal]:
     """Ask the leader to put a key with a TTL. Return a list that receives the outcome, if there is one.
 
     Programs mostly overwrite their keys before these expire, but they never put this one.
@@ -54,7 +54,7 @@ def put_expiring(scene: Scene, ttl_ms: int) -> list[WriteResult | Refusal]:
 class Sessionless:
     """Puts, gets and lists at random nodes, during the faults. The judge sees them like those of any program."""
 
-    def __init__(self, scene: Scene, user: str | None) -> None:
+    def __init__(self, scene: FaultTargets, user: str | None) -> None:
         self._scene = scene
         self._judge = scene.judge
         self._caller = Caller("a caller without a session", user)
@@ -105,7 +105,7 @@ class Sessionless:
         if api.state.revision < least:
             self._judge.complain(f"a read of at least revision {least} was served at {api.state.revision}")
 
-    def _on_fresh(self, api: NodeApi, op: Open, refusal: Refusal | None) -> None:
+    def _on_fresh(self, api: NodeApi, op: PendingOperation, refusal: Refusal | None) -> None:
         if refusal is not None:
             self._judge.fail(op, refusal.message)
             return
@@ -126,7 +126,7 @@ class Sessionless:
         task = asyncio.create_task(self._read_page(api, question, self._judge.ask("range")))
         task.add_done_callback(asyncio.Task.result)  # an error becomes one of the process
 
-    async def _read_page(self, api: NodeApi, question: Question, op: Open) -> None:
+    async def _read_page(self, api: NodeApi, question: Question, op: PendingOperation) -> None:
         try:
             with Reading(api.reader, self._caller, ShortCall()) as reading:
                 await reading.fresh(intervals=[(question.interval.start, question.interval.end)])
@@ -149,7 +149,7 @@ class Sessionless:
         else:
             self._judge_page(op, question, revision, slot, found)
 
-    def _judge_page(self, op: Open, question: Question, revision: int, slot: int, found: Selection) -> None:
+    def _judge_page(self, op: PendingOperation, question: Question, revision: int, slot: int, found: Selection) -> None:
         judge = self._judge
         judge.paged(op, question, revision, slot, found.records, found.more)
         total = len(judge.model.past.range_in(revision, question.interval))

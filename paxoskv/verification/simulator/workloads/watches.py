@@ -23,7 +23,7 @@ from paxoskv.verification.simulator.world import World
 _PAUSES_S = (0.0, 0.0, 0.0, 0.01, 0.5)
 
 
-class Onlooker:
+class Watcher:
     """sight: the events that it has received, across restarts of its program. is_slow: it may pause between them."""
 
     def __init__(self, world: World, judge: Judge, rng: Random) -> None:
@@ -85,7 +85,7 @@ class Onlooker:
 # Checks that the successive watches of one program receive exactly the events of their interval (P29)
 
 
-class Wish(NamedTuple):
+class WatchOptions(NamedTuple):
     """The arguments of a watch."""
 
     interval: Interval
@@ -102,7 +102,7 @@ class WatchCheck:
     simulation has too few keys for a node to be in doubt about that.
     """
 
-    def __init__(self, world: World, model: Model, marks: Marks, wish: Wish, told: int) -> None:
+    def __init__(self, world: World, model: Model, marks: Marks, wish: WatchOptions, told: int) -> None:
         self.wish = wish
         self.told = told
         self.node = 0
@@ -125,7 +125,7 @@ class WatchCheck:
             )
         )
         puts = rng.random() < 0.85
-        wish = Wish(interval, puts, not puts or rng.random() < 0.85, rng.random() < 0.5)
+        wish = WatchOptions(interval, puts, not puts or rng.random() < 0.85, rng.random() < 0.5)
         return cls(world, model, marks, wish, rng.choice((0, model.revision, model.revision // 2)))
 
     @property

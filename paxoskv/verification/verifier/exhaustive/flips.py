@@ -47,7 +47,7 @@ _NO_SHIM = Shim(Path(), "not used here")
 
 
 @dataclass(slots=True)
-class Tally:
+class FlipResults:
     """The results so far. real: the outcomes of real starts. violations: messages."""
 
     bytes_in_all: int = 0
@@ -65,8 +65,8 @@ class FlipRun:
     on_progress: called repeatedly.
     """
 
-    def __init__(self, root: Path, every: int, on_progress: Callable[[Tally], None]) -> None:
-        self.tally = Tally()
+    def __init__(self, root: Path, every: int, on_progress: Callable[[FlipResults], None]) -> None:
+        self.tally = FlipResults()
         self._root = root
         self._every = every
         self._on_progress = on_progress
@@ -74,7 +74,7 @@ class FlipRun:
         self._others: dict[str, dict[int, Files]] = {}
         self._cluster: Cluster
 
-    async def run(self) -> Tally:
+    async def run(self) -> FlipResults:
         """Flip every byte and count. Raises: CannotRun if the cluster does not start."""
         small = {"ballast_bytes": BALLAST_BYTES}
         self._cluster = cluster = await Cluster.found(self._root, 3, _NO_SHIM, _CLUSTER_SEED, small)

@@ -46,7 +46,7 @@ _CLUSTER_SEED = 1
 
 
 @dataclass(slots=True)
-class Tally:
+class SyncResults:
     """The results so far.
 
     syncs: those of the whole script. points: syncs at which the victim died. unreached: syncs skipped because writes
@@ -91,8 +91,10 @@ class SyncRun:
     choose: given the number of syncs, returns those to die at, counted from 1. A full run returns all of them.
     """
 
-    def __init__(self, root: Path, choose: Callable[[int], Iterable[int]], on_point: Callable[[Tally], None]) -> None:
-        self.tally = Tally()
+    def __init__(
+        self, root: Path, choose: Callable[[int], Iterable[int]], on_point: Callable[[SyncResults], None]
+    ) -> None:
+        self.tally = SyncResults()
         self._root = root
         self._choose = choose
         self._on_point = on_point
@@ -101,7 +103,7 @@ class SyncRun:
         self._where = ""
         self._cluster: Cluster
 
-    async def run(self) -> Tally:
+    async def run(self) -> SyncResults:
         """Kill at every sync and count. Raises: CannotRun where syncs cannot be intercepted."""
         shim = await asyncio.to_thread(prepare, self._root)
         if shim.trouble is not None:

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from enum import Enum
 from random import Random
 
-from paxoskv.verification.verifier.stage import Stage
+from paxoskv.verification.verifier.stage import ClusterUnderTest
 
-Inject = Callable[[Stage, Random], AbstractAsyncContextManager[str]]
+Inject = Callable[[ClusterUnderTest, Random], AbstractAsyncContextManager[str]]
 """Entering injects the fault, and leaving heals it. The value describes the target."""
 
-_Injector = Callable[[Stage, Random], AsyncIterator[str]]
+_Injector = Callable[[ClusterUnderTest, Random], AsyncIterator[str]]
 
 
 class Lane(Enum):

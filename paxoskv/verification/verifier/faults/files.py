@@ -21,7 +21,7 @@ from paxoskv.storage.files import BALLAST_NAME
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import LOCK_NAME
 from paxoskv.verification.verifier.faults.base import Lane, fault
-from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, CATCH_UP_TIMEOUT_S, Stage
+from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, CATCH_UP_TIMEOUT_S, ClusterUnderTest
 
 FLIPS_MAX = 4
 PROGRESS_S = 1.0
@@ -35,17 +35,17 @@ Damage = Callable[[Path, Random], str]
 
 
 @fault("flip-bytes", "flip bits in the files of a stopped node", "R12 P5 I3", Lane.NODES, hold_s=(0, 0))
-async def _flip_bytes(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _flip_bytes(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     yield await _damage_and_restart(stage, random, flip)
 
 
 @fault("truncate", "cut files of a stopped node short, or to nothing", "R13", Lane.NODES, hold_s=(0, 0))
-async def _truncate(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _truncate(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     yield await _damage_and_restart(stage, random, cut_short)
 
 
 @fault("delete-file", "remove one file of a stopped node", "R13", Lane.NODES, hold_s=(0, 0))
-async def _delete_file(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _delete_file(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     yield await _damage_and_restart(stage, random, remove_one)
 
 
@@ -56,7 +56,7 @@ async def _delete_file(stage: Stage, random: Random) -> AsyncIterator[str]:
     Lane.NODES,
     hold_s=(0, 0),
 )
-async def _copy_chunk(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _copy_chunk(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     yield await _damage_and_restart(stage, random, misplace)
 
 
@@ -67,7 +67,7 @@ async def _copy_chunk(stage: Stage, random: Random) -> AsyncIterator[str]:
     Lane.NODES,
     hold_s=(0, 0),
 )
-async def _emptied_directory(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _emptied_directory(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.founder(random)
     arguments = random.choice(((), ("--bootstrap",)))
     await stage.cluster.kill(node)
@@ -83,7 +83,7 @@ async def _emptied_directory(stage: Stage, random: Random) -> AsyncIterator[str]
 
 
 @fault("swapped-directories", "start two nodes on each other's directory", "R14 P34", Lane.NODES, hold_s=(0, 0))
-async def _swapped_directories(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _swapped_directories(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     founders = stage.cluster.founders
     nodes = random.sample(founders if len(founders) > 1 else stage.cluster.nodes, 2)
     await asyncio.gather(*(stage.cluster.kill(node) for node in nodes))
@@ -103,7 +103,7 @@ async def _swapped_directories(stage: Stage, random: Random) -> AsyncIterator[st
     Lane.NODES,
     hold_s=(0, 0),
 )
-async def _stale_backup(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _stale_backup(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.founder(random)
     directory = stage.cluster.member(node).directory
     backup = directory.with_suffix(".backup")
@@ -126,7 +126,7 @@ async def _stale_backup(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("late-at-boot", "start a node before its disk or its certificate is available", "R34", Lane.NODES, hold_s=(0, 0))
-async def _late_at_boot(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _late_at_boot(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.founder(random)
     what = random.choice(("disk", "certificate"))
     await stage.cluster.kill(node)
@@ -146,7 +146,7 @@ async def _late_at_boot(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("foreign-directory", "start a node on the directory of another cluster", "R14 P34", Lane.NODES, hold_s=(0, 0))
-async def _foreign_directory(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _foreign_directory(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.founder(random)
     await stage.cluster.kill(node)
     directory = stage.cluster.member(node).directory
@@ -162,7 +162,7 @@ async def _foreign_directory(stage: Stage, random: Random) -> AsyncIterator[str]
 @fault(
     "copied-member", "a copy of a member runs beside it, and dials the others", "R14 R37 P3", Lane.NODES, hold_s=(1, 3)
 )
-async def _copied_member(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _copied_member(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     """The copy may be refused and exit, or keep running alone. The others must accept only the real member."""
     member = stage.cluster.member(stage.founder(random))
     await stage.cluster.kill(member.number)
@@ -235,7 +235,7 @@ def _pick(directory: Path, random: Random) -> Path:
 # Restarting a damaged node
 
 
-async def _damage_and_restart(stage: Stage, random: Random, damage: Damage) -> str:
+async def _damage_and_restart(stage: ClusterUnderTest, random: Random, damage: Damage) -> str:
     """Damage one stopped node, start it, and make sure that it serves again in the end."""
     node = stage.founder(random)
     await stage.cluster.kill(node)
@@ -253,7 +253,7 @@ async def _damage_and_restart(stage: Stage, random: Random, damage: Damage) -> s
     return f"node {node}, {how}: " + ("quarantined" if refused else "harmless or repaired")
 
 
-async def _is_refused(stage: Stage, node: int, how: str) -> bool:
+async def _is_refused(stage: ClusterUnderTest, node: int, how: str) -> bool:
     """Start a damaged node, and return whether it refused to serve. Serving and catching up is correct too."""
     process = await stage.cluster.start(node, may_end=True)
     answers = await stage.cluster.wait_until_it_answers(node, ANSWER_TIMEOUT_S)
@@ -266,7 +266,9 @@ async def _is_refused(stage: Stage, node: int, how: str) -> bool:
     return True
 
 
-async def _must_be_refused(stage: Stage, node: int, why: str, *arguments: str, code: int = QUARANTINED) -> None:
+async def _must_be_refused(
+    stage: ClusterUnderTest, node: int, why: str, *arguments: str, code: int = QUARANTINED
+) -> None:
     """Start a node that has to refuse its directory."""
     process = await stage.cluster.start(node, *arguments, may_end=True)
     if not await stage.ends(node, process, code, why):
@@ -274,7 +276,7 @@ async def _must_be_refused(stage: Stage, node: int, why: str, *arguments: str, c
         stage.cluster.expect_life(process)
 
 
-async def _goes_on(stage: Stage, node: int) -> bool:
+async def _goes_on(stage: ClusterUnderTest, node: int) -> bool:
     """Wait until a node has applied more slots than now, and return whether it did."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + PROGRESS_TIMEOUT_S

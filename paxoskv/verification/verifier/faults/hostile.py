@@ -14,7 +14,7 @@ from paxoskv.net.frames import HEADER, frame
 from paxoskv.net.peering import PEER_MAGIC, PEER_PROTOCOL
 from paxoskv.verification.testbed.cluster import Member
 from paxoskv.verification.verifier.faults.base import Lane, fault
-from paxoskv.verification.verifier.stage import Stage
+from paxoskv.verification.verifier.stage import ClusterUnderTest
 
 THROWS = 60
 CROWD = 250
@@ -29,7 +29,7 @@ _PATIENCE_S = 0.2
     Lane.NODES,
     hold_s=(0, 0),
 )
-async def _garbage(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _garbage(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     targets = [
         port
         for node in stage.cluster.nodes
@@ -41,7 +41,7 @@ async def _garbage(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("crowd", "hundreds of clients connect to the leader at once, as after a failover", "R35 H7", Lane.NODES)
-async def _crowd(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _crowd(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.leader_or_any(random)
     hello = frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
     arrivals = await asyncio.gather(*(_stay(stage.cluster.member(node), hello) for _ in range(CROWD)))

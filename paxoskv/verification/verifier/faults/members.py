@@ -11,7 +11,7 @@ from paxoskv.launcher.process import THIS
 from paxoskv.verification.testbed import changes
 from paxoskv.verification.testbed.builds import NEXT
 from paxoskv.verification.verifier.faults.base import Lane, fault
-from paxoskv.verification.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
+from paxoskv.verification.verifier.stage import CATCH_UP_TIMEOUT_S, ClusterUnderTest
 
 NEWCOMERS = 3
 """The new nodes that one such fault needs."""
@@ -27,7 +27,7 @@ FOUNDERS_KEPT = 2
     Lane.NODES,
     is_long=True,
 )
-async def _members(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _members(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     if stage.cluster.room < NEWCOMERS:  # numbers are not reused, and this run has used them up
         yield ""
         return
@@ -47,7 +47,7 @@ async def _members(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("rejoin", "a voter loses its disk and rejoins; another is killed once it is ready", "S38 P3 P17", Lane.NODES)
-async def _rejoin(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _rejoin(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     cluster = stage.cluster
     spared = cluster.founders if len(cluster.founders) <= FOUNDERS_KEPT else []
     if not _can_rejoin(stage, newcomers=1) or not cluster.minority:
@@ -65,7 +65,7 @@ async def _rejoin(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("rejoin-learner", "a learner is added, loses its disk, rejoins, and is removed", "S38 P3 P17", Lane.NODES)
-async def _rejoin_learner(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _rejoin_learner(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     old = stage.cluster.next_number
     adding = partial(changes.add_learner, stage.cluster, CATCH_UP_TIMEOUT_S)
     if not _can_rejoin(stage, newcomers=2) or not await _change(stage, adding):
@@ -76,12 +76,12 @@ async def _rejoin_learner(stage: Stage, random: Random) -> AsyncIterator[str]:
     await _change(stage, partial(changes.remove, stage.cluster, new or old, CATCH_UP_TIMEOUT_S))
 
 
-def _can_rejoin(stage: Stage, newcomers: int) -> bool:
+def _can_rejoin(stage: ClusterUnderTest, newcomers: int) -> bool:
     """Return whether enough numbers are left, and the nodes report when they have rejoined."""
     return stage.cluster.room >= newcomers and stage.cluster.build in (THIS, NEXT)
 
 
-async def _lose_disk(stage: Stage, old: int, part: str) -> int | None:
+async def _lose_disk(stage: ClusterUnderTest, old: int, part: str) -> int | None:
     """Start a node's machine on an empty directory, and return its new number as soon as it is ready.
 
     If it does not get there, that is a surprise, and the old disk is put back.
@@ -106,14 +106,14 @@ async def _lose_disk(stage: Stage, old: int, part: str) -> int | None:
     return new
 
 
-async def _kill_and_start(stage: Stage, random: Random) -> None:
+async def _kill_and_start(stage: ClusterUnderTest, random: Random) -> None:
     node = stage.victim(random)
     await stage.cluster.kill(node)
     await stage.bring_back(node)
     await stage.bring_up_to_date(node)
 
 
-async def _change(stage: Stage, change: Callable[[], Awaitable[object]]) -> bool:
+async def _change(stage: ClusterUnderTest, change: Callable[[], Awaitable[object]]) -> bool:
     """Make a change, and return whether it succeeded. A failure is a surprise."""
     try:
         await change()

@@ -17,7 +17,7 @@ from paxoskv.verification.testbed.fillers import (
     LEASE_TTL_S,
     PREFIX,
     WAYS,
-    Way,
+    FillMethod,
     Written,
     empty,
     write_forever,
@@ -25,7 +25,7 @@ from paxoskv.verification.testbed.fillers import (
 from paxoskv.verification.verifier import large_answers
 from paxoskv.verification.verifier.bystander import KEY, VALUE, Suffered, bystander
 from paxoskv.verification.verifier.faults.base import Lane, fault, in_background
-from paxoskv.verification.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
+from paxoskv.verification.verifier.stage import CATCH_UP_TIMEOUT_S, ClusterUnderTest
 
 MEMORY_BYTES = 300 << 20
 """The least memory whose default quota fits beside the 200 MiB that the manual plans for the node itself."""
@@ -45,7 +45,7 @@ LOCK_TTL_S = 30.0
     Lane.NODES,
     is_long=True,
 )
-async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _memory(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     cluster = stage.cluster
     if not cluster.room or not cluster.minority or cluster.build not in (THIS, NEXT):
         yield ""
@@ -70,7 +70,7 @@ async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
     cluster.memory_bytes = None
 
 
-async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
+async def _fill(stage: ClusterUnderTest, way: FillMethod, random: Random, replaces: bool) -> None:
     """Fill the store, and kill or replace a node while the writers go on. Raises: PaxoskvError."""
     cluster, is_full = stage.cluster, asyncio.Event()
     async with in_background(write_forever(cluster.endpoints, way, is_full, stage.churn.writes)):
@@ -88,7 +88,7 @@ async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
                 await _restart(stage, victim)
 
 
-async def _empty(stage: Stage, way: Way, number: int) -> None:
+async def _empty(stage: ClusterUnderTest, way: FillMethod, number: int) -> None:
     """Empty the store while clients read and watch it through every port. Raises: PaxoskvError, Suffered."""
     cluster = stage.cluster
     async with connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv:  # it has no session yet
@@ -112,13 +112,13 @@ async def _empty(stage: Stage, way: Way, number: int) -> None:
     await _all_catch_up(stage)
 
 
-async def _all_catch_up(stage: Stage) -> None:
+async def _all_catch_up(stage: ClusterUnderTest) -> None:
     """A node that is far behind cannot vote, so killing another one would leave no quorum."""
     for node in stage.cluster.nodes:
         await stage.bring_up_to_date(node)
 
 
-async def _restart(stage: Stage, node: int) -> None:
+async def _restart(stage: ClusterUnderTest, node: int) -> None:
     await stage.cluster.kill(node)
     await stage.bring_back(node)
     await stage.bring_up_to_date(node)

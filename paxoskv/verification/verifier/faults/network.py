@@ -13,7 +13,7 @@ from paxoskv.verification.testbed.links.disturbance import CLIENTS, HEALTHY, Dis
 from paxoskv.verification.testbed.links.network import Direction
 from paxoskv.verification.verifier.faults.base import Lane, Need, fault, in_background
 from paxoskv.verification.verifier.faults.shim import page_of
-from paxoskv.verification.verifier.stage import Stage
+from paxoskv.verification.verifier.stage import ClusterUnderTest
 
 FLAP_S = 0.1
 LAG_S = 0.5
@@ -34,7 +34,7 @@ RECOVERY_S = (2.0, 4.0)
 
 
 @asynccontextmanager
-async def disturbed(stage: Stage, directions: Iterable[Direction], wish: Disturbance) -> AsyncIterator[None]:
+async def disturbed(stage: ClusterUnderTest, directions: Iterable[Direction], wish: Disturbance) -> AsyncIterator[None]:
     """Apply the faults `wish` to `directions` while the context is open.
 
     A command that was sent takes effect even if its caller is cancelled, so it is always undone.
@@ -70,14 +70,14 @@ async def large_writes(endpoints: Sequence[str], value_bytes: int) -> AsyncItera
     Lane.LINKS,
     hold_s=RECOVERY_S,
 )
-async def _partition_one(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _partition_one(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     async with disturbed(stage, stage.between([node], stage.others(node)), random.choice(CUTS)):
         yield f"node {node}"
 
 
 @fault("partition-halves", "cut the nodes into two groups", "R17 S5", Lane.LINKS, hold_s=RECOVERY_S)
-async def _partition_halves(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _partition_halves(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     one = sorted(random.sample(stage.cluster.nodes, random.randint(1, stage.cluster.minority)))
     async with disturbed(stage, stage.between(one, stage.others(*one)), random.choice(CUTS)):
         yield f"nodes {one} from the others"
@@ -90,7 +90,7 @@ async def _partition_halves(stage: Stage, random: Random) -> AsyncIterator[str]:
     Lane.LINKS,
     hold_s=RECOVERY_S,
 )
-async def _partition_oneway(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _partition_oneway(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     whence = stage.victim(random)
     whither = random.choice(stage.others(whence))
     async with disturbed(stage, [(whence, whither)], CUTS[0]):
@@ -98,7 +98,7 @@ async def _partition_oneway(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("deaf", "one node can send but not receive", "R18 S6 P21", Lane.LINKS, hold_s=RECOVERY_S)
-async def _deaf(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _deaf(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     async with disturbed(stage, [(other, node) for other in stage.others(node)], CUTS[0]):
         yield f"node {node}"
@@ -112,7 +112,7 @@ async def _deaf(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=(Need.FIVE_NODES,),
     hold_s=RECOVERY_S,
 )
-async def _quorum_loss(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _quorum_loss(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     hub = random.choice(stage.others(stage.leader_or_any(random)))
     rest = stage.others(hub)
     async with disturbed(stage, stage.between(rest, rest), random.choice(CUTS)):
@@ -126,7 +126,7 @@ async def _quorum_loss(stage: Stage, random: Random) -> AsyncIterator[str]:
     Lane.LINKS,
     hold_s=RECOVERY_S,
 )
-async def _constrained(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _constrained(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     leader = stage.leader_or_any(random)
     hub = random.choice(stage.others(leader))
     rest = stage.others(leader, hub)
@@ -144,7 +144,7 @@ async def _constrained(stage: Stage, random: Random) -> AsyncIterator[str]:
     Lane.LINKS,
     hold_s=RECOVERY_S,
 )
-async def _chained(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _chained(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     leader = stage.leader_or_any(random)
     other = random.choice(stage.others(leader))
     async with disturbed(stage, stage.between([leader], [other]), random.choice(CUTS)):
@@ -159,7 +159,7 @@ async def _chained(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=(Need.SHIM,),
     hold_s=(1, 2),
 )
-async def _slow_names(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _slow_names(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     page = page_of(stage, node)
     page.slow_lookups(random.choice(LOOKUPS_MS))
@@ -170,7 +170,7 @@ async def _slow_names(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("flap", "one node's links come and go every 100 ms", "R20 S7", Lane.LINKS, hold_s=RECOVERY_S)
-async def _flap(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _flap(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     links, wish = stage.between([node], stage.others(node)), random.choice(CUTS)
 
@@ -185,42 +185,42 @@ async def _flap(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("delay", "all frames between nodes take 25 to 125 ms more", "R21 S3", Lane.LINKS)
-async def _delay(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _delay(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     wish = Disturbance(delay_ms=25, jitter_ms=random.choice((25, 100)))
     async with disturbed(stage, _some(stage, random), wish):
         yield f"25 to {25 + wish.jitter_ms:g} ms"
 
 
 @fault("loss", "frames between nodes vanish, connections are reset", "R21 S1 P31", Lane.LINKS)
-async def _loss(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _loss(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     wish = Disturbance(drop=random.choice((0.02, 0.1, 0.5)), reset=random.choice((0.0, 0.005)))
     async with disturbed(stage, _some(stage, random), wish):
         yield f"{wish.drop:.0%} lost, {wish.reset:.1%} reset"
 
 
 @fault("duplicate", "frames between nodes come twice, the second time up to 50 ms late", "R21 S2 P11 P31", Lane.LINKS)
-async def _duplicate(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _duplicate(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     wish = Disturbance(duplicate=random.choice((0.05, 0.5)))
     async with disturbed(stage, _some(stage, random), wish):
         yield f"{wish.duplicate:.0%} twice"
 
 
 @fault("reorder", "frames between nodes overtake each other by up to 50 ms", "R21 S4 P31", Lane.LINKS)
-async def _reorder(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _reorder(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     wish = Disturbance(reorder=random.choice((0.05, 0.3)))
     async with disturbed(stage, _some(stage, random), wish):
         yield f"{wish.reorder:.0%} overtaken"
 
 
 @fault("corrupt", "bits flip in frames on any link, the clients' included", "R21 H1", Lane.LINKS)
-async def _corrupt(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _corrupt(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     wish = Disturbance(corrupt=random.choice((0.002, 0.02)))
     async with disturbed(stage, stage.all_directions(with_clients=True), wish):
         yield f"{wish.corrupt:.1%} of all frames"
 
 
 @fault("clog", "one node's outgoing traffic is limited to 8 kB/s", "R21 P33 P22", Lane.LINKS)
-async def _clog(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _clog(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     async with disturbed(stage, [(node, other) for other in stage.others(node)], Disturbance(bytes_per_s=8000)):
         yield f"node {node}"
@@ -233,7 +233,7 @@ async def _clog(stage: Stage, random: Random) -> AsyncIterator[str]:
     Lane.LINKS,
     hold_s=(2, 4),
 )
-async def _bandwidth(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _bandwidth(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     bytes_per_s, value_bytes = random.choice(BANDWIDTHS), random.choice(LARGE_BYTES)
     slow = stage.victim(random)
     others, links = stage.others(slow), stage.between([slow], stage.others(slow))
@@ -252,7 +252,7 @@ async def _bandwidth(stage: Stage, random: Random) -> AsyncIterator[str]:
     Lane.LINKS,
     hold_s=(1, 3),
 )
-async def _clients_cut(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _clients_cut(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     leader = stage.leader_or_any(random)
     async with disturbed(stage, [(CLIENTS, leader), (leader, CLIENTS)], random.choice(CUTS)):
         yield f"leader {leader}"
@@ -264,13 +264,13 @@ async def _clients_cut(stage: Stage, random: Random) -> AsyncIterator[str]:
     "S23 S28 P25",
     Lane.LINKS,
 )
-async def _clients_loss(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _clients_loss(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     wish = Disturbance(drop=random.choice((0.01, 0.05)), reset=0.01)
     async with disturbed(stage, [(node, CLIENTS) for node in stage.cluster.nodes], wish):
         yield f"{wish.drop:.0%} lost, {wish.reset:.0%} reset"
 
 
-def _some(stage: Stage, random: Random) -> list[Direction]:
+def _some(stage: ClusterUnderTest, random: Random) -> list[Direction]:
     """Return all directions between nodes, or those from and to one of them."""
     if random.random() < 0.5:
         return stage.all_directions()

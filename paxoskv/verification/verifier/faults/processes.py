@@ -14,7 +14,7 @@ from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.runtime.exits import NOT_YET, OK
 from paxoskv.verification.verifier.faults.base import Lane, fault, in_background
 from paxoskv.verification.verifier.faults.hostile import throw_garbage
-from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, Stage
+from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, ClusterUnderTest
 
 RESTART_PAUSE_S = (0.05, 0.6)
 STARVE_CYCLE_S = 0.1
@@ -22,7 +22,7 @@ SECOND_PROCESS_TIMEOUT_S = 60.0
 
 
 @fault("kill", "SIGKILL one node, start it again later", "R1 R2 S8", Lane.NODES)
-async def _kill(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _kill(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     await stage.cluster.kill(node)
     yield f"node {node}"
@@ -30,7 +30,7 @@ async def _kill(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("kill-all", "SIGKILL all nodes, start them again later", "R3 S9", Lane.NODES, hold_s=(0.0, 1.0))
-async def _kill_all(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _kill_all(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     nodes = random.sample(stage.cluster.nodes, len(stage.cluster.nodes))
     await asyncio.gather(*(stage.cluster.kill(node) for node in nodes))
     yield "all nodes"
@@ -38,7 +38,7 @@ async def _kill_all(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("restart-loop", "kill one node again and again, sometimes while it starts", "R4 S9", Lane.NODES, hold_s=(2, 4))
-async def _restart_loop(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _restart_loop(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
 
     async def loop() -> None:
@@ -53,7 +53,7 @@ async def _restart_loop(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("pause", "SIGSTOP one node, resume it later: its connections stay open and silent", "R6 S19", Lane.NODES)
-async def _pause(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _pause(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     stage.cluster.pause(node)
     yield f"node {node}"
@@ -61,7 +61,7 @@ async def _pause(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("pause-majority", "SIGSTOP a majority of the nodes", "R6 S19", Lane.NODES, hold_s=(0.5, 2))
-async def _pause_majority(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _pause_majority(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     nodes = sorted(random.sample(stage.cluster.nodes, stage.cluster.minority + 1))
     for node in nodes:
         stage.cluster.pause(node)
@@ -71,7 +71,7 @@ async def _pause_majority(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("starve", "one node gets a tenth of its time, by SIGSTOP and SIGCONT in turn", "R24 S21 P42", Lane.NODES)
-async def _starve(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _starve(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
 
     async def loop() -> None:
@@ -89,7 +89,7 @@ async def _starve(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("rolling-restart", "SIGTERM one node after the other, start each again", "R7 P37", Lane.NODES, hold_s=(0, 0))
-async def _rolling_restart(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _rolling_restart(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     for node in random.sample(stage.cluster.nodes, len(stage.cluster.nodes)):
         await stop_in_order(stage, node)
         await stage.bring_back(node)
@@ -97,7 +97,7 @@ async def _rolling_restart(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("sigterm", "SIGTERM one node, start it again later", "R7 P37", Lane.NODES)
-async def _sigterm(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _sigterm(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     await stop_in_order(stage, node)
     yield f"node {node}"
@@ -105,7 +105,7 @@ async def _sigterm(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("stopped-start", "SIGTERM a node while it starts, start it again later", "R7 P37", Lane.NODES)
-async def _stopped_start(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _stopped_start(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     await stage.cluster.kill(node)
     await stage.cluster.start(node)
@@ -116,7 +116,7 @@ async def _stopped_start(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("second-process", "start a second process on a node's directory", "R26 P7", Lane.NODES, hold_s=(0, 0))
-async def _second_process(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _second_process(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     member = stage.cluster.member(stage.victim(random))
     with tempfile.TemporaryDirectory() as directory:
         arguments = ["--config", str(member.config_file), "--dir", str(member.directory)]
@@ -132,7 +132,7 @@ async def _second_process(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("blocked-log-pipe", "a node's log is not read, so its pipe fills up", "R25 P36", Lane.NODES, hold_s=(1, 3))
-async def _blocked_log_pipe(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _blocked_log_pipe(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     member = stage.cluster.member(node)
     process = member.process
@@ -147,7 +147,7 @@ async def _blocked_log_pipe(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("kill-worker", "SIGKILL a client that uses recipes, start another", "P27", Lane.WORKERS, hold_s=(1, 4))
-async def _kill_worker(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _kill_worker(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     assert stage.workers is not None, "this lane runs only with workers"
     name = random.choice(list(stage.workers.processes))
     stage.workers.kill(name)
@@ -156,7 +156,7 @@ async def _kill_worker(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 @fault("pause-worker", "SIGSTOP a client that uses recipes, often beyond its TTL", "P27", Lane.WORKERS, hold_s=(1, 5))
-async def _pause_worker(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _pause_worker(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     assert stage.workers is not None, "this lane runs only with workers"
     name, process = random.choice(list(stage.workers.processes.items()))
     process.send_signal(signal.SIGSTOP)
@@ -164,7 +164,7 @@ async def _pause_worker(stage: Stage, random: Random) -> AsyncIterator[str]:
     process.send_signal(signal.SIGCONT)
 
 
-async def stop_in_order(stage: Stage, node: int, *codes: int) -> None:
+async def stop_in_order(stage: ClusterUnderTest, node: int, *codes: int) -> None:
     """SIGTERM a node, which has to end with exit code 0, or one of `codes`."""
     process = stage.cluster.member(node).process
     try:

@@ -14,7 +14,7 @@ from paxoskv.verification.testbed.shim.library import Page
 from paxoskv.verification.verifier.expiries import Skew
 from paxoskv.verification.verifier.faults.base import Lane, Need, fault, in_background
 from paxoskv.verification.verifier.honesty import FALSE_CALM_S
-from paxoskv.verification.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
+from paxoskv.verification.verifier.stage import CATCH_UP_TIMEOUT_S, ClusterUnderTest
 
 SHIM = (Need.SHIM,)
 
@@ -26,7 +26,7 @@ RATES = (0.5, 0.9, 1.1, 2.0)
 @fault(
     "slow-fsync", "every sync of a node takes 20 to 500 ms more", "R10 S18 P18", Lane.NODES, needs=SHIM, hold_s=(1, 3)
 )
-async def _slow_fsync(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _slow_fsync(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node, delay_ms = stage.victim(random), random.choice((20, 100, 500))
     page = page_of(stage, node)
     page.sync(delay_ms=delay_ms)
@@ -42,7 +42,7 @@ async def _slow_fsync(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=SHIM,
     is_long=True,
 )
-async def _slow_fsync_kill(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _slow_fsync_kill(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     cluster, delay_ms = stage.cluster, random.choice((250, 500, 2000))
     for node in cluster.nodes:
         page_of(stage, node).sync(delay_ms=delay_ms)
@@ -63,7 +63,7 @@ async def _slow_fsync_kill(stage: Stage, random: Random) -> AsyncIterator[str]:
 @fault(
     "hung-fsync", "the syncs of a node do not return until later", "R10 S18 P18", Lane.NODES, needs=SHIM, hold_s=(1, 4)
 )
-async def _hung_fsync(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _hung_fsync(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     page = page_of(stage, node)
     page.sync(hangs=True)
@@ -79,7 +79,7 @@ async def _hung_fsync(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=SHIM,
     is_long=True,
 )
-async def _hung_disks(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _hung_disks(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     first = stage.victim(random)
     nodes = sorted([first, *random.sample(stage.others(first), random.randrange(len(stage.cluster.nodes)))])
     for node in nodes:
@@ -98,7 +98,7 @@ async def _hung_disks(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=SHIM,
     hold_s=(0, 1),
 )
-async def _fsync_error(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _fsync_error(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     await _fail_until_it_ends(stage, node, lambda page: page.sync(errno=errno.EIO), "its syncs fail")
     yield f"node {node}"
@@ -113,7 +113,7 @@ async def _fsync_error(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=SHIM,
     hold_s=(0, 1),
 )
-async def _write_error(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _write_error(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     await _fail_until_it_ends(stage, node, lambda page: page.fail_writes(errno.EIO), "its writes fail")
     yield f"node {node}"
@@ -128,7 +128,7 @@ async def _write_error(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=SHIM,
     hold_s=(1, 3),
 )
-async def _disk_full(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _disk_full(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     page = page_of(stage, node)
     page.fail_writes(random.choice((errno.ENOSPC, errno.EDQUOT)))
@@ -145,7 +145,7 @@ async def _disk_full(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=SHIM,
     hold_s=(0.5, 2),
 )
-async def _disk_full_all(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _disk_full_all(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     pages = [page_of(stage, node) for node in stage.cluster.nodes]
     for page in pages:
         page.fail_writes(errno.ENOSPC)
@@ -156,14 +156,14 @@ async def _disk_full_all(stage: Stage, random: Random) -> AsyncIterator[str]:
         await stage.bring_up_to_date(node)
 
 
-def page_of(stage: Stage, node: int) -> Page:
+def page_of(stage: ClusterUnderTest, node: int) -> Page:
     """Return a node's page. Only faults that need the shim may call this."""
     page = stage.cluster.member(node).page
     assert page is not None, "a fault that needs the library was injected without it"
     return page
 
 
-async def _fail_until_it_ends(stage: Stage, node: int, order: Callable[[Page], None], why: str) -> None:
+async def _fail_until_it_ends(stage: ClusterUnderTest, node: int, order: Callable[[Page], None], why: str) -> None:
     """Make the disk fail until the node exits, as it must. A node that wrote nothing meanwhile need not exit."""
     page = page_of(stage, node)
     process = stage.cluster.expect_end(node)
@@ -192,7 +192,7 @@ async def _fail_until_it_ends(stage: Stage, node: int, order: Callable[[Page], N
     needs=(Need.SHIM,),
     hold_s=(1, 2),
 )
-async def _clock_step(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _clock_step(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     page = page_of(stage, node)
 
@@ -216,7 +216,7 @@ async def _clock_step(stage: Stage, random: Random) -> AsyncIterator[str]:
     needs=(Need.SHIM,),
     hold_s=(1.5, 4),
 )
-async def _clock_skew(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _clock_skew(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     node, rate = stage.victim(random), random.choice(RATES)
     page, began_s = page_of(stage, node), time.monotonic()
     page.set_rate(rate)

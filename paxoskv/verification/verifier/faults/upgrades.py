@@ -11,7 +11,7 @@ from paxoskv.launcher.process import Build
 from paxoskv.verification.testbed.builds import NEXT, tally
 from paxoskv.verification.verifier.faults.base import Lane, fault
 from paxoskv.verification.verifier.faults.processes import stop_in_order
-from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, Stage
+from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, ClusterUnderTest
 
 KEY = b"tallies"
 TRY_TIMEOUT_S = 1.0
@@ -24,7 +24,7 @@ TRY_TIMEOUT_S = 1.0
     Lane.NODES,
     hold_s=(0, 0),
 )
-async def _upgrade(stage: Stage, random: Random) -> AsyncIterator[str]:
+async def _upgrade(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     old = stage.cluster.build
     if old == NEXT:  # an earlier injection has upgraded all nodes
         yield ""
@@ -40,14 +40,14 @@ async def _upgrade(stage: Stage, random: Random) -> AsyncIterator[str]:
     yield "all nodes"
 
 
-async def _run(stage: Stage, node: int, build: Build) -> None:
+async def _run(stage: ClusterUnderTest, node: int, build: Build) -> None:
     """Stop a node, and start it as another version."""
     await stop_in_order(stage, node)
     stage.cluster.member(node).build = build
     await stage.bring_back(node)
 
 
-async def _uses_news(stage: Stage) -> bool:
+async def _uses_news(stage: ClusterUnderTest) -> bool:
     """Return whether a command of the next version was carried out."""
     try:
         async with connect(stage.cluster.endpoints, timeout_s=TRY_TIMEOUT_S) as kv:
@@ -57,7 +57,7 @@ async def _uses_news(stage: Stage) -> bool:
     return True
 
 
-async def _wait_for_news(stage: Stage) -> None:
+async def _wait_for_news(stage: ClusterUnderTest) -> None:
     """Wait until such a command is executed, as it must be once all members are upgraded."""
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):

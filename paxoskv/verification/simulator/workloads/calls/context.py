@@ -14,7 +14,7 @@ from paxoskv.errors import PermissionDenied, Refused, TooLarge
 from paxoskv.kv import operations as raw
 from paxoskv.kv.replies import Result
 from paxoskv.kv.schema import OPERATIONS
-from paxoskv.verification.simulator.checks.judge import Judge, Open
+from paxoskv.verification.simulator.checks.judge import Judge, PendingOperation
 from paxoskv.verification.simulator.reference.model_history import Record
 
 T = TypeVar("T")
@@ -50,7 +50,7 @@ class CallContext:
         self.rng = rng
         self.mark = mark
         self.strict = strict
-        self.op: Open | None = None
+        self.op: PendingOperation | None = None
         self._keys = KEYS[:keys]
         self._values = 0
         self._value_bytes = value_bytes
@@ -70,12 +70,12 @@ class CallContext:
             return self.mark
         return self.mark.ljust(self.rng.choice((0, self.rng.randrange(self._value_bytes), self._value_bytes)), b".")
 
-    def open(self, op: Open) -> Open:
+    def open(self, op: PendingOperation) -> PendingOperation:
         """Note which operation is under way."""
         self.op = op
         return op
 
-    async def settle(self, op: Open, write: Awaitable[T]) -> T | None:
+    async def settle(self, op: PendingOperation, write: Awaitable[T]) -> T | None:
         """Return the result of a write. If the store has refused it, report that to the judge and return None."""
         try:
             return await write

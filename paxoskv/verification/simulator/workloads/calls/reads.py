@@ -5,7 +5,7 @@ from __future__ import annotations
 from paxoskv.client.ops import ORDERS
 from paxoskv.client.results import Continuation, RangeResult
 from paxoskv.errors import Compacted, FutureRevision
-from paxoskv.verification.simulator.checks.judge import Open
+from paxoskv.verification.simulator.checks.judge import PendingOperation
 from paxoskv.verification.simulator.reference.model_history import EVERYTHING, Interval, Question, Record
 from paxoskv.verification.simulator.workloads.calls.context import (
     ANY,
@@ -110,7 +110,7 @@ async def recent(context: CallContext) -> None:
 
 
 async def _page(
-    context: CallContext, op: Open, question: Question, continuation: Continuation | None
+    context: CallContext, op: PendingOperation, question: Question, continuation: Continuation | None
 ) -> RangeResult | None:
     """Read a page. If its revision cannot be read, report that to the judge and return None."""
     start, end = question.interval
