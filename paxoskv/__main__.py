@@ -6,7 +6,7 @@ import gc
 import os
 import signal
 
-from paxoskv.internal.garbage import collect_seldom
+from paxoskv.internal.gc_tuning import collect_seldom
 
 
 def main() -> None:

@@ -16,8 +16,8 @@ from typing import Any, TypeVar
 
 import click
 
-from paxoskv.cli.local import layout, processes
-from paxoskv.launcher import detached
+from paxoskv.cli.local import directory_layout, processes
+from paxoskv.launcher import detached_nodes
 from paxoskv.launcher.nodes import Status, try_status
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, LOOPBACK, PEER_PORT_OFFSET, why_taken
 from paxoskv.launcher.process import THIS, Build, NodeProcess
@@ -62,29 +62,29 @@ class Cluster:
 
     def nodes(self) -> list[int]:
         """Return the present members."""
-        return layout.read(self.directory).nodes
+        return directory_layout.read(self.directory).nodes
 
     def data(self, node: int) -> Path:
         """Return the data directory of a node."""
-        return layout.read(self.directory).data(node)
+        return directory_layout.read(self.directory).data(node)
 
     def pid(self, node: int) -> int:
         """Return the process of a node. Raises: ClickException if it does not run."""
-        if (pid := processes.pid_of(layout.read(self.directory), node)) is None:
+        if (pid := processes.pid_of(directory_layout.read(self.directory), node)) is None:
             raise click.ClickException(f"node {node} in {self.directory} does not run")
         return pid
 
     def stop(self, *nodes: int, signal_number: int = signal.SIGKILL) -> None:
         """Signal nodes at once, and wait until they have ended. Raises: ClickException."""
         for node in nodes:
-            if detached.send(self.data(node), signal_number) is None:
+            if detached_nodes.send(self.data(node), signal_number) is None:
                 raise click.ClickException(f"node {node} has ended by itself")
-        if left := processes.wait_gone(layout.read(self.directory), nodes, PATIENCE_S):
+        if left := processes.wait_gone(directory_layout.read(self.directory), nodes, PATIENCE_S):
             raise click.ClickException(f"nodes {left} still run {PATIENCE_S:g} s after the signal")
 
     def start(self, node: int, *flags: str, wrapper: Sequence[str] = ()) -> None:
         """Start a stopped node, without waiting for it. wrapper: what its command line begins with."""
-        files = layout.read(self.directory)
+        files = directory_layout.read(self.directory)
         arguments = [f"--config={files.config_file(node)}", f"--listen-http={http_endpoint(node, self.base_port)}"]
         arguments += [f"--{key.replace('_', '-')}={value}" for key, value in files.flags(node).items()]
         self._children.append(NodeProcess([*arguments, *flags], files.log_file(node), (*wrapper, *self.build)))
@@ -94,10 +94,10 @@ class Cluster:
         for child in self._children:
             child.send(signal.SIGKILL)
             child.join()
-        if layout.exists(self.directory):
+        if directory_layout.exists(self.directory):
             for node in self.nodes():
-                detached.send(self.data(node), signal.SIGKILL)
-            processes.wait_gone(layout.read(self.directory), self.nodes(), PATIENCE_S)
+                detached_nodes.send(self.data(node), signal.SIGKILL)
+            processes.wait_gone(directory_layout.read(self.directory), self.nodes(), PATIENCE_S)
 
 
 @contextmanager

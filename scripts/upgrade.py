@@ -27,13 +27,13 @@ from pathlib import Path
 import click
 
 import paxoskv
-from paxoskv.cli.local.layout import certify
+from paxoskv.cli.local.directory_layout import certify
 from paxoskv.client_config.choices import CERTIFICATES
-from paxoskv.kv.gate import FEATURES, PREVIOUS_FEATURES, PREVIOUS_VERSION
+from paxoskv.kv.validation import FEATURES, PREVIOUS_FEATURES, PREVIOUS_VERSION
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.process import THIS, Build
 from paxoskv.verification.testbed.cluster import Cluster
-from paxoskv.verification.testbed.links.disturbance import Disturbance
+from paxoskv.verification.testbed.links.link_faults import Disturbance
 from paxoskv.verification.testbed.shim.library import Shim
 
 ROOT = Path(__file__).parents[1]

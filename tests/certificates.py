@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from paxoskv import tls_context
-from paxoskv.cli.security.authority import Authority
+from paxoskv.cli.security.certificate_authority import Authority
 from tests.support import LOOPBACK
 
 ENDED = -0.02

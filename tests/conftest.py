@@ -18,7 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from paxoskv.client.client import OPENED
-from paxoskv.internal.garbage import collect_seldom
+from paxoskv.internal.gc_tuning import collect_seldom
 from tests.loops import close_late_connections, close_patiently
 from tests.support import POLL_S, RESERVED_PORTS, RUNS_LONG_TESTS, PortLease, processes_with
 
@@ -101,7 +101,7 @@ def session_mark() -> Iterator[str]:
         patch.setenv(SESSION_VARIABLE, mark)
         patch.setenv("SPT_NOENV", "1")  # With setproctitle installed, gunicorn would write its title over the mark.
         yield mark
-    if nursery := sys.modules.get("tests.cluster.nursery"):
+    if nursery := sys.modules.get("tests.cluster.fork_server"):
         nursery.close()
     elif tracking := sys.modules.get("multiprocessing.resource_tracker"):  # Python 3.14 starts it even for a ThreadPool
         tracking._resource_tracker._stop()
@@ -123,7 +123,7 @@ def after_grace(mark: str) -> dict[int, str]:
 @pytest.fixture
 def unwatched(monkeypatch: pytest.MonkeyPatch) -> None:
     """Holders do not watch their own keys, so that a test can count the watches of waiters."""
-    monkeypatch.setattr("paxoskv.client.transport.follower.DELAY_S", 1e6)
+    monkeypatch.setattr("paxoskv.client.transport.lease_notifications.DELAY_S", 1e6)
 
 
 @pytest.fixture

@@ -34,15 +34,15 @@ PURE_STDLIB = {
 PURE_PACKAGES = {
     "paxos": PURE_STDLIB | {"msgspec"},
     "kv": PURE_STDLIB | {"msgpack", "msgspec", "sortedcontainers", "zlib_ng"},
-    "packing": PURE_STDLIB | {"msgspec"},
-    "untrusted": PURE_STDLIB | {"gc", "msgpack"},  # of gc only what tells the items of a tuple
+    "msgpack_encoder": PURE_STDLIB | {"msgspec"},
+    "untrusted_input": PURE_STDLIB | {"gc", "msgpack"},  # of gc only what tells the items of a tuple
 }
 SEEDED_RANDOM = ("random", "Random")
 """The one exception: the type of the seeded generator that is passed in."""
 
 
 def package_of(path: Path) -> str:
-    """Return the package of a file under paxoskv/: `kv` for kv/store.py."""
+    """Return the package of a file under paxoskv/: `kv` for kv/state/store.py."""
     return package_in(path.relative_to(SOURCES).with_suffix("").parts)
 
 
@@ -176,7 +176,7 @@ def import_graph(package: str) -> dict[str, set[str]]:
 STATE_NAMES = ("machine", "_machine", "state", "_state")
 COUNTERS = {"revision", "applied_slot", "compacted_revision", "keys", "leases", "usage", "features", "rights"}
 """What a port may read of the state. Keys and leases come from `NodeApi.reader`, which checks the permissions."""
-OF_THE_STORE = ("paxoskv.kv.machine", "paxoskv.kv.state", "paxoskv.kv.store")
+OF_THE_STORE = ("paxoskv.kv.state_machine", "paxoskv.kv.state.machine_state", "paxoskv.kv.state.store")
 OF_A_READ = {"node", "listing", "view", "readable", "now_s", "is_late", "time_s"}
 """The attributes of the page's `State`, which is not that of the node."""
 
@@ -218,7 +218,7 @@ def test_a_translator_never_reads_the_store(folder: str) -> None:
         "scan.view.machine",
         "machine.lease(7)",
         "replica = node.state",
-        "from paxoskv.kv.machine import Machine",
+        "from paxoskv.kv.state_machine import Machine",
     ],
 )
 def test_the_checker_sees_a_read_of_the_store(source: str) -> None:

@@ -15,7 +15,7 @@ import pytest
 import paxoskv
 from paxoskv.cli import app
 from paxoskv.cli.common import failures
-from paxoskv.cli.local.layout import plan
+from paxoskv.cli.local.directory_layout import plan
 from paxoskv.cli.local.startup import check_ports
 from paxoskv.client import recipes
 from paxoskv.client_config.choices import HOST

@@ -18,10 +18,10 @@ import click
 import pytest
 
 from paxoskv.internal.sockets import unacknowledged_bytes
-from paxoskv.launcher import detached
+from paxoskv.launcher import detached_nodes
 from paxoskv.launcher.ports import LOOPBACK, Ports
-from paxoskv.node.status.recent import footprint
-from paxoskv.storage.directory import sync
+from paxoskv.node.status.activity_samples import footprint
+from paxoskv.storage.data_directory import sync
 from scripts.measure.meters import require_proc
 from tests.support import wait_for
 
@@ -37,11 +37,11 @@ def process() -> Iterator[subprocess.Popen[bytes]]:
 def test_a_node_is_paused_and_seen_as_paused_without_pidfds_or_proc(process, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(sys, "platform", "darwin")
     monkeypatch.delattr(os, "pidfd_open", raising=False)
-    monkeypatch.setattr(detached, "holder", lambda directory: process.pid)
-    monkeypatch.setattr(detached, "Path", lambda path: tmp_path / "missing")
-    assert detached.state_of(process.pid) == "running"
-    assert detached.send(tmp_path, signal.SIGSTOP) == process.pid
-    wait_for(lambda: detached.state_of(process.pid) == "paused")
+    monkeypatch.setattr(detached_nodes, "holder", lambda directory: process.pid)
+    monkeypatch.setattr(detached_nodes, "Path", lambda path: tmp_path / "missing")
+    assert detached_nodes.state_of(process.pid) == "running"
+    assert detached_nodes.send(tmp_path, signal.SIGSTOP) == process.pid
+    wait_for(lambda: detached_nodes.state_of(process.pid) == "paused")
 
 
 def refusing(number: int):
@@ -54,8 +54,8 @@ def refusing(number: int):
 @pytest.mark.parametrize("number", [errno.ENOSYS, errno.EPERM])
 def test_a_node_is_stopped_where_the_kernel_refuses_pidfds(process, tmp_path, monkeypatch, number) -> None:
     monkeypatch.setattr(os, "pidfd_open", refusing(number), raising=False)
-    monkeypatch.setattr(detached, "holder", lambda directory: process.pid)
-    assert detached.send(tmp_path, signal.SIGTERM) == process.pid
+    monkeypatch.setattr(detached_nodes, "holder", lambda directory: process.pid)
+    assert detached_nodes.send(tmp_path, signal.SIGTERM) == process.pid
     assert process.wait(30) == -signal.SIGTERM
 
 
@@ -82,9 +82,9 @@ def test_macos_reports_its_send_queue_through_a_socket_option(monkeypatch) -> No
 
 
 def test_the_storage_has_one_way_to_flush() -> None:
-    package = Path(detached.__file__).parents[1]
+    package = Path(detached_nodes.__file__).parents[1]
     files = [*package.glob("storage/*.py"), *package.glob("backup/*.py")]
-    assert [file.name for file in files if "os.fsync(" in file.read_text()] == ["directory.py"]
+    assert [file.name for file in files if "os.fsync(" in file.read_text()] == ["data_directory.py"]
 
 
 def test_a_port_is_not_held_where_that_would_keep_its_server_out(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -103,7 +103,7 @@ def test_a_port_is_not_held_where_that_would_keep_its_server_out(monkeypatch: py
 
 
 def test_memory_is_reported_without_proc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("paxoskv.node.status.recent.Path", lambda path: tmp_path / "missing")
+    monkeypatch.setattr("paxoskv.node.status.activity_samples.Path", lambda path: tmp_path / "missing")
     assert footprint(tmp_path).memory_bytes > 10_000_000
 
 

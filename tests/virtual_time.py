@@ -29,7 +29,7 @@ from typing import Any, TypeVar
 import pytest
 
 from paxoskv.net.dialling import Target
-from paxoskv.sync import thread
+from paxoskv.sync import loop_thread
 from tests.support import Clock
 
 T = TypeVar("T")
@@ -133,7 +133,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._jumping.working_threads += change
 
 
-class BorrowedLoop(thread.LoopThread):
+class BorrowedLoop(loop_thread.LoopThread):
     """Runs the coroutines of blocking clients on the test's loop, instead of on a thread of their own."""
 
     def __init__(self, loop: VirtualLoop) -> None:
@@ -154,7 +154,7 @@ class BorrowedLoop(thread.LoopThread):
 
 
 class SharedLoop:
-    """Replaces `paxoskv.sync.thread.SHARED`."""
+    """Replaces `paxoskv.sync.loop_thread.SHARED`."""
 
     def acquire(self) -> BorrowedLoop:
         return BorrowedLoop(VirtualLoop.latest)
@@ -200,5 +200,5 @@ def install(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("paxoskv.net.dialling._in_thread", lambda work: loop().run_in_executor(None, work))
     patch.setattr("paxoskv.client.client.boot_s", lambda: NOW.now_s + SUSPENDED.now_s)
     patch.setattr("paxoskv.client.client.Random", lambda: Random(next(seeds)))
-    patch.setattr("paxoskv.client.recipes.periods.time", SimpleNamespace(time=lambda: EPOCH_S + NOW.now_s))
+    patch.setattr("paxoskv.client.recipes.clock_periods.time", SimpleNamespace(time=lambda: EPOCH_S + NOW.now_s))
     patch.setattr("paxoskv.sync.client.SHARED", SharedLoop())

@@ -8,8 +8,8 @@
 A `lease` of 0 means none. A key with its own TTL has 2^62 plus its time of expiry there, on the clock of the fact
 `log_time_ms`.
 
-`draft` writes a backup from the pieces that a node sends, and names the file only when it is complete, verified and
-durable. `reader` reads and validates one. `schema` defines the tables and the checksum line. `founding` creates
+`writer` writes a backup from the pieces that a node sends, and names the file only when it is complete, verified and
+durable. `reader` reads and validates one. `schema` defines the tables and the checksum line. `restore` creates
 a new cluster from a backup. `convert` writes one on a node, for clients of etcd. `rotation` keeps a folder of
 daily backups.
 

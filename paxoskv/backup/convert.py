@@ -8,8 +8,8 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from paxoskv.backup.draft import BackupWriter, StateDamaged
 from paxoskv.backup.schema import SEAL_BYTES, BackupDamaged
+from paxoskv.backup.writer import BackupWriter, StateDamaged
 
 _PADDING_BYTES = (32 - SEAL_BYTES) % 512
 """etcdctl wants a size of 32 more than a multiple of 512. The size of an SQLite database is such a multiple."""

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TypeVar
 
-from paxoskv.backup.draft import remove_abandoned
-from paxoskv.storage.directory import is_full
+from paxoskv.backup.writer import remove_abandoned
+from paxoskv.storage.data_directory import is_full
 
 T = TypeVar("T")
 

@@ -59,7 +59,7 @@ def shell_command(client: ClientOptions) -> int:
 
 def _run_prompt(client: ClientOptions) -> int:
     """Run the lines that the user types. Raises: _Exit."""
-    from paxoskv.cli.prompt import lines  # imported late: it takes a second, and scripts do not need it
+    from paxoskv.cli.shell_prompt import lines  # imported late: it takes a second, and scripts do not need it
 
     for line in lines():
         _run(client, line)

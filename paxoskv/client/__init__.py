@@ -23,10 +23,12 @@ Where to start reading: `client` (connecting) and `store` (the API, with `calls`
 - A request passes through `arguments` (validation) and `transport`, which uses `tls`. Its reply is one of `results`.
 - Transactions: `ops`, `steps`, `outcomes`, `transaction` (read-modify-write).
 - Watches: `watch` and `events`.
-- Leases: `lease`, `caller` (the calling thread or task), and `threads` (keeps user code away from renewals).
-- `host` has the hooks and the event loop that clients add to their process. `logs` keeps its log handlers harmless,
-  and lets real threads log beside the greenlets of gevent and eventlet.
-- For recipes: `leased_key`, `held_keys` (noticing that it was deleted), and `access` (the internals that they need).
+- Leases: `lease`, `caller_identity` (the calling thread or task), and `native_threads` (keeps user code away from
+  renewals).
+- `process_hooks` has the hooks and the event loop that clients add to their process. `logs` keeps its log handlers
+  harmless, and lets real threads log beside the greenlets of gevent and eventlet.
+- For recipes: `leased_key`, `key_loss_detection` (noticing that it was deleted), and `recipe_support` (the internals
+  that they need).
 - Built on the API: `typed` with `codecs` (Python values), `recipes`, and `admin` (for operators).
 """
 

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 
 from paxoskv.errors import BadRequest
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.net.addresses import split_address
-from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.net.field_validation import NUMBER_MAX
 from paxoskv.net.protocol import prefix_end
 
 T = TypeVar("T")

@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 
 from paxoskv.client.arguments import Interval
 from paxoskv.client.results import Entry
-from paxoskv.client.transport.answers import record_fields
+from paxoskv.client.transport.reply_validation import record_fields
 from paxoskv.errors import PaxoskvError
-from paxoskv.internal.untrusted import Fields
+from paxoskv.internal.untrusted_input import Fields
 from paxoskv.kv.records import has_expired
-from paxoskv.net.checks import blob, items, number
+from paxoskv.net.field_validation import blob, items, number
 from paxoskv.net.protocol import ProtocolError
 
 EVENT_BYTES = 512

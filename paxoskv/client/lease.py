@@ -8,9 +8,9 @@ from types import TracebackType
 from typing import Self
 
 from paxoskv.client.arguments import to_patience_s
-from paxoskv.client.caller import BLOCKED
+from paxoskv.client.caller_identity import BLOCKED
 from paxoskv.client.results import LeaseNumber
-from paxoskv.client.transport.keeper import KeptLease, LeaseOwner, LeaseStage
+from paxoskv.client.transport.lease_keepalive import KeptLease, LeaseOwner, LeaseStage
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import LeaseLost, LeaseNotFound
 

@@ -12,19 +12,19 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
-from paxoskv.client import access, ops
+from paxoskv.client import ops, recipe_support
 from paxoskv.client.arguments import Interval
 from paxoskv.client.calls.base import to_ttl_ms
 from paxoskv.client.calls.keys import txn_parser
 from paxoskv.client.events import WatchStream
-from paxoskv.client.held_keys import HeldKeys
+from paxoskv.client.key_loss_detection import HeldKeys
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.results import TxnResult
 from paxoskv.client.steps import scoped
 from paxoskv.client.store import Store
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.features import LEASED_WRITES
-from paxoskv.client.transport.keeper import LeaseOwner, LeaseStage
+from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport.cluster_features import LEASED_WRITES
+from paxoskv.client.transport.lease_keepalive import LeaseOwner, LeaseStage
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, LeaseExists, LeaseNotFound, OutcomeUnknown, PaxoskvError
 from paxoskv.kv import commands, operations
@@ -80,7 +80,7 @@ class LeasedKey:
         scope = self._kv._prefix
         key = key_of(number := _new_number())
         put = operations.txn((), (operations.put(scope + key, value, number),))
-        parse = answers.line_answer if line else answers.reply_to(commands.ACQUIRE)
+        parse = reply_validation.line_answer if line else reply_validation.reply_to(commands.ACQUIRE)
         if reply := await self._acquire(number, put, line and scope + line, parse):
             self._on_put(key, reply[_REVISION])
             ahead = reply[_RESULTS][-1] if line else None
@@ -167,7 +167,7 @@ class LeasedKey:
         if not self.lease.is_entered:
             return True
         was_lost = self.lease.is_lost
-        is_hopeless = timeout_s and (access.why_closed(self._kv) or access.is_down(self._kv))
+        is_hopeless = timeout_s and (recipe_support.why_closed(self._kv) or recipe_support.is_down(self._kv))
         if await self.lease.end(0 if is_hopeless else timeout_s):
             return True
         if self.lease._entered().stage is LeaseStage.LOST_KEY and not self._kv._state.keeper.is_closed:
@@ -180,7 +180,7 @@ class LeasedKey:
     async def abandon(self) -> None:
         """End the lease, and wait only briefly for that."""
         if self.lease.is_entered:
-            await self.lease.end(0 if access.is_down(self._kv) else GIVE_UP_S)
+            await self.lease.end(0 if recipe_support.is_down(self._kv) else GIVE_UP_S)
 
     def _new_lease(self, existing: Lease | None = None) -> Lease:
         lease = self._kv.lease(self._ttl_s, existing=existing)
@@ -198,7 +198,7 @@ class LeasedKey:
 
         The lease is entered first. So it is also revoked after an unknown outcome, when its key might block others.
         """
-        if access.is_down(self._kv):
+        if recipe_support.is_down(self._kv):
             await self._kv.sync()  # Otherwise every attempt of a long outage would leave a revocation to be retried.
         sent_s = self.lease._now_s_at_entry()
         state = self._kv._state

@@ -37,7 +37,7 @@ from paxoskv.client.outcomes import Deleted, Page, Written
 from paxoskv.client.results import Entry, SortedResult, TxnResult
 from paxoskv.client.steps import Guard, Operation, put_options, range_options, to_compares, to_operations
 from paxoskv.errors import BadRequest, TooLarge
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv import operations
 from paxoskv.kv.limits import DEPTH_MAX
 from paxoskv.kv.operations import Compare

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from paxoskv.client.results import Ballot, Entry, SortedResult, TxnResult
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.kv import operations
 from paxoskv.kv.operations import Operation
-from paxoskv.net.checks import items, number
+from paxoskv.net.field_validation import items, number
 
 
 class Written(NamedTuple):
@@ -60,7 +60,7 @@ def carried_out(operation: Operation, raw: Any, scope: bytes, place: Place) -> T
 
 def _result(operation: Operation, raw: Any, scope: bytes, place: Place) -> Any:
     op, key, *_ = operation
-    match op, answers.result_of(op, raw):
+    match op, reply_validation.result_of(op, raw):
         case operations.PUT_WITH, (written, previous, *_):
             return Written(bool(written), previous and Entry(key, *previous[:5]))
         case operations.GET, record:
@@ -68,11 +68,11 @@ def _result(operation: Operation, raw: Any, scope: bytes, place: Place) -> Any:
         case operations.DELETE, deleted:
             return bool(deleted)
         case operations.DELETE_RANGE, (deleted, more, found, *_):
-            return Deleted(deleted, bool(more), answers.entries(found, scope))
+            return Deleted(deleted, bool(more), reply_validation.entries(found, scope))
         case operations.RANGE, (keys, more, found, *_):
-            return Page(keys, bool(more), answers.entries(found, scope))
+            return Page(keys, bool(more), reply_validation.entries(found, scope))
         case operations.RANGE_WITH, (total, more, found, *_):
-            return SortedResult(answers.entries(found, scope), total, bool(more), *place)
+            return SortedResult(reply_validation.entries(found, scope), total, bool(more), *place)
         case operations.TXN, _:
             return carried_out(operation, raw, scope, place)
         case _:

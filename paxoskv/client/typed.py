@@ -18,9 +18,9 @@ from paxoskv.client.events import Event
 from paxoskv.client.results import CasResult, DeleteResult, Entry, PutResult
 from paxoskv.client.watch import Watch
 from paxoskv.errors import InvalidValue
-from paxoskv.internal.untrusted import shown
-from paxoskv.kv.lines import etcd_lock_name
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.operations import Compare
+from paxoskv.kv.wait_queues import etcd_lock_name
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ from typing import Any, Generic, Self, TypeVar
 
 from paxoskv.client.arguments import Interval, to_patience_s
 from paxoskv.client.events import Batch, Event, WatchStream
-from paxoskv.client.transport.answers import SyncAnswer
+from paxoskv.client.transport.reply_validation import SyncAnswer
 from paxoskv.client.transport.state import ClientState, WatchKeepalive
 from paxoskv.errors import Overloaded, Unavailable
 

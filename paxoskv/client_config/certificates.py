@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from paxoskv.net.node_names import node_name
+from paxoskv.net.certificate_names import node_name
 
 Key = ec.EllipticCurvePrivateKey
 

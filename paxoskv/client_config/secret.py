@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from paxoskv.errors import BadRequest
-from paxoskv.net.node_names import ANY, node_name
+from paxoskv.net.certificate_names import ANY, node_name
 from paxoskv.net.tls import Files, LiveClient, client_side
 
 if TYPE_CHECKING:

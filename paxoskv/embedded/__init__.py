@@ -6,11 +6,11 @@ supervises another, and `kill -9` of any of them leaves nothing behind.
 
 Where to start reading: `client` (the call).
 
-- In the application: `attachment` (finds or starts the node, and relays its log), `masters` (the server that keeps it),
-  `routes` (how the client reaches it), `readiness` (the gate of a deploy).
-- In the node's process: `__main__`, `workers` (the connections), `addresses` (default ports), `identity` (which member
-  a directory is), `founding` (the rule for an empty directory), `founding_port` (its connections),
-  `succession` (when the node yields to another version), `upgrading` (an open upgrade), `shared_memory` (the warning
-  about the quota), `withdrawal` (a replica that has given way to another cluster stays out).
+- In the application: `node_supervisor` (finds or starts the node, and relays its log), `master_process` (the server
+  that keeps it), `client_routing` (how the client reaches it), `readiness` (the gate of a deploy).
+- In the node's process: `__main__`, `worker_connections`, `addresses` (default ports), `identity` (which member
+  a directory is), `found_or_join` (the rule for an empty directory), `peer_discovery` (its connections),
+  `node_replacement` (when the node yields to another version), `upgrading` (an open upgrade), `memory_warning` (the
+  warning about the quota), `split_brain_fencing` (a replica that has given way to another cluster stays out).
 - In both: `control` (the options, the socket and its messages).
 """

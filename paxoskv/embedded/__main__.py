@@ -1,4 +1,7 @@
-"""The process of an embedded node: `python -m paxoskv.embedded node OPTIONS LISTENER`. Only `attachment` starts it."""
+"""The process of an embedded node: `python -m paxoskv.embedded node OPTIONS LISTENER`.
+
+Only `node_supervisor` starts it.
+"""
 
 from __future__ import annotations
 
@@ -17,21 +20,21 @@ from pathlib import Path
 import msgspec
 
 from paxoskv.client_config.secret import node_files
-from paxoskv.embedded import addresses, shared_memory, upgrading, withdrawal
+from paxoskv.embedded import addresses, memory_warning, split_brain_fencing, upgrading
 from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json
 from paxoskv.embedded.identity import Replica, former_address
-from paxoskv.embedded.succession import features_of
-from paxoskv.embedded.workers import Workers
+from paxoskv.embedded.node_replacement import features_of
+from paxoskv.embedded.worker_connections import Workers
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig, unset_limits
 from paxoskv.node.process.main import run
-from paxoskv.node.runtime.credentials import Credentials
+from paxoskv.node.runtime.certificate_reload import Credentials
 from paxoskv.node.runtime.exits import USAGE, NodeFailure, Removed, as_failure
 from paxoskv.node.runtime.logs import structured_logs
 from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.server import HAND_OVER_TIMEOUT_S, ExtraPort
 from paxoskv.node.settings import ConfigError
-from paxoskv.storage.directory import quarantine
+from paxoskv.storage.data_directory import quarantine
 from paxoskv.storage.errors import StorageError
 
 log = logging.getLogger("paxoskv.embedded")
@@ -51,7 +54,7 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
             greet = partial(workers.greet, _greeting(options, chosen))
             replica = Replica(options, me, {**options.values, **certificates, **chosen, "log_format": "json"}, greet)
             config = replica.config()
-            withdrawal.check(config, options)
+            split_brain_fencing.check(config, options)
         except ConfigError as error:
             return _failed(NodeFailure(USAGE, str(error)))
         except StorageError as error:
@@ -71,7 +74,7 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
 
     extra_ports: list[ExtraPort] = [
         partial(_following, workers, on_serving, asked_quota_bytes=options.values.get("quota_bytes", 0)),
-        partial(withdrawal.looking_out, options, me),
+        partial(split_brain_fencing.looking_out, options, me),
     ]
     if config.http_address is not None:
         from paxoskv.web import http_port
@@ -162,7 +165,7 @@ async def _following(
 
     def monitor(node: NodeApi) -> None:
         monitors.inform(partial(upgrading.attend, node, workers), "open upgrade")
-        monitors.inform(partial(shared_memory.watch, node, workers, asked_quota_bytes), "memory of the application")
+        monitors.inform(partial(memory_warning.watch, node, workers, asked_quota_bytes), "memory of the application")
 
     def follow(node: NodeApi) -> None:
         workers.may_stop = partial(may_stop, node)

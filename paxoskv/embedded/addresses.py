@@ -19,7 +19,7 @@ from paxoskv.embedded.control import DEFAULT_ADDRESS, Options
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, LOOPBACK, PEER_PORT_OFFSET
 from paxoskv.net.addresses import is_name, is_wildcard
 from paxoskv.node.config import is_loopback
-from paxoskv.node.peers import loopback
+from paxoskv.node.peers import loopback_warning
 from paxoskv.node.runtime.exits import NOT_YET, NodeFailure
 from paxoskv.node.settings import parse_address
 
@@ -118,8 +118,8 @@ def _check_reachable(listen_peer: str, options: Options) -> None:
         return
     with suppress(OSError):
         found = str(socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0][4][0])
-        if is_loopback(found) and any(asyncio.run(loopback.is_elsewhere(other)) for other in options.others):
-            loopback.warn("listen_peer", listen_peer, found)
+        if is_loopback(found) and any(asyncio.run(loopback_warning.is_elsewhere(other)) for other in options.others):
+            loopback_warning.warn("listen_peer", listen_peer, found)
 
 
 def _split(address: str) -> tuple[str, int]:

@@ -27,7 +27,7 @@ import msgspec
 
 from paxoskv.client_config.secret import to_secrets
 from paxoskv.errors import BadRequest
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.net.addresses import is_wildcard, why_no_address
 from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.settings import ConfigError, parse_address

@@ -20,26 +20,26 @@ from typing import Any
 import msgspec
 
 from paxoskv.embedded.control import Options
-from paxoskv.embedded.founding import Outcome
-from paxoskv.net.node_names import UNKNOWN_NODE
-from paxoskv.net.offers import TOKEN_PREFIX_CHARS
-from paxoskv.net.phrases import OTHER_TOKEN
+from paxoskv.embedded.found_or_join import Outcome
+from paxoskv.net.certificate_names import UNKNOWN_NODE
+from paxoskv.net.error_phrases import OTHER_TOKEN
+from paxoskv.net.join_offers import TOKEN_PREFIX_CHARS
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.members.waits import State, Unready, reminding
 from paxoskv.node.peers.roster import read_joined
-from paxoskv.node.process.charter import RESTORED_NAME, FoundingRecord, read_charter, save_charter
+from paxoskv.node.process.founding_record import RESTORED_NAME, FoundingRecord, read_charter, save_charter
 from paxoskv.node.process.joining import completed, join
-from paxoskv.node.process.obsolete import is_obsolete
+from paxoskv.node.process.obsolete_directory import is_obsolete
 from paxoskv.node.process.preflight import check_settings
-from paxoskv.node.runtime.credentials import check_certificates
+from paxoskv.node.runtime.certificate_reload import check_certificates
 from paxoskv.node.runtime.exits import NOT_YET, QUARANTINED, NodeFailure
 from paxoskv.node.settings import ConfigError
-from paxoskv.storage.creation import create_journal
-from paxoskv.storage.directory import sync, usable
+from paxoskv.storage.data_directory import sync, usable
 from paxoskv.storage.identity import Identity
+from paxoskv.storage.journal_creation import create_journal
 from paxoskv.storage.lockfile import DirectoryLock
-from paxoskv.storage.precheck import has_journal
+from paxoskv.storage.startup_checks import has_journal
 
 log = logging.getLogger(__name__)
 
@@ -167,7 +167,7 @@ class Replica:
             log.log(level, f"founded a new, empty cluster. {advice}", extra=fields)
 
     async def _decide(self) -> Outcome | None:
-        from paxoskv.embedded.founding_port import FoundingPort  # most starts need none of this
+        from paxoskv.embedded.peer_discovery import FoundingPort  # most starts need none of this
 
         port = FoundingPort(
             self._founder, lambda nonce: self._with_nonce(nonce).cluster_id, self._saved_pledge(), self._pledge
@@ -211,7 +211,7 @@ class Replica:
 
     @asynccontextmanager
     async def _probes(self) -> AsyncIterator[None]:
-        from paxoskv.web.joining import waiting_port
+        from paxoskv.web.health_while_joining import waiting_port
 
         async with waiting_port(self._values):
             yield

@@ -6,10 +6,10 @@ import asyncio
 import logging
 import time
 
-from paxoskv.embedded.workers import Workers
-from paxoskv.kv.gate import FEATURES
-from paxoskv.node.answers import Refusal, result_of
+from paxoskv.embedded.worker_connections import Workers
+from paxoskv.kv.validation import FEATURES
 from paxoskv.node.api import NodeApi
+from paxoskv.node.callers_and_replies import Refusal, result_of
 
 log = logging.getLogger(__name__)
 

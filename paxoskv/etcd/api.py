@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from paxoskv.etcd import auth, errors, keys, leases, locks, maintenance, methods, ranges, snapshot, txn, watch
-from paxoskv.etcd.context import FIELDS_MAX, Backend, Call, Context
+from paxoskv.etcd.call_context import FIELDS_MAX, Backend, Call, Context
 from paxoskv.etcd.deadlines import Deadlines
 from paxoskv.etcd.messages import Response
 from paxoskv.etcd.methods import Method
@@ -19,8 +19,8 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.commands import FIRST_REVISION
 from paxoskv.kv.operations import ETCD
 from paxoskv.net import protocol
-from paxoskv.node.answers import Refusal
 from paxoskv.node.api import NodeApi
+from paxoskv.node.callers_and_replies import Refusal
 
 REQUEST_BYTES_MAX = 3 << 19
 LEADERLESS_S = 3.0

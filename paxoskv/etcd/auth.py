@@ -8,18 +8,18 @@ from collections.abc import Callable
 from functools import partial
 
 from paxoskv.etcd import errors, messages as m
-from paxoskv.etcd.context import Context
+from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.kv import rights
+from paxoskv.kv import permissions
 from paxoskv.kv.commands import GOVERN
+from paxoskv.kv.permissions import ADMIN, READ, WRITE, Permissions, User
 from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
-from paxoskv.kv.rights import ADMIN, READ, WRITE, Permissions, User
 from paxoskv.net import protocol
 from paxoskv.net.passwords import make_verifier
 from paxoskv.node.admin import CHANGES
-from paxoskv.node.answers import Caller, Refusal, result_of
 from paxoskv.node.api import SECRET_CHARS_MAX, TOKEN_PREFIX, Login
+from paxoskv.node.callers_and_replies import Caller, Refusal, result_of
 
 ROOT = "root"
 _ACCESS = (READ, WRITE, READ | WRITE)
@@ -75,7 +75,7 @@ def _role(known: Permissions, name: str) -> dict[tuple[bytes, bytes], int]:
 
 async def enable(context: Context, _: object) -> bytes:
     """Answer AuthEnable."""
-    known = await _administer(context, rights.ENFORCE, 1)
+    known = await _administer(context, permissions.ENFORCE, 1)
     if known.is_enforced:
         return context.header()
     if ROOT not in known.users:
@@ -85,13 +85,13 @@ async def enable(context: Context, _: object) -> bytes:
     # Only an administrator can enforce permissions, but etcd's clients cannot log in before. This grants nothing new:
     # until now anybody could set the password of root.
     context.caller = Caller(context.caller.address, ROOT)
-    return await _change(context, rights.ENFORCE, 1)
+    return await _change(context, permissions.ENFORCE, 1)
 
 
 async def disable(context: Context, _: object) -> bytes:
     """Answer AuthDisable."""
-    known = await _administer(context, rights.ENFORCE, 0)
-    return await _change(context, rights.ENFORCE, 0) if known.is_enforced else context.header()
+    known = await _administer(context, permissions.ENFORCE, 0)
+    return await _change(context, permissions.ENFORCE, 0) if known.is_enforced else context.header()
 
 
 async def status(context: Context, _: object) -> m.AuthStatusResponse:
@@ -140,12 +140,12 @@ async def _verifier(context: Context, request: m.AuthUserAddRequest | m.AuthUser
 
 async def add_user(context: Context, request: m.AuthUserAddRequest) -> bytes:
     """Answer UserAdd."""
-    await _administer(context, rights.ADD_USER, request.name)
+    await _administer(context, permissions.ADD_USER, request.name)
     if not request.name:
         raise errors.empty_user()
     verifier = b"" if request.options and request.options.no_password else await _verifier(context, request)
     secret = os.urandom(_SECRET_BYTES)
-    return await _change(context, rights.ADD_USER, request.name, verifier, secret, conflict=errors.user_exists)
+    return await _change(context, permissions.ADD_USER, request.name, verifier, secret, conflict=errors.user_exists)
 
 
 async def get_user(context: Context, request: m.NameRequest) -> m.RolesResponse:
@@ -163,35 +163,37 @@ async def list_users(context: Context, _: object) -> m.AuthUserListResponse:
 
 async def delete_user(context: Context, request: m.NameRequest) -> bytes:
     """Answer UserDelete."""
-    known = await _administer(context, rights.DROP_USER, request.name)
+    known = await _administer(context, permissions.DROP_USER, request.name)
     _user(known, request.name)
     if known.is_enforced and request.name == ROOT:
         raise errors.invalid_management()
-    return await _change(context, rights.DROP_USER, request.name)
+    return await _change(context, permissions.DROP_USER, request.name)
 
 
 async def change_password(context: Context, request: m.AuthUserChangePasswordRequest) -> bytes:
     """Answer UserChangePassword."""
-    _user(await _administer(context, rights.SET_PASSWORD, request.name), request.name)
-    return await _change(context, rights.SET_PASSWORD, request.name, await _verifier(context, request), 0)
+    _user(await _administer(context, permissions.SET_PASSWORD, request.name), request.name)
+    return await _change(context, permissions.SET_PASSWORD, request.name, await _verifier(context, request), 0)
 
 
 async def grant_role(context: Context, request: m.AuthUserGrantRoleRequest) -> bytes:
     """Answer UserGrantRole."""
-    known = await _administer(context, rights.GIVE, request.user, swapped(request.role))
+    known = await _administer(context, permissions.GIVE, request.user, swapped(request.role))
     _user(known, request.user)
     _role(known, request.role)
-    return await _change(context, rights.GIVE, request.user, swapped(request.role))
+    return await _change(context, permissions.GIVE, request.user, swapped(request.role))
 
 
 async def revoke_role(context: Context, request: m.AuthUserRevokeRoleRequest) -> bytes:
     """Answer UserRevokeRole."""
-    known = await _administer(context, rights.TAKE, request.name, swapped(request.role))
+    known = await _administer(context, permissions.TAKE, request.name, swapped(request.role))
     if swapped(request.role) not in _user(known, request.name).roles:
         raise errors.role_not_granted()
     if known.is_enforced and request.name == request.role == ROOT:
         raise errors.invalid_management()
-    return await _change(context, rights.TAKE, request.name, swapped(request.role), conflict=errors.role_not_granted)
+    return await _change(
+        context, permissions.TAKE, request.name, swapped(request.role), conflict=errors.role_not_granted
+    )
 
 
 # Roles. The role root always exists, and its permissions are fixed.
@@ -199,12 +201,12 @@ async def revoke_role(context: Context, request: m.AuthUserRevokeRoleRequest) ->
 
 async def add_role(context: Context, request: m.NameRequest) -> bytes:
     """Answer RoleAdd."""
-    await _administer(context, rights.ADD_ROLE, swapped(request.name))
+    await _administer(context, permissions.ADD_ROLE, swapped(request.name))
     if not request.name:
         raise errors.empty_role()
     if request.name == ROOT:
         return context.header()
-    return await _change(context, rights.ADD_ROLE, swapped(request.name), conflict=errors.role_exists)
+    return await _change(context, permissions.ADD_ROLE, swapped(request.name), conflict=errors.role_exists)
 
 
 async def get_role(context: Context, request: m.RoleRequest) -> m.AuthRoleGetResponse:
@@ -230,14 +232,14 @@ async def list_roles(context: Context, _: object) -> m.RolesResponse:
 
 async def delete_role(context: Context, request: m.RoleRequest) -> bytes:
     """Answer RoleDelete."""
-    known = await _administer(context, rights.DROP_ROLE, swapped(request.role))
+    known = await _administer(context, permissions.DROP_ROLE, swapped(request.role))
     _role(known, request.role)
     if request.role != ROOT:
-        return await _change(context, rights.DROP_ROLE, swapped(request.role), conflict=errors.role_not_found)
+        return await _change(context, permissions.DROP_ROLE, swapped(request.role), conflict=errors.role_not_found)
     if known.is_enforced:
         raise errors.invalid_management()
     for user in list(filter(known.is_admin, known.users)):
-        await _change(context, rights.TAKE, user, ADMIN)
+        await _change(context, permissions.TAKE, user, ADMIN)
     return context.header()
 
 
@@ -249,7 +251,7 @@ def _bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
 
 async def grant_permission(context: Context, request: m.AuthRoleGrantPermissionRequest) -> bytes:
     """Answer RoleGrantPermission."""
-    _role(await _administer(context, rights.ALLOW, swapped(request.name)), request.name)
+    _role(await _administer(context, permissions.ALLOW, swapped(request.name)), request.name)
     if (permission := request.perm) is None:
         raise errors.no_permission_given()
     start, end = _bounds(permission.key, permission.range_end)
@@ -257,15 +259,15 @@ async def grant_permission(context: Context, request: m.AuthRoleGrantPermissionR
         raise errors.invalid_management()
     if request.name == ROOT:
         return context.header()
-    return await _change(context, rights.ALLOW, swapped(request.name), start, end, _ACCESS[permission.permType])
+    return await _change(context, permissions.ALLOW, swapped(request.name), start, end, _ACCESS[permission.permType])
 
 
 async def revoke_permission(context: Context, request: m.AuthRoleRevokePermissionRequest) -> bytes:
     """Answer RoleRevokePermission."""
-    known = await _administer(context, rights.ALLOW, swapped(request.role))
+    known = await _administer(context, permissions.ALLOW, swapped(request.role))
     granted, bounds = _role(known, request.role), _bounds(request.key, request.range_end)
     if request.role == ROOT:
         return context.header()
     if bounds not in granted:
         raise errors.permission_not_granted()
-    return await _change(context, rights.ALLOW, swapped(request.role), *bounds, 0)
+    return await _change(context, permissions.ALLOW, swapped(request.role), *bounds, 0)

@@ -7,7 +7,7 @@ import math
 import re
 from collections.abc import Callable
 
-from paxoskv.etcd.context import Context
+from paxoskv.etcd.call_context import Context
 
 CHECK_S = 0.1
 _TIMEOUT = re.compile(rb"(\d{1,8})([HMSmun])")

@@ -6,19 +6,19 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 
 from paxoskv.etcd import errors, responses
-from paxoskv.etcd.context import Context
+from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.messages import CompactionRequest, DeleteRangeRequest, PutRequest
 from paxoskv.etcd.ranges import Scan, interval
 from paxoskv.grpc.protobuf import MASK_64, Part
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import operations as ops
 from paxoskv.kv.commands import COMPACT
-from paxoskv.kv.history import Compacted
+from paxoskv.kv.history.recent_changes import Compacted
 from paxoskv.kv.limits import BULK_KEYS_MAX
-from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import APPLIED, DENIED, REPLY_TOO_LARGE
-from paxoskv.node.answers import Refusal
+from paxoskv.kv.state.range_queries import Query
 from paxoskv.node.api import WriteResult
+from paxoskv.node.callers_and_replies import Refusal
 
 
 def put_command(request: PutRequest) -> ops.Operation:

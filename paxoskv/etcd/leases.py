@@ -7,7 +7,7 @@ import random
 from functools import partial
 
 from paxoskv.etcd import errors, messages as m
-from paxoskv.etcd.context import Context
+from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.ranges import Scan
 from paxoskv.grpc.protobuf import MASK_64, Part, decode, encode, signed
 from paxoskv.grpc.status import RpcError
@@ -15,7 +15,7 @@ from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
 from paxoskv.kv.records import is_deadline
 from paxoskv.kv.schema import KeepAlive
 from paxoskv.net import protocol
-from paxoskv.node.reader import REFERENCE_BYTES, WINDOW_BYTES
+from paxoskv.node.read_executor import REFERENCE_BYTES, WINDOW_BYTES
 
 TTL_S_MIN = 2
 TTL_S_MAX = 9_000_000_000

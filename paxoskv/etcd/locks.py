@@ -14,21 +14,21 @@ from collections import deque
 from functools import partial
 
 from paxoskv.etcd import errors, leases, messages as m, responses
-from paxoskv.etcd.context import Context
+from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.keys import put_command, refusal
 from paxoskv.etcd.ranges import Scan, interval
 from paxoskv.etcd.responses import Found
 from paxoskv.etcd.watch import Watcher
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import operations as ops
-from paxoskv.kv.history import Event
-from paxoskv.kv.queries import Query
+from paxoskv.kv.history.recent_changes import Event
+from paxoskv.kv.permissions import READ, WRITE
 from paxoskv.kv.records import CREATED, MODIFIED, VALUE
 from paxoskv.kv.replies import APPLIED
-from paxoskv.kv.rights import READ, WRITE
+from paxoskv.kv.state.range_queries import Query
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller, Refusal
 from paxoskv.node.api import Events, WriteResult
+from paxoskv.node.callers_and_replies import Caller, Refusal
 
 log = logging.getLogger(__name__)
 

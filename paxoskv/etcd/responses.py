@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from paxoskv.grpc.protobuf import Part, delimited, delimited_parts, varint
-from paxoskv.kv.history import Event
+from paxoskv.kv.history.recent_changes import Event
 from paxoskv.kv.records import Record, is_deadline
 
 Found = tuple[bytes, Record]

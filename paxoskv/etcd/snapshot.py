@@ -12,11 +12,11 @@ from pathlib import Path
 from shutil import disk_usage
 
 from paxoskv.etcd import errors
-from paxoskv.etcd.context import Context
+from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.messages import SnapshotResponse
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code
-from paxoskv.internal.interpreter import module_command
+from paxoskv.internal.python_command import module_command
 from paxoskv.net import protocol
 from paxoskv.node.admin import PATIENCE_S, Backup
 

@@ -10,18 +10,18 @@ from time import monotonic
 from typing import NamedTuple, Self
 
 from paxoskv.etcd import errors
-from paxoskv.etcd.context import Context
-from paxoskv.etcd.encodings import Encoding, Selection
+from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
-from paxoskv.etcd.outbox import Outbox
 from paxoskv.etcd.ranges import interval
+from paxoskv.etcd.watch_event_encoding import Encoding, Selection
+from paxoskv.etcd.watch_send_queue import Outbox
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.internal.backlog import SMALL_BYTES
-from paxoskv.kv.rights import BOUND_BYTES_MAX, READ
+from paxoskv.internal.memory_budget import SMALL_BYTES
+from paxoskv.kv.permissions import BOUND_BYTES_MAX, READ
 from paxoskv.net import protocol
-from paxoskv.node.answers import Refusal
 from paxoskv.node.api import Events, Subscriber
+from paxoskv.node.callers_and_replies import Refusal
 
 PROGRESS_S = 5.0
 """A watch that asked for it hears the revision after this long without an event."""

@@ -11,9 +11,9 @@ from urllib.parse import unquote_to_bytes
 
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, MESSAGE_HEAD, frame
-from paxoskv.grpc.inbox import Inbox
+from paxoskv.grpc.receive_buffer import Inbox
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.internal.scheduler import LoopScheduler
+from paxoskv.internal.time_budget import LoopScheduler
 
 MESSAGE_BYTES_MAX = 512 << 20
 _WINDOW_STEP = 1 << 20

@@ -26,7 +26,7 @@ from paxoskv.grpc.protobuf import (
     fields_of,
     varint,
 )
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 
 _SLICE_BYTES = 32 << 10
 _BASE64_BYTES = 141 << 10

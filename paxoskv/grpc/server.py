@@ -10,13 +10,13 @@ from typing import Any
 
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
-from paxoskv.grpc.inbox import Inbox
 from paxoskv.grpc.protobuf import Parts
+from paxoskv.grpc.receive_buffer import Inbox
 from paxoskv.grpc.stalls import Stalls
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.internal.backlog import SMALL_BYTES, MemoryBudget
-from paxoskv.internal.scheduler import Budget
+from paxoskv.internal.memory_budget import SMALL_BYTES, MemoryBudget
 from paxoskv.internal.sockets import STUCK_S, StallTimer
+from paxoskv.internal.time_budget import Budget
 
 MESSAGE_BYTES_MAX = 2 << 20
 STREAMS_MAX = 4096

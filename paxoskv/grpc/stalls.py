@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar
 
-from paxoskv.internal.uploads import Speeds
+from paxoskv.internal.upload_budget import Speeds
 
 Call = TypeVar("Call")
 

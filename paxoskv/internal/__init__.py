@@ -1,7 +1,7 @@
 """Small modules that several packages share. None of their names is public.
 
-- Encoding and decoding: `packing`, `untrusted`, `durations` and `textfiles`.
-- A node's time and memory: `scheduler`, `backlog`, `uploads` and `garbage`.
+- Encoding and decoding: `msgpack_encoder`, `untrusted_input`, `durations` and `textfiles`.
+- A node's time and memory: `time_budget`, `memory_budget`, `upload_budget` and `gc_tuning`.
 - Measuring: `histogram` and `sockets`.
-- Starting processes: `interpreter` and `starter`.
+- Starting processes: `python_command` and `launch_method`.
 """

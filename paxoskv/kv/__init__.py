@@ -14,15 +14,15 @@ This package does no I/O, reads no clock, uses no randomness, never calls `hash(
 never skips a batch or command that it cannot read. It raises an error, and the node stops (P35).
 
 Where to start reading: `schema` (one class per command), `commands` and `operations` (their numbers and encoding),
-`gate` (which commands may enter the log), `machine` (applies each command once).
+`validation` (which commands may enter the log), `state_machine` (applies each command once).
 
-- Running a command: `access` (permission checks), `execution`, `change` (atomicity), `bulk` (large deletes), `replies`.
-- The `state`: `store` and `records` (keys), `leases`, `members`, `rights` (users and roles), `sessions`, `kept_replies`
-  (for retries), `history` and `segments` (recent changes), `deletions` and `gaps` (what is known of older ones).
-- Saving and comparing states: `snapshot`, `walk`, `digest`, `founding` (the initial state), `milestones` (earlier
-  digests).
-- For reads of locks: `line_orders` (the blockers of a waiter in a long line).
-- Also: `queries` (range reads), `lines` (the keys and rules of locks), `holder_info` (their description),
-  `jobs`, `job_runs`, `job_reports`, `backup_job`, `limits`, `quota` (the estimated memory of the state),
-  `weights` and `growth` (the estimated time and memory of a command), `words` (commands for a person to read).
+- `apply` runs one command on the `state`, which holds the keys, leases and sessions.
+- `history` keeps recent changes, and `snapshots` saves the whole state. Replicas compare states by their `digest`.
+- `estimates` predicts the time and memory of a command, and `formatting` describes one for a person.
+
+Clients use these modules too:
+
+- `records`, `replies`, `limits`, `quota_usage`, `members` and `permissions`.
+- Locks: `wait_queues` (their keys, and whose turn it is) and `lock_holders` (their description).
+- Jobs: `jobs`, `job_runs`, `job_reports` and `backup_job`.
 """

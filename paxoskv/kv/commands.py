@@ -18,7 +18,7 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta
 from msgspec.msgpack import Decoder
 
-from paxoskv.internal.packing import pack
+from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv.members import Member
 from paxoskv.kv.operations import (
     ACQUIRE as ACQUIRE,
@@ -48,7 +48,7 @@ from paxoskv.kv.operations import (
     CommandTooLarge as CommandTooLarge,
     Operation,
 )
-from paxoskv.kv.rights import Action
+from paxoskv.kv.permissions import Action
 
 FIRST_RELEASE_OP_MAX: Final = CLOSE_SESSION
 """The commands up to this number are those of the first release, so every node understands them."""
@@ -203,7 +203,7 @@ def change_members(follows: int, phase2: int, members: Iterable[Member]) -> byte
 
 
 def govern(session: int, seq: int, acked: int, action: Action) -> bytes:
-    """Change users or roles: see `paxoskv.kv.rights`."""
+    """Change users or roles: see `paxoskv.kv.permissions`."""
     return pack((GOVERN, session, seq, acked, action))
 
 

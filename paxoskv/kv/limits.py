@@ -84,7 +84,7 @@ class KvLimits:
                               of the last slot are kept for a while even if they alone are more. None: time and the
                               quota decide, see `History.trim`.
 
-    quota_bytes:              of the whole state, on this node: see `paxoskv.kv.quota`.
+    quota_bytes:              of the whole state, on this node: see `paxoskv.kv.quota_usage`.
     safe_quota_bytes:         the largest quota that the memory of this node holds.
 
     Raises: ValueError if a limit is less than 1, or a transaction could be larger than any version can read.

@@ -1,7 +1,7 @@
 """One class for each command and operation: its fields, reply and effect, and the rights and the feature that it needs.
 
 Inside a transaction an operation is the array `[op, field, ...]`. As a command it is
-`[op, session, seq, acked, field, ...]`, and `gate` derives that class from the one here. Numbers and fields never
+`[op, session, seq, acked, field, ...]`, and `validation` derives that class from the one here. Numbers and fields never
 change after a release. docs/development.md says how to add one.
 """
 
@@ -12,8 +12,8 @@ from typing import Annotated, Any, ClassVar, Final, Literal, TypeVar
 
 from msgspec import Meta, Raw, Struct
 
-from paxoskv.internal.untrusted import shown, unpack
-from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.internal.untrusted_input import shown, unpack
+from paxoskv.kv import commands, operations as ops, permissions
 from paxoskv.kv.limits import COUNT_MAX, DEPTH_MAX, ITEMS_MAX, QUOTA_BYTES_MAX, QUOTA_BYTES_MIN, Settable
 from paxoskv.kv.members import MemberList, check_members
 from paxoskv.kv.operations import ETCD, EXPIRING, NUMBER_MAX, BadCommand
@@ -67,7 +67,7 @@ class Command(Struct, array_like=True, forbid_unknown_fields=True):
         """Return the features that it needs with these arguments."""
         return (self.feature,) if self.feature else ()
 
-    def needs(self) -> Iterable[rights.Need]:
+    def needs(self) -> Iterable[permissions.Need]:
         """Return the keys that it may read and write, in any branch."""
         return ()
 
@@ -103,12 +103,12 @@ class Operation(Command):
             found += [feature for option, feature in self.newer_options.items() if self.options & option]
         return found
 
-    def needs(self: Any) -> Iterator[rights.Need]:
+    def needs(self: Any) -> Iterator[permissions.Need]:
         start, end = (self.key, self.key + b"\0") if hasattr(self, "key") else (self.start, self.end)
         if self.writes:
-            yield rights.WRITE, start, end
+            yield permissions.WRITE, start, end
         if self.reads or (self.reading_options and self.options & self.reading_options):
-            yield rights.READ, start, end
+            yield permissions.READ, start, end
 
     @classmethod
     def outcome(cls, result: Any) -> Result:
@@ -129,7 +129,7 @@ C = TypeVar("C", bound=Command)
 
 
 def register(kind: type[C]) -> type[C]:
-    """Add a class to the tables. Its fields are keyword-only, which lets `gate` put the header before them."""
+    """Add a class to the tables. Its fields are keyword-only, which lets `validation` put the header before them."""
     op = kind.__struct_config__.tag
     assert isinstance(op, int), f"{kind.name} has no number"
     assert op not in KINDS, f"{kind.name} has the number of {KINDS[op].name}"
@@ -331,9 +331,9 @@ class Txn(Operation, tag=ops.TXN, kw_only=True):
                 found += one.features()
         return found
 
-    def needs(self) -> Iterator[rights.Need]:
+    def needs(self) -> Iterator[permissions.Need]:
         for _, _, start, end, _ in self.compares:
-            yield rights.READ, start, start + b"\0" if end is None else end
+            yield permissions.READ, start, start + b"\0" if end is None else end
         for one in self.then + self.otherwise:
             yield from one.needs()
 
@@ -516,15 +516,15 @@ class AuthCommand(Command, tag=ops.GOVERN, kw_only=True):
     encoded: Raw
 
     def __post_init__(self) -> None:
-        rights.check_action(self.action)
+        permissions.check_action(self.action)
 
     @property
-    def action(self) -> rights.Action:
-        """The change; see `paxoskv.kv.rights`."""
+    def action(self) -> permissions.Action:
+        """The change; see `paxoskv.kv.permissions`."""
         return unpack(bytes(self.encoded), ITEMS_MAX)
 
     def features(self) -> Iterable[str]:
-        return rights.features_of(self.action)
+        return permissions.features_of(self.action)
 
 
 @register

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from paxoskv.internal.interpreter import module_command
+from paxoskv.internal.python_command import module_command
 from paxoskv.node.config import settings
 
 Build = tuple[str, ...]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import ip_address
 
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 
 _PORT_MAX = 65_535
 _HOST_CHARS_MAX = 253

@@ -14,9 +14,9 @@ from msgspec import Meta
 from msgspec.msgpack import Decoder
 from msgspec.structs import astuple
 
-from paxoskv.internal.packing import pack
-from paxoskv.internal.untrusted import Fields
-from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.internal.msgpack_encoder import pack
+from paxoskv.internal.untrusted_input import Fields
+from paxoskv.net.field_validation import NUMBER_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.paxos import ballot
 from paxoskv.paxos.messages import (

@@ -13,7 +13,7 @@ from hashlib import scrypt
 _EASY = b"\x01"
 """The cost of earlier versions, which cannot check any other."""
 _HARD = b"\x02"
-"""Also known to `paxoskv.kv.rights`: such verifiers may enter the log only if all members can check them."""
+"""Also known to `paxoskv.kv.permissions`: such verifiers may enter the log only if all members can check them."""
 _PASSES = {_EASY: 1, _HARD: 3}
 """scrypt's p, which costs time but no memory. OWASP rates N=2^15, p=3 as equal to N=2^17, p=1, which would take
 128 MiB for each login.

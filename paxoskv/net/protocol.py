@@ -92,7 +92,7 @@ Answers come in any order. The first item is the request's number, and the secon
                                                            {, takes_hard      1 if all members know such verifiers
                                                            {, [role, ...]}}]  those that may take backups
     FOLLOW  [number, OK, ballot, revision, slot, [key_count, ...]]        0 if the lease is gone, or not the user's
-    HOLDERS [number, OK, ballot, revision, slot, [line, ...], resume]     line: see `paxoskv.kv.holder_info`
+    HOLDERS [number, OK, ballot, revision, slot, [line, ...], resume]     line: see `paxoskv.kv.lock_holders`
     JOBS    [number, OK, ballot, revision, slot, [name, ...], resume]
     any     [number, status, message, retry_after_ms {, more}]            status: one of the errors below
 
@@ -106,8 +106,9 @@ A range comes in pages, each read at one `revision`. count: how many keys the pa
 else the bound of the next page: `start` of an ascending range, `end` of a descending one. If later pages are requested
 with the `revision` of the first, all pages show one state. An empty page need not be the last.
 age_ms: in modes STALE and AT_LEAST, how long ago the node last knew all that was committed, or nil if it never did.
-A backup is a state of `paxoskv.kv.snapshot` in the format of `paxoskv.storage.pieces`, and is requested in order. The
-node discards it after its last byte, or after a minute without a request. Other nodes do not have it.
+A backup is a state of `paxoskv.kv.snapshots.snapshot` in the format of `paxoskv.storage.checkpoint_framing`, and is
+requested in order. The node discards it after its last byte, or after a minute without a request. Other nodes do not
+have it.
 remaining_ms: an estimate: the remaining log time, less the time that has passed at this node since.
 more: with COMPACTED, the oldest readable revision (watches begin after it). With FUTURE_REVISION, the current one.
 
@@ -138,8 +139,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.internal.packing import pack
-from paxoskv.internal.untrusted import Fields, unpack
+from paxoskv.internal.msgpack_encoder import pack
+from paxoskv.internal.untrusted_input import Fields, unpack
 
 MAGIC = "paxoskv"
 PROTOCOL = 1
@@ -148,7 +149,7 @@ BUNDLES = "bundles"
 COLUMNS = "columns"
 """The feature by which a client announces that it reads pages of ranges as columns."""
 CRC_PIECES = "crc pieces"
-"""The feature by which a client announces that the copy for a backup may use CRC-32; see `paxoskv.storage.pieces`."""
+"""The feature by which a client announces that the copy for a backup may use CRC-32; see `checkpoint_framing`."""
 HOLDING = "holding"
 """The feature by which a node announces that it knows FOLLOW, HOLDERS, and the commands ACQUIRE and RELEASE."""
 TOKENS = "tokens"
@@ -231,15 +232,15 @@ events are rebuilt, unless the watch needs their previous records.
 
 BLOCKERS = 1 << 7
 """An option of a RANGE of a line. The node may leave out the keys that the waiter created at `created_max` does not
-need: see `paxoskv.kv.line_orders`."""
+need: see `paxoskv.kv.state.wait_queue_index`."""
 LINE_SHIFT = 8
-"""The options of a RANGE may hold a kind of line above this many bits: 1 for the first of `paxoskv.kv.lines.KINDS`.
+"""The options of a RANGE may hold a kind of line above this many bits: 1 for the first of `kv.wait_queues.KINDS`.
 
 The range is then the interval of a name, or its rest. The node skips all current keys but those of that line and of
 etcd's waiters. A node of version 0.2 answers BAD_REQUEST.
 """
 ORDER_SHIFT = 16
-"""The options of a RANGE hold its order (BY_KEY...) above this many bits. See `Page` in `paxoskv.kv.queries`."""
+"""The options of a RANGE hold its order (BY_KEY...) above this many bits. See `Page` in `kv.state.range_queries`."""
 
 OK = 0
 BAD_REQUEST = 1

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from paxoskv.internal.sockets import STUCK_S, StallTimer
-from paxoskv.net.short_reads import READ_BYTES
+from paxoskv.net.tls_read_size import READ_BYTES
 
 PIECE_BYTES = 96 << 10
 """The most that is encrypted at a time. A connection keeps about this much, and smaller pieces cost more time."""

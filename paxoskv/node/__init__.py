@@ -10,30 +10,31 @@ The path of `paxoskv put`, by file below paxoskv/:
 2. client/transport/session.py: `Writer.write` gives the write a session and a sequence number, so that a retry cannot
    run twice. Opening and closing the session are writes too, which take steps 3 to 12 like the put. One `paxoskv put`
    is therefore three replicated writes. A program that keeps its client open reuses the session.
-3. client/transport/channel.py: `Channel.perform` sends the request, and sends it again after a failure. `FrameStream`
-   in net/stream.py writes and reads the frames at both ends of this connection, and of those between nodes.
+3. client/transport/request_multiplexer.py: `Channel.perform` sends the request, and sends it again after a failure.
+   `FrameStream` in net/stream.py writes and reads the frames at both ends of this connection, and of those between
+   nodes.
 4. node/client_port/clients.py: `ClientStream.on_payload` decodes the frame. `NodeApi.prepare_write` in node/api.py
    validates the command and checks its permissions.
-5. node/keys/routing.py: `Router.route` passes it to the leader, which is usually this node.
+5. node/keys/write_routing.py: `Router.route` passes it to the leader, which is usually this node.
 6. node/keys/proposals.py: `Proposals.submit` queues it, and `Proposals._flush` makes a batch for the next slot of the
    log.
 7. node/replication/engine.py: `Engine.propose` calls the core, which is `Replica` in paxos/replica.py.
    `Replica.propose` has `Leader.propose` in paxos/leader.py make an Accept, the message that asks for votes. The core
    does no I/O. It returns what to send and to save, and `Engine._carry_out` does that.
-8. node/peers/mesh.py: `Mesh.send` gives the Accept to the link to each follower. `PeerLink.send_bulk` in net/link.py
-   passes it to `Lane.send` in net/flow.py, which sends only as fast as the follower reads. On the follower, it passes
-   through `Inbound.on_payload` in node/peers/inbound.py, `Mesh.on_payload`, `Mesh._deliver` and `Engine.on_message` to
-   `Replica.on_message`. The leader's own copy needs no network: `Replica` inherits `_vote_for_own` from `Roles` in
-   paxos/roles.py.
+8. node/peers/mesh.py: `Mesh.send` gives the Accept to the link to each follower. `PeerLink.send_bulk` in
+   net/peer_link.py passes it to `Lane.send` in net/flow_control.py, which sends only as fast as the follower reads. On
+   the follower, it passes through `Inbound.on_payload` in node/peers/inbound.py, `Mesh.on_payload`, `Mesh._deliver` and
+   `Engine.on_message` to `Replica.on_message`. The leader's own copy needs no network: `Replica` inherits
+   `_vote_for_own` from `Roles` in paxos/roles.py.
 9. paxos/acceptor.py: on every node, `Acceptor.on_accept` votes. `JournalWriter.submit` in storage/writer.py queues the
    vote. The writer's own task, `_write_all`, passes it to `Journal.write` in storage/journal.py, whose `_save_votes`
-   commits it to SQLite. The commit syncs the disk, because storage/connection.py sets `synchronous=FULL`.
+   commits it to SQLite. The commit syncs the disk, because storage/sqlite_connection.py sets `synchronous=FULL`.
 10. The writer then calls `Engine.on_written`, which node/server.py has given it. That sends the vote, now durable, to
     the leader, as in step 8 but without waiting in the `Lane`. `Replica._on_accepted` has `Leader.on_accepted` count
     it. With the votes of a quorum, the slot is chosen, and `Learner.choose_next` in paxos/learner.py adds it to what
     the core returns.
-11. `Engine._carry_out` finds the chosen slot there, and calls `Engine._apply`. `Machine.apply` in kv/machine.py then
-    changes the key in memory and returns the reply.
+11. `Engine._carry_out` finds the chosen slot there, and calls `Engine._apply`. `Machine.apply` in kv/state_machine.py
+    then changes the key in memory and returns the reply.
 12. node/service.py: `Service.on_applied` gets the reply from the engine, and `Proposals.on_applied` sends it with
     `ClientStream.answer`. In the client, `Connection.on_payload` decodes the answer, and `Channel.on_checked` wakes the
     call that waits for it. A `Connection` is a `FrameStream`.
@@ -44,7 +45,7 @@ The path of `paxoskv get`, which never touches the disk:
 
 1. cli/data/keys.py: `get_command` calls `KeyCalls.get`, which goes straight to `Channel.perform`.
 2. `ClientStream.on_payload` passes the request to `ReadRequests.get` in node/client_port/reads.py.
-3. node/keys/read_gates.py: `ReadGate.submit` holds the read, and asks the core through `Engine.read`.
+3. node/keys/read_barriers.py: `ReadGate.submit` holds the read, and asks the core through `Engine.read`.
 4. paxos/reads.py: `LeaderReads` confirms with a round of heartbeats that no other node has become the leader.
 5. `ReadGate.on_reads` releases the read. `ReadRequests.serve_get` looks the key up in memory, and sends the answer.
 
@@ -57,8 +58,8 @@ Each line imports only lines below it:
 - `server`: builds the parts and connects them.
 - `client_port`: connections and requests of our own clients.
 - `api`: the interface that all ports use, with `admin` (for administrators) and `metrics`.
-- `reader` (when a read runs), `holder_lookup` (of locks), `jobs`, `followers` (of leases), `browsing` (folders) and
-  `view` (what a caller may read): the reads of that interface.
+- `read_executor` (when a read runs), `lock_holder_lookup`, `job_lookup`, `lease_notifications`, `ls_and_history`
+  (folders) and `read_view` (what a caller may read): the reads of that interface.
 - `service`: the parts behind it.
 - `status`: what a node reports about itself.
 - `access`: logins and the audit log.
@@ -69,7 +70,8 @@ Each line imports only lines below it:
 - `peers`: the connections between nodes.
 - `config`: loads and checks the settings, which `config_fields` lists.
 - `runtime`: tasks, timers, logs, ports and certificates.
-- `settings` (how a setting is parsed), `features` (what a version supports) and `answers` (callers and refusals).
+- `settings` (how a setting is parsed), `features` (what a version supports) and `callers_and_replies` (callers and
+  refusals).
 """
 
 from __future__ import annotations

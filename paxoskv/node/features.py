@@ -1,13 +1,13 @@
 """The optional features that a node announces in its hello (P35). A name is never reused.
 
-The features of commands are in `paxoskv.kv.gate`.
+The features of commands are in `paxoskv.kv.validation`.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from paxoskv.kv import gate
+from paxoskv.kv import validation
 from paxoskv.net.protocol import BUNDLES
 
 RESUME: Final = "resume"
@@ -21,7 +21,7 @@ TRANSFER: Final = "transfer"
 DIGESTS: Final = "digests"
 """The node receives digests, and can be asked for a checkpoint."""
 REPLIES_APART: Final = "replies apart"
-"""The node reads checkpoints in the current form; see `paxoskv.kv.snapshot`. A peer may ask for the checkpoint on disk,
+"""The node reads checkpoints in the current form; see `kv.snapshots`. A peer may ask for the checkpoint on disk,
 so the older form is written until all members have announced this."""
 FULL_DISKS: Final = "full disks"
 """The node, as a leader, can be told that a disk takes no votes."""
@@ -42,7 +42,7 @@ ABILITY: Final = "ability"
 RELEASE: Final = "release 0.9"
 """Nothing waits for this. Nodes notice an upgrade by a change of features, and a release may add no other."""
 
-FEATURES = gate.FEATURES | {
+FEATURES = validation.FEATURES | {
     RELEASE,
     ABILITY,
     QUICK_LINKS,

@@ -16,14 +16,14 @@ from typing import Any, NamedTuple
 from paxoskv.internal.histogram import Histogram
 from paxoskv.kv.jobs import State
 from paxoskv.net import protocol
-from paxoskv.net.link import PeerLink
-from paxoskv.node import jobs
+from paxoskv.net.peer_link import PeerLink
+from paxoskv.node import job_lookup
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
-from paxoskv.node.runtime.credentials import Credentials
+from paxoskv.node.runtime.certificate_reload import Credentials
 from paxoskv.node.service import Service
 from paxoskv.node.state.checkpointer import Checkpointer
-from paxoskv.node.status.recent import ActivitySamples, Footprint, footprint
+from paxoskv.node.status.activity_samples import ActivitySamples, Footprint, footprint
 from paxoskv.storage.writer import JournalWriter
 
 COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
@@ -61,7 +61,7 @@ class Metrics:
     async def count_jobs(self) -> Mapping[State, int]:
         """Return how many jobs are in each state."""
         if time.monotonic() >= self.recount_s:
-            self.job_counts = await self.service.scheduler.scans.run(jobs.count(self.service.engine.machine))
+            self.job_counts = await self.service.scheduler.scans.run(job_lookup.count(self.service.engine.machine))
             self.recount_s = time.monotonic() + sum(self.job_counts.values()) // COUNTED_JOBS_PER_S
         return self.job_counts
 

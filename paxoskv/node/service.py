@@ -6,22 +6,22 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
-from paxoskv.internal import backlog
-from paxoskv.internal.scheduler import LoopScheduler
+from paxoskv.internal import memory_budget
+from paxoskv.internal.time_budget import LoopScheduler
 from paxoskv.kv.replies import Reply
 from paxoskv.node.access.audit import Audit, RightsAudit
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.forwards import CommitNotices, Forwards
 from paxoskv.node.keys.proposals import Proposals
-from paxoskv.node.keys.read_gates import ReadGate, RevisionWaits
+from paxoskv.node.keys.read_barriers import ReadGate, RevisionWaits
 from paxoskv.node.keys.reads import Reads
 from paxoskv.node.keys.revision_times import Timekeeper
-from paxoskv.node.keys.routing import Router
 from paxoskv.node.keys.watches import Watches
+from paxoskv.node.keys.write_forwarding import CommitNotices, Forwards
+from paxoskv.node.keys.write_routing import Router
 from paxoskv.node.members.leader_transfer import Transfers
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.replication.freshness import Freshness
+from paxoskv.node.replication.staleness import Freshness
 from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.node.status.report import Counts, Status
 from paxoskv.paxos.ballot import NodeId, Slot
@@ -58,7 +58,7 @@ class Service:
         self.freshness = Freshness(engine, mesh)
         self._trail = RightsAudit(engine.machine, self.freshness.age_ms)
         self.transfers = Transfers(engine, mesh, clock)
-        self.backlog = backlog.of_node(config.kv_limits.quota_bytes)
+        self.backlog = memory_budget.of_node(config.kv_limits.quota_bytes)
         self.watches = Watches(config, engine.machine, self.freshness, scheduler, self.backlog, self.audit.denied_watch)
         self.reads = Reads(engine, self.gate, self.waits, scheduler.scans)
         self.timekeeper = Timekeeper(engine, self.freshness)

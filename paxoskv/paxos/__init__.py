@@ -8,11 +8,11 @@ Where to start reading: `messages`, `replica` (handles each message), `roles` (s
 leader), `state` (the parts of a replica), `effects`.
 
 - Paxos: `acceptor` (promises and votes), `candidate` (phase 1), `leader` (phase 2), `learner` (chosen values).
-- Leadership: `election` (the pre-vote), `connectivity`, `ability` (who should lead beside bad disks), `older_peers`,
-  `transfer`.
+- Leadership: `election` (the pre-vote), `connectivity`, `leader_eligibility` (who should lead beside bad disks),
+  `older_peers`, `leadership_transfer`.
 - Reads: `reads` (the read index, confirmed by a quorum), `lease` (answered locally).
-- Faults: `repairer` (of damaged records), `disk` (detects a stalled disk), `stalls` (pauses of this node),
-  `plausibility` (rejects impossible messages).
+- Faults: `record_repair` (of damaged records), `disk_health` (detects a stalled disk), `process_pauses` (pauses of this
+  node), `message_validation` (rejects impossible messages).
 - Shared types: `ballot`, `log`, `quorum`, `configurations` (the members for each slot), `settings`, `timing`.
 
 The invariants follow. docs/rules.md lists every code that a comment cites.

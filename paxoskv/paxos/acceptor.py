@@ -14,6 +14,7 @@ from itertools import islice
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, NodeId, Slot, Vote
 from paxoskv.paxos.effects import Effects, Load, SavePromise, SaveVote
 from paxoskv.paxos.log import Log
+from paxoskv.paxos.message_validation import Implausible
 from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
@@ -26,7 +27,6 @@ from paxoskv.paxos.messages import (
     Rejected,
     ValueNeeded,
 )
-from paxoskv.paxos.plausibility import Implausible
 
 PART_BYTES_MAX = 1 << 20
 """Bytes of values in one Promise or Learn message. Larger answers are split to stay below the frame limit (P32)."""

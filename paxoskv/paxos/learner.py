@@ -9,8 +9,8 @@ from paxoskv.paxos.acceptor import PART_BYTES_MAX
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot, Vote
 from paxoskv.paxos.effects import Effects, Load, SaveVote
 from paxoskv.paxos.log import Log
+from paxoskv.paxos.message_validation import Implausible
 from paxoskv.paxos.messages import CatchUp, Envelope, Learn
-from paxoskv.paxos.plausibility import Implausible
 from paxoskv.paxos.timing import Timing
 
 TOLD_MAX = 8

@@ -12,8 +12,8 @@ ended. The hold began no earlier than the round, so the lease had ended too. The
 because its promise ends the leadership at once. Values of lower ballots are behind the barrier of the leadership (P23).
 An Accept needs no hold, because its ballot already has the promises of a quorum.
 
-A leader that transfers leadership announces that it gives up its lease (`paxos.transfer`), which ends the holds early.
-A leader that campaigns again under a higher ballot does the same.
+A leader that transfers leadership announces that it gives up its lease (`paxos.leadership_transfer`), which ends the
+holds early. A leader that campaigns again under a higher ballot does the same.
 
 Members may change meanwhile (P17). No node proposes to the next members before it knows that the last slot of the
 current ones is chosen. There are three cases for the ballot of that choice. It cannot be above the leader's, as shown.

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container
 
-from paxoskv.paxos.ability import LeaderEligibility
 from paxoskv.paxos.ballot import Ballot, NodeId
 from paxoskv.paxos.connectivity import Connectivity
+from paxoskv.paxos.leader_eligibility import LeaderEligibility
 from paxoskv.paxos.messages import DiskState, Eligibility, Envelope, NoDiskSpace
 
 FULL_REPORT = Eligibility(DiskState(is_full=True), able=())

@@ -16,6 +16,7 @@ from random import Random
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Value
 from paxoskv.paxos.configurations import Configurations
 from paxoskv.paxos.effects import Effects, SaveCompaction
+from paxoskv.paxos.leadership_transfer import Transfer
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import (
     Accept,
@@ -45,7 +46,6 @@ from paxoskv.paxos.messages import (
 from paxoskv.paxos.older_peers import FULL_REPORT
 from paxoskv.paxos.roles import Roles
 from paxoskv.paxos.settings import Role, Settings
-from paxoskv.paxos.transfer import Transfer
 
 __all__ = ["Replica", "Role", "Settings"]
 

@@ -12,9 +12,10 @@ from collections.abc import Iterable
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, NodeId, Slot, Vote
 from paxoskv.paxos.candidate import Candidate
 from paxoskv.paxos.configurations import Configuration
-from paxoskv.paxos.disk import SYNCS_MAX
+from paxoskv.paxos.disk_health import SYNCS_MAX
 from paxoskv.paxos.effects import RESIGNED, Effects
 from paxoskv.paxos.leader import Leader
+from paxoskv.paxos.leadership_transfer import Transfer
 from paxoskv.paxos.lease import LeaderLease
 from paxoskv.paxos.messages import (
     Accept,
@@ -29,7 +30,6 @@ from paxoskv.paxos.messages import (
 from paxoskv.paxos.reads import Group, LeaderReads
 from paxoskv.paxos.settings import Role
 from paxoskv.paxos.state import State
-from paxoskv.paxos.transfer import Transfer
 
 
 class Roles(State):

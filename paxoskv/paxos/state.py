@@ -4,28 +4,28 @@ from __future__ import annotations
 
 from random import Random
 
-from paxoskv.paxos.ability import LeaderEligibility
 from paxoskv.paxos.acceptor import Acceptor
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot
 from paxoskv.paxos.candidate import Candidate
 from paxoskv.paxos.configurations import Configuration, Configurations
 from paxoskv.paxos.connectivity import Connectivity
-from paxoskv.paxos.disk import DiskProgress
+from paxoskv.paxos.disk_health import DiskProgress
 from paxoskv.paxos.election import Election
 from paxoskv.paxos.leader import Leader
+from paxoskv.paxos.leader_eligibility import LeaderEligibility
+from paxoskv.paxos.leadership_transfer import Transfer
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.lease import Hold, LeaderLease
 from paxoskv.paxos.log import Log
+from paxoskv.paxos.message_validation import MessageValidator
 from paxoskv.paxos.messages import DiskState, Eligibility
 from paxoskv.paxos.older_peers import OlderPeers
-from paxoskv.paxos.plausibility import MessageValidator
+from paxoskv.paxos.process_pauses import Stalls
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, Group, LeaderReads
-from paxoskv.paxos.repairer import Repairer
+from paxoskv.paxos.record_repair import Repairer
 from paxoskv.paxos.settings import Role, Settings
-from paxoskv.paxos.stalls import Stalls
 from paxoskv.paxos.timing import LONG_LINK_S
-from paxoskv.paxos.transfer import Transfer
 
 
 class State:

@@ -34,11 +34,13 @@ recreates a lost journal (P3).
 
 Where to start reading: `journal` (the interface) and `writer` (the only task that writes).
 
-- Below them: `connection` (SQLite settings and errors), `records` (tables and checksums), `peer_table` (what is known
-  of peers), `wal` (the format of SQLite's log), `hashing`, `errors` (classified by remedy).
-- Startup, in order: `lockfile`, `directory` (and quarantine), `precheck` (before SQLite opens the files), `creation`,
-  `clean_stop` (recognizes a log from another copy), `identity`, `recovery` and `scan` (reading and verifying).
-- While running: `inspection` (rereading), `files` (reserved space, vanished files).
-- Checkpoints: `checkpoints`, `pieces`, `folder`.
-- Damaged disks: `salvage` (reads what remains), `sectors` (finds unreadable parts), `scratch` (room for copies).
+- Below them: `sqlite_connection` (SQLite settings and errors), `records` (tables and checksums), `peer_table` (what is
+  known of peers), `wal` (the format of SQLite's log), `hashing`, `errors` (classified by remedy).
+- Startup, in order: `lockfile`, `data_directory` (and quarantine), `startup_checks` (before SQLite opens the files),
+  `journal_creation`, `clean_stop` (recognizes a log from another copy), `identity`, `recovery` and `vote_scan` (reading
+  and verifying).
+- While running: `scrubbing` (rereading), `files` (reserved space, vanished files).
+- Checkpoints: `checkpoints`, `checkpoint_framing`, `async_files`.
+- Damaged disks: `salvage` (reads what remains), `bad_sectors` (finds unreadable parts), `temp_directory` (room for
+  copies).
 """

@@ -7,8 +7,8 @@
     directory/checkpoint.copy        being written for export; removed at startup
     directory/checkpoint.wrong       says why the state in the other files differs from the cluster's
 
-A file is a stream of pieces (see `paxoskv.storage.pieces`), whose contents this module does not interpret. A file does
-not depend on the node: it is valid on every member of its cluster, and on no member of another.
+A file is a stream of pieces (see `paxoskv.storage.checkpoint_framing`), whose contents this module does not interpret.
+A file does not depend on the node: it is valid on every member of its cluster, and on no member of another.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from typing import TypeVar
 from zlib_ng.zlib_ng import crc32
 
 from paxoskv.paxos.ballot import Slot
+from paxoskv.storage.async_files import Folder, HeldFile, Unreadable
+from paxoskv.storage.checkpoint_framing import HEAD_BYTES, Framer, Head, LargePiece, PiecesDamaged, Unframer, head_of
 from paxoskv.storage.errors import DiskFull
-from paxoskv.storage.folder import Folder, HeldFile, Unreadable
-from paxoskv.storage.pieces import HEAD_BYTES, Framer, Head, LargePiece, PiecesDamaged, Unframer, head_of
 
 NEWEST, OLDER = "checkpoint", "checkpoint.old"
 DRAFT, FETCHED, COPY = "checkpoint.new", "checkpoint.fetched", "checkpoint.copy"

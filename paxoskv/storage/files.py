@@ -8,10 +8,10 @@ import logging
 import os
 from pathlib import Path
 
-from paxoskv.storage.connection import translated_os
-from paxoskv.storage.directory import FILE_MODE, drop_cache, flush, sync
+from paxoskv.storage.data_directory import FILE_MODE, drop_cache, flush, sync
 from paxoskv.storage.errors import JournalCorrupt
-from paxoskv.storage.precheck import JOURNAL_NAME, WAL_NAME
+from paxoskv.storage.sqlite_connection import translated_os
+from paxoskv.storage.startup_checks import JOURNAL_NAME, WAL_NAME
 
 BALLAST_NAME = "journal.ballast"
 _BLOCK_BYTES = 512

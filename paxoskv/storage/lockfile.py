@@ -7,7 +7,7 @@ import os
 import time
 from pathlib import Path
 
-from paxoskv.storage.directory import FILE_MODE, is_full, make_directory, usable
+from paxoskv.storage.data_directory import FILE_MODE, is_full, make_directory, usable
 from paxoskv.storage.errors import DirectoryInUse
 
 LOCK_NAME = "lock"

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Mapping
 from itertools import chain
 
-from paxoskv.storage.connection import Connection, rows_max
 from paxoskv.storage.records import (
     DROP_PEER,
     PEER_COLUMNS,
@@ -16,6 +15,7 @@ from paxoskv.storage.records import (
     encode_peer,
     insert_rows,
 )
+from paxoskv.storage.sqlite_connection import Connection, rows_max
 
 
 class PeerTable:

@@ -9,7 +9,6 @@ from pathlib import Path
 
 from paxoskv.paxos.ballot import NO_BALLOT, Slot, Vote
 from paxoskv.storage.checkpoints import NEWEST
-from paxoskv.storage.connection import Connection, corrupt
 from paxoskv.storage.errors import VoteDamaged, WrongIdentity
 from paxoskv.storage.identity import FORMAT_WHOLE, Identity, check_identity, decode_identity
 from paxoskv.storage.records import (
@@ -26,7 +25,8 @@ from paxoskv.storage.records import (
     decode_promise,
     decode_vote,
 )
-from paxoskv.storage.scan import Recovered, Scan, SlotUnknown
+from paxoskv.storage.sqlite_connection import Connection, corrupt
+from paxoskv.storage.vote_scan import Recovered, Scan, SlotUnknown
 
 CHUNK_BYTES_MAX = 1 << 20
 ROWS_MAX = 256

@@ -17,17 +17,7 @@ from typing import Self, TypeVar
 
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot
 from paxoskv.storage.clean_stop import Origin
-from paxoskv.storage.connection import existing_uri
 from paxoskv.storage.errors import JournalCorrupt
-from paxoskv.storage.precheck import (
-    JOURNAL_NAME,
-    MARK_NAME,
-    PAGE_BYTES,
-    WAL_NAME,
-    can_replace_log,
-    find_leftovers,
-    has_lost_log,
-)
 from paxoskv.storage.records import (
     VOTE_COLUMNS,
     Row,
@@ -36,6 +26,16 @@ from paxoskv.storage.records import (
     decode_compaction,
     decode_promise,
     decode_vote,
+)
+from paxoskv.storage.sqlite_connection import existing_uri
+from paxoskv.storage.startup_checks import (
+    JOURNAL_NAME,
+    MARK_NAME,
+    PAGE_BYTES,
+    WAL_NAME,
+    can_replace_log,
+    find_leftovers,
+    has_lost_log,
 )
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 

@@ -18,9 +18,10 @@ The client never reads ahead of an iteration. Its thread renews all leases, so i
 and generators run on the caller's thread, and the checks of settings on one of their own. With gevent, the loop still
 has a real thread, and a call blocks only its own greenlet.
 
-Where to start reading: `client` (connecting), `opening` (when that happens), `store`, `recipes` and `mirrors` (one line
-per call), `facade` (wraps coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with
-its own node), `scheduler` and `jobs` (threads for their work), `parking` (daemon threads at the exit).
+Where to start reading: `client` (connecting), `lazy_connect` (when that happens), `store`, `recipes` and `mirrors` (one
+line per call), `facade` (wraps coroutines), `loop_thread` (the loop, and cleanup after an interrupt), `embedded` (a
+client with its own node), `scheduler` and `jobs` (threads for their work), `daemon_thread_exit` (daemon threads at the
+exit).
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from paxoskv.client.client import REDIRECTIONS
 from paxoskv.sync.client import Client
-from paxoskv.sync.thread import Link
+from paxoskv.sync.loop_thread import Link
 
 if TYPE_CHECKING:
     from paxoskv.embedded import client as aio

@@ -22,9 +22,9 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
-from paxoskv.client.threads import RealLock
+from paxoskv.client.native_threads import RealLock
 from paxoskv.errors import PaxoskvError
-from paxoskv.sync.thread import Acquisition, Link, LoopThread, left
+from paxoskv.sync.loop_thread import Acquisition, Link, LoopThread, left
 
 A = TypeVar("A")
 A_co = TypeVar("A_co", covariant=True)

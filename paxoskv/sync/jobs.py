@@ -14,14 +14,14 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from paxoskv.client import Store, access, host
-from paxoskv.client.caller import acting_holder
+from paxoskv.client import Store, process_hooks, recipe_support
+from paxoskv.client.caller_identity import acting_holder
+from paxoskv.client.native_threads import is_main_thread, patched_eventlet, patched_gevent
 from paxoskv.client.recipes.timetable import Timetable
 from paxoskv.client.recipes.work import Ending, Work, call_blocking, outwait
-from paxoskv.client.threads import is_main_thread, patched_eventlet, patched_gevent
 from paxoskv.errors import OutcomeUnknown
-from paxoskv.sync.parking import staying_awake
-from paxoskv.sync.thread import Link, LoopThread
+from paxoskv.sync.daemon_thread_exit import staying_awake
+from paxoskv.sync.loop_thread import Link, LoopThread
 
 T = TypeVar("T")
 
@@ -52,7 +52,7 @@ def _is_from_signal(error: BaseException) -> bool:
 
 async def wait_for_ending(kv: Store, ending: asyncio.Future[Ending]) -> Ending:
     """Wait for work in another thread. Give up once the client is closed, because its loop has to end."""
-    await outwait(ending, partial(access.why_closed, kv))
+    await outwait(ending, partial(recipe_support.why_closed, kv))
     return ending.result() if ending.done() else Ending(asyncio.CancelledError(), was_cut_short=True)
 
 
@@ -136,8 +136,8 @@ KEPT: dict[Timetable, Kept] = {}
 def stop_at_exit(timetable: Timetable, kept: Kept) -> None:
     """Stop a timetable before the pools and the exit handlers that exist by now, which its work may need."""
     KEPT[timetable] = kept
-    host.before_pools_close(on_main_thread_end)
-    host.before_exit_handlers(stop_jobs)
+    process_hooks.before_pools_close(on_main_thread_end)
+    process_hooks.before_exit_handlers(stop_jobs)
 
 
 def on_main_thread_end() -> None:
@@ -168,7 +168,9 @@ def deferred(stop: Callable[[], object]) -> bool:
     ):
         return False
     stopping, pid = gevent.spawn(stop), os.getpid()
-    host.after_exit_handlers(lambda: stopping.join() if os.getpid() == pid else None)  # Else the exit cuts it off.
+    process_hooks.after_exit_handlers(
+        lambda: stopping.join() if os.getpid() == pid else None
+    )  # Else the exit cuts it off.
     return True
 
 

@@ -13,9 +13,9 @@ from paxoskv.client.codecs import Codec
 from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
 from paxoskv.errors import PaxoskvError, Unavailable
 from paxoskv.sync.facade import Attribute, Bound, Part, entering, items_of, leaving
-from paxoskv.sync.opening import OpensOnUse
+from paxoskv.sync.lazy_connect import OpensOnUse
+from paxoskv.sync.loop_thread import Acquisition, Link, left
 from paxoskv.sync.store import Store, TypedStore, asyncio_store
-from paxoskv.sync.thread import Acquisition, Link, left
 
 T = TypeVar("T")
 

@@ -13,16 +13,17 @@ from typing import Generic, Self, TypeVar
 
 from paxoskv import client as aio
 from paxoskv.client.calls.base import Text
+from paxoskv.client.native_threads import RealLock
 from paxoskv.client.ops import Compare
-from paxoskv.client.recipes.attempts import Outcome, outcome_of
-from paxoskv.client.recipes.holders import Holders
+from paxoskv.client.recipes.job_attempts import Outcome, outcome_of
+from paxoskv.client.recipes.lock_ownership import Holders
 from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
 from paxoskv.client.recipes.periodic_job import function_of, has_run
 from paxoskv.client.recipes.timetable import STOP_S
 from paxoskv.client.recipes.work import Work, call_blocking, check_work, through_run
-from paxoskv.client.threads import RealLock
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
+from paxoskv.sync.daemon_thread_exit import staying_awake
 from paxoskv.sync.facade import (
     Attribute,
     Bound,
@@ -37,10 +38,9 @@ from paxoskv.sync.facade import (
     making,
 )
 from paxoskv.sync.jobs import KEPT, Kept, LentThread, stop_at_exit
+from paxoskv.sync.loop_thread import Acquisition, LoopThread, left
 from paxoskv.sync.mirrors import Cache as Cache  # a released import path
-from paxoskv.sync.parking import staying_awake
 from paxoskv.sync.store import Lost, Store, asyncio_store
-from paxoskv.sync.thread import Acquisition, LoopThread, left
 
 H_co = TypeVar("H_co", bound=AioHolding, covariant=True)
 

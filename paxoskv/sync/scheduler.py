@@ -9,15 +9,15 @@ from functools import partial
 from typing import Self
 
 from paxoskv import client as aio
-from paxoskv.client import host
+from paxoskv.client import process_hooks
 from paxoskv.client.calls.base import Text
 from paxoskv.client.logs import Log
+from paxoskv.client.native_threads import Start, in_thread, start_real_thread, start_thread, work_starter
 from paxoskv.client.recipes.timetable import STOP_S, Timetable
 from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_of, followed_by
-from paxoskv.client.threads import Start, in_thread, start_real_thread, start_thread, work_starter
+from paxoskv.sync.daemon_thread_exit import staying_awake
 from paxoskv.sync.facade import Part, direct
 from paxoskv.sync.jobs import KEPT, Kept, deferred, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
-from paxoskv.sync.parking import staying_awake
 from paxoskv.sync.recipes import Holding, PeriodicJob
 from paxoskv.sync.store import Store, asyncio_store
 
@@ -50,7 +50,7 @@ class _WithThreads(aio.Scheduler):
 
     def _run(self, work: Work, start: Start) -> Ending:
         """Call work. If a signal handler ends its greenlet, end the process too, as that would in a view."""
-        with host.kept_from_children():
+        with process_hooks.kept_from_children():
             error, is_from_signal, _ = ending = ending_of(work)
         if not (is_from_signal and isinstance(error, KeyboardInterrupt | SystemExit)):
             return ending
@@ -125,9 +125,9 @@ class Scheduler(Part[_WithThreads]):
 
     def start(self) -> None:
         """Keep the schedules in the background, unless it has started. In uWSGI's master, each worker keeps them."""
-        if host.is_before_uwsgi_forks():
+        if process_hooks.is_before_uwsgi_forks():
             self._starts_in_workers = True
-            host.in_uwsgi_workers(lambda: self._start_here() if self._starts_in_workers else None)
+            process_hooks.in_uwsgi_workers(lambda: self._start_here() if self._starts_in_workers else None)
         else:
             self._start_here()
 
@@ -145,7 +145,7 @@ class Scheduler(Part[_WithThreads]):
         """Keep the schedules in the foreground until SIGTERM, Ctrl-C, `stop` or the client's end, and stop."""
         with self, suppress(KeyboardInterrupt):
             loop, timetable = self._running(), self._aio._timetable
-            with host.on_sigterm(partial(loop._loop.call_soon_threadsafe, timetable.begin_stop)):
+            with process_hooks.on_sigterm(partial(loop._loop.call_soon_threadsafe, timetable.begin_stop)):
                 loop.call(timetable.stopping.wait())
 
     def __enter__(self) -> Self:
@@ -165,7 +165,9 @@ class Scheduler(Part[_WithThreads]):
         if self._aio._timetable in KEPT and not self._is_kept():
             self._aio._task = None
         self._aio.start_work = work_starter()
-        host.before_pools_close(on_main_thread_end)  # This imports modules, which the loop's thread must not do.
+        process_hooks.before_pools_close(
+            on_main_thread_end
+        )  # This imports modules, which the loop's thread must not do.
         kept = Kept(loop, self._aio._stop_timeout_s, self._client_link(), self._aio.has_only_real_threads)
         loop.call(self._start(kept))
 

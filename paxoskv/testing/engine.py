@@ -11,9 +11,9 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
-from paxoskv.verification.testbed import changes
+from paxoskv.verification.testbed import member_changes
 from paxoskv.verification.testbed.cluster import Cluster
-from paxoskv.verification.testbed.links.disturbance import CLIENTS, Disturbance
+from paxoskv.verification.testbed.links.link_faults import CLIENTS, Disturbance
 from paxoskv.verification.testbed.links.network import Direction
 from paxoskv.verification.testbed.shim.library import prepare
 
@@ -128,18 +128,18 @@ class ClusterEngine:
 
         Raises: ValueError if the cluster cannot take more nodes; PaxoskvError.
         """
-        return await changes.add(self._cluster, PATIENCE_S)
+        return await member_changes.add(self._cluster, PATIENCE_S)
 
     async def remove(self, node: int) -> None:
         """Remove a node permanently, and wait until its process has exited.
 
         Raises: Unavailable if the cluster would lose its quorum; PaxoskvError.
         """
-        await changes.remove(self._cluster, self._known(node), PATIENCE_S)
+        await member_changes.remove(self._cluster, self._known(node), PATIENCE_S)
 
     async def replace(self, node: int) -> int:
         """Replace a node, which may be dead, and return the number of the new one. Raises: as `add`."""
-        return await changes.add(self._cluster, PATIENCE_S, self._known(node))
+        return await member_changes.add(self._cluster, PATIENCE_S, self._known(node))
 
     # Links and disks
 

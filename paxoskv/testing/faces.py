@@ -11,7 +11,7 @@ from typing import Generic, Protocol, TypeVar
 
 from paxoskv import Client, connect, sync
 from paxoskv.sync.facade import Facade, awaiting, blocking
-from paxoskv.sync.thread import LoopThread
+from paxoskv.sync.loop_thread import LoopThread
 from paxoskv.testing.engine import ClusterEngine
 from paxoskv.testing.single import NodeEngine
 

@@ -19,8 +19,8 @@ from typing import TypeVar
 
 from msgspec import json
 
-from paxoskv.internal.garbage import collect_seldom
-from paxoskv.internal.interpreter import module_command
+from paxoskv.internal.gc_tuning import collect_seldom
+from paxoskv.internal.python_command import module_command
 
 T = TypeVar("T")
 

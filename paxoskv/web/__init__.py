@@ -3,18 +3,18 @@
 The page is read-only until a user logs in. It uses `paxoskv.node.api` like any client, with the same results and
 permissions. An error in this package fails one request, and never stops the node.
 
-Where to start reading: `server` (the port) and `site` (the routes).
+Where to start reading: `server` (the port) and `routes`.
 
-- Access to the node: `allowed_hosts`, `node_view` (this node and the other members), `joining` (the port before the
-  node has joined).
+- Access to the node: `allowed_hosts`, `node_view` (this node and the other members), `health_while_joining` (the port
+  before the node has joined).
 - Monitoring: `health`, `metrics`.
 - The page: `page` (its API), `files` (HTML and scripts).
-- Its reads: `read_requests` (parsing), `reading` (permissions), `history`, `holder_lists`.
-- Formatting: `entries`.
-- Logins and changes: `logins`, `edits`.
+- Its reads: `read_requests` (parsing), `state_reads` (permissions), `history`, `lock_and_lease_lists`.
+- Formatting: `entry_encoding`.
+- Logins and changes: `logins`, `key_edits`.
 
-The port also serves `paxoskv.etcd`: `server` finds the gRPC connections, and `gateway` translates JSON. `websocket`
-and `grpc_over_http1` are further ways to the same `calls`.
+The port also serves `paxoskv.etcd`: `server` finds the gRPC connections, and `etcd_json_gateway` translates JSON.
+`websocket` and `grpc_over_http1` are further ways to the same `etcd_calls`.
 
 aiohttp (`http1`, `connection`) and the site are imported for the first HTTP/1 request.
 """

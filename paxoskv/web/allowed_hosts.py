@@ -13,7 +13,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Collection, Mapping
 
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 
 _ADVICE = "use the node's listen address, or add the name to its http_hosts setting"
 

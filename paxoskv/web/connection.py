@@ -14,9 +14,9 @@ from typing import Any, Protocol, cast
 from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 from aiohttp.http import HttpProcessingError, RawRequestMessage
 
-from paxoskv.internal.backlog import SMALL_BYTES
-from paxoskv.internal.untrusted import prose
-from paxoskv.internal.uploads import UNCOUNTED_BYTES, Uploads
+from paxoskv.internal.memory_budget import SMALL_BYTES
+from paxoskv.internal.untrusted_input import prose
+from paxoskv.internal.upload_budget import UNCOUNTED_BYTES, Uploads
 
 log = logging.getLogger("paxoskv.web.http1")  # Users filter logs by this name.
 

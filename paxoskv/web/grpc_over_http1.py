@@ -15,13 +15,13 @@ from aiohttp.http import HttpProcessingError, StreamWriter
 from paxoskv.etcd.api import ROUTES
 from paxoskv.etcd.methods import Method
 from paxoskv.grpc.http2 import MESSAGE_HEAD
-from paxoskv.grpc.inbox import Inbox
 from paxoskv.grpc.protobuf import Parts
+from paxoskv.grpc.receive_buffer import Inbox
 from paxoskv.grpc.server import MESSAGE_BYTES_MAX
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
 from paxoskv.web.connection import connection_of
-from paxoskv.web.gateway import Gateway, disconnecting
+from paxoskv.web.etcd_calls import STREAMED_BYTES_MAX, HttpCall
+from paxoskv.web.etcd_json_gateway import Gateway, disconnecting
 
 ROUTE = r"/{service:\w+\.[\w.]+}/{call:\w+}"
 _CONTENT_TYPE = "application/grpc"

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from paxoskv.node.answers import Refusal
 from paxoskv.node.api import NodeApi
+from paxoskv.node.callers_and_replies import Refusal
 
 READ_TIMEOUT_S = 0.8
 """Shorter than the default probe timeout of Kubernetes, one second, so that the probe receives the reason."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.internal.scheduler import Steps
+from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.records import LEASE, VALUE
-from paxoskv.node.browsing import KeyChange
-from paxoskv.web.edits import may_change
-from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
-from paxoskv.web.reading import State, Work
+from paxoskv.node.ls_and_history import KeyChange
+from paxoskv.web.entry_encoding import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
+from paxoskv.web.key_edits import may_change
+from paxoskv.web.state_reads import State, Work
 
 CHANGES = 50
 _REVISIONS = 1000

@@ -15,7 +15,7 @@ from paxoskv.grpc.status import Code
 from paxoskv.web import grpc_over_http1
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.connection import MALFORMED, Connection, Host, connection_of
-from paxoskv.web.gateway import failure
+from paxoskv.web.etcd_json_gateway import failure
 
 log = logging.getLogger(__name__)
 

@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from paxoskv.kv.rights import Permissions
-from paxoskv.node.answers import Caller
+from paxoskv.kv.permissions import Permissions
 from paxoskv.node.api import NodeApi, sign, verified
+from paxoskv.node.callers_and_replies import Caller
 
 LOGIN_S = 12 * 3600
 LEASE_MS = LOGIN_S * 1000 + 137

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from ssl import SSLContext
 from typing import Any
 
-from paxoskv.client.admin import advice
-from paxoskv.client.admin.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
+from paxoskv.client.admin import diagnosis
+from paxoskv.client.admin.cluster_status import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
 from paxoskv.client.transport.probe import Destination
 from paxoskv.kv.job_reports import BAD_STATES
 from paxoskv.kv.jobs import State
@@ -83,10 +83,10 @@ def overview(survey: Survey, node: int, jobs: Mapping[State, int] | None = None)
     failure_tolerance: the number of arbitrary voters that can fail now without stopping the cluster, or None if it is
     unknown. failure_tolerance_max: the same if all voters were healthy and connected.
     """
-    found, of_jobs = advice.problems(survey), _job_problems(jobs or {})
+    found, of_jobs = diagnosis.problems(survey), _job_problems(jobs or {})
     return {
         "node": node,
-        "verdict": advice.verdict(survey, found, bool(of_jobs)),
+        "verdict": diagnosis.verdict(survey, found, bool(of_jobs)),
         "summary": _summary(survey),
         "failure_tolerance": survey.failure_tolerance,
         "failure_tolerance_max": survey.failure_tolerance_max,
@@ -97,20 +97,20 @@ def overview(survey: Survey, node: int, jobs: Mapping[State, int] | None = None)
     }
 
 
-def _job_problems(jobs: Mapping[State, int]) -> list[advice.Problem]:
+def _job_problems(jobs: Mapping[State, int]) -> list[diagnosis.Problem]:
     """Return a problem for each bad state of jobs. It names no job, because the overview needs no login."""
     found = []
     for state, count in jobs.items():
         if count and state in BAD_STATES:
             one, several = ("has", "have") if state == "failed" else ("is", "are")
             what = f"1 job {one} {state}" if count == 1 else f"{count:,} jobs {several} {state}"
-            found.append(advice.Problem(advice.WARNING, what, ""))
+            found.append(diagnosis.Problem(diagnosis.WARNING, what, ""))
     return found
 
 
 def _summary(survey: Survey) -> str:
     """Describe the leader, its time in office, the members and the size of the store."""
-    there = [row for row in survey.rows if advice.answers(row)]
+    there = [row for row in survey.rows if diagnosis.answers(row)]
     newest = max(there, key=lambda row: row["applied_slot"])
     leader = survey.leader or survey.stuck_leader
     known_s = [row["leader_for_s"] for row in there if row["leader"] == leader]  # a restarted node reports less
@@ -118,11 +118,11 @@ def _summary(survey: Survey) -> str:
     members = f"{len(there)} of {len(survey.rows)} members answer"
     keys = newest["keys"]
     size = f"{keys:,} {'key' if keys == 1 else 'keys'}, revision {newest['revision']:,}"
-    pair = (advice.pair_of_voters(survey) or "").replace("a", "A", 1)
-    return ". ".join(filter(None, (leads, members, advice.quota_use(survey), size, pair))) + "."
+    pair = (diagnosis.pair_of_voters(survey) or "").replace("a", "A", 1)
+    return ". ".join(filter(None, (leads, members, diagnosis.quota_use(survey), size, pair))) + "."
 
 
-def _member(row: Mapping[str, Any], survey: Survey, found: list[advice.Problem]) -> dict[str, Any]:
+def _member(row: Mapping[str, Any], survey: Survey, found: list[diagnosis.Problem]) -> dict[str, Any]:
     state = _ROLES.get(row["role"], "does not answer")
     if row["role"] == "leader" and row["node"] not in (survey.leader, survey.stuck_leader):
         state = "wrongly believes that it leads"

@@ -7,12 +7,12 @@ from collections.abc import Callable, Mapping
 from heapq import heappush, heappushpop
 from typing import Any
 
-from paxoskv.internal.scheduler import Steps
+from paxoskv.internal.time_budget import Steps
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node.browsing import Sized
-from paxoskv.web import history, holder_lists
-from paxoskv.web.entries import PREVIEW_BYTES, entry, from_id, identity, name, to_id
-from paxoskv.web.reading import ReadRequest, State, Work
+from paxoskv.node.ls_and_history import Sized
+from paxoskv.web import history, lock_and_lease_lists
+from paxoskv.web.entry_encoding import PREVIEW_BYTES, entry, from_id, identity, name, to_id
+from paxoskv.web.state_reads import ReadRequest, State, Work
 
 TEXT_CHARS_MAX = 1024
 _NUMBER = re.compile(r"[0-9]{1,20}")
@@ -55,10 +55,14 @@ READS: Mapping[str, Callable[[Query], ReadRequest]] = {
     "value": lambda query: _about(query, lambda key: history.value(key, _number(query, "revision"))),
     "history": lambda query: _about(query, lambda key: history.changes(key, _number(query, "before"))),
     "recent": lambda query: _below(query, history.recent),
-    "leases": lambda query: ReadRequest(b"", b"", holder_lists.leases(_number(query, "after")), is_for_admins=True),
-    "jobs": lambda query: _below(query, lambda prefix: holder_lists.jobs(prefix, key_in(query, "after"), _text(query))),
+    "leases": lambda query: ReadRequest(
+        b"", b"", lock_and_lease_lists.leases(_number(query, "after")), is_for_admins=True
+    ),
+    "jobs": lambda query: _below(
+        query, lambda prefix: lock_and_lease_lists.jobs(prefix, key_in(query, "after"), _text(query))
+    ),
     "locks": lambda query: _below(
-        query, lambda prefix: holder_lists.locks(prefix, key_in(query, "after"), _text(query))
+        query, lambda prefix: lock_and_lease_lists.locks(prefix, key_in(query, "after"), _text(query))
     ),
 }
 

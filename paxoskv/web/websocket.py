@@ -14,10 +14,10 @@ from aiohttp.abc import AbstractStreamWriter
 from paxoskv.etcd.methods import Method
 from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.internal.scheduler import Budget
-from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
+from paxoskv.internal.time_budget import Budget
 from paxoskv.web.connection import connection_of
-from paxoskv.web.gateway import METHODS, Gateway, disconnecting, documents, failure, parse, stream_failure
+from paxoskv.web.etcd_calls import STREAMED_BYTES_MAX, HttpCall
+from paxoskv.web.etcd_json_gateway import METHODS, Gateway, disconnecting, documents, failure, parse, stream_failure
 
 _BEARER = "Bearer"
 """Clients that cannot set headers offer this subprotocol, and their token as a second one."""

@@ -9,9 +9,9 @@ from typing import Any
 
 from paxoskv.client.arguments import Endpoint, Interval
 from paxoskv.client.events import WatchStream
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.connection import Connection
+from paxoskv.client.transport.request_multiplexer import Channel
 from paxoskv.errors import PaxoskvError
 from paxoskv.kv.schema import KINDS
 from paxoskv.net import protocol
@@ -28,12 +28,12 @@ WATCHES = 5
 FRAMES_PER_CONNECTION = 50
 
 _PARSERS: tuple[Callable[[tuple[Any, ...]], Any], ...] = (
-    *map(answers.reply_to, KINDS),
-    answers.get_answer,
-    lambda answer: answers.entries(answers.range_answer(answer)[3], b"a"),
-    answers.lease_answer,
-    answers.leases_answer,
-    answers.status_answer,
+    *map(reply_validation.reply_to, KINDS),
+    reply_validation.get_answer,
+    lambda answer: reply_validation.entries(reply_validation.range_answer(answer)[3], b"a"),
+    reply_validation.lease_answer,
+    reply_validation.leases_answer,
+    reply_validation.status_answer,
 )
 
 

@@ -11,20 +11,20 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from paxoskv.cli.data.txn import document, text as script
+from paxoskv.cli.data.txn import json_parser, text_parser as script
 from paxoskv.client import events
 from paxoskv.client.arguments import parse_endpoints
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.errors import BadRequest
 from paxoskv.kv import commands
-from paxoskv.kv.gate import admit
+from paxoskv.kv.formatting import value_in_words
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.schema import KINDS
-from paxoskv.kv.words import value_in_words
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import admit
 from paxoskv.net import codec, protocol
 from paxoskv.net.frames import HEADER_BYTES, HELLO_FRAME_BYTES_MAX, FrameError, FrameReader, frame
-from paxoskv.net.peering import Refused, decode_hello
+from paxoskv.net.peer_handshake import Refused, decode_hello
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.config import ConfigError, load
 from paxoskv.node.settings import parse_address, parse_members
@@ -99,15 +99,15 @@ def _take_batch(value: bytes) -> None:
 # Answers, as a client parses them
 
 _PARSERS: tuple[Callable[[tuple[Any, ...]], object], ...] = (
-    *map(answers.reply_to, KINDS),
-    answers.get_answer,
-    lambda answer: answers.entries(answers.range_answer(answer)[3], b"a"),
-    answers.sync_answer,
-    answers.lease_answer,
-    answers.leases_answer,
+    *map(reply_validation.reply_to, KINDS),
+    reply_validation.get_answer,
+    lambda answer: reply_validation.entries(reply_validation.range_answer(answer)[3], b"a"),
+    reply_validation.sync_answer,
+    reply_validation.lease_answer,
+    reply_validation.leases_answer,
     lambda answer: (events.addressees(answer), events.decode(answer, 1)),
-    answers.status_answer,
-    answers.refusal,
+    reply_validation.status_answer,
+    reply_validation.refusal,
 )
 
 
@@ -188,7 +188,7 @@ def _make_txn(noise: Noise) -> bytes:
 
 
 def _take_txn(text: bytes) -> None:
-    (document if text.lstrip()[:1] in b"{[" else script).parse(text)
+    (json_parser if text.lstrip()[:1] in b"{[" else script).parse(text)
 
 
 def _make_toml(noise: Noise) -> bytes:

@@ -18,8 +18,8 @@ from paxoskv.grpc.http2 import frame
 from paxoskv.grpc.protobuf import BadMessage, Field, Message, UInt32, UInt64, decode, encode, fields_of, signed
 from paxoskv.grpc.protojson import from_json, to_json
 from paxoskv.grpc.server import Server, ServerCall, ServerConnection
-from paxoskv.internal.backlog import MemoryBudget
-from paxoskv.internal.scheduler import LoopScheduler
+from paxoskv.internal.memory_budget import MemoryBudget
+from paxoskv.internal.time_budget import LoopScheduler
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.target import REFUSED, TAKEN, Tally, Target, decoder, demand
 

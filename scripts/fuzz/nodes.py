@@ -17,7 +17,7 @@ from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.node import DIRECTORY, SimulatedNode, Watcher
 from paxoskv.verification.simulator.plans import knobs
 from paxoskv.verification.simulator.tracing import trace
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 from scripts.fuzz import samples
 from scripts.fuzz.noise import Tree, packed
@@ -29,7 +29,7 @@ PATIENCE_S = 10.0
 ANSWER_TURNS = 400
 
 # Small limits are reached often. A small SLOT_AHEAD_MAX also keeps the gap below a forged vote quick to fill.
-_KNOBS = {"paxoskv.paxos.log.SLOT_AHEAD_MAX": 32, "paxoskv.paxos.plausibility.SLOT_AHEAD_MAX": 32}
+_KNOBS = {"paxoskv.paxos.log.SLOT_AHEAD_MAX": 32, "paxoskv.paxos.message_validation.SLOT_AHEAD_MAX": 32}
 _SETTINGS: dict[str, Any] = {
     "watches_max": 64,
     "watches_per_connection_max": 16,

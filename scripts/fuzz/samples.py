@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from random import Random
 
-from paxoskv.internal.packing import pack
+from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations
-from paxoskv.kv.gate import FEATURES
-from paxoskv.net import codec, peering, protocol
-from paxoskv.net.flow import MARK, MARKED, PIECE
-from paxoskv.net.peering import Incarnation
+from paxoskv.kv.validation import FEATURES
+from paxoskv.net import codec, peer_handshake, protocol
+from paxoskv.net.flow_control import MARK, MARKED, PIECE
+from paxoskv.net.peer_handshake import Incarnation
 from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, StateDigests
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot, Vote
 from paxoskv.paxos.messages import (
@@ -219,11 +219,11 @@ def answers(rng: Random, number: int = 1) -> list[Tree]:
 def hellos(to_node: int = NODE, seq: int = SEQ, cluster: str = CLUSTER) -> list[Tree]:
     """Return the hello of node 2, which is at transaction `seq`, and a refusal, as arrays."""
     incarnation = INCARNATIONS[PEER].incarnation
-    founding = peering.InitialState(1, "0" * 16, is_first=False)
-    hello = peering.Hello(
+    founding = peer_handshake.InitialState(1, "0" * 16, is_first=False)
+    hello = peer_handshake.Hello(
         cluster, PEER, incarnation, "127.0.0.1:7302", to_node, INCARNATIONS, seq, FEATURES, founding=founding
     )
-    return [protocol.decode(hello.encode()), protocol.decode(peering.encode_refusal("who are you", hello.life))]
+    return [protocol.decode(hello.encode()), protocol.decode(peer_handshake.encode_refusal("who are you", hello.life))]
 
 
 HELLO: Tree = (protocol.MAGIC, protocol.PROTOCOL, (protocol.BUNDLES,))

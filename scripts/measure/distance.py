@@ -26,7 +26,7 @@ import click
 import paxoskv
 from paxoskv.grpc.status import RpcError
 from paxoskv.launcher.ports import LOOPBACK
-from paxoskv.verification.testbed.links.disturbance import HEALTHY, Disturbance
+from paxoskv.verification.testbed.links.link_faults import HEALTHY, Disturbance
 from scripts.cluster import NODES, PATIENCE_S
 from scripts.etcd.tools import program
 from scripts.measure import bad_links, hosts

@@ -14,7 +14,7 @@ from pathlib import Path
 from random import Random
 
 from paxoskv.launcher.ports import LOOPBACK
-from paxoskv.verification.testbed.links.disturbance import QUEUE_S, Direction, Disturbance
+from paxoskv.verification.testbed.links.link_faults import QUEUE_S, Direction, Disturbance
 from scripts.cluster import NODES
 
 CHUNK_BYTES = 64 << 10

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from paxoskv import connect
 from paxoskv.kv import commands
-from paxoskv.node.state.schedule import SLOT_S, START_S_MIN
+from paxoskv.node.state.checkpoint_schedule import SLOT_S, START_S_MIN
 from paxoskv.paxos.ballot import Vote
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.storage.journal import Journal

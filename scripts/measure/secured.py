@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from paxoskv.cli.local.layout import certify
+from paxoskv.cli.local.directory_layout import certify
 from paxoskv.client_config.choices import CERTIFICATES
 from scripts.cluster import NODES, Cluster, paxoskv
 from scripts.etcd.servers import Servers, etcd_cluster

@@ -66,7 +66,7 @@ def _mutant(lines: list[str]) -> Mutant:
         raise Unreadable(f"a mutant begins with 'name P25: rule' and 'by tests/...', not with {lines[:2]}")
     starts = [index for index, line in enumerate(lines) if line.startswith(FILE)]
     if starts[:1] != [2]:
-        raise Unreadable(f"{head['name']} does not name its file in its third line, as in 'in kv/store.py'")
+        raise Unreadable(f"{head['name']} does not name its file in its third line, as in 'in kv/state/store.py'")
     edits = tuple(
         _edit(head["name"], lines[start].removeprefix(FILE), lines[start + 1 : end])
         for start, end in pairwise((*starts, len(lines)))

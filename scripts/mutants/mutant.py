@@ -16,7 +16,7 @@ class DoesNotApply(ValueError):
 class Edit:
     """Replace the lines `old` by `new`. Both are indented as in the code, less what all of them have in common."""
 
-    file: str  # below the package, such as kv/store.py
+    file: str  # below the package, such as kv/state/store.py
     old: tuple[str, ...]
     new: tuple[str, ...]
 

@@ -6,12 +6,12 @@ from functools import cache
 from pathlib import Path
 from random import Random
 
-from paxoskv.backup.draft import BackupWriter
 from paxoskv.backup.reader import Backup
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import SnapshotKind
+from paxoskv.backup.writer import BackupWriter
+from paxoskv.kv.snapshots.snapshot import SnapshotKind
+from paxoskv.kv.state_machine import Machine
 from paxoskv.paxos.ballot import Ballot
-from paxoskv.storage.pieces import Framer, Head
+from paxoskv.storage.checkpoint_framing import Framer, Head
 from tests.kv.logs import LIMITS, random_log
 
 CLUSTER = "0123456789abcdef0123456789abcdef"

@@ -11,14 +11,14 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from paxoskv.backup.draft import LOCK_SUFFIX, SUFFIX, BackupWriter
 from paxoskv.backup.reader import open_backup
 from paxoskv.backup.rotation import name_at, rotate
+from paxoskv.backup.writer import LOCK_SUFFIX, SUFFIX, BackupWriter
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import BAD_STATES, StoredJob
 from paxoskv.kv.jobs import parse_record
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
+from paxoskv.kv.state_machine import Machine
 from tests.backup.making import sent, write
 
 DAY_S = 86_400

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from paxoskv.cli.local.layout import Layout
+from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.local.startup import create, prepare
 
 

@@ -13,10 +13,10 @@ import pytest
 
 from paxoskv.cli import app
 from paxoskv.cli.app import root
-from paxoskv.cli.common import failures, hints
+from paxoskv.cli.common import failures, typo_suggestions
 from paxoskv.cli.common.envfiles import check_variables
 from paxoskv.cli.common.output import asks_for_json, blob_field, table
-from paxoskv.storage.precheck import JOURNAL_NAME
+from paxoskv.storage.startup_checks import JOURNAL_NAME
 from tests.cli.conftest import Call, Shell
 
 pytestmark = pytest.mark.core
@@ -214,7 +214,7 @@ def test_an_option_that_other_stores_have_gets_the_name_that_it_has_here(call: C
 def test_hints_exist_only_for_unknown_options() -> None:
     """It would never be shown."""
     found = dict(leaves(root, "paxoskv"))
-    for verb, known in hints.OPTIONS.items():
+    for verb, known in typo_suggestions.OPTIONS.items():
         options = {opt for one in found[f"paxoskv {verb}"].params for opt in one.opts} if verb else set()
         assert not options & known.keys(), verb
 
@@ -228,7 +228,7 @@ async def test_a_prefix_with_a_wildcard_that_finds_nothing_is_explained(shell: S
 
 
 def test_every_suggestion_exists(call: Call) -> None:
-    for group, known in hints.COMMANDS.items():
+    for group, known in typo_suggestions.COMMANDS.items():
         path = [] if group == "paxoskv" else [group]
         for meant in known.values():
             assert call(*path, meant.split(" ")[0], "--help").code == 0, (group, meant)
@@ -342,7 +342,7 @@ def test_an_unforeseen_error_is_called_a_bug(call: Call, monkeypatch: pytest.Mon
     def fail(endpoints: str) -> None:
         raise ZeroDivisionError("made\nup")
 
-    monkeypatch.setattr("paxoskv.cli.diagnose.surveys.parse_endpoints", fail)
+    monkeypatch.setattr("paxoskv.cli.diagnose.status_queries.parse_endpoints", fail)
     outcome = call("status", "-o", "json")
     assert (outcome.code, outcome.document["code"]) == (failures.BUG, "internal")
     assert "ZeroDivisionError: made up: this is a bug" in outcome.err
@@ -358,7 +358,7 @@ def test_ctrl_c_is_no_error_message(call: Call, monkeypatch: pytest.MonkeyPatch)
     def interrupt(endpoints: str) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("paxoskv.cli.diagnose.surveys.parse_endpoints", interrupt)
+    monkeypatch.setattr("paxoskv.cli.diagnose.status_queries.parse_endpoints", interrupt)
     outcome = call("status")
     assert (outcome.code, outcome.out, outcome.err.strip()) == (failures.INTERRUPTED, b"", "")
 

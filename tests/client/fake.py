@@ -13,15 +13,15 @@ import msgpack
 
 from paxoskv.kv import replies
 from paxoskv.kv.commands import CLOSE_SESSION, OPEN_SESSION, encode_batch
-from paxoskv.kv.gate import admit, as_tuple, decode_command
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.line_orders import WaitQueueIndex
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import PUT_WITH, TXN
 from paxoskv.kv.schema import KINDS
+from paxoskv.kv.state.wait_queue_index import WaitQueueIndex
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import admit, as_tuple, decode_command
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
-from paxoskv.node.followers import count_keys
+from paxoskv.node.lease_notifications import count_keys
 from tests.client import serving
 from tests.client.serving import BALLOT
 from tests.support import RESERVED_PORTS, eventually, stop_listening

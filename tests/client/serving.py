@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from paxoskv.kv import history, lines, operations
+from paxoskv.kv import operations, wait_queues
 from paxoskv.kv.commands import BadCommand, CommandTooLarge
-from paxoskv.kv.queries import Query, Shape
+from paxoskv.kv.history import recent_changes
+from paxoskv.kv.state.range_queries import Query, Shape
 from paxoskv.net import protocol
-from paxoskv.node.view import only_line
+from paxoskv.node.read_view import only_line
 from tests.kv.driver import record_at
 
 if TYPE_CHECKING:
@@ -36,9 +37,9 @@ def serve(connection: FakeConnection, request: tuple[Any, ...]) -> None:
     kind, number, *fields = request
     try:
         _SERVED[kind](connection, number, fields)
-    except history.Compacted as error:
+    except recent_changes.Compacted as error:
         connection.send(number, protocol.COMPACTED, str(error), 0, error.compacted_revision)
-    except history.FutureRevision as error:
+    except recent_changes.FutureRevision as error:
         connection.send(number, protocol.FUTURE_REVISION, str(error), 0, error.current)
     except CommandTooLarge as error:
         connection.send(number, protocol.TOO_LARGE, str(error), 0)
@@ -54,7 +55,7 @@ def feed(connection: FakeConnection, number: int) -> None:
         page_last = min(last, watch.next_revision + REVISIONS_MAX - 1)
         try:
             changes = list(machine.events(watch.next_revision, page_last))
-        except history.Compacted as error:
+        except recent_changes.Compacted as error:
             del connection.watches[number]
             connection.send(number, protocol.COMPACTED, str(error), 0, error.compacted_revision)
             return
@@ -64,7 +65,7 @@ def feed(connection: FakeConnection, number: int) -> None:
             connection.send(0, protocol.EVENTS, page_last, [change for change in told if change[1]], (number,))
 
 
-def _chosen(events: tuple[history.Event, ...], watch: FakeWatch) -> list[history.Event]:
+def _chosen(events: tuple[recent_changes.Event, ...], watch: FakeWatch) -> list[recent_changes.Event]:
     return [
         (key, record, previous if watch.options & protocol.PREVIOUS else None)
         for key, record, previous in events
@@ -106,7 +107,7 @@ def _range(connection: FakeConnection, number: int, fields: list[Any]) -> None:
     )
     if line := options % (1 << protocol.ORDER_SHIFT) >> protocol.LINE_SHIFT:
         orders = connection.node.store.line_orders if options & protocol.BLOCKERS and not revision else None
-        query = only_line(connection.node.store.machine, query, lines.KINDS[line - 1], orders)
+        query = only_line(connection.node.store.machine, query, wait_queues.KINDS[line - 1], orders)
     page = connection.node.store.machine.query(query)
     connection.node.told_keys += len(page.records)
     slot = connection.node.store.machine.applied_slot

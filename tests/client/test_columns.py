@@ -5,9 +5,9 @@ import struct
 import pytest
 
 from paxoskv import Entry, connect
-from paxoskv.client.transport import answers
-from paxoskv.net import protocol, shapes
-from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.client.transport import reply_validation
+from paxoskv.net import fast_decoding, protocol
+from paxoskv.net.field_validation import NUMBER_MAX
 from paxoskv.net.protocol import ProtocolError
 from tests.client.fake import BALLOT, raw
 from tests.cluster.wire import plain_client, wire
@@ -79,17 +79,17 @@ async def test_columns_are_read_whatever_follows_them(node, appended, age_s):
 )
 def test_malformed_columns_are_refused_with_the_reason(change, complaint):
     payload = protocol.encode(1, *answer_with(PAGE | change))
-    assert shapes.RANGE_ANSWERS.read(payload) == ()
+    assert fast_decoding.RANGE_ANSWERS.read(payload) == ()
     with pytest.raises(ProtocolError, match=complaint):
-        answers.range_answer(protocol.decode(payload))
+        reply_validation.range_answer(protocol.decode(payload))
 
 
 def test_columns_with_any_byte_changed_are_refused_or_read_alike_by_both_decoders():
     sound, accepted = protocol.encode(1, *answer_with(PAGE)), 0
     for payload in (sound[:at] + bytes([byte]) + sound[at + 1 :] for at in range(len(sound)) for byte in range(256)):
-        for read in shapes.RANGE_ANSWERS.read(payload):
-            page = answers.range_answer(read)
-            assert page == answers.range_answer(protocol.decode(payload))
-            assert all(max(entry[2:5]) <= NUMBER_MAX for entry in answers.entries(page[3], b""))
+        for read in fast_decoding.RANGE_ANSWERS.read(payload):
+            page = reply_validation.range_answer(read)
+            assert page == reply_validation.range_answer(protocol.decode(payload))
+            assert all(max(entry[2:5]) <= NUMBER_MAX for entry in reply_validation.entries(page[3], b""))
             accepted += 1
     assert accepted > len(sound)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv import BadRequest, LoginFailed, client, sync
-from paxoskv.cli.local import layout
+from paxoskv.cli.local import directory_layout
 from paxoskv.client_config.defaults import remember
 
 pytestmark = pytest.mark.core
@@ -34,7 +34,7 @@ async def test_the_endpoints_come_from_the_environment(node, each_client, monkey
 def test_otherwise_it_is_the_local_cluster_with_its_certificates():
     assert "127.0.0.1:7301, 127.0.0.1:7302, 127.0.0.1:7303>" in repr(sync.connect())
     os.mkdir(".paxoskv")
-    layout.found(layout.plan(Path(".paxoskv"), 2, 20000, tls=True))
+    directory_layout.found(directory_layout.plan(Path(".paxoskv"), 2, 20000, tls=True))
     kv = client.connect()
     assert "127.0.0.1:20001, 127.0.0.1:20002>" in repr(kv)
     assert kv._state.security.context is not None

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from paxoskv import client
-from paxoskv.client.transport.keeper import KeptLease
+from paxoskv.client.transport.lease_keepalive import KeptLease
 from paxoskv.errors import (
     BadRequest,
     LeaseLost,

@@ -129,7 +129,7 @@ async def test_a_crashed_connection_task_fails_calls_instead_of_hanging_them(
     complaints: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: complaints.append(context))
     async with client.connect(node.endpoint) as kv:
-        monkeypatch.setattr("paxoskv.client.transport.navigator.dial", None)
+        monkeypatch.setattr("paxoskv.client.transport.endpoint_selection.dial", None)
         await kv.get("k")
         node.cut()
         await eventually(lambda: not node.connections)
@@ -143,7 +143,7 @@ async def test_a_crashed_connection_task_fails_calls_instead_of_hanging_them(
 @pytest.mark.asyncio_client
 @pytest.mark.parametrize(
     "part",
-    ["keeper.LeaseKeeper._next_s", "keeper.LeaseKeeper._renew", "state.WatchKeepalive._keep"],
+    ["lease_keepalive.LeaseKeepalive._next_s", "lease_keepalive.LeaseKeepalive._renew", "state.WatchKeepalive._keep"],
     ids=["keeper", "renewal", "keepalive"],
 )
 async def test_a_crashed_background_task_ends_calls_watches_and_leases(
@@ -156,7 +156,7 @@ async def test_a_crashed_background_task_ends_calls_watches_and_leases(
 
     complaints: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: complaints.append(context))
-    broken = bug if part != "keeper.LeaseKeeper._next_s" else None
+    broken = bug if part != "lease_keepalive.LeaseKeepalive._next_s" else None
     monkeypatch.setattr(f"paxoskv.client.transport.{part}", broken)
     async with client.connect(node.endpoint) as kv:
         lease = kv.lease(0.6)

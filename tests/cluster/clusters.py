@@ -26,7 +26,7 @@ from paxoskv.launcher.nodes import LocalNode, Status, leader_of, statuses_of
 from paxoskv.launcher.ports import PEER_PORT_OFFSET
 from paxoskv.launcher.process import THIS, NodeProcess
 from paxoskv.node.config import NO_HTTP, settings
-from tests.cluster.nursery import ForkedProcess
+from tests.cluster.fork_server import ForkedProcess
 from tests.support import LOOPBACK, PortLease, eventually, pause
 
 START_TIMEOUT_S = 60.0

@@ -10,7 +10,7 @@ import pytest_asyncio
 
 from tests.cli.conftest import call as call
 from tests.cluster.clusters import Cluster
-from tests.cluster.prey import Prey, prey_in
+from tests.cluster.target_cluster import Prey, prey_in
 from tests.security import security as security, security_of
 from tests.support import PortLease
 

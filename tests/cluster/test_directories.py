@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import paxoskv
-from paxoskv.backup.founding import found_node
+from paxoskv.backup.restore import found_node
 from paxoskv.node.config import NodeConfig
 from tests.backup.making import machine_of, sent, write
 from tests.cluster.clusters import Cluster, Node, votes_in, wipe

@@ -17,7 +17,7 @@ from paxoskv.kv import commands
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
 from tests.cluster.clusters import Cluster
-from tests.cluster.prey import Prey
+from tests.cluster.target_cluster import Prey
 from tests.cluster.wire import (
     BAD_TEXT,
     BOMB,

@@ -15,7 +15,7 @@ import pytest
 from paxoskv.kv import commands
 from paxoskv.net import codec, protocol
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, frame
-from paxoskv.net.peering import PEER_MAGIC, PEER_PROTOCOL, Hello, encode_refusal
+from paxoskv.net.peer_handshake import PEER_MAGIC, PEER_PROTOCOL, Hello, encode_refusal
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.messages import (
     Accept,
@@ -32,7 +32,7 @@ from paxoskv.paxos.messages import (
     ReadIndexReply,
     Rejected,
 )
-from tests.cluster.prey import MEMBER, Prey
+from tests.cluster.target_cluster import MEMBER, Prey
 from tests.cluster.wire import BAD_TEXT, BOMB, EXTENSION, GREEDY, MALFORMED, NESTED, assert_no_welcome_for_damaged, wire
 from tests.support import eventually
 

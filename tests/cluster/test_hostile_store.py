@@ -17,7 +17,7 @@ from paxoskv import ops
 from paxoskv.kv import commands, operations
 from paxoskv.net import protocol
 from tests.cluster.clusters import Cluster
-from tests.cluster.prey import Prey
+from tests.cluster.target_cluster import Prey
 from tests.cluster.wire import plain_client
 from tests.security import LONG_TLS
 from tests.support import PortLease, eventually

@@ -18,7 +18,7 @@ import paxoskv
 from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import RpcError
-from paxoskv.node.peers.announcements import Announcements
+from paxoskv.node.peers.announced_features import Announcements
 from scripts.etcd.servers import etcd_cluster
 from tests.certificates import Certificates
 from tests.cluster.clusters import Cluster

@@ -14,7 +14,7 @@ import pytest_asyncio
 
 import paxoskv
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.state import checkpointer, schedule
+from paxoskv.node.state import checkpoint_schedule, checkpointer
 from paxoskv.paxos import log
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from tests.nodes import Running
@@ -28,7 +28,7 @@ async def members(
     tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[dict[int, Running]]:
     """Three nodes that write a checkpoint every 20 kB, and remember four slots beside it."""
-    monkeypatch.setattr(schedule, "GROWTH_BYTES_MIN", 20_000)
+    monkeypatch.setattr(checkpoint_schedule, "GROWTH_BYTES_MIN", 20_000)
     monkeypatch.setattr(checkpointer, "CHECK_S", 0.02)
     monkeypatch.setattr(log, "TAIL_SLOTS", 4)
     cluster = {node: f"{LOOPBACK}:{port}" for node, port in enumerate(ports.take(3), 1)}

@@ -18,7 +18,7 @@ import yaml
 
 import paxoskv
 from paxoskv import tls_context
-from paxoskv.cli.security.authority import Authority
+from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client.admin import members
 from tests.cluster.clusters import PATIENCE, mortal
 from tests.manual import ROOT

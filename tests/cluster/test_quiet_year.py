@@ -7,11 +7,11 @@ from contextlib import AsyncExitStack
 import pytest
 
 import paxoskv
-from paxoskv.kv import deletions, history
+from paxoskv.kv.history import deleted_ranges, recent_changes
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys import revision_times
 from paxoskv.node.replication.log_time import LogClock
-from paxoskv.node.state import checkpointer, schedule
+from paxoskv.node.state import checkpoint_schedule, checkpointer
 from paxoskv.paxos import log
 from tests.nodes import PATIENCE_S, Running, config_in
 from tests.support import LOOPBACK, eventually
@@ -53,11 +53,11 @@ async def test_the_second_half_of_a_year_adds_nothing(tmp_path, ports, monkeypat
     skips_ms = []
     advance = LogClock.advance
     monkeypatch.setattr(LogClock, "advance", lambda clock: advance(clock) + (skips_ms.pop() if skips_ms else 0))
-    monkeypatch.setattr(schedule, "START_S_MIN", 300 * schedule.SLOT_S)
+    monkeypatch.setattr(checkpoint_schedule, "START_S_MIN", 300 * checkpoint_schedule.SLOT_S)
     monkeypatch.setattr(checkpointer, "REST_FACTOR", 0)
-    monkeypatch.setattr(history, "OLD_EVENTS_MAX", 64)
-    monkeypatch.setattr(history, "_SEGMENT_EVENTS_MAX", 4)
-    monkeypatch.setattr(deletions, "SPANS_MAX", 16)
+    monkeypatch.setattr(recent_changes, "OLD_EVENTS_MAX", 64)
+    monkeypatch.setattr(recent_changes, "_SEGMENT_EVENTS_MAX", 4)
+    monkeypatch.setattr(deleted_ranges, "SPANS_MAX", 16)
     monkeypatch.setattr(log, "TAIL_SLOTS", 16)
     monkeypatch.setattr(revision_times, "THIN_EVERY", 8)  # A node takes a sample in each real second.
     monkeypatch.setattr(revision_times, "PRECISION", 2)

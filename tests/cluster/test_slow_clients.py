@@ -16,10 +16,10 @@ import pytest
 
 import paxoskv
 from paxoskv.client.arguments import parse_endpoint
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.connection import dial
 from paxoskv.client.transport.login import Security
+from paxoskv.client.transport.request_multiplexer import Channel
 from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.protobuf import encode
@@ -27,9 +27,9 @@ from paxoskv.grpc.protojson import to_json
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
-from paxoskv.node.runtime.admission import SPARE_PLACES
+from paxoskv.node.runtime.connection_admission import SPARE_PLACES
 from paxoskv.node.runtime.memory import sizes
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 from scripts.fuzz.grpc import framed, request_headers
 from tests.certificates import Certificates
 from tests.cluster.clusters import Node
@@ -336,7 +336,9 @@ async def test_a_value_arrives_although_a_tls_record_takes_longer_than_the_longe
         )
         channel.adopt(connection)
         deadline_s = asyncio.get_running_loop().time() + 20
-        request = channel.request(answers.get_answer, deadline_s, False, protocol.GET, protocol.LINEARIZABLE, b"k")
+        request = channel.request(
+            reply_validation.get_answer, deadline_s, False, protocol.GET, protocol.LINEARIZABLE, b"k"
+        )
         try:
             assert VALUE[:33_000] in (await channel.perform(request))[-1]
         finally:

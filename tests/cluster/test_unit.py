@@ -21,9 +21,9 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.cli.security.authority import Authority
-from paxoskv.node.process import service_manager
-from paxoskv.node.process.service_manager import ServiceManager
+from paxoskv.cli.security.certificate_authority import Authority
+from paxoskv.node.process import systemd_notify
+from paxoskv.node.process.systemd_notify import ServiceManager
 from tests.cluster.clusters import END_TIMEOUT_S, START_TIMEOUT_S, mortal
 from tests.manual import read
 from tests.nodes import Running, config_in
@@ -124,8 +124,8 @@ def test_the_unit_serves_with_tls_before_it_reports_ready(place: Path, ports: Po
 async def test_the_status_line_follows_the_quorum(
     place: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service_manager, "ALONE_S", 0.5)
-    monkeypatch.setattr(service_manager, "STATUS_EVERY_S", 0.02)
+    monkeypatch.setattr(systemd_notify, "ALONE_S", 0.5)
+    monkeypatch.setattr(systemd_notify, "STATUS_EVERY_S", 0.02)
     monkeypatch.setenv("NOTIFY_SOCKET", str(place / "notify"))
     first = config_in(place, ports, members=2)
     second = replace(
@@ -139,7 +139,7 @@ async def test_the_status_line_follows_the_quorum(
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(place / "notify"))
         manager.settimeout(START_TIMEOUT_S)
-        async with Running(first, [service_manager.announced]):
+        async with Running(first, [systemd_notify.announced]):
             heard = await asyncio.to_thread(told, manager, "READY=1")
             assert heard[-1].endswith("no quorum")
             async with Running(second):

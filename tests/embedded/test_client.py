@@ -12,9 +12,9 @@ import pytest
 
 import paxoskv
 from paxoskv.client.arguments import parse_endpoint
-from paxoskv.embedded import client as module, routes as routing
+from paxoskv.embedded import client as module, client_routing as routing
+from paxoskv.embedded.client_routing import ReplicaRoutes
 from paxoskv.embedded.control import Generation, Greeting, to_options
-from paxoskv.embedded.routes import ReplicaRoutes
 from tests.embedded.conftest import SECRET, port_of
 
 A, B = "127.0.0.1:7401", "127.0.0.1:7402"

@@ -20,8 +20,8 @@ import aiohttp
 import pytest
 
 import paxoskv
-from paxoskv.kv.gate import PREVIOUS_VERSION
-from paxoskv.launcher.detached import lives
+from paxoskv.kv.validation import PREVIOUS_VERSION
+from paxoskv.launcher.detached_nodes import lives
 from paxoskv.storage.lockfile import holder
 from scripts.upgrade import PREVIOUS_RELEASE
 from tests.embedded.conftest import PATIENCE_S, SECRET, port_of

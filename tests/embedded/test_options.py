@@ -12,8 +12,8 @@ import pytest
 
 import paxoskv
 from paxoskv.embedded import addresses
-from paxoskv.embedded.attachment import _to_record
 from paxoskv.embedded.control import SOCKET_NAME, Options, from_json, socket_path, to_json, to_options
+from paxoskv.embedded.node_supervisor import _to_record
 from paxoskv.node.runtime.exits import NOT_YET
 from tests.embedded.conftest import SECRET
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 import paxoskv
-from paxoskv.cli.security.authority import Authority
+from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client.admin.members import ADD, MOVE, change
-from paxoskv.embedded import attachment
+from paxoskv.embedded import node_supervisor
 from paxoskv.storage.lockfile import holder
 from tests.certificates import Certificates
 from tests.embedded.conftest import PATIENCE_S
@@ -109,7 +109,7 @@ async def test_a_leader_hands_over_during_a_reload_and_can_lead_again(replicas: 
     master = await asyncio.create_subprocess_exec("sleep", "600")
     replicas.push_async_callback(master.wait)
     replicas.callback(master.kill)
-    monkeypatch.setattr(attachment, "master_pid", lambda: master.pid)
+    monkeypatch.setattr(node_supervisor, "master_pid", lambda: master.pid)
     await replicas.start(0, 1, 2)
     for kv in replicas.kv.values():
         await kv.put("k", "v")

@@ -20,9 +20,9 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 import paxoskv
-from paxoskv.embedded import attachment
-from paxoskv.embedded.workers import RELOAD_S
-from paxoskv.launcher.detached import lives
+from paxoskv.embedded import node_supervisor
+from paxoskv.embedded.worker_connections import RELOAD_S
+from paxoskv.launcher.detached_nodes import lives
 from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S, port_of, serve
 from tests.support import eventually, only_threads, wait_for
@@ -103,7 +103,7 @@ def test_the_node_ends_when_its_last_worker_is_killed(data, members) -> None:
 
 async def test_the_node_waits_for_new_workers_while_their_master_lives(data, members, monkeypatch) -> None:
     master = await asyncio.create_subprocess_exec("sleep", "600")
-    monkeypatch.setattr(attachment, "master_pid", lambda: master.pid)
+    monkeypatch.setattr(node_supervisor, "master_pid", lambda: master.pid)
     try:
         pids = []
         for _ in range(2):

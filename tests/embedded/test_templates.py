@@ -1,9 +1,12 @@
-"""The StatefulSet and the Compose file have what embedded replicas need. `test_deploys` runs their containers."""
+"""The StatefulSet and the Compose file have what embedded replicas need.
+
+`test_rolling_deploys` runs their containers.
+"""
 
 import kubernetes_validate
 import pytest
 
-from paxoskv.node.members.resizing import ABSENCE_WAIT_S
+from paxoskv.node.members.resize_rules import ABSENCE_WAIT_S
 from paxoskv.node.server import DRAIN_TIMEOUT_S, HAND_OVER_TIMEOUT_S
 from tests.embedded.templates import RESOURCES, pod, service
 

@@ -11,9 +11,9 @@ import pytest
 
 from paxoskv.embedded import upgrading
 from paxoskv.embedded.control import Hello
-from paxoskv.kv.gate import FEATURES, FEATURES_OF_0_3
+from paxoskv.kv.validation import FEATURES, FEATURES_OF_0_3
 from paxoskv.net import protocol
-from paxoskv.node.answers import Refusal
+from paxoskv.node.callers_and_replies import Refusal
 from tests.support import Clock
 
 TURNS = 100

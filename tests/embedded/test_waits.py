@@ -12,11 +12,19 @@ import pytest
 
 import paxoskv
 from paxoskv.client.arguments import parse_endpoint
-from paxoskv.embedded import __main__ as process, attachment, client, founding_port, identity, readiness, routes
+from paxoskv.embedded import (
+    __main__ as process,
+    client,
+    client_routing,
+    identity,
+    node_supervisor,
+    peer_discovery,
+    readiness,
+)
 from paxoskv.embedded.control import Greeting, to_options
-from paxoskv.embedded.founding import Founding
-from paxoskv.net.founding import Question
-from paxoskv.net.phrases import OTHER_TOKEN
+from paxoskv.embedded.found_or_join import Founding
+from paxoskv.net.error_phrases import OTHER_TOKEN
+from paxoskv.net.founding_messages import Question
 from paxoskv.node.members import waits
 from paxoskv.node.members.waits import Reminder, State, Unready
 from paxoskv.node.peers.handshake import REMOVED_REMEDY, rolled_back
@@ -45,8 +53,8 @@ def test_a_state_that_lasts_gets_a_warning_every_minute(state, caplog):
 
 
 async def test_a_founder_that_cannot_reach_a_replica_is_named_by_that_replica(members, monkeypatch, caplog):
-    monkeypatch.setattr(founding_port, "reminding", partial(waits.reminding, quiet_s=0))
-    port = founding_port.FoundingPort(to_options("d", members[1], members[:2], {}).provisional(), str, "", Mock())
+    monkeypatch.setattr(peer_discovery, "reminding", partial(waits.reminding, quiet_s=0))
+    port = peer_discovery.FoundingPort(to_options("d", members[1], members[:2], {}).provisional(), str, "", Mock())
     await asyncio.wait_for(port.decide(Mock(), lambda: not caplog.messages), PATIENCE_S)
     assert caplog.messages[0].endswith(f"{members[0]} needs all members to found a cluster. {State.FOUNDING.value}")
 
@@ -99,7 +107,9 @@ def test_a_list_of_two_and_a_list_without_me_get_a_warning(caplog, listed, words
     ids=["rolled back", "alone", "removed", "full"],
 )
 def test_only_a_directory_that_others_can_replace_is_to_be_moved_away(code, words, listed, is_told):
-    failure = attachment._Run(Mock(), Mock(exit_code=code), last_words=[words]).failure(to_options("/d", A, listed, {}))
+    failure = node_supervisor._Run(Mock(), Mock(exit_code=code), last_words=[words]).failure(
+        to_options("/d", A, listed, {})
+    )
     assert str(failure) == words + is_told * ". To replace this replica, move /d away while a majority of members runs"
 
 
@@ -129,8 +139,8 @@ def test_a_replica_whose_cluster_exists_gives_the_founder_no_ticket():
 async def test_a_client_with_a_token_does_not_use_the_older_nodes_of_a_cluster_that_is_listed_by_mistake(monkeypatch):
     async def check(*addresses, part="voter"):
         status = {"members": [{"address": address, "part": part} for address in addresses]}
-        monkeypatch.setattr(routes, "node_status", AsyncMock(return_value=status))
-        await routes.ReplicaRoutes(options, Mock(greeting=None), None, 1).check(parse_endpoint(B))
+        monkeypatch.setattr(client_routing, "node_status", AsyncMock(return_value=status))
+        await client_routing.ReplicaRoutes(options, Mock(greeting=None), None, 1).check(parse_endpoint(B))
 
     options = to_options("d", A, [A, B], {"cluster_token": "staging"})
     await check(B)
@@ -145,7 +155,9 @@ async def test_a_client_with_a_token_does_not_use_the_older_nodes_of_a_cluster_t
 async def test_a_client_with_another_token_does_not_use_a_cluster_whose_members_it_all_lists(data, members):
     async def check(token):
         options = to_options("d", members[1], members[:3], {"cluster_token": token})
-        await routes.ReplicaRoutes(options, Mock(greeting=None), None, PATIENCE_S).check(parse_endpoint(kv.endpoint))
+        await client_routing.ReplicaRoutes(options, Mock(greeting=None), None, PATIENCE_S).check(
+            parse_endpoint(kv.endpoint)
+        )
 
     async with serve(data, members, me=members[0], cluster_token="production") as kv:
         await eventually(kv.ready, PATIENCE_S)

@@ -10,7 +10,7 @@ from tests.node.live import LiveNode, idle
 
 
 class Call:
-    """A `paxoskv.etcd.context.Call`. outcome: None while it is open, then "OK", or code and text of its error."""
+    """A `paxoskv.etcd.call_context.Call`. outcome: None while it is open, then "OK", or code and text of its error."""
 
     is_json, peername, on_cancel = False, "127.0.0.1:9", None
     transport = None

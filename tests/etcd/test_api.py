@@ -7,9 +7,9 @@ import pytest
 
 from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.api import DRAIN_S, LEADERLESS_S, REQUEST_BYTES_MAX
-from paxoskv.etcd.context import FIELDS_MAX
+from paxoskv.etcd.call_context import FIELDS_MAX
 from paxoskv.grpc.protobuf import encode
-from paxoskv.kv import rights
+from paxoskv.kv import permissions
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import ETCD
 from paxoskv.net import protocol
@@ -86,7 +86,7 @@ async def test_a_node_catches_up_before_it_refuses_a_token(method):
     node.metadata[b"token"] = node.api.logins._signed("ana", node.machine.rights.changes + 1, 1 << 40).encode()
     call = await node.begin(method, *[b"a/k"] * (method is methods.RANGE))
     assert await call.request(create(b"a/k")) == []
-    await node.govern((rights.SET_USER, "ana", b"another", b""))
+    await node.govern((permissions.SET_USER, "ana", b"another", b""))
     regain()
     [response] = await call.news()
     assert not getattr(response, "canceled", False)

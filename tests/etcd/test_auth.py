@@ -8,9 +8,9 @@ import pytest
 import paxoskv
 from paxoskv.etcd import client, messages as m, methods
 from paxoskv.etcd.api import ROUTES
-from paxoskv.etcd.context import Context
+from paxoskv.etcd.call_context import Context
 from paxoskv.net import passwords
-from paxoskv.node.reader import Reading
+from paxoskv.node.read_executor import Reading
 from tests.certificates import Certificates
 from tests.etcd.conftest import Etcd, dial, error_of
 from tests.web.nodes import running

@@ -5,8 +5,8 @@ import pytest
 from paxoskv.etcd import methods
 from paxoskv.kv import replies
 from paxoskv.net import protocol
-from paxoskv.node.answers import Refusal
 from paxoskv.node.api import WriteResult
+from paxoskv.node.callers_and_replies import Refusal
 from tests.etcd.direct import put, ready
 from tests.virtual_time import on_virtual_time
 

@@ -5,7 +5,7 @@ import pytest
 from paxoskv.etcd import client, messages as m, methods
 from paxoskv.grpc.status import RpcError
 from paxoskv.net import protocol
-from paxoskv.node.answers import Refusal
+from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.keys.retries import Retries
 
 STRICT, LOCAL = (m.RequestOp(m.RangeRequest(b"k", serializable=flag)) for flag in (False, True))

@@ -12,7 +12,7 @@ from paxoskv.grpc.protobuf import decode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.server import Server
 from paxoskv.grpc.status import RpcError
-from paxoskv.web.gateway import parse
+from paxoskv.web.etcd_json_gateway import parse
 from tests.etcd.conftest import error_of
 from tests.support import eventually
 from tests.web.nodes import running
@@ -49,7 +49,7 @@ async def test_open_bodies_share_one_limit_and_each_gives_its_memory_back(http, 
     async def is_served():
         return await status_of(large) == 200
 
-    monkeypatch.setattr("paxoskv.web.gateway.BODIES_BYTES_MAX", 1000)
+    monkeypatch.setattr("paxoskv.web.etcd_json_gateway.BODIES_BYTES_MAX", 1000)
     large = b'{"key":"aw=="}'.ljust(600)
     for body, status in ((large, 200), (b"{".ljust(600), 400), (2 * large, 429), (large, 200)):
         assert await status_of(body) == status
@@ -63,7 +63,7 @@ async def test_a_body_that_is_late_may_be_sent_again(http, monkeypatch):
         yield b"{"
         await asyncio.Event().wait()
 
-    monkeypatch.setattr("paxoskv.web.gateway.BODY_S", 0.01)
+    monkeypatch.setattr("paxoskv.web.etcd_json_gateway.BODY_S", 0.01)
     async with http.post("/v3/kv/put", data=never_complete()) as answer:
         assert answer.status == 503
         assert "not complete after" in (await answer.json())["message"]

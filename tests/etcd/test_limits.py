@@ -7,9 +7,9 @@ import pytest
 
 from paxoskv.etcd import messages as m, ranges
 from paxoskv.etcd.methods import RANGE, TXN
-from paxoskv.kv import queries
-from paxoskv.kv.store import Store
-from paxoskv.node import view
+from paxoskv.kv.state import range_queries
+from paxoskv.kv.state.store import Store
+from paxoskv.node import read_view
 from tests.etcd.conftest import error_of
 from tests.support import eventually
 
@@ -45,7 +45,7 @@ async def test_a_response_is_the_same_when_it_is_sent_in_parts(etcd, filled, mon
 
 async def test_a_large_response_is_never_in_memory_as_a_whole(etcd, filled, monkeypatch):
     monkeypatch.setattr(ranges, "ENCODED_BYTES_MAX", 1)
-    monkeypatch.setattr(queries, "PAGE_BYTES_MAX", 1)
+    monkeypatch.setattr(range_queries, "PAGE_BYTES_MAX", 1)
     respond, held = ranges.Scan.respond, []
 
     def measuring(scan, parts):
@@ -93,8 +93,8 @@ async def test_each_delete_of_a_transaction_returns_its_own_keys_however_large(e
 
 @pytest.mark.parametrize(("start", "version", "holds"), [(b"0", 1, False), (b"1", 1, True), (b"7", 1, False)])
 async def test_compares_of_many_keys_are_evaluated_in_pages(etcd, kv, monkeypatch, start, version, holds):
-    monkeypatch.setattr(view, "PAGE_KEYS_MAX", -1)
-    monkeypatch.setattr(queries, "PAGE_KEYS_MAX", 3)
+    monkeypatch.setattr(read_view, "PAGE_KEYS_MAX", -1)
+    monkeypatch.setattr(range_queries, "PAGE_KEYS_MAX", 3)
     await kv.put_all(dict.fromkeys(KEYS, ""))
     await kv.put("09", "")
     assert (await etcd(TXN, [m.Compare(key=start, range_end=b"9", version=version)])).succeeded == holds

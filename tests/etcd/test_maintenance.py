@@ -80,7 +80,7 @@ async def test_a_node_without_a_leader_can_be_defragmented():
 @on_virtual_time
 async def test_hashes_differ_if_any_value_does(monkeypatch):
     """P49."""
-    monkeypatch.setattr("paxoskv.kv.queries.PAGE_BYTES_MAX", 1)  # each key is a part of its own
+    monkeypatch.setattr("paxoskv.kv.state.range_queries.PAGE_BYTES_MAX", 1)  # each key is a part of its own
     hashes = []
     for values in (b"11", b"11", b"21", b"12"):
         node = await ready()

@@ -5,15 +5,15 @@ import asyncio
 import pytest
 
 from paxoskv.etcd import api, methods
-from paxoskv.etcd.context import Context
-from paxoskv.kv import snapshot
-from paxoskv.kv.gaps import GapSearch
+from paxoskv.etcd.call_context import Context
+from paxoskv.kv.history.unchanged_revisions import GapSearch
 from paxoskv.kv.records import DEADLINE
 from paxoskv.kv.replies import DENIED
+from paxoskv.kv.snapshots import snapshot
 from paxoskv.net import protocol
-from paxoskv.node import view
-from paxoskv.node.answers import Refusal
+from paxoskv.node import read_view
 from paxoskv.node.api import WriteResult
+from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.keys.watches import Watches
 from paxoskv.node.replication.engine import LOADING
 from tests.etcd.conftest import error_of
@@ -113,8 +113,8 @@ async def test_a_list_goes_on_at_a_forgotten_revision_unless_its_keys_have_chang
 
 async def test_the_pages_of_a_list_at_a_forgotten_revision_share_one_search(backend, etcd, config, monkeypatch):
     searched = []
-    monkeypatch.setattr(view, "STEP_KEYS_MAX", 1)
-    monkeypatch.setattr(view, "GapSearch", lambda *search: searched.append(search) or GapSearch(*search))
+    monkeypatch.setattr(read_view, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(read_view, "GapSearch", lambda *search: searched.append(search) or GapSearch(*search))
     for key in (b"b", b"c", b"d"):
         listed = await etcd.put(key)
     for key in (b"a", b"e", b"other"):
@@ -134,7 +134,9 @@ async def test_a_list_gets_no_older_keys_when_a_longer_history_is_loaded_meanwhi
         last = await etcd.put(key)
     longer = restored(backend.node.state.snapshot(), config.kv_limits)
     forget_history(backend, config, monkeypatch)
-    monkeypatch.setattr(view, "GapSearch", lambda machine, *keys: machine.adopt(longer) or GapSearch(machine, *keys))
+    monkeypatch.setattr(
+        read_view, "GapSearch", lambda machine, *keys: machine.adopt(longer) or GapSearch(machine, *keys)
+    )
     assert "compacted" in await error_of(etcd.keys(b"a", b"c", revision=last - 2))
 
 

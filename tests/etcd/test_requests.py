@@ -8,13 +8,13 @@ from unittest.mock import Mock
 import pytest
 
 from paxoskv.etcd import keys, messages as m, ranges
-from paxoskv.etcd.context import Context
+from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE, GRANT, PUT, RANGE, TXN
 from paxoskv.grpc.protobuf import decode
-from paxoskv.kv import rights
-from paxoskv.kv.history import Compacted
+from paxoskv.kv import permissions
+from paxoskv.kv.history.recent_changes import Compacted
 from paxoskv.net import protocol
-from paxoskv.node import view
+from paxoskv.node import read_view
 from tests.etcd.direct import Call, delete, get, nested, put, ready
 from tests.node.live import BUDGET_BYTES, idle
 from tests.virtual_time import on_virtual_time
@@ -138,7 +138,7 @@ async def test_a_denied_read_tells_nothing_about_the_history_and_covers_both_bra
 async def test_an_ended_lease_is_blamed_only_if_nothing_else_is_wrong():
     node = await ready()
     foreign = await node.grant()
-    await node.enforce((b"a/", b"a0", rights.READ | rights.WRITE))
+    await node.enforce((b"a/", b"a0", permissions.READ | permissions.WRITE))
     node.log_in("ana")
     assert await node(PUT, b"a/k", lease=foreign) == await node(TXN, [], [put(b"a/k", lease=foreign)]) == DENIED
     missing = put(b"a/absent", b"", ignore_value=True)
@@ -159,8 +159,8 @@ async def test_a_compaction_has_to_be_newer_than_the_last_one_and_not_in_the_fut
 @on_virtual_time
 async def test_a_read_that_loses_its_revision_is_repeated_unless_its_client_named_it(monkeypatch):
     node = await filled()
-    monkeypatch.setattr(view, "select", Mock(side_effect=Compacted(3, 4)))
-    monkeypatch.setattr(view, "PAGE_KEYS_MAX", 0)
+    monkeypatch.setattr(read_view, "select", Mock(side_effect=Compacted(3, 4)))
+    monkeypatch.setattr(read_view, "PAGE_KEYS_MAX", 0)
     again = "UNAVAILABLE paxoskv: the history was compacted during the read: try again"
     assert await node(RANGE, b"a", b"z") == await node(TXN, [m.Compare(key=b"a", range_end=b"z")]) == again
     assert (await node(RANGE, b"a", b"z", revision=3)).startswith("OUT_OF_RANGE")
@@ -171,7 +171,7 @@ async def test_a_delete_whose_records_are_lost_says_that_it_was_applied(monkeypa
     """P25: with any other error, its client would think that the keys are still there."""
     node = await ready()
     await node.put(b"a", b"b", b"c", value=bytes(900_000))
-    monkeypatch.setattr(view, "select", Mock(side_effect=Compacted(3, 4)))
+    monkeypatch.setattr(read_view, "select", Mock(side_effect=Compacted(3, 4)))
     assert (await node(DELETE_RANGE, b"a", b"z", True)).startswith("UNKNOWN paxoskv: the keys were deleted, but")
     assert (node.machine.keys, node.backlog.used_bytes) == (0, 0)
 
@@ -249,6 +249,6 @@ async def test_a_permission_that_ends_while_a_value_waits_for_memory_ends_the_re
     node.log_in("ana")
     with await node.backlog.reserve(BUDGET_BYTES):
         calls = [await node.begin(RANGE, b"a/k", end) for end in (b"", b"a0")]
-        await node.govern((rights.TAKE, "ana", "team"))
+        await node.govern((permissions.TAKE, "ana", "team"))
     await idle()
     assert [call.outcome for call in calls] == [DENIED] * 2

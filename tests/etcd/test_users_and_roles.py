@@ -3,7 +3,7 @@
 import pytest
 
 from paxoskv.etcd import messages as m, methods
-from paxoskv.kv import commands, rights
+from paxoskv.kv import commands, permissions
 from paxoskv.net import passwords
 from paxoskv.node.api import SECRET_CHARS_MAX, TOKEN_PREFIX
 from tests.etcd.direct import ready
@@ -83,8 +83,8 @@ async def test_wrong_requests_get_the_errors_of_etcd_and_change_nothing():
 @on_virtual_time
 async def test_an_administrator_cannot_remove_herself():
     node = await secured()
-    await node.govern((rights.GIVE, "ana", rights.ADMIN))
-    await node.write((commands.GOVERN, (rights.TAKE, "root", rights.ADMIN)), "ana")
+    await node.govern((permissions.GIVE, "ana", permissions.ADMIN))
+    await node.write((commands.GOVERN, (permissions.TAKE, "root", permissions.ADMIN)), "ana")
     node.log_in("ana")
     assert await node(methods.USER_DELETE, "ana") == await node(methods.USER_REVOKE, "ana", "root") == INVALID
 

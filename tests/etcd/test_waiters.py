@@ -3,7 +3,7 @@
 import pytest
 
 from paxoskv.etcd import locks, messages as m, methods
-from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.kv import commands, operations as ops, permissions
 from tests.etcd.direct import ready
 from tests.node.live import BOTH, BUDGET_BYTES, idle
 from tests.virtual_time import on_virtual_time
@@ -70,7 +70,9 @@ async def test_a_node_catches_up_before_it_denies_a_lock_without_a_lease():
     node.log_in("ana")
     regain = node.lose_quorum()
     allowed, denied = [await node.begin(methods.LOCK, name) for name in (b"b", b"c")]
-    await node.govern((rights.ALLOW, "team", b"b/", b"b0", BOTH), (rights.ALLOW, "team", b"c/", b"c0", rights.WRITE))
+    await node.govern(
+        (permissions.ALLOW, "team", b"b/", b"b0", BOTH), (permissions.ALLOW, "team", b"c/", b"c0", permissions.WRITE)
+    )
     regain()
     await idle()
     assert (allowed.outcome, denied.outcome, node.machine.leases) == ("OK", "PERMISSION_DENIED permission denied", 1)
@@ -152,7 +154,7 @@ async def test_a_waiter_whose_login_ends_leaves_the_queue():
     await node.enforce()
     node.log_in("ana")
     waiter = await node.begin(methods.LOCK, b"a/job", 2)
-    await node.govern((rights.SET_USER, "ana", b"another", b""))
+    await node.govern((permissions.SET_USER, "ana", b"another", b""))
     await idle()
     assert (waiter.outcome, node.machine.keys) == ("UNAUTHENTICATED invalid auth token", 1)
 

@@ -5,11 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxoskv.etcd import messages as m, methods, outbox, watch
-from paxoskv.etcd.encodings import SLICE_BYTES
-from paxoskv.internal.backlog import STALLED_CHECKS
+from paxoskv.etcd import messages as m, methods, watch, watch_send_queue
+from paxoskv.etcd.watch_event_encoding import SLICE_BYTES
+from paxoskv.internal.memory_budget import STALLED_CHECKS
 from paxoskv.kv import operations as ops
-from paxoskv.kv.rights import BOUND_BYTES_MAX
+from paxoskv.kv.permissions import BOUND_BYTES_MAX
 from paxoskv.net import protocol
 from tests.etcd.direct import Call, create, ready
 from tests.node.live import BUDGET_BYTES, idle
@@ -189,7 +189,7 @@ async def test_large_responses_take_turns_and_count_at_their_real_size_until_the
         call.is_writable = False
 
     monkeypatch.setattr(Call, "send_parts", send_parts)
-    monkeypatch.setattr(outbox, "FRAGMENT_BYTES_MAX", 2 * len(LARGE) + 999)
+    monkeypatch.setattr(watch_send_queue, "FRAGMENT_BYTES_MAX", 2 * len(LARGE) + 999)
     monkeypatch.setattr("paxoskv.node.keys.watch_groups.MEASURED_EVENTS_MAX", 0)  # half of the budget is reserved
     node = await ready()
     await node.put(b"a", b"b", b"c", b"d", b"e", value=LARGE)
@@ -218,7 +218,7 @@ async def test_a_watcher_is_disconnected_only_if_it_has_stopped_and_others_wait(
         call.is_writable, sent = False, []
         for part in parts:
             sent.append(part)
-            await asyncio.sleep((STALLED_CHECKS - 1) * outbox.CHECK_S if is_reading else 100)
+            await asyncio.sleep((STALLED_CHECKS - 1) * watch_send_queue.CHECK_S if is_reading else 100)
         call.finish(b"".join(sent))
 
     monkeypatch.setattr(Call, "send_parts", send_parts)
@@ -229,9 +229,9 @@ async def test_a_watcher_is_disconnected_only_if_it_has_stopped_and_others_wait(
     await idle()
     if wanted == "memory":
         node.backlog._waiting[int] = 0  # it is never woken
-    await asyncio.sleep((STALLED_CHECKS - 1) * outbox.CHECK_S)
+    await asyncio.sleep((STALLED_CHECKS - 1) * watch_send_queue.CHECK_S)
     assert call.outcome is None
-    await asyncio.sleep(4 * STALLED_CHECKS * outbox.CHECK_S)
+    await asyncio.sleep(4 * STALLED_CHECKS * watch_send_queue.CHECK_S)
     assert call.outcome == outcome
     assert (node.backlog.used_bytes == 0) == (outcome is not None)
 
@@ -239,7 +239,7 @@ async def test_a_watcher_is_disconnected_only_if_it_has_stopped_and_others_wait(
 @pytest.mark.parametrize(("buffered_bytes", "outcome"), [(1, None), (0, "left")])
 @on_virtual_time
 async def test_a_watcher_stays_while_its_full_socket_drains(monkeypatch, buffered_bytes, outcome):
-    monkeypatch.setattr(outbox, "unacknowledged_bytes", Mock(side_effect=range(999, 0, -1)))
+    monkeypatch.setattr(watch_send_queue, "unacknowledged_bytes", Mock(side_effect=range(999, 0, -1)))
     node = await ready()
     call = await node.watch(b"k")
     call.is_writable = False
@@ -248,13 +248,13 @@ async def test_a_watcher_stays_while_its_full_socket_drains(monkeypatch, buffere
     await idle()
     with await node.backlog.reserve(BUDGET_BYTES):
         node.backlog.hold(BUDGET_BYTES, lambda: None)
-        await asyncio.sleep(3 * STALLED_CHECKS * outbox.CHECK_S)
+        await asyncio.sleep(3 * STALLED_CHECKS * watch_send_queue.CHECK_S)
     assert call.outcome == outcome
 
 
 @on_virtual_time
 async def test_slow_watchers_of_a_huge_revision_take_no_turn_from_ordinary_events(monkeypatch):
-    monkeypatch.setattr("paxoskv.internal.backlog.ORDINARY_BYTES", 2 * len(LARGE))
+    monkeypatch.setattr("paxoskv.internal.memory_budget.ORDINARY_BYTES", 2 * len(LARGE))
     node = await ready()
     node.etcd._backend.encodings.turns = asyncio.Semaphore(1)
     slow, other = [await node.watch(key) for key in (b"a", b"k")]

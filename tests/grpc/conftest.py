@@ -7,8 +7,8 @@ import pytest
 
 from paxoskv.grpc.server import Server
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.internal.backlog import MemoryBudget
-from paxoskv.internal.scheduler import LoopScheduler
+from paxoskv.internal.memory_budget import MemoryBudget
+from paxoskv.internal.time_budget import LoopScheduler
 
 
 class Echo(Server):

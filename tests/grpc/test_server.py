@@ -11,8 +11,8 @@ from h2.connection import H2Connection
 from paxoskv.grpc import hpack, http2, server as limits
 from paxoskv.grpc.http2 import CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, SETTINGS, frame
 from paxoskv.grpc.server import ServerConnection
-from paxoskv.internal.scheduler import TURN_S
-from paxoskv.internal.uploads import SLOW_CHECKS
+from paxoskv.internal.time_budget import TURN_S
+from paxoskv.internal.upload_budget import SLOW_CHECKS
 from scripts.fuzz.grpc import Pipe, framed, request_headers
 from tests.support import eventually
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from paxoskv.kv import commands
-from paxoskv.kv.history import RevisionEvents
+from paxoskv.kv.history.recent_changes import RevisionEvents
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Operation
-from paxoskv.kv.queries import Query
 from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.replies import Reply
+from paxoskv.kv.state.range_queries import Query
+from paxoskv.kv.state_machine import Machine
 
 RANGE_BYTES_MAX = 1 << 20
 

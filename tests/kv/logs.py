@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from random import Random
 
-from paxoskv.internal.packing import pack
-from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.internal.msgpack_encoder import pack
+from paxoskv.kv import commands, operations as ops, permissions
 from paxoskv.kv.commands import ABSENT, EXPECT_VALUE, REVISION
-from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.validation import decode_command
 
 LIMITS = KvLimits(
     session_idle_ms=40,
@@ -134,22 +134,22 @@ USERS = ("root", "root", "ana", "bob", "ghost", None)
 """Who may ask: `root` mostly is an administrator, a ghost never was made, None has not logged in."""
 
 
-def action(random: Random) -> rights.Action:
+def action(random: Random) -> permissions.Action:
     """Return any change of users or roles."""
     user, role = random.choice(["root", "ana", "bob", "eve"]), random.choice(["team", "rest", "admin"])
     return random.choice(
         [
-            (rights.SET_USER, user, random.choice([b"", b"v"]), b"secret"),
-            (rights.DROP_USER, user),
-            (rights.GIVE, user, role),
-            (rights.GIVE, user, role),
-            (rights.TAKE, user, role),
-            (rights.ALLOW, role.replace("admin", "team"), *bounds(random), random.randrange(4)),
-            (rights.ALLOW, role.replace("admin", "team"), *bounds(random), 3),
-            (rights.ALLOW, role.replace("admin", "team"), b"", b"", random.randrange(4)),
-            (rights.DROP_ROLE, role),
-            random.choice([(rights.ADD_ROLE, role), (rights.ADD_USER, user, b"v", b"secret")]),
-            (rights.ENFORCE, random.choice([0, 1, 1, 1])),
+            (permissions.SET_USER, user, random.choice([b"", b"v"]), b"secret"),
+            (permissions.DROP_USER, user),
+            (permissions.GIVE, user, role),
+            (permissions.GIVE, user, role),
+            (permissions.TAKE, user, role),
+            (permissions.ALLOW, role.replace("admin", "team"), *bounds(random), random.randrange(4)),
+            (permissions.ALLOW, role.replace("admin", "team"), *bounds(random), 3),
+            (permissions.ALLOW, role.replace("admin", "team"), b"", b"", random.randrange(4)),
+            (permissions.DROP_ROLE, role),
+            random.choice([(permissions.ADD_ROLE, role), (permissions.ADD_USER, user, b"v", b"secret")]),
+            (permissions.ENFORCE, random.choice([0, 1, 1, 1])),
         ]
     )
 
@@ -187,9 +187,9 @@ def governed_log(seed: int, slots: int = 120, command=command) -> list[bytes]:
     """Return the values of a log whose commands are those of users, and change what they may do."""
     random = Random(seed)
     founding = [
-        (rights.SET_USER, "root", b"v", b"s"),
-        (rights.GIVE, "root", "admin"),
-        (rights.SET_USER, "ana", b"v", b""),
+        (permissions.SET_USER, "root", b"v", b"s"),
+        (permissions.GIVE, "root", "admin"),
+        (permissions.SET_USER, "ana", b"v", b""),
     ]
     opened = [_of(user, commands.open_session()) for user in ("root", "ana", "bob")]
     log = [commands.encode_batch(0, opened)]
@@ -219,25 +219,25 @@ KEYS = (b"a", b"a\0", b"b", b"c", b"c\0", b"d")
 """Keys and bounds of permissions. Some are neighbors, with no key between them."""
 
 
-def _permission(random: Random) -> rights.Action:
+def _permission(random: Random) -> permissions.Action:
     """Return a change of what ana or bob may do with KEYS. Each of them has the role of the same name."""
     start, end = sorted(random.sample(KEYS, 2))
     access = random.randrange(4)
-    return rights.ALLOW, random.choice(["ana", "bob"]), start, random.choice([end, end, end, b""]), access
+    return permissions.ALLOW, random.choice(["ana", "bob"]), start, random.choice([end, end, end, b""]), access
 
 
-def new_permissions(random: Random) -> list[rights.Action]:
+def new_permissions(random: Random) -> list[permissions.Action]:
     """Return the actions that give ana and bob a few new permissions in place of those they had."""
-    actions = [(rights.DROP_ROLE, user) for user in ("ana", "bob")]
-    actions += [(rights.ADD_ROLE, user) for user in ("ana", "bob")]
+    actions = [(permissions.DROP_ROLE, user) for user in ("ana", "bob")]
+    actions += [(permissions.ADD_ROLE, user) for user in ("ana", "bob")]
     actions += [_permission(random) for _ in range(6)]
-    return [*actions, *((rights.GIVE, user, user) for user in ("ana", "bob"))]
+    return [*actions, *((permissions.GIVE, user, user) for user in ("ana", "bob"))]
 
 
 FOUNDING = (
-    *((rights.SET_USER, user, b"", b"secret") for user in ("root", "ana", "bob")),
-    (rights.GIVE, "root", rights.ADMIN),
-    (rights.ENFORCE, 1),
+    *((permissions.SET_USER, user, b"", b"secret") for user in ("root", "ana", "bob")),
+    (permissions.GIVE, "root", permissions.ADMIN),
+    (permissions.ENFORCE, 1),
 )
 
 

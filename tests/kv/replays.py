@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from paxoskv.kv.history import RevisionEvents
+from paxoskv.kv.history.recent_changes import RevisionEvents
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
+from paxoskv.kv.state_machine import Machine
 from tests.kv.logs import LIMITS
 
 

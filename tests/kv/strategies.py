@@ -11,8 +11,8 @@ from paxoskv.kv.commands import (
     NUMBER_MAX,
     BadCommand,
 )
-from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.validation import admit
 from tests.kv.driver import Driver
 
 LIMITS = KvLimits(key_bytes_max=8, value_bytes_max=16)

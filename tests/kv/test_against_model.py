@@ -8,16 +8,16 @@ from random import Random
 
 import pytest
 
-from paxoskv.internal.packing import pack
-from paxoskv.kv import commands, digest, lines, operations as ops, replies, rights
-from paxoskv.kv.history import Compacted
-from paxoskv.kv.leases import LeaseView
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.queries import Query, Shape, select
+from paxoskv.internal.msgpack_encoder import pack
+from paxoskv.kv import commands, digest, operations as ops, permissions, replies, wait_queues
+from paxoskv.kv.history.recent_changes import Compacted
 from paxoskv.kv.records import DEADLINE, is_deadline
+from paxoskv.kv.state.leases import LeaseView
+from paxoskv.kv.state.range_queries import Query, Shape, select
+from paxoskv.kv.state_machine import Machine
 from paxoskv.verification.simulator.reference.model import Model
 from tests.kv.logs import LIMITS, command, governed_log, key, random_log, recipe_command
-from tests.kv.snapshots import reloaded
+from tests.kv.restored_machines import reloaded
 from tests.support import seeds
 
 SEEDS = 20
@@ -123,7 +123,7 @@ def test_both_agree_while_expired_keys_wait_to_be_removed(seed: int) -> None:
 @each_seed(range(4))
 def test_both_agree_on_locks_and_on_the_size_of_the_data(seed, monkeypatch):
     """Lines are long from three keys on. Half of the logs have strict expiry, and keys that wait to be removed."""
-    monkeypatch.setattr(lines, "AHEAD_MAX", 2)
+    monkeypatch.setattr(wait_queues, "AHEAD_MAX", 2)
     limits = replace(LIMITS, expiry_keys_max=1, session_idle_ms=10_000, leases_max=8)
     machine, model, random, seq = Machine(limits), Model(limits), Random(seed), 0
     for slot in range(1, 100):
@@ -163,11 +163,15 @@ def test_the_random_logs_reach_every_reply() -> None:
 
 def test_both_refuse_a_renewal_whose_batch_first_removes_its_user() -> None:
     machine, model = Machine(LIMITS), Model(LIMITS)
-    founding = [(rights.SET_USER, name, b"v", b"") for name in ("root", "ana")]
-    founding += [(rights.GIVE, "root", rights.ADMIN), (rights.GIVE, "ana", rights.ADMIN), (rights.ENFORCE, 1)]
+    founding = [(permissions.SET_USER, name, b"v", b"") for name in ("root", "ana")]
+    founding += [
+        (permissions.GIVE, "root", permissions.ADMIN),
+        (permissions.GIVE, "ana", permissions.ADMIN),
+        (permissions.ENFORCE, 1),
+    ]
     first = [commands.open_session(), commands.grant(1, 1, 0, 1000)]
     first += [commands.govern(1, seq, seq - 1, action) for seq, action in enumerate(founding, 2)]
-    second = [("root", commands.govern(1, 7, 6, (rights.DROP_USER, "ana"))), ("ana", commands.keep_alive([1]))]
+    second = [("root", commands.govern(1, 7, 6, (permissions.DROP_USER, "ana"))), ("ana", commands.keep_alive([1]))]
     for slot, batch in enumerate(([("root", one) for one in first], second), 1):
         value = commands.encode_batch(10, [pack((commands.ON_BEHALF, 0, 0, 0, *one)) for one in batch])
         assert machine.apply(slot, value) == model.apply(slot, value)

@@ -5,11 +5,12 @@ from random import Random
 
 import pytest
 
-from paxoskv.internal.packing import pack
-from paxoskv.kv import access, commands, gate, machine as machines, operations
+from paxoskv.internal.msgpack_encoder import pack
+from paxoskv.kv import commands, operations, state_machine as machines, validation
+from paxoskv.kv.apply import permission_checks
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED
+from paxoskv.kv.state_machine import Machine
 from tests.kv.logs import FOUNDING, KEYS, new_permissions
 from tests.support import seeds
 
@@ -85,7 +86,7 @@ def test_puts_have_the_same_effect_together_and_one_by_one(seed, monkeypatch):
 @pytest.mark.parametrize("seed", range(3))
 def test_plain_transactions_have_the_same_effect_on_their_short_path(seed, monkeypatch):
     short = list(observed(seed, transactions))
-    monkeypatch.setattr("paxoskv.kv.machine.plain_transaction", lambda store, txn: None)
+    monkeypatch.setattr("paxoskv.kv.state_machine.plain_transaction", lambda store, txn: None)
     for one, other in zip(short, observed(seed, transactions), strict=True):
         assert one == other
 
@@ -134,8 +135,8 @@ def batches_of_users(random):
 
 PLAIN_PATHS = {
     "puts in bulk": lambda patch: patch.setattr(machines, "BULK_MIN", 10**9),
-    "decoding in bulk": lambda patch: patch.setattr(gate, "_decode_puts", lambda encoded: None),
-    "permission for a put": lambda patch: patch.setattr(access, "_is_allowed_put", lambda *_: False),
+    "decoding in bulk": lambda patch: patch.setattr(validation, "_decode_puts", lambda encoded: None),
+    "permission for a put": lambda patch: patch.setattr(permission_checks, "_is_allowed_put", lambda *_: False),
     "plain transaction": lambda patch: patch.setattr(machines, "plain_transaction", lambda *_: None),
     "single put": lambda patch: patch.setitem(machines._WRITES, commands.PUT, Machine._operate),
     "single delete": lambda patch: patch.setitem(machines._WRITES, commands.DELETE, Machine._operate),
@@ -168,9 +169,9 @@ def test_the_gate_admits_together_only_what_it_admits_one_by_one(user, is_forwar
         first, second = random.choice(forms), bytearray(random.choice(forms))
         if random.random() < 0.7:
             second[random.randrange(len(second))] = random.randrange(256)
-        if together := gate.admit_puts([first, bytes(second)], LIMITS, user, is_forwarded):
+        if together := validation.admit_puts([first, bytes(second)], LIMITS, user, is_forwarded):
             admitted += 1
             for given, encoded, decoded in zip([first, bytes(second)], *together, strict=True):
-                expected, command = gate.admit(given, LIMITS, user, is_forwarded)
+                expected, command = validation.admit(given, LIMITS, user, is_forwarded)
                 assert (encoded, decoded, decoded.user) == (expected, command, command.user)
     assert bool(admitted) == (user != "")

@@ -22,8 +22,8 @@ from paxoskv.kv.commands import (
     BadCommand,
     CommandTooLarge,
 )
-from paxoskv.kv.gate import admit, as_tuple, decode_command
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.validation import admit, as_tuple, decode_command
 from tests.kv.strategies import LIMITS, anything, assert_refused_or_applied, headers, keys, packed, values
 
 numbers = st.integers(0, NUMBER_MAX)

@@ -13,12 +13,12 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.kv import commands, operations as ops, permissions
 from paxoskv.kv.commands import EXPECT_VALUE, REVISION
-from paxoskv.kv.gate import FEATURES
 from paxoskv.kv.limits import RULES, KvLimits
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.queries import Query
+from paxoskv.kv.state.range_queries import Query
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import FEATURES
 from tests.kv.driver import Driver
 from tests.kv.logs import LIMITS, governed_log, random_log, recipe_command
 from tests.kv.replays import history, replay
@@ -59,8 +59,8 @@ def crowded_log() -> list[bytes]:
 
     batch = [commands.open_session()]
     for name in names:
-        actions = (rights.ADD_USER, name, b"v", b"s"), (rights.ADD_ROLE, name), (rights.COPY, name, 1)
-        batch += [commands.govern(*header(), action) for action in (*actions, (rights.GIVE, "a", name))]
+        actions = (permissions.ADD_USER, name, b"v", b"s"), (permissions.ADD_ROLE, name), (permissions.COPY, name, 1)
+        batch += [commands.govern(*header(), action) for action in (*actions, (permissions.GIVE, "a", name))]
     batch += [put_all(lease=0), commands.grant(*header(), 1000, 7), put_all(lease=7), commands.revoke(*header(), 7)]
     batch += [commands.put_expiring(*header(), key, b"v", 1000) for key in keys]
     return [commands.encode_batch(0, batch, sorted(FEATURES)), commands.encode_batch(2000, [])]
@@ -68,7 +68,7 @@ def crowded_log() -> list[bytes]:
 
 SCRIPT = """
 import pickle, sys
-from paxoskv.kv.queries import Query
+from paxoskv.kv.state.range_queries import Query
 from tests.kv.replays import history, replay
 for log, limits in pickle.load(sys.stdin.buffer):
     machine, replies = replay(log, limits)

@@ -4,15 +4,16 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import change, commands, execution, operations as ops, replies, rights
+from paxoskv.kv import commands, operations as ops, permissions, replies
+from paxoskv.kv.apply import atomic_change, execution
 from paxoskv.kv.commands import GRANT_WITH, SHARED, BadCommand
-from paxoskv.kv.gate import admit, features_needed
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.queries import Query, Shape, select
 from paxoskv.kv.records import DEADLINE, HAS_EXPIRED
+from paxoskv.kv.state.range_queries import Query, Shape, select
+from paxoskv.kv.validation import admit, features_needed
 from tests.backup.making import sent, write
 from tests.kv.driver import Driver
-from tests.kv.snapshots import reloaded
+from tests.kv.restored_machines import reloaded
 
 pytestmark = pytest.mark.core
 
@@ -65,16 +66,16 @@ def test_a_transaction_finds_the_oldest_of_more_keys_than_it_may_return():
 def test_a_sorted_range_over_a_limit_is_refused_and_never_cut(monkeypatch):
     assert filled(KvLimits(command_keys_max=3)).do(sorted_range())[0] == replies.TOO_MANY_KEYS
     assert filled(KvLimits(reply_bytes_max=999)).do(sorted_range())[0] == replies.REPLY_TOO_LARGE
-    monkeypatch.setattr(change, "BULK_KEYS_MAX", 4)
+    monkeypatch.setattr(atomic_change, "BULK_KEYS_MAX", 4)
     assert filled().do(sorted_range(1))[0] == replies.APPLIED
     assert filled().do(sorted_range(1, order=ops.BY_VALUE))[0] == replies.TOO_MANY_KEYS
-    monkeypatch.setattr(change, "BULK_KEYS_MAX", 3)
+    monkeypatch.setattr(atomic_change, "BULK_KEYS_MAX", 3)
     assert filled().do(sorted_range(1))[0] == replies.TOO_MANY_KEYS
 
 
 def test_a_bulk_delete_has_its_own_limit_and_one_revision(monkeypatch):
     d = filled(KvLimits(command_keys_max=2))
-    monkeypatch.setattr(change, "BULK_KEYS_MAX", 3)
+    monkeypatch.setattr(atomic_change, "BULK_KEYS_MAX", 3)
     assert d.do(ops.delete_range(b"b", b""))[0] == replies.TOO_MANY_KEYS
     assert d.do(ops.delete_range(b"", b"", 0, ops.BULK))[0] == replies.TOO_MANY_KEYS
     assert d.do(ops.delete_range(b"b", b"", 0, ops.BULK))[3] == 3
@@ -117,12 +118,12 @@ class Users(Driver):
         super().__init__(KvLimits(lease_keys_max=1), sessions=0)
         for user in self.NAMES:
             self.one(admit(commands.open_session(), KvLimits(), user)[0])
-            self.govern(rights.ADD_USER, user, b"v", b"s")
+            self.govern(permissions.ADD_USER, user, b"v", b"s")
         for user, key in (("ana", b"a"), ("bob", b"b"), ("ana", b"c")):
-            self.govern(rights.ALLOW, user, key, key + b"\0", rights.WRITE)
-            self.govern(rights.GIVE, user, user)
-        self.govern(rights.GIVE, "root", "admin")
-        self.govern(rights.ENFORCE, 1)
+            self.govern(permissions.ALLOW, user, key, key + b"\0", permissions.WRITE)
+            self.govern(permissions.GIVE, user, user)
+        self.govern(permissions.GIVE, "root", "admin")
+        self.govern(permissions.ENFORCE, 1)
 
     def govern(self, *action):
         assert self.code("root", (commands.GOVERN, action)) == replies.APPLIED
@@ -151,11 +152,11 @@ def test_a_shared_lease_is_for_those_who_may_write_all_its_keys():
 
 def test_the_right_to_a_shared_lease_is_checked_once_for_each_interval(monkeypatch):
     """P42."""
-    d, asked, allows = Users(), [], rights.Permissions.allows
-    d.govern(rights.ALLOW, "ana", b"x", b"", rights.WRITE)
+    d, asked, allows = Users(), [], permissions.Permissions.allows
+    d.govern(permissions.ALLOW, "ana", b"x", b"", permissions.WRITE)
     d.code("ana", (GRANT_WITH, 900, 7, SHARED))
     d.code("ana", ops.txn([], [ops.put(key, b"", 7) for key in (b"a", b"x", b"y", b"z")]))
-    monkeypatch.setattr(rights.Permissions, "allows", lambda *given: asked.append(given[3]) or allows(*given))
+    monkeypatch.setattr(permissions.Permissions, "allows", lambda *given: asked.append(given[3]) or allows(*given))
     assert d.machine.may_use_lease("ana", 7)
     assert asked == [b"a", b"x"]
 

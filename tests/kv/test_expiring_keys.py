@@ -9,13 +9,13 @@ import pytest
 
 from paxoskv.kv import commands, operations as ops
 from paxoskv.kv.commands import BadCommand
-from paxoskv.kv.gate import admit, features_needed
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import EXPIRES, IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, TTL_MS_MAX
-from paxoskv.kv.queries import Query
 from paxoskv.kv.records import DEADLINE, HAS_EXPIRED, LEASE, VALUE, VERSION, has_expired
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED
+from paxoskv.kv.state.range_queries import Query
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import admit, features_needed
 from tests.kv.driver import Driver, record_at
 
 pytestmark = pytest.mark.core
@@ -267,7 +267,7 @@ def test_removal_keeps_up_with_writes(has_lease: bool) -> None:
 
 
 def test_large_values_expire_over_several_slots(monkeypatch):
-    monkeypatch.setattr("paxoskv.kv.store.EXPIRY_BYTES_MAX", 1_500)
+    monkeypatch.setattr("paxoskv.kv.state.store.EXPIRY_BYTES_MAX", 1_500)
     driver = Driver()
     for key in (b"a", b"b", b"c"):
         expiring(driver, key, 1_000, bytes(1_000))

@@ -7,12 +7,13 @@ from typing import Any
 import pytest
 from msgspec.inspect import type_info
 
-from paxoskv.kv import commands, gate, operations as ops, rights, schema, state
+from paxoskv.kv import commands, operations as ops, permissions, schema, validation
 from paxoskv.kv.commands import CLOSE_SESSION, BadCommand, UnknownCommand, encode_batch
-from paxoskv.kv.gate import admit, decode_command, features_needed
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.kv.snapshots.snapshot import BadSnapshot
+from paxoskv.kv.state import machine_state
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import admit, decode_command, features_needed
 
 pytestmark = pytest.mark.core
 
@@ -30,7 +31,11 @@ def nameless() -> list[str]:
         (bounds,) = [field.type for field in type_info(kind).fields if field.name == "options"]
         if unknown := (bounds.le or bounds.lt - 1) & ~known & ~sum(kind.newer_options):
             found.append(f"options {unknown} of {kind.name}")
-    found += [f"action {kind}" for kind in rights._SHAPES if kind > rights.ENFORCE and kind not in rights.NEWER_ACTIONS]
+    found += [
+        f"action {kind}"
+        for kind in permissions._SHAPES
+        if kind > permissions.ENFORCE and kind not in permissions.NEWER_ACTIONS
+    ]
     for target in range(16):
         for relation in range(16):
             is_first = target in FIRST_TARGETS and relation in FIRST_RELATIONS
@@ -43,7 +48,9 @@ def is_free_compare(target: int, relation: int) -> bool:
     """Whether this version takes such compares without a feature, whatever operand they take."""
     for operand in (None, 0, b""):
         try:
-            txn = gate.decode_command(commands.write(1, 1, 0, ops.txn([(target, relation, b"k", None, operand)], [])))
+            txn = validation.decode_command(
+                commands.write(1, 1, 0, ops.txn([(target, relation, b"k", None, operand)], []))
+            )
         except BadCommand:
             continue
         return not features_needed(txn)
@@ -56,7 +63,7 @@ def test_every_operation_newer_than_the_first_release_names_its_feature() -> Non
     A new relation of compares is a new target: what exists keeps its meaning.
     """
     assert nameless() == []
-    assert all(0 < len(feature) <= 64 for feature in gate.FEATURES), "peers take no longer names"
+    assert all(0 < len(feature) <= 64 for feature in validation.FEATURES), "peers take no longer names"
 
 
 def test_a_new_operation_or_option_without_a_feature_is_found(monkeypatch):
@@ -71,7 +78,7 @@ def newer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(schema.Append, "feature", "texts")
     monkeypatch.setattr(schema.PutWith, "newer_options", {ops.IF_ABSENT: "absence"})
     monkeypatch.setattr(schema.Compact, "feature", "forgetting")
-    for module in (gate, state):
+    for module in (validation, machine_state):
         monkeypatch.setattr(module, "FEATURES", frozenset({"texts", "absence", ops.ETCD, "forgetting"}))
 
 
@@ -131,7 +138,7 @@ def test_used_features_survive_a_snapshot_and_older_versions_refuse_them(
     again.loaded(loading)
     assert (again.features, again.digest()) == (filled.features, filled.digest())
 
-    for module in (gate, state):
+    for module in (validation, machine_state):
         monkeypatch.setattr(module, "FEATURES", frozenset())
     before = again.digest()
     with pytest.raises(UnknownCommand, match="slot 3 requires a newer version, which understands 'texts'"):

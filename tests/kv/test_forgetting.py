@@ -6,14 +6,16 @@ from random import Random
 import msgpack
 import pytest
 
-from paxoskv.kv import commands, deletions, gaps, history, operations as ops, segments, snapshot
-from paxoskv.kv.deletions import Deletions, Span, spans_of
-from paxoskv.kv.gaps import GapSearch
-from paxoskv.kv.history import RETENTION_MS, Compacted, unpack_event
+from paxoskv.kv import commands, operations as ops
+from paxoskv.kv.history import deleted_ranges, recent_changes, revision_segments, unchanged_revisions
+from paxoskv.kv.history.deleted_ranges import Deletions, Span, spans_of
+from paxoskv.kv.history.recent_changes import RETENTION_MS, Compacted, unpack_event
+from paxoskv.kv.history.unchanged_revisions import GapSearch
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.queries import Query
-from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.kv.snapshots import snapshot
+from paxoskv.kv.snapshots.snapshot import BadSnapshot
+from paxoskv.kv.state.range_queries import Query
+from paxoskv.kv.state_machine import Machine
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.reference.model_history import EVERYTHING, Interval
 from tests.kv.driver import Driver, record_at, restored
@@ -53,9 +55,9 @@ def trim(kv, needed=NO_WATCH):
 @pytest.mark.parametrize("seed", seeds(12))
 def test_the_gaps_between_changes_agree_with_the_model(seed, monkeypatch):
     """Through deletes, expiry, large revisions, compactions and restarts. The reads of the past agree as well."""
-    monkeypatch.setattr(gaps, "STEP_KEYS_MAX", 2)
+    monkeypatch.setattr(unchanged_revisions, "STEP_KEYS_MAX", 2)
     monkeypatch.setattr(snapshot, "EVENTS_MAX", 5)
-    monkeypatch.setattr(segments, "BULK_KEYS_MAX", 1 if seed % 2 else 1000)
+    monkeypatch.setattr(revision_segments, "BULK_KEYS_MAX", 1 if seed % 2 else 1000)
     limits, random = replace(LIMITS, history_events_max=16 << seed % 3), Random(seed)
     machine, model = Machine(limits), Model(limits)
     for slot, value in enumerate(random_log(seed), 1):
@@ -85,8 +87,8 @@ def test_the_gaps_between_changes_agree_with_the_model(seed, monkeypatch):
 
 @pytest.mark.parametrize("seed", seeds(20))
 def test_the_record_of_deletions_is_bounded_and_omits_none(seed, monkeypatch):
-    monkeypatch.setattr(deletions, "SPANS_MAX", 8)
-    monkeypatch.setattr(deletions, "KEY_BYTES_MAX", 3)
+    monkeypatch.setattr(deleted_ranges, "SPANS_MAX", 8)
+    monkeypatch.setattr(deleted_ranges, "KEY_BYTES_MAX", 3)
     random, record, deleted = Random(seed), Deletions(), {}
     for revision in range(1, 30):
         keys = sorted({bytes(random.choices(b"\0\1a\xff", k=random.randint(1, 5))) for _ in range(revision % 9)})
@@ -104,13 +106,13 @@ def test_many_deletions_around_a_prefix_do_not_cast_doubt_on_it():
     for revision in range(1, 11):
         keys = [random.choice(prefixes) + random.randbytes(8).hex().encode() for _ in range(3000)]
         record = record.with_spans([Span(one, one, revision) for one in keys])
-    assert len(record.spans) <= deletions.SPANS_MAX
+    assert len(record.spans) <= deleted_ranges.SPANS_MAX
     for quiet in (b"/b", b"/registry/leases", b"/registry/pods/ns2", b"/registry/secrets"):
         assert record.within(quiet + b"/", quiet + b"0") == []
 
 
 def test_a_key_that_exists_is_not_in_doubt_among_deleted_neighbours(monkeypatch):
-    monkeypatch.setattr(deletions, "SPANS_MAX", 2)
+    monkeypatch.setattr(deleted_ranges, "SPANS_MAX", 2)
     kv = Driver(KvLimits(history_events_max=16))
     kv.put(b"job/5", b"v")
     for number in range(10, 99):
@@ -169,8 +171,8 @@ def test_no_gap_spans_a_jump_of_the_revision():
 
 @pytest.mark.parametrize("amount", ["OLD_EVENTS_MAX", "OLD_BYTES_MAX"])
 def test_changes_stay_for_ten_minutes_and_a_few_for_longer(amount, monkeypatch):
-    monkeypatch.setattr(history, amount, 100)
-    monkeypatch.setattr(history, "_SEGMENT_EVENTS_MAX", 10)
+    monkeypatch.setattr(recent_changes, amount, 100)
+    monkeypatch.setattr(recent_changes, "_SEGMENT_EVENTS_MAX", 10)
     kv = Driver(LONG_SESSIONS)
     for _ in range(300):
         kv.put(b"k", b"v")
@@ -182,7 +184,7 @@ def test_changes_stay_for_ten_minutes_and_a_few_for_longer(amount, monkeypatch):
 
 
 def test_an_explicit_limit_holds_however_young_the_changes_are_and_keeps_old_ones(monkeypatch):
-    monkeypatch.setattr(history, "OLD_EVENTS_MAX", 10)
+    monkeypatch.setattr(recent_changes, "OLD_EVENTS_MAX", 10)
     kv = Driver(replace(LONG_SESSIONS, history_events_max=160))
     for _ in range(300):
         kv.put(b"k", b"v")
@@ -207,8 +209,8 @@ def test_the_history_fills_its_share_of_the_quota_and_no_more(value_bytes):
 def test_the_history_of_a_small_store_stays_small_unless_a_setting_says_otherwise(
     keys, bytes_max, kept_bytes, monkeypatch
 ):
-    monkeypatch.setattr(history, "SMALL_STORE_BYTES", 100_000)
-    monkeypatch.setattr(history, "_SEGMENT_BYTES_MAX", 10_000)
+    monkeypatch.setattr(recent_changes, "SMALL_STORE_BYTES", 100_000)
+    monkeypatch.setattr(recent_changes, "_SEGMENT_BYTES_MAX", 10_000)
     kv = Driver(KvLimits(history_bytes_max=bytes_max))
     put_many(kv, [b"%d" % number for number in range(keys)], bytes(5000))
     for _ in range(300):

@@ -2,12 +2,16 @@
 
 import pytest
 
-from paxoskv.kv import change, commands, leases, operations as ops, replies, rights, segments, store, weights
-from paxoskv.kv.gate import decode_command
+from paxoskv.kv import commands, operations as ops, permissions, replies
+from paxoskv.kv.apply import atomic_change
+from paxoskv.kv.estimates import command_cost
+from paxoskv.kv.history import revision_segments
 from paxoskv.kv.limits import COUNT_MAX, Caps, KvLimits
-from paxoskv.kv.queries import Query, select
+from paxoskv.kv.state import leases, store
+from paxoskv.kv.state.range_queries import Query, select
+from paxoskv.kv.validation import decode_command
 from tests.kv.driver import Driver, record_at
-from tests.kv.snapshots import reloaded
+from tests.kv.restored_machines import reloaded
 
 pytestmark = pytest.mark.core
 
@@ -21,8 +25,8 @@ def lift(kv):
 
 @pytest.fixture
 def kv(monkeypatch):
-    monkeypatch.setattr(change, "BULK_KEYS_MAX", 8)
-    monkeypatch.setattr(segments, "BULK_KEYS_MAX", 8)
+    monkeypatch.setattr(atomic_change, "BULK_KEYS_MAX", 8)
+    monkeypatch.setattr(revision_segments, "BULK_KEYS_MAX", 8)
     monkeypatch.setattr(store, "BULK_KEYS_MAX", 8)
     monkeypatch.setattr(store, "_PULSE_KEYS", 4)
     driver = Driver(LIMITS)
@@ -83,7 +87,7 @@ def test_a_large_delete_pulses_before_it_has_listed_its_keys(kv, monkeypatch):
     seen = []
     monkeypatch.setattr(store.Store, "stored_keys", lambda *_: (seen.append(key) or key for key in KEYS))
     monkeypatch.setattr(store.Store, "remove", lambda *_: None)
-    monkeypatch.setattr(change.StoreChange, "commit", lambda _: None)
+    monkeypatch.setattr(atomic_change.StoreChange, "commit", lambda _: None)
     batch = commands.encode_batch(0, [commands.write(1, 2, 1, ops.delete_range(b"k", b"l"))])
     kv.machine.apply(kv.machine.applied_slot + 1, batch, pulse=lambda: seen.append("pulse"))
     assert seen.index("pulse") < len(KEYS)
@@ -151,13 +155,13 @@ def test_the_room_for_a_snapshot_counts_its_leases():
 
 def test_the_room_for_a_snapshot_counts_its_permissions():
     machine = Driver().machine
-    machine.rights.change(None, (rights.ADD_ROLE, "r"))
-    machine.rights.change(None, (rights.ALLOW, "r", b"a" * 50_000, b"", rights.READ))
+    machine.rights.change(None, (permissions.ADD_ROLE, "r"))
+    machine.rights.change(None, (permissions.ALLOW, "r", b"a" * 50_000, b"", permissions.READ))
     assert 50_000 < sum(map(len, machine.snapshot())) < machine.snapshot_bytes + 1000
 
 
 def test_a_write_waits_while_its_intervals_hold_many_overdue_keys(monkeypatch):
-    monkeypatch.setattr(weights, "SKIPPED_KEYS_MAX", 10)
+    monkeypatch.setattr(command_cost, "SKIPPED_KEYS_MAX", 10)
     kv = Driver(KvLimits(expiry_keys_max=1))
     lift(kv)
     kv.do(ops.txn([], [ops.put_with(key, b"", 5, ops.EXPIRES) for key in KEYS]))
@@ -165,7 +169,7 @@ def test_a_write_waits_while_its_intervals_hold_many_overdue_keys(monkeypatch):
     nine = ops.read_range(b"k21", b"l", 1)
     writes = [ops.txn([], [nine]), ops.txn([], [nine], [ops.txn([], [nine])]), ops.delete_range(b"", b"")]
     decoded = [decode_command(commands.write(1, 1, 0, one)) for one in writes]
-    assert [weights.skips_too_many(kv.machine.store, one) for one in decoded] == [False, True, True]
+    assert [command_cost.skips_too_many(kv.machine.store, one) for one in decoded] == [False, True, True]
 
 
 def test_the_events_of_a_large_delete_can_be_sliced(kv):
@@ -176,8 +180,8 @@ def test_the_events_of_a_large_delete_can_be_sliced(kv):
 
 
 def test_only_the_ranges_of_a_transaction_wait_for_overdue_keys(kv, monkeypatch):
-    monkeypatch.setattr(weights, "SKIPPED_KEYS_MAX", 8)
+    monkeypatch.setattr(command_cost, "SKIPPED_KEYS_MAX", 8)
     monkeypatch.setattr(store.Store, "overdue_count", lambda _: 9)
     for steps, waits in (([], False), ([ops.delete_range(b"k", b"l")], True)):
         command = decode_command(commands.write(1, 2, 0, ops.txn([], [ops.put(b"k", b""), *steps])))
-        assert weights.skips_too_many(kv.machine.store, command) == waits
+        assert command_cost.skips_too_many(kv.machine.store, command) == waits

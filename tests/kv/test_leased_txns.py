@@ -7,14 +7,14 @@ from random import Random
 
 import pytest
 
-from paxoskv.internal.packing import pack
-from paxoskv.kv import commands, lines, operations as ops, replies, rights
+from paxoskv.internal.msgpack_encoder import pack
+from paxoskv.kv import commands, operations as ops, permissions, replies, wait_queues
 from paxoskv.kv.commands import ACQUIRE, RELEASE, BadCommand
-from paxoskv.kv.gate import admit
-from paxoskv.kv.growth import is_essential
+from paxoskv.kv.estimates.memory_growth import is_essential
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.schema import Origin
-from paxoskv.kv.snapshot import SnapshotKind, Verification
+from paxoskv.kv.snapshots.snapshot import SnapshotKind, Verification
+from paxoskv.kv.validation import admit
 from tests.kv.driver import Driver, restored
 
 pytestmark = pytest.mark.core
@@ -53,8 +53,8 @@ def test_a_key_that_is_named_after_a_lease_of_our_own_clients_is_data(lease):
 
 def test_a_long_line_is_not_listed():
     kv = Driver()
-    listed = [ahead_in(kv.do(acquire(lease))) for lease in range(1, lines.AHEAD_MAX + 3)]
-    assert (len(listed[-2]), listed[-1]) == (lines.AHEAD_MAX, None)
+    listed = [ahead_in(kv.do(acquire(lease))) for lease in range(1, wait_queues.AHEAD_MAX + 3)]
+    assert (len(listed[-2]), listed[-1]) == (wait_queues.AHEAD_MAX, None)
 
 
 def test_a_retry_gets_the_first_reply_and_a_taken_number_is_refused():
@@ -110,11 +110,11 @@ def test_a_user_sees_no_line_and_ends_no_lease_without_the_permission():
 
     sessions = {user: as_user(user, commands.open_session())[3] for user in ("root", "ana")}
     for action in (
-        *((rights.SET_USER, user, b"", b"") for user in sessions),
-        (rights.GIVE, "root", rights.ADMIN),
-        (rights.ALLOW, "locks", LINE, lines.end_of(LINE), rights.READ | rights.WRITE),
-        (rights.GIVE, "ana", "locks"),
-        (rights.ENFORCE, 1),
+        *((permissions.SET_USER, user, b"", b"") for user in sessions),
+        (permissions.GIVE, "root", permissions.ADMIN),
+        (permissions.ALLOW, "locks", LINE, wait_queues.end_of(LINE), permissions.READ | permissions.WRITE),
+        (permissions.GIVE, "ana", "locks"),
+        (permissions.ENFORCE, 1),
     ):
         assert do("root", (commands.GOVERN, action))[0] == replies.APPLIED
     assert ahead_in(do("root", acquire(1))) == ()
@@ -158,8 +158,8 @@ def test_the_holders_of_any_line_go_together(kind, endings):
             b"name/%x" % at if random.random() < 0.1 else directory + b"%x" % at + random.choice(endings)
             for at in range(6)
         ]
-        holders = line[: lines.count_holders(directory, line)]
+        holders = line[: wait_queues.count_holders(directory, line)]
         room = [{b".r": 6, b".2": 2, b".3": 3}.get(key[-2:], 1) for key in line]
         assert 1 <= len(holders) <= min(room[: len(holders)])
         assert len(holders) == 6 or len(holders) >= min(room[: len(holders) + 1]), "the next one would fit"
-        assert all(lines.blockers(directory, line[:at], line[at]) for at in range(len(holders), 6))
+        assert all(wait_queues.blockers(directory, line[:at], line[at]) for at in range(len(holders), 6))

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from paxoskv.kv.commands import BadCommand, change_members, encode_batch
-from paxoskv.kv.gate import admit, decode_command
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import ALPHA, FORMER, LEARNER, VOTER, Member, MembersChange
 from paxoskv.kv.replies import APPLIED, MEMBERS_CHANGED
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import admit, decode_command
 
 pytestmark = pytest.mark.core
 
@@ -113,7 +113,7 @@ def test_a_malformed_membership_command_is_refused_with_the_reason(phase2: int, 
 
 def test_changes_that_come_in_several_pieces_are_all_kept(monkeypatch):
     """P16: the state of a node with two changes could not be read back where each had a piece of its own."""
-    monkeypatch.setattr("paxoskv.kv.snapshot.PIECE_ITEMS", 1)
+    monkeypatch.setattr("paxoskv.kv.snapshots.snapshot.PIECE_ITEMS", 1)
     log = Log()
     log.change(0, 1, 2)
     log.go_to(1 + ALPHA)

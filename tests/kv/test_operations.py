@@ -11,14 +11,14 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from paxoskv import client, sync
-from paxoskv.cli.data.txn.fields import OPERATIONS as FORMS
+from paxoskv.cli.data.txn.operation_syntax import OPERATIONS as FORMS
 from paxoskv.client import ops as client_ops
-from paxoskv.kv import commands, execution, operations as ops
+from paxoskv.kv import commands, operations as ops
+from paxoskv.kv.apply import execution
 from paxoskv.kv.commands import COMPACT, EXTEND, GRANT, KEEP_ALIVE, REVOKE, BadCommand
-from paxoskv.kv.gate import admit, as_tuple, decode_command
-from paxoskv.kv.growth import GrowthEstimator
+from paxoskv.kv.estimates.command_cost import WEIGHTY
+from paxoskv.kv.estimates.memory_growth import GrowthEstimator
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import (
     ABSENT,
     GET,
@@ -34,7 +34,8 @@ from paxoskv.kv.operations import (
     VERSION,
 )
 from paxoskv.kv.schema import OPERATIONS, Key, Operation, Step, register
-from paxoskv.kv.weights import WEIGHTY
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import admit, as_tuple, decode_command
 from paxoskv.verification.simulator.reference import model_operations, permissions
 from tests.kv import logs
 from tests.kv.driver import Driver
@@ -67,12 +68,12 @@ def test_every_operation_is_known_to_the_schema_the_model_the_clients_and_the_cl
     calls = [kind.name.replace(" ", "_") for kind in steps if kind.op not in (PUT_WITH, ops.INCR_WITH)]
     lacking = {
         "Step in paxoskv/kv/schema.py": [one.name for one in steps if one not in get_args(Step)],
-        "paxoskv/kv/execution.py": [one.name for one in steps if one.op not in execution._OPERATIONS],
+        "paxoskv/kv/apply/execution.py": [one.name for one in steps if one.op not in execution._OPERATIONS],
         "the simulator's model_operations.py": [one.name for one in steps if one.op not in model_operations.OPERATIONS],
         "paxoskv/client/ops.py": [name for name in calls if not hasattr(client_ops, name)],
         "paxoskv/client/calls/": [name for name in calls if not hasattr(client.Store, name)],
         "paxoskv/sync/store.py": [name for name in calls if not hasattr(sync.Store, name)],
-        "paxoskv/cli/data/txn/fields.py": [name for name in calls if "_" not in name and name not in FORMS],
+        "paxoskv/cli/data/txn/operation_syntax.py": [name for name in calls if "_" not in name and name not in FORMS],
         "docs/api.md": [name for name in calls if f"{name}(" not in API_PAGE.read_text(encoding="utf-8")],
     }
     assert {path: names for path, names in lacking.items() if names} == {}
@@ -91,8 +92,12 @@ def test_every_operation_is_in_the_random_logs_and_counts_toward_the_quota_and_t
     steps = [kind for op, kind in OPERATIONS.items() if op != commands.CAS]
     lacking = {
         "tests/kv/logs.py": [one.name for one in steps if one.op not in {op for op, *_ in drawn}],
-        "paxoskv/kv/growth.py": [one.name for one in steps if one.writes and one.op not in (*growing, *NEVER_GROW)],
-        "paxoskv/kv/weights.py": [one.name for one in steps if one.op not in (*WEIGHTY, *AS_QUICK_AS_A_PUT)],
+        "paxoskv/kv/estimates/memory_growth.py": [
+            one.name for one in steps if one.writes and one.op not in (*growing, *NEVER_GROW)
+        ],
+        "paxoskv/kv/estimates/command_cost.py": [
+            one.name for one in steps if one.op not in (*WEIGHTY, *AS_QUICK_AS_A_PUT)
+        ],
     }
     assert {path: names for path, names in lacking.items() if names} == {}
 

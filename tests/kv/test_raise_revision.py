@@ -3,9 +3,9 @@
 import pytest
 
 from paxoskv.kv import commands
-from paxoskv.kv.history import Compacted
+from paxoskv.kv.history.recent_changes import Compacted
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
+from paxoskv.kv.state_machine import Machine
 from paxoskv.verification.simulator.reference.model import Model
 from tests.kv.driver import Driver, record_at
 

@@ -9,7 +9,6 @@ import pytest
 
 from paxoskv.kv import commands, operations as ops
 from paxoskv.kv.commands import EXPECT_VALUE, BadCommand, CommandTooLarge
-from paxoskv.kv.gate import admit, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import (
     ABSENT,
@@ -33,6 +32,7 @@ from paxoskv.kv.replies import (
     TOO_MANY_KEYS,
     TOO_MANY_LEASE_KEYS,
 )
+from paxoskv.kv.validation import admit, decode_command
 from tests.kv.driver import Driver
 
 pytestmark = pytest.mark.core

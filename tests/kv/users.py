@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.internal.packing import pack
+from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.replies import Reply
-from paxoskv.kv.rights import (
+from paxoskv.kv.permissions import (
     Action,
 )
+from paxoskv.kv.replies import Reply
+from paxoskv.kv.state_machine import Machine
 
 LIMITS = KvLimits()
 

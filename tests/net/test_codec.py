@@ -8,7 +8,7 @@ from typing import Any, get_args
 import pytest
 from hypothesis import given, strategies as st
 
-from paxoskv.net import checks, codec, protocol
+from paxoskv.net import codec, field_validation, protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.peers.messages import FORWARDED, PeerMessage
 from paxoskv.paxos.ballot import Ballot, Vote
@@ -33,8 +33,8 @@ from paxoskv.paxos.messages import (
     TimeoutNow,
 )
 
-numbers = st.integers(min_value=0, max_value=checks.NUMBER_MAX)
-slots = st.integers(min_value=1, max_value=checks.NUMBER_MAX)
+numbers = st.integers(min_value=0, max_value=field_validation.NUMBER_MAX)
+slots = st.integers(min_value=1, max_value=field_validation.NUMBER_MAX)
 ballots = st.builds(Ballot, numbers, numbers)
 votes = st.lists(st.tuples(slots, st.builds(Vote, ballots, st.binary(max_size=20))), max_size=4).map(tuple)
 messages = st.one_of(
@@ -135,7 +135,7 @@ def test_numbers_have_63_bits() -> None:
     """A ballot or slot of 2**64 - 1 or -1 is no number of ours (H14)."""
     for hostile in (2**64 - 1, 2**63, -1, True, 1.0, None):
         with pytest.raises(ProtocolError, match="expected a number"):
-            checks.number(hostile)
+            field_validation.number(hostile)
         with pytest.raises(ProtocolError, match="no Accepted"):
             codec.decode(protocol.encode(8, (hostile, 1), 1, 1))
     with pytest.raises(ProtocolError, match="no Accepted"):
@@ -145,10 +145,10 @@ def test_numbers_have_63_bits() -> None:
 def test_a_payload_field_of_the_wrong_type_is_refused() -> None:
     """P43."""
     for check, wrong in (
-        (checks.blob, "text"),
-        (checks.text, b"bytes"),
-        (checks.items, b"bytes"),
-        (checks.number, "1"),
+        (field_validation.blob, "text"),
+        (field_validation.text, b"bytes"),
+        (field_validation.items, b"bytes"),
+        (field_validation.number, "1"),
     ):
         with pytest.raises(ProtocolError, match="expected"):
             check(wrong)

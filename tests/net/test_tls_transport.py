@@ -10,12 +10,12 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from paxoskv.internal.backlog import MemoryBudget
+from paxoskv.internal.memory_budget import MemoryBudget
 from paxoskv.net import tls_transport
 from paxoskv.net.frames import frame
-from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import Files, LiveServer, server_side
+from paxoskv.net.tls_listener import TlsServer
 from paxoskv.net.tls_transport import PIECE_BYTES
 from tests.certificates import Certificates
 from tests.support import LOOPBACK, eventually

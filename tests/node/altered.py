@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
+from paxoskv.kv.state_machine import Machine
 
 
 def reloaded(machine: Machine, without: str = "", **changed: object) -> Machine:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
-from paxoskv.net.peering import Hello, decode_hello
+from paxoskv.net.peer_handshake import Hello, decode_hello
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.storage.identity import Identity
 from tests.node.lab import configured

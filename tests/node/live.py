@@ -4,13 +4,13 @@ import asyncio
 from itertools import count
 from types import SimpleNamespace
 
-from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.kv import commands, operations as ops, permissions as rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import APPLIED
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller, result_of
-from paxoskv.node.reader import Reading
-from paxoskv.node.view import View
+from paxoskv.node.callers_and_replies import Caller, result_of
+from paxoskv.node.read_executor import Reading
+from paxoskv.node.read_view import View
 from tests.node.lab import Answers, Lab, do, serve
 
 BUDGET_BYTES = 8 << 20

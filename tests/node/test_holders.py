@@ -14,8 +14,8 @@ import pytest
 import paxoskv
 from paxoskv import Barrier, Election, Lock, PeriodicJob, RWLock, Semaphore
 from paxoskv.cli.app import run
-from paxoskv.cli.data import lock_and_job
-from paxoskv.client.recipes.listing import lines_below, lines_of
+from paxoskv.cli.data import lock_job_exclusion
+from paxoskv.client.recipes.lock_listing import lines_below, lines_of
 from tests.nodes import config_in, running
 from tests.support import eventually
 
@@ -92,12 +92,12 @@ async def test_unlock_says_how_many_holders_it_has_freed_before_a_failure(kv, sa
 
 
 async def test_many_held_locks_take_no_watch_and_are_listed_in_pages(kv, monkeypatch):
-    monkeypatch.setattr("paxoskv.node.holder_lookup.PAGE_BYTES_MAX", 4000)
+    monkeypatch.setattr("paxoskv.node.lock_holder_lookup.PAGE_BYTES_MAX", 4000)
     locks = [Lock(kv, f"device/{number:02}", ttl_s=TTL_S) for number in range(40)]
     await asyncio.gather(*(lock.acquire() for lock in locks))
     await eventually(lambda: len(kv._state.follower._followed) == 40, PATIENCE_S)
     for scanned in (0, 100):
-        monkeypatch.setattr("paxoskv.node.holder_lookup.SCANNED_KEYS_MAX", scanned)
+        monkeypatch.setattr("paxoskv.node.lock_holder_lookup.SCANNED_KEYS_MAX", scanned)
         assert [line.name async for line in lines_below(kv, b"")] == [b"device/%02d" % at for at in range(40)]
     assert not len(kv._state.channel.streams)
     await kv.delete(locks[7].key)
@@ -116,7 +116,7 @@ async def test_a_late_request_on_another_connection_does_not_take_the_holders_no
 
 
 async def test_the_holder_of_a_long_line_is_its_oldest_key(kv, monkeypatch):
-    monkeypatch.setattr("paxoskv.node.holder_lookup.PARTIES_MAX", 3)
+    monkeypatch.setattr("paxoskv.node.lock_holder_lookup.PARTIES_MAX", 3)
     for key in "zyxwv":
         await kv.put(f"name/.lock/{key}", "")
     [line] = [line async for line in lines_below(kv, b"")]
@@ -128,11 +128,11 @@ async def test_the_holder_of_a_long_line_is_its_oldest_key(kv, monkeypatch):
 async def test_a_command_waits_for_the_other_kind_and_lets_a_program_nest_them(kv, is_job_first):
     kinds = [lambda **more: PeriodicJob(kv, "name", 60, **more), lambda **more: Lock(kv, "name", **more)]
     outer, inner = kinds if is_job_first else kinds[::-1]
-    held, command = outer(ttl_s=TTL_S), inner(ttl_s=TTL_S, value=lock_and_job.owner("name"))
+    held, command = outer(ttl_s=TTL_S), inner(ttl_s=TTL_S, value=lock_job_exclusion.owner("name"))
     await held.acquire()
     with pytest.raises(TimeoutError):
-        await lock_and_job.acquire(command, 0)
-    waiting = asyncio.create_task(lock_and_job.acquire(command, None))
+        await lock_job_exclusion.acquire(command, 0)
+    waiting = asyncio.create_task(lock_job_exclusion.acquire(command, None))
     await eventually(lambda: has_keys(kv, "name/", 2), PATIENCE_S)
     nested = inner(ttl_s=TTL_S)
     await nested.acquire(PATIENCE_S)
@@ -143,16 +143,16 @@ async def test_a_command_waits_for_the_other_kind_and_lets_a_program_nest_them(k
 
 
 async def test_a_nested_command_passes_one_that_waits_for_the_enclosing_command(kv, monkeypatch):
-    enclosing = Lock(kv, "name", ttl_s=TTL_S, value=lock_and_job.owner("name"))
-    await lock_and_job.acquire(enclosing, None)
-    other = PeriodicJob(kv, "name", 60, ttl_s=TTL_S, value=lock_and_job.owner("name"))
-    waiting = asyncio.create_task(lock_and_job.acquire(other, None))
+    enclosing = Lock(kv, "name", ttl_s=TTL_S, value=lock_job_exclusion.owner("name"))
+    await lock_job_exclusion.acquire(enclosing, None)
+    other = PeriodicJob(kv, "name", 60, ttl_s=TTL_S, value=lock_job_exclusion.owner("name"))
+    waiting = asyncio.create_task(lock_job_exclusion.acquire(other, None))
     await eventually(lambda: kv._state.channel.streams, PATIENCE_S)
     monkeypatch.setenv("PAXOSKV_LOCK_KEY", enclosing.key.decode())
-    for variable, value in {**lock_and_job.variables(), "PAXOSKV_LOCK_KEY": "between/.lock/1"}.items():
+    for variable, value in {**lock_job_exclusion.variables(), "PAXOSKV_LOCK_KEY": "between/.lock/1"}.items():
         monkeypatch.setenv(variable, value)  # a command with another name runs between the two
-    nested = PeriodicJob(kv, "name", 60, ttl_s=TTL_S, value=lock_and_job.owner("name"))
-    await lock_and_job.acquire(nested, PATIENCE_S)
+    nested = PeriodicJob(kv, "name", 60, ttl_s=TTL_S, value=lock_job_exclusion.owner("name"))
+    await lock_job_exclusion.acquire(nested, PATIENCE_S)
     assert not waiting.done()
     await nested.release()
     await enclosing.release()

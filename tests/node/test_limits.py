@@ -8,13 +8,15 @@ import pytest
 
 import paxoskv
 from paxoskv.cli.app import run
-from paxoskv.kv import leases, operations, store, weights
+from paxoskv.kv import operations
 from paxoskv.kv.commands import encode_batch, grant, open_session, write
-from paxoskv.kv.gate import admit
+from paxoskv.kv.estimates import command_cost
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import header
+from paxoskv.kv.state import leases, store
+from paxoskv.kv.validation import admit
 from paxoskv.net import protocol
-from paxoskv.node.answers import Waiter
+from paxoskv.node.callers_and_replies import Waiter
 from paxoskv.paxos.messages import Heartbeat
 from tests.node.lab import Answers, Lab, serve
 from tests.node.watching import WatchHarness
@@ -129,7 +131,7 @@ def test_the_time_of_a_long_slot_ends_no_lease_on_a_single_node(monkeypatch):
 
 
 def test_a_write_over_many_expired_keys_is_refused_until_they_are_removed(monkeypatch):
-    monkeypatch.setattr(weights, "SKIPPED_KEYS_MAX", 2)
+    monkeypatch.setattr(command_cost, "SKIPPED_KEYS_MAX", 2)
     limits = KvLimits(expiry_keys_max=1)
     lab, answers = Lab(limits=limits), Answers()
     service = serve(lab, limits, lambda *_: False)

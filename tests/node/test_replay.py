@@ -6,10 +6,10 @@ from functools import partial
 import pytest
 
 import paxoskv
-from paxoskv.kv.machine import Machine
+from paxoskv.kv.state_machine import Machine
 from paxoskv.node.server import recover
+from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import Checkpoints
-from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
 from tests.nodes import config_in, running
 

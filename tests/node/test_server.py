@@ -18,14 +18,14 @@ import pytest
 import paxoskv
 from paxoskv.errors import OutcomeUnknown, Unavailable
 from paxoskv.kv import commands
-from paxoskv.kv.machine import Machine
+from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node import server
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.process import main as process
 from paxoskv.node.process.main import run
-from paxoskv.node.process.obsolete import is_obsolete
+from paxoskv.node.process.obsolete_directory import is_obsolete
 from paxoskv.node.runtime.exits import BUG, NOT_YET, OK, USAGE, NodeFailure, Quarantined
 from paxoskv.node.runtime.ports import cannot_listen
 from tests.cluster.wire import plain_client, wire

@@ -7,8 +7,8 @@ from typing import Any
 
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Operation
+from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from tests.node.lab import OPEN, Answers, Lab, do, serve

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot, Value, Vote
 from paxoskv.paxos.effects import SaveCompaction, SavePromise, SaveVote, Write
 from paxoskv.paxos.messages import Accepted, Message, Prepare, Promise
-from paxoskv.storage.scan import Recovered
+from paxoskv.storage.vote_scan import Recovered
 
 
 @dataclass

@@ -25,6 +25,7 @@ from paxoskv.paxos.acceptor import UNREAD_MAX, Acceptor
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
 from paxoskv.paxos.effects import Effects, Load, SavePromise, SaveVote
 from paxoskv.paxos.log import SLOT_AHEAD_MAX, Log
+from paxoskv.paxos.message_validation import Implausible
 from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
@@ -37,7 +38,6 @@ from paxoskv.paxos.messages import (
     Rejected,
     ValueNeeded,
 )
-from paxoskv.paxos.plausibility import Implausible
 
 pytestmark = pytest.mark.core
 

@@ -29,6 +29,7 @@ from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
 from paxoskv.paxos.effects import Effects, Note, SavePromise, SaveVote
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.log import SLOT_AHEAD_MAX, Log
+from paxoskv.paxos.message_validation import ROUND_JUMP_MAX, Implausible
 from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
@@ -51,7 +52,6 @@ from paxoskv.paxos.messages import (
     Rejected,
     ValueNeeded,
 )
-from paxoskv.paxos.plausibility import ROUND_JUMP_MAX, Implausible
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Role, Settings
 from paxoskv.paxos.timing import Timing

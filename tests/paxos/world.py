@@ -30,7 +30,7 @@ from paxoskv.paxos.messages import Accept, Envelope, Heartbeat, HeartbeatAck, Le
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Role, Settings
 from paxoskv.paxos.timing import Timing
-from paxoskv.verification.simulator.checks.oracle import Agreement
+from paxoskv.verification.simulator.checks.safety_invariants import Agreement
 from tests.paxos.journal import FakeJournal
 from tests.paxos.members import after
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.queries import Query
+from paxoskv.kv.state.range_queries import Query
+from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover
+from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import Checkpoints
-from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
 from tests.cluster.wire import PlainClient
 

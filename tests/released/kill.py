@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 
 import paxoskv
-from paxoskv.storage.precheck import MARK_NAME, WAL_NAME
+from paxoskv.storage.startup_checks import MARK_NAME, WAL_NAME
 from tests.released.write import MEMBERS
 from tests.support import LOOPBACK, PortLease
 

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.backup.founding import GAP, found_node
 from paxoskv.backup.reader import open_backup
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.queries import Query
+from paxoskv.backup.restore import GAP, found_node
+from paxoskv.kv.state.range_queries import Query
+from paxoskv.kv.state_machine import Machine
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover
+from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import Checkpoints
-from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
 from tests.released.history import versions
 

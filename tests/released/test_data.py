@@ -15,12 +15,12 @@ import pytest
 
 import paxoskv
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.state import checkpointer, schedule
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
+from paxoskv.node.state import checkpoint_schedule, checkpointer
+from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from tests.cluster.wire import plain_client
-from tests.lived_in.filling import trim_journal
-from tests.lived_in.seeing import LIMITS, REPLIES, go_on, see
 from tests.nodes import running
+from tests.populated_store.filling import trim_journal
+from tests.populated_store.seeing import LIMITS, REPLIES, go_on, see
 from tests.released.contents import contents, recovered, retry
 from tests.released.history import versions
 from tests.released.write import MEMBERS
@@ -105,7 +105,7 @@ async def test_released_data_keeps_its_replies_through_checkpoints_and_trimming(
     config: NodeConfig, released: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P25: a client of that time repeats its writes, before the first checkpoint and after the journal is trimmed."""
-    monkeypatch.setattr(schedule, "GROWTH_BYTES_MIN", 1_000)
+    monkeypatch.setattr(checkpoint_schedule, "GROWTH_BYTES_MIN", 1_000)
     monkeypatch.setattr(checkpointer, "CHECK_S", 0.01)
     port = int(config.listen_client.rpartition(":")[2])
     for _ in range(2):

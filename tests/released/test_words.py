@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv.net import codec
-from paxoskv.net.peering import decode_hello
+from paxoskv.net.peer_handshake import decode_hello
 from paxoskv.net.protocol import decode
 from paxoskv.node.peers import messages
 from tests.released.history import versions

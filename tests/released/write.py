@@ -16,9 +16,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import paxoskv
-from paxoskv.internal.packing import pack
+from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.net import codec, protocol
-from paxoskv.net.peering import Hello, Incarnation, InitialState, RosterSnapshot
+from paxoskv.net.peer_handshake import Hello, Incarnation, InitialState, RosterSnapshot
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.peers.messages import (
@@ -38,8 +38,8 @@ from paxoskv.node.peers.messages import (
 )
 from paxoskv.paxos import messages
 from paxoskv.paxos.ballot import Ballot, Vote
-from tests.lived_in.filling import live_in
-from tests.lived_in.program import connect
+from tests.populated_store.filling import live_in
+from tests.populated_store.program import connect
 from tests.released.contents import contents, recovered
 from tests.support import LOOPBACK, PortLease
 

@@ -1,6 +1,6 @@
 """A disk that fails to read, or reads something else."""
 
-from paxoskv.storage.folder import Folder, Unreadable
+from paxoskv.storage.async_files import Folder, Unreadable
 
 
 class Disk(Folder):

@@ -9,14 +9,14 @@ from random import Random
 import pytest
 
 from paxoskv.paxos.effects import SavePromise
-from paxoskv.storage import precheck
+from paxoskv.storage import startup_checks
 from paxoskv.storage.clean_stop import SAVE_STOP, STOPS_MAX, CleanStop, Origin, read_stop
 from paxoskv.storage.errors import DirectoryUnusable, JournalCorrupt
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, find_leftovers
 from paxoskv.storage.records import NOTES
+from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, find_leftovers
 from paxoskv.storage.wal import Cycle
-from paxoskv.verification.verifier.exhaustive.crash import read_files, torn, write_files
+from paxoskv.verification.verifier.exhaustive.power_failure import read_files, torn, write_files
 from tests.storage.journals import (
     B2,
     B3,
@@ -103,7 +103,7 @@ async def test_a_start_that_dies_between_the_two_removals_can_be_repeated(source
     await first_pass(source, target)
     copy(source, target)
     os.truncate(target / MARK_NAME, 0)
-    monkeypatch.setattr(precheck, "sync", die)
+    monkeypatch.setattr(startup_checks, "sync", die)
     with pytest.raises(DirectoryUnusable):
         await slots_in(target)
     monkeypatch.undo()

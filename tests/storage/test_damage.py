@@ -15,7 +15,7 @@ from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed, VoteDamaged
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import PeerRecord
-from paxoskv.storage.scan import Recovered
+from paxoskv.storage.vote_scan import Recovered
 from tests.storage.journals import B1, B2, CLUSTER, NODE, opened, replayed, tamper, vote, written
 
 COLUMNS = ("slot_copy", "round", "node", "commit_slot", "seq", "checksum")

@@ -18,7 +18,7 @@ from paxoskv.storage import writer as writer_module
 from paxoskv.storage.errors import DiskFull, JournalCorrupt, JournalFailed, StorageError
 from paxoskv.storage.files import BALLAST_NAME, Ballast, guard
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.precheck import JOURNAL_NAME
+from paxoskv.storage.startup_checks import JOURNAL_NAME
 from tests.disks import empty, fill, mounted
 from tests.storage.journals import (
     B1,

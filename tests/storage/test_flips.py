@@ -15,8 +15,8 @@ import pytest
 
 from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage.records import PeerRecord
-from paxoskv.verification.verifier.exhaustive.crash import Files, read_files
-from paxoskv.verification.verifier.exhaustive.flip import Flip, Memory, Outcome, compare, open_files
+from paxoskv.verification.verifier.exhaustive.bit_flip_worker import Flip, Memory, Outcome, compare, open_files
+from paxoskv.verification.verifier.exhaustive.power_failure import Files, read_files
 from tests.storage.journals import B1, B2, CLUSTER, NODE, opened, vote
 
 EVERY = 101

@@ -11,11 +11,11 @@ import pytest
 
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import SavePromise
-from paxoskv.storage import connection, recovery
+from paxoskv.storage import recovery, sqlite_connection
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed, VoteDamaged
 from paxoskv.storage.journal import STATEMENT_ROWS_MAX
-from paxoskv.storage.precheck import WAL_NAME
 from paxoskv.storage.records import ADDRESSES, CONFIRMED, CompactionRecord, PeerRecord, RowChecksums, encode_compaction
+from paxoskv.storage.startup_checks import WAL_NAME
 from tests.storage.journals import (
     B1,
     B2,
@@ -303,7 +303,7 @@ async def test_a_large_journal_is_opened_without_quick_check(tmp_path: Path, mon
     async with opened(tmp_path):
         assert "PRAGMA quick_check(1)" in disk.statements
     disk.statements.clear()
-    monkeypatch.setattr(connection, "QUICK_CHECK_BYTES_MAX", 1)
+    monkeypatch.setattr(sqlite_connection, "QUICK_CHECK_BYTES_MAX", 1)
     async with opened(tmp_path) as journal:
         assert "PRAGMA quick_check(1)" not in disk.statements
         assert journal.recovered.commit_slot == 1

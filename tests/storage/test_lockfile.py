@@ -13,7 +13,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxoskv.storage.directory import usable
+from paxoskv.storage.data_directory import usable
 from paxoskv.storage.errors import DirectoryInUse, DirectoryUnusable, DiskFull
 from paxoskv.storage.lockfile import DirectoryLock, holder
 

@@ -10,11 +10,11 @@ from contextlib import closing
 
 import pytest
 
-from paxoskv.storage import precheck
+from paxoskv.storage import startup_checks
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, mark_open
 from paxoskv.storage.salvage import SalvagedJournal
+from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, mark_open
 from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES
 from tests.storage.journals import CLUSTER, NODE, opened, opened_by_0_8, salvaged, slots_in, vote, written
 
@@ -259,7 +259,7 @@ async def test_a_full_disk_hides_no_refusal_and_costs_nothing_of_the_marker(kill
 
     damage(killed)
     before = {path.name: path.read_bytes() for path in killed.iterdir()}
-    monkeypatch.setattr("paxoskv.storage.directory.sync", sync)
+    monkeypatch.setattr("paxoskv.storage.data_directory.sync", sync)
     await assert_refused(killed, "is damaged")
     assert "could not record the refusal" in caplog.text
     assert {path.name: path.read_bytes() for path in killed.iterdir()} == before
@@ -330,7 +330,7 @@ async def test_the_empty_marker_of_an_earlier_version_proves_nothing(killed, tmp
 async def test_a_marker_that_the_disk_cannot_read_proves_nothing(killed, monkeypatch):
     look(killed)
     size = (killed / MARK_NAME).stat().st_size
-    monkeypatch.setattr(precheck, "is_readable", lambda fd: os.fstat(fd).st_size != size)
+    monkeypatch.setattr(startup_checks, "is_readable", lambda fd: os.fstat(fd).st_size != size)
     await assert_refused(killed)
 
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.storage import precheck, sectors
-from paxoskv.storage.connection import Connection
+from paxoskv.storage import bad_sectors, startup_checks
+from paxoskv.storage.bad_sectors import READ_BYTES, SECTOR_BYTES, copy_readable
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed
-from paxoskv.storage.precheck import JOURNAL_NAME, PAGE_BYTES, WAL_NAME
 from paxoskv.storage.salvage import SalvagedJournal
-from paxoskv.storage.sectors import READ_BYTES, SECTOR_BYTES, copy_readable
+from paxoskv.storage.sqlite_connection import Connection
+from paxoskv.storage.startup_checks import JOURNAL_NAME, PAGE_BYTES, WAL_NAME
 from tests.storage.journals import CLUSTER, opened, vote, written
 
 pytestmark = pytest.mark.core
@@ -29,7 +29,7 @@ def test_a_copy_has_zeros_for_what_the_disk_cannot_read(tmp_path: Path, monkeypa
             raise OSError(errno.EIO, "Input/output error")
         return read(fd, size, at)
 
-    monkeypatch.setattr(sectors.os, "pread", pread)
+    monkeypatch.setattr(bad_sectors.os, "pread", pread)
     assert copy_readable(tmp_path / "old", tmp_path / "new") == SECTOR_BYTES + 5000 - SECTOR_BYTES
     expected = bytearray(content)
     expected[bad[0] : bad[0] + SECTOR_BYTES] = bytes(SECTOR_BYTES)
@@ -52,7 +52,7 @@ async def test_a_bad_sector_costs_a_node_the_votes_on_it(tmp_path: Path, monkeyp
     await with_a_lost_page(tmp_path, 50)
     with pytest.raises(JournalCorrupt, match="SQLite finds"):
         await written(tmp_path)
-    monkeypatch.setattr(precheck, "is_readable", lambda fd: False)
+    monkeypatch.setattr(startup_checks, "is_readable", lambda fd: False)
     async with opened(tmp_path) as journal:
         found = journal.recovered
         assert 50 in found.faulty
@@ -69,7 +69,7 @@ async def test_open_votes_on_a_bad_sector_are_not_taken_for_none(
 ) -> None:
     """P5: it is unknown whether these slots were chosen, and this node may have voted for the chosen value."""
     await with_a_lost_page(tmp_path, 50, commit_slot=0)
-    monkeypatch.setattr(precheck, "is_readable", lambda fd: False)
+    monkeypatch.setattr(startup_checks, "is_readable", lambda fd: False)
     async with opened(tmp_path) as journal:
         found = journal.recovered
         assert 50 in found.faulty
@@ -81,7 +81,7 @@ async def test_a_node_that_may_have_lost_its_latest_votes_is_refused(
 ) -> None:
     """P3: the slots in which the node had voted could not be determined."""
     await with_a_lost_page(tmp_path, 100)
-    monkeypatch.setattr(precheck, "is_readable", lambda fd: False)
+    monkeypatch.setattr(startup_checks, "is_readable", lambda fd: False)
     with pytest.raises(JournalCorrupt, match="the latest votes cannot be read"):
         await written(tmp_path)
 
@@ -137,6 +137,6 @@ async def test_commits_after_a_damaged_wal_frame_are_salvaged(tmp_path: Path) ->
 
 async def test_a_missing_log_of_an_open_journal_is_reported(tmp_path):
     await written(tmp_path, vote(1))
-    precheck.mark_open(tmp_path)
+    startup_checks.mark_open(tmp_path)
     with SalvagedJournal(tmp_path, CLUSTER) as remains:
         assert remains.lacks_latest == "journal.db-wal is missing"

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from paxoskv.storage import writer as writer_module
+from paxoskv.storage.async_files import Folder
 from paxoskv.storage.errors import Shortage
-from paxoskv.storage.folder import Folder
 from tests.storage.journals import Disk, slots_in, sqlite_error, vote, writing
 from tests.support import eventually
 

@@ -16,7 +16,7 @@ from paxoskv.storage import journal as module
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.identity import FORMAT_TRIMMED, FORMAT_WHOLE
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.precheck import WAL_NAME
+from paxoskv.storage.startup_checks import WAL_NAME
 from tests.storage.journals import B1, B2, B3, opened, replayed, tamper, vote, written
 
 pytestmark = pytest.mark.core

@@ -163,7 +163,7 @@ async def test_a_slow_disk_gets_the_time_to_close_although_no_write_has_measured
     loop, syncs = asyncio.get_running_loop(), []
     monkeypatch.setattr(loop, "time", lambda: 2.0 * len(syncs))
     async with opened(tmp_path) as journal:
-        monkeypatch.setattr("paxoskv.storage.precheck.sync", syncs.append)
+        monkeypatch.setattr("paxoskv.storage.startup_checks.sync", syncs.append)
         Disk(monkeypatch).before = syncs.append
         await Reports().writer(journal).close()
     assert loop.time() > writer_module.CLOSE_TIMEOUT_S

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from paxoskv import sync
-from paxoskv.sync.thread import LoopThread
+from paxoskv.sync.loop_thread import LoopThread
 from tests.client.fake import FakeNode
 
 
@@ -29,7 +29,7 @@ def interruptible() -> Iterator[None]:
 @pytest.fixture(autouse=True)
 def patient(unrepeated: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """A thread may stand still for seconds on a busy machine. Clients must not repeat a request or give up for that."""
-    monkeypatch.setattr("paxoskv.sync.thread.CLEAN_UP_S", 60.0)
+    monkeypatch.setattr("paxoskv.sync.loop_thread.CLEAN_UP_S", 60.0)
 
 
 @pytest.fixture

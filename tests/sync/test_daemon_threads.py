@@ -13,8 +13,8 @@ from tests.client.fake import FakeNode
 START = """
 import atexit, dataclasses, os, sys, threading, time
 from paxoskv import Unavailable, sync
-from paxoskv.client import host
-from paxoskv.sync import parking
+from paxoskv.client import process_hooks as host
+from paxoskv.sync import daemon_thread_exit as parking
 
 parking.OVERDUE_S = 600  # A busy machine must not end the parking.
 

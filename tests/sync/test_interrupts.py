@@ -14,8 +14,8 @@ import pytest
 from paxoskv import sync
 from paxoskv.errors import PaxoskvError
 from paxoskv.net import protocol
-from paxoskv.sync import thread as thread_module
-from paxoskv.sync.thread import LoopThread
+from paxoskv.sync import loop_thread as thread_module
+from paxoskv.sync.loop_thread import LoopThread
 from tests.client.fake import FakeNode, hold, refuse
 from tests.sync.interrupts import await_held, await_true, interrupt_when
 

@@ -16,7 +16,7 @@ PROGRAM = """
 import logging.config, os, sys, threading, time, paxoskv
 from paxoskv.client.logs import _shared, share_log_locks
 from paxoskv.client.logs import Log
-from paxoskv.client.threads import start_real_thread
+from paxoskv.client.native_threads import start_real_thread
 
 green = sys.modules[sys.argv[2]]
 halves = []
@@ -244,7 +244,7 @@ def test_handlers_with_a_condition_or_a_lock_of_their_own_go_on_working(library)
 
 FAILING = """
 import asyncio
-from paxoskv.client.threads import in_thread
+from paxoskv.client.native_threads import in_thread
 
 def work():
     Log("app").warning("record")

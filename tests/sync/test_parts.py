@@ -13,7 +13,7 @@ import pytest
 
 import paxoskv
 from paxoskv import ops, sync
-from paxoskv.sync.thread import LoopThread
+from paxoskv.sync.loop_thread import LoopThread
 from tests.client.fake import FakeNode
 from tests.sync.interrupts import await_true, interrupt_when
 

@@ -12,8 +12,8 @@ import pytest
 
 from paxoskv import sync
 from paxoskv.errors import OutcomeUnknown, PaxoskvError, Unavailable
-from paxoskv.sync import thread as thread_module
-from paxoskv.sync.thread import LoopThread
+from paxoskv.sync import loop_thread as thread_module
+from paxoskv.sync.loop_thread import LoopThread
 from tests.client.fake import FakeNode, hold
 from tests.sync.interrupts import await_held
 

@@ -13,10 +13,10 @@ import pytest_asyncio
 
 import paxoskv
 from paxoskv.client.admin import users
-from paxoskv.kv import rights
+from paxoskv.kv import permissions
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET
 from paxoskv.net import passwords
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 from tests.cluster.clusters import Cluster
 from tests.security import security as security
 from tests.support import LOOPBACK, PortLease
@@ -95,17 +95,17 @@ async def stage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Stage
 
 async def _people(kv: paxoskv.Client) -> None:
     verifier = passwords.make_verifier(PASSWORD)
-    both = rights.READ | rights.WRITE
+    both = permissions.READ | permissions.WRITE
     await users.govern(
         kv,
-        (rights.SET_USER, "root", verifier, b"s" * 32),
-        (rights.GIVE, "root", rights.ADMIN),
-        (rights.SET_USER, "ana", verifier, b""),
-        (rights.ALLOW, "all", b"", b"", both),
-        (rights.GIVE, "ana", "all"),
-        (rights.SET_USER, "bo", verifier, b""),
-        (rights.ALLOW, "jobs", b"jobs/", b"jobs0", rights.READ),
-        (rights.GIVE, "bo", "jobs"),
+        (permissions.SET_USER, "root", verifier, b"s" * 32),
+        (permissions.GIVE, "root", permissions.ADMIN),
+        (permissions.SET_USER, "ana", verifier, b""),
+        (permissions.ALLOW, "all", b"", b"", both),
+        (permissions.GIVE, "ana", "all"),
+        (permissions.SET_USER, "bo", verifier, b""),
+        (permissions.ALLOW, "jobs", b"jobs/", b"jobs0", permissions.READ),
+        (permissions.GIVE, "bo", "jobs"),
     )
 
 
@@ -113,8 +113,8 @@ async def _people(kv: paxoskv.Client) -> None:
 async def enforced(stage: Stage) -> AsyncIterator[paxoskv.Client]:
     """Enforce permissions during the block. Yield an administrator's client."""
     async with paxoskv.connect(stage.cluster.endpoints, timeout_s=60, user="root", password=PASSWORD) as root:
-        await users.govern(root, (rights.ENFORCE, 1))
+        await users.govern(root, (permissions.ENFORCE, 1))
         try:
             yield root
         finally:
-            await users.govern(root, (rights.ENFORCE, 0))
+            await users.govern(root, (permissions.ENFORCE, 0))

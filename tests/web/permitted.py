@@ -3,9 +3,9 @@
 from enum import Flag, auto
 
 from paxoskv.etcd import messages as m, methods
-from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.kv import commands, operations as ops, permissions
 from paxoskv.net import protocol
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 
 
 class Needs(Flag):
@@ -82,8 +82,8 @@ COMMANDS = {
     commands.RAISE_REVISION: once(ADMIN, (commands.RAISE_REVISION, 1)),
     commands.SET_LIMIT: once(ADMIN, (commands.SET_LIMIT, "leases_max", 100_000)),
     commands.GOVERN: [
-        *once(ADMIN, (commands.GOVERN, (rights.DROP_USER, "nobody"))),
-        *once(ADMIN, (commands.GOVERN, (rights.SET_PASSWORD, "nobody", b"v", 0))),
+        *once(ADMIN, (commands.GOVERN, (permissions.DROP_USER, "nobody"))),
+        *once(ADMIN, (commands.GOVERN, (permissions.SET_PASSWORD, "nobody", b"v", 0))),
     ],
     # Commands that are encoded already get no session of their sender.
     commands.OPEN_SESSION: once(USER, commands.open_session()),

@@ -7,7 +7,7 @@ import json
 import tempfile
 from pathlib import Path
 
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 from tests.manual import ROOT
 from tests.web.conftest import Stage, standing
 

@@ -8,12 +8,12 @@ from typing import NamedTuple
 import aiohttp
 import msgspec
 
-from paxoskv.net.handshakes import _NEVER_S
+from paxoskv.net.tls_listener import _NEVER_S
 from paxoskv.net.tls_transport import TlsTransport
 from paxoskv.web.allowed_hosts import AllowedHosts
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 from paxoskv.web.http1 import Http1
-from paxoskv.web.site import Site
+from paxoskv.web.routes import Site
 from tests.etcd.direct import ready
 from tests.node.live import idle
 from tests.security import PLAIN

@@ -15,13 +15,13 @@ import paxoskv
 from paxoskv.client.admin import users
 from paxoskv.etcd import messages as m
 from paxoskv.grpc import http2
-from paxoskv.internal.interpreter import module_command
-from paxoskv.internal.packing import pack
-from paxoskv.kv import rights
+from paxoskv.internal.msgpack_encoder import pack
+from paxoskv.internal.python_command import module_command
+from paxoskv.kv import permissions
 from paxoskv.net import passwords
 from paxoskv.node.access.logins import sign, verified
 from paxoskv.node.settings import parse_address
-from paxoskv.web import server, site
+from paxoskv.web import routes, server
 from tests.node.access.secured import place  # noqa: F401
 from tests.web.nodes import config_in, running
 
@@ -42,7 +42,7 @@ async def test_a_denied_write_takes_no_slot_and_names_user_keys_and_access(place
         with pytest.raises(paxoskv.PermissionDenied, match=f"no role of the user ana may {missing}"):
             await write()
     assert (await place.ana.put("a/1", "v")).slot == before + 1
-    await users.govern(place.root, (rights.ALLOW, "team", b"pub/", b"pub0", rights.WRITE))
+    await users.govern(place.root, (permissions.ALLOW, "team", b"pub/", b"pub0", permissions.WRITE))
     await place.ana.put("pub/1", "v")
 
 
@@ -107,7 +107,7 @@ async def test_the_http_port_probes_its_clients_as_the_client_port_does(tmp_path
 
 
 async def test_health_fails_with_an_alarm_that_is_not_excluded(tmp_path, ports, monkeypatch):
-    monkeypatch.setattr(site, "alarms", lambda node: [m.AlarmMember(1, m.AlarmType.NOSPACE)])
+    monkeypatch.setattr(routes, "alarms", lambda node: [m.AlarmMember(1, m.AlarmType.NOSPACE)])
     async with running(config_in(tmp_path, ports)) as visitor:
         for query in ("", "?serializable=true", "?exclude=CORRUPT"):
             assert await visitor.get(f"/health{query}") == (503, '{"health":"false","reason":"ALARM NOSPACE"}')

@@ -22,7 +22,7 @@ from paxoskv.grpc.client import connect
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
-from paxoskv.internal import backlog
+from paxoskv.internal import memory_budget
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.node.api import NodeApi
@@ -119,7 +119,7 @@ def config(tmp_path, ports, security):
 @pytest.fixture
 def small_budget(monkeypatch):
     """Name it first, so that it applies before the node starts."""
-    monkeypatch.setattr(backlog, "BYTES_MAX", 2 << 20)
+    monkeypatch.setattr(memory_budget, "BYTES_MAX", 2 << 20)
 
 
 @pytest.fixture
@@ -341,7 +341,7 @@ async def test_watchers_that_do_not_read_share_one_budget(
     keys = {b"k%d" % number: kind for number, kind in enumerate(kinds)}  # watchers of one key would share their events
     for key in [*keys] * 5:  # more than the kernel takes
         await writer.put(key, bytes(1_400_000))
-    monkeypatch.setattr(backlog, "STALLED_CHECKS", 2)
+    monkeypatch.setattr(memory_budget, "STALLED_CHECKS", 2)
     watchers = [
         await opened(stack, getattr(config, one.setting), one.watch_request(key), security.client())
         for key, one in keys.items()

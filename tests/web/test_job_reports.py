@@ -16,11 +16,11 @@ import paxoskv
 from paxoskv.cli.app import run
 from paxoskv.client.admin import users
 from paxoskv.client.admin.jobs import job_names
-from paxoskv.kv import rights
+from paxoskv.kv import permissions
 from paxoskv.kv.job_runs import JobRun
 from paxoskv.kv.jobs import Attempt, JobRecord
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.store import Store
+from paxoskv.kv.state.store import Store
 from paxoskv.net import protocol
 from tests.web.conftest import PASSWORD, _people
 from tests.web.nodes import config_in, running
@@ -53,7 +53,7 @@ async def node(config, capfd, monkeypatch):
         code = await asyncio.to_thread(run, [*words, "--endpoints", config.listen_client, "--timeout", "60"])
         return code, capfd.readouterr().out
 
-    monkeypatch.setattr("paxoskv.node.jobs.NAMES", 4)
+    monkeypatch.setattr("paxoskv.node.job_lookup.NAMES", 4)
     later_s = time.time() + 3600
     async with running(config) as visitor, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
         token = (await kv.put_many({"a/hung/.job/1": "", "b/running/.job/1": ""})).revision
@@ -108,7 +108,7 @@ async def test_doctor_names_the_bad_jobs_and_metrics_count_them(node):
 
 async def test_the_page_and_doctor_give_one_verdict(node, monkeypatch):
     kv, visitor, say = node
-    monkeypatch.setattr("paxoskv.client.admin.advice.problems", lambda _: [])  # A busy machine can cause a problem.
+    monkeypatch.setattr("paxoskv.client.admin.diagnosis.problems", lambda _: [])  # A busy machine can cause a problem.
     for verdict in "The cluster is well, but not every job", "All is well":
         for _, text in await visitor.get("/page/overview"), await say("doctor", "-o", "json"):
             assert json.loads(text)["verdict"] == verdict
@@ -157,7 +157,7 @@ async def test_a_reader_sees_only_its_jobs_and_changes_none(node, config):
     endpoint = config.listen_client
     await _people(kv)
     async with paxoskv.connect(endpoint, timeout_s=60, user="root", password=PASSWORD) as root:
-        await users.govern(root, (rights.ALLOW, "jobs", b"a/", b"a0", rights.READ), (rights.ENFORCE, 1))
+        await users.govern(root, (permissions.ALLOW, "jobs", b"a/", b"a0", permissions.READ), (permissions.ENFORCE, 1))
     async with paxoskv.connect(endpoint, timeout_s=60, user="bo", password=PASSWORD) as reader:
         assert await job_names(reader, b"") == [b"a/damaged", b"a/hung", b"a/left", b"a/new"]
     login = {"user": "bo", "password": PASSWORD}

@@ -12,14 +12,21 @@ import pytest
 from hypothesis import given, strategies as st
 
 import paxoskv
-from paxoskv.etcd import client, encodings, messages as m, methods, outbox, watch as watches_of_etcd
+from paxoskv.etcd import (
+    client,
+    messages as m,
+    methods,
+    watch as watches_of_etcd,
+    watch_event_encoding,
+    watch_send_queue,
+)
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import from_json, to_json, transcode
-from paxoskv.internal import backlog
-from paxoskv.kv.history import Event
+from paxoskv.internal import memory_budget
+from paxoskv.kv.history.recent_changes import Event
 from paxoskv.node.api import Events
 from paxoskv.node.keys import watch_groups
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 from tests.etcd.conftest import dial
 from tests.security import with_tls_in_long_runs
 from tests.support import eventually
@@ -36,8 +43,11 @@ records = st.none() | st.tuples(st.binary(max_size=5), numbers, numbers, numbers
 def test_json_events_are_the_transcoded_ones_of_protobuf(some, revision, has_previous):
     events = Events(revision, [(revision, some)], has_previous)
     fields = encode(m.WatchResponse(m.ResponseHeader(revision=revision), 7, fragment=True))
-    expected = b"".join(transcode(m.WatchResponse, fields + encodings.PROTOBUF.all_of(events)))
-    assert encodings.JSON.all_of(events).join(encodings.JSON.around(fields)) == b'{"result":%b}' % expected
+    expected = b"".join(transcode(m.WatchResponse, fields + watch_event_encoding.PROTOBUF.all_of(events)))
+    assert (
+        watch_event_encoding.JSON.all_of(events).join(watch_event_encoding.JSON.around(fields))
+        == b'{"result":%b}' % expected
+    )
 
 
 class Node:
@@ -116,9 +126,9 @@ async def _one_response(receive):
 
 @pytest.fixture
 async def node(tmp_path, ports, security, monkeypatch, caplog):
-    monkeypatch.setattr(backlog, "BYTES_MAX", BUDGET_BYTES)
+    monkeypatch.setattr(memory_budget, "BYTES_MAX", BUDGET_BYTES)
     config = replace(config_in(tmp_path, ports), **security.settings())
-    take, add = backlog.Reservation.take, encodings.Encoding._append
+    take, add = memory_budget.Reservation.take, watch_event_encoding.Encoding._append
 
     def measured_take(self, more_bytes):
         take(self, more_bytes)
@@ -133,8 +143,8 @@ async def node(tmp_path, ports, security, monkeypatch, caplog):
         kv = await stack.enter_async_context(paxoskv.connect(config.listen_client, timeout_s=60, ssl=security.client()))
         one = Node(config, visitor.session, stack, kv, security)
         one.peak_bytes = one.encoded = 0
-        monkeypatch.setattr(backlog.Reservation, "take", measured_take)
-        monkeypatch.setattr(encodings.Encoding, "_append", counted_add)
+        monkeypatch.setattr(memory_budget.Reservation, "take", measured_take)
+        monkeypatch.setattr(watch_event_encoding.Encoding, "_append", counted_add)
         yield one
         await eventually(lambda: one.backlog.reserved_bytes == 0, 30, "that all reservations are released")
     assert [record.message for record in caplog.get_records("call") if record.exc_info] == []
@@ -161,8 +171,8 @@ async def test_watchers_share_the_encoding_of_a_put_and_of_a_large_delete(node, 
 @with_tls_in_long_runs
 async def test_an_idle_watcher_does_not_keep_its_last_events_in_memory(node, port, monkeypatch):
     """The budget no longer counts them, so a few idle watchers could end the node."""
-    alive, finish = weakref.WeakSet(), encodings.Encoding.finish
-    monkeypatch.setattr(encodings.Encoding, "finish", lambda self: alive.add(self) or finish(self))
+    alive, finish = weakref.WeakSet(), watch_event_encoding.Encoding.finish
+    monkeypatch.setattr(watch_event_encoding.Encoding, "finish", lambda self: alive.add(self) or finish(self))
     await fill(node)
     watcher = await getattr(node, port)(b"d/")
     await node.kv.delete_range(b"d/")
@@ -232,7 +242,7 @@ async def test_a_watch_that_falls_behind_within_a_revision_gets_all_of_it_once(n
 @pytest.mark.parametrize("port", ["grpc", "json"])
 @with_tls_in_long_runs
 async def test_a_watcher_that_does_not_read_gives_up_its_memory_when_another_waits(node, monkeypatch, caplog, port):
-    monkeypatch.setattr(outbox, "CHECK_S", 0.02)
+    monkeypatch.setattr(watch_send_queue, "CHECK_S", 0.02)
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 64 << 20)  # one response, larger than the kernel's buffers
     for _ in range(5):
         await node.kv.put(b"d/k", bytes(1_400_000))

@@ -8,10 +8,10 @@ from typing import Any, cast
 import pytest
 from aiohttp import web
 
-from paxoskv.kv import commands, rights
-from paxoskv.kv.gate import admit
+from paxoskv.kv import commands, permissions
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import admit
 from paxoskv.node.access.logins import TOKEN_PREFIX, Logins as ClientLogins
 from paxoskv.web.logins import LOGIN_S, Logins
 from tests.kv.driver import Driver
@@ -23,7 +23,7 @@ class LoginsHarness:
     def __init__(self) -> None:
         self.first, self.second = Driver(), Driver()
         self.now_s = 1e9
-        for action in ((rights.SET_USER, "ana", b"v", b"s" * 32), (rights.SET_USER, "bob", b"v", b"")):
+        for action in ((permissions.SET_USER, "ana", b"v", b"s" * 32), (permissions.SET_USER, "bob", b"v", b"")):
             self.both(commands.govern(1, *self.next(), action))
 
     def next(self) -> tuple[int, int]:
@@ -88,18 +88,18 @@ def test_a_login_ends_with_its_password_its_user_and_its_time(harness: LoginsHar
     harness.now_s -= LOGIN_S
     assert here.check(cookie)
     checked = harness.epoch
-    harness.both(commands.govern(1, *harness.next(), (rights.SET_USER, "ana", b"w", b"")))
+    harness.both(commands.govern(1, *harness.next(), (permissions.SET_USER, "ana", b"w", b"")))
     assert here.check(cookie) is None
     assert here.check(here.begin("ana", checked, lease, slot)) is None, "it was changed while the old one was checked"
     again = here.begin("ana", harness.epoch, lease, slot)
-    harness.both(commands.govern(1, *harness.next(), (rights.DROP_USER, "ana")))
+    harness.both(commands.govern(1, *harness.next(), (permissions.DROP_USER, "ana")))
     assert here.check(again) is None
 
 
 def test_a_node_that_does_not_know_a_password_yet_ends_no_login(harness: LoginsHarness) -> None:
     """Else the browser would forget a cookie that is good on all others."""
     here, there = harness.logins(harness.first.machine), harness.logins(harness.second.machine)
-    missed = [commands.govern(1, *harness.next(), (rights.SET_USER, "ana", b"w", b""))]
+    missed = [commands.govern(1, *harness.next(), (permissions.SET_USER, "ana", b"w", b""))]
     harness.first.one(missed[0])
     missed.append(harness.as_ana(commands.grant(1, *harness.next(), LOGIN_S * 1000)))
     _, _, slot, lease, _ = harness.first.one(missed[1])

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.client.admin.survey import Survey
+from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.web import node_view
 from paxoskv.web.node_view import FRESH_S, Members, _duration, overview
 from tests.client.admin.rows import answering, gone

@@ -7,7 +7,7 @@ import json
 import pytest
 
 import paxoskv
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 from tests.support import eventually
 from tests.web.browser import CHROMIUM, PHONE
 from tests.web.conftest import Stage, enforced, log_in

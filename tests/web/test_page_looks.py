@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import paxoskv
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 from tests.web.browser import CHROMIUM, PHONE
 from tests.web.conftest import Stage
 

@@ -7,13 +7,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from paxoskv.client.admin.survey import Survey
-from paxoskv.kv import commands, job_runs, operations as ops, replies, rights
+from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.kv import commands, job_runs, operations as ops, permissions as rights, replies
 from paxoskv.net import passwords, protocol
-from paxoskv.node.answers import Refusal
 from paxoskv.node.api import SECRET_CHARS_MAX, WriteResult
-from paxoskv.web import edits, history, holder_lists, page, read_requests
-from paxoskv.web.entries import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SHOWN, to_id
+from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.web import history, key_edits, lock_and_lease_lists, page, read_requests
+from paxoskv.web.entry_encoding import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SHOWN, to_id
 from paxoskv.web.logins import LEASE_MS
 from tests.client.admin.rows import answering
 from tests.node.live import BOTH, BUDGET_BYTES, idle
@@ -24,7 +24,7 @@ from tests.web.served import port
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
-    monkeypatch.setattr("paxoskv.web.reading.SEARCH_S", 600)  # real seconds
+    monkeypatch.setattr("paxoskv.web.state_reads.SEARCH_S", 600)  # real seconds
     monkeypatch.setitem(passwords._COST, "n", 2)
 
 
@@ -149,7 +149,7 @@ async def test_a_login_is_checked_again_after_its_lease_and_ends_only_with_a_req
         assert (await served.get("/page/who")).json["user"] == "ana"
         served.node.lab.disk.is_quick = True
         served.node.lab.settle()
-        monkeypatch.setattr(edits, "write", change_the_password)
+        monkeypatch.setattr(key_edits, "write", change_the_password)
         refused = await served.post("/page/login", user="ana", password="secret")
         assert (refused.status, "Set-Cookie" in refused.headers) == (403, False)
         assert "Max-Age=0" in (await served.get("/page/who")).headers["Set-Cookie"]
@@ -295,7 +295,7 @@ async def test_recent_changes_are_searched_in_steps_back_to_the_oldest_one(monke
         assert await recent() == [7, 6, 3]
         monkeypatch.setattr(history, "CHANGES", 2)
         assert await recent() == [7, 6]
-        monkeypatch.setattr("paxoskv.web.reading.SEARCH_S", -600)
+        monkeypatch.setattr("paxoskv.web.state_reads.SEARCH_S", -600)
         assert await recent() == []
 
 
@@ -320,8 +320,8 @@ async def test_lists_are_bounded_in_bytes_but_never_empty_and_sizes_count_all_ro
 
 @on_virtual_time
 async def test_the_list_of_leases_skips_any_number_of_logins_and_rounds_no_id(monkeypatch):
-    monkeypatch.setattr(holder_lists, "LEASES", 2)
-    monkeypatch.setattr(holder_lists, "_CHUNK", 2)
+    monkeypatch.setattr(lock_and_lease_lists, "LEASES", 2)
+    monkeypatch.setattr(lock_and_lease_lists, "_CHUNK", 2)
     async with port() as served:
         node, large = served.node, (1 << 53) + 1
         await as_user(served, "root")
@@ -342,7 +342,7 @@ async def test_the_list_of_leases_skips_any_number_of_logins_and_rounds_no_id(mo
 
 @on_virtual_time
 async def test_a_line_shows_a_bounded_number_of_holders_and_none_of_its_waiters(monkeypatch):
-    monkeypatch.setattr(holder_lists, "SHOWN_MAX", 2)
+    monkeypatch.setattr(lock_and_lease_lists, "SHOWN_MAX", 2)
     async with port() as served:
         await served.node.put(b"a/.lock/1", b"a/.lock/2", b"a/.lock/1", *(b"b/.rwlock/%d.r" % n for n in range(3)))
         first, second = (await served.get("/page/locks")).json["locks"]
@@ -352,7 +352,7 @@ async def test_a_line_shows_a_bounded_number_of_holders_and_none_of_its_waiters(
 
 @on_virtual_time
 async def test_each_time_on_the_page_is_that_of_its_own_event(monkeypatch):
-    monkeypatch.setattr("paxoskv.node.view.View.time_s", lambda view, revision, now_s: 10 * revision)
+    monkeypatch.setattr("paxoskv.node.read_view.View.time_s", lambda view, revision, now_s: 10 * revision)
     run = b'{"started_s":7,"duration_s":8,"host":"h","pid":9,"error":"","schedule":"","due_s":6}'
     async with port() as served:
         await served.node.put(b"k", b"n/.lock/1", b"n/.lock/2", b"k")

@@ -17,13 +17,13 @@ from paxoskv.etcd.api import ROUTES
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.kv import commands, rights, schema
+from paxoskv.kv import commands, permissions, schema
 from paxoskv.kv.replies import DENIED
 from paxoskv.net import passwords, protocol
 from paxoskv.net.frames import FrameReader, frame
 from paxoskv.node.client_port.requests import Requests
 from paxoskv.web import grpc_over_http1
-from paxoskv.web.site import Site
+from paxoskv.web.routes import Site
 from scripts.fuzz.grpc import framed
 from tests.etcd.conftest import dial
 from tests.web.nodes import config_in, plain_connection, running
@@ -172,14 +172,14 @@ async def create_users(kv):
     verifier = passwords.make_verifier("password")
     await users.govern(
         kv,
-        *((rights.SET_USER, user, verifier, b"s" * 32) for user in filter(None, ROLES)),
-        (rights.ALLOW, "reading", *ALLOWED, rights.READ),
-        (rights.ALLOW, "writing", *ALLOWED, rights.WRITE),
-        (rights.COPY, "copying", 1),
-        *((rights.GIVE, user, "reading") for user in ("reader", "writer")),
-        *((rights.GIVE, user, "writing") for user in ("blind", "writer")),
-        (rights.GIVE, "copier", "copying"),
-        *((rights.GIVE, user, rights.ADMIN) for user in ("root", *ENDED)),
+        *((permissions.SET_USER, user, verifier, b"s" * 32) for user in filter(None, ROLES)),
+        (permissions.ALLOW, "reading", *ALLOWED, permissions.READ),
+        (permissions.ALLOW, "writing", *ALLOWED, permissions.WRITE),
+        (permissions.COPY, "copying", 1),
+        *((permissions.GIVE, user, "reading") for user in ("reader", "writer")),
+        *((permissions.GIVE, user, "writing") for user in ("blind", "writer")),
+        (permissions.GIVE, "copier", "copying"),
+        *((permissions.GIVE, user, permissions.ADMIN) for user in ("root", *ENDED)),
     )
 
 
@@ -187,8 +187,8 @@ async def end_login(root, port, user):
     """End the login of one of ENDED. Return whether its client can still make calls."""
     if user == "logged out":  # only the page has that
         return isinstance(port, HttpPort) and not (await port.call("POST /page/logout", {}))[0]
-    another = rights.SET_USER, user, passwords.make_verifier("another"), b""
-    await users.govern(root, (rights.DROP_USER, user) if user == "deleted" else another)
+    another = permissions.SET_USER, user, passwords.make_verifier("another"), b""
+    await users.govern(root, (permissions.DROP_USER, user) if user == "deleted" else another)
     if isinstance(port, OwnPort):
         with pytest.raises(ConnectionError):
             await port.ask(protocol.STATUS)
@@ -229,7 +229,7 @@ async def test_each_role_may_make_exactly_the_calls_that_it_has_permissions_for(
         await nobody.put_many({"a/k": "1", **SECRETS})
         await create_users(nobody)
         login = paxoskv.connect(config.listen_client, timeout_s=30, user="root", password="password")
-        await users.govern(root := await stack.enter_async_context(login), (rights.ENFORCE, 1))
+        await users.govern(root := await stack.enter_async_context(login), (permissions.ENFORCE, 1))
         for user, has in ROLES.items():
             await (port := kind()).open(stack, config, user)
             if user in ENDED and not await end_login(root, port, user):

@@ -11,9 +11,9 @@ import pytest
 
 import paxoskv
 from paxoskv import tls_context
-from paxoskv.cli.security.authority import Authority
+from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client.admin import users
-from paxoskv.kv import rights
+from paxoskv.kv import permissions
 from paxoskv.net import passwords
 from tests.support import LOOPBACK, PortLease, eventually
 from tests.web.browser import CHROMIUM, browser
@@ -42,7 +42,9 @@ async def behind(tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPat
     config = replace(config_in(tmp_path, ports), http_hosts=HOST)
     async with running(config), paxoskv.connect(config.listen_client, timeout_s=20) as kv:
         verifier = passwords.make_verifier("password")
-        await users.govern(kv, (rights.SET_USER, "root", verifier, b"s" * 32), (rights.GIVE, "root", rights.ADMIN))
+        await users.govern(
+            kv, (permissions.SET_USER, "root", verifier, b"s" * 32), (permissions.GIVE, "root", permissions.ADMIN)
+        )
         gone = ports.take(2)
         yield {f"{LOOPBACK}:7501": str(config.http_address)} | {
             f"{LOOPBACK}:{port}": f"{LOOPBACK}:{free}" for port, free in zip((7502, 7503), gone, strict=True)

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv.web import history, holder_lists, read_requests, reading
-from paxoskv.web.entries import ESCAPED_BYTES_MAX, VALUE_BYTES_SHOWN, to_id
+from paxoskv.web import history, lock_and_lease_lists, read_requests, state_reads
+from paxoskv.web.entry_encoding import ESCAPED_BYTES_MAX, VALUE_BYTES_SHOWN, to_id
 from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, running
 
@@ -87,8 +87,8 @@ async def test_the_pages_of_every_list_have_each_row_once(served, monkeypatch, c
     for module, limit in (
         (read_requests, "ROWS"),
         (history, "CHANGES"),
-        (holder_lists, "LEASES"),
-        (holder_lists, "LOCKS"),
+        (lock_and_lease_lists, "LEASES"),
+        (lock_and_lease_lists, "LOCKS"),
     ):
         monkeypatch.setattr(module, limit, 3)
     names, leases, revisions = [f"n/{number}" for number in range(count)], [], []
@@ -116,7 +116,7 @@ async def test_a_search_looks_at_names_and_says_how_far_it_came(
         await kv.put_many({f"n/{number}": "x" for number in range(first, first + 100)})
     await kv.put_many({"n/Färbe": "x", "m": "färbe"})
     assert called((await ask("keys", text="RBE"))["rows"]) == ["n/Färbe"]
-    monkeypatch.setattr(reading, "SEARCH_S", 0)
+    monkeypatch.setattr(state_reads, "SEARCH_S", 0)
     parts = [await ask("keys", text="färbe")]
     while parts[-1]["next"] is not None:
         assert parts[-1]["is_partial"]

@@ -14,12 +14,12 @@ from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.protojson import from_json, to_json
 from paxoskv.grpc.status import RpcError
-from paxoskv.internal import backlog
-from paxoskv.kv.store import Store
+from paxoskv.internal import memory_budget
+from paxoskv.kv.state.store import Store
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node import reader, view
+from paxoskv.node import read_executor, read_view
 from paxoskv.node.settings import parse_address
-from paxoskv.web.entries import to_id
+from paxoskv.web.entry_encoding import to_id
 from scripts.fuzz.grpc import framed
 from tests.etcd.conftest import Etcd, dial
 from tests.security import with_tls_in_long_runs
@@ -108,9 +108,9 @@ def config(tmp_path, ports, security):
 @pytest.fixture
 async def source(config, security, monkeypatch, caplog):
     """The reads of a node with a small budget. They must leave nothing behind."""
-    made, make = [], reader.Reader.__init__
-    monkeypatch.setattr(reader.Reader, "__init__", lambda *given: made.append(given[2]) or make(*given))
-    monkeypatch.setattr(backlog, "BYTES_MAX", BUDGET_BYTES)
+    made, make = [], read_executor.Reader.__init__
+    monkeypatch.setattr(read_executor.Reader, "__init__", lambda *given: made.append(given[2]) or make(*given))
+    monkeypatch.setattr(memory_budget, "BYTES_MAX", BUDGET_BYTES)
     async with running(config, ssl=security.client()) as visitor:
         yield made[0], visitor.session
         await eventually(lambda: not made[0].backlog.used_bytes and not made[0].machine.store.history.holds, 20)
@@ -161,7 +161,7 @@ async def test_a_key_is_read_at_a_forgotten_revision_only_if_it_has_not_changed(
 
 @of_ranges
 async def test_a_range_is_read_at_a_forgotten_revision_only_if_it_has_not_changed(port, monkeypatch):
-    monkeypatch.setattr("paxoskv.kv.gaps.STEP_KEYS_MAX", 3)
+    monkeypatch.setattr("paxoskv.kv.history.unchanged_revisions.STEP_KEYS_MAX", 3)
     same = {b"same/%02d" % number: b"old" for number in range(20)}
     revision = (await port.kv.put_many({**same, "fewer/1": "", "more/1": ""})).revision
     await port.kv.delete("fewer/1")
@@ -176,7 +176,7 @@ async def test_a_range_is_read_at_a_forgotten_revision_only_if_it_has_not_change
 @of_etcd
 @pytest.mark.parametrize("is_txn", [False, True], ids=["delete", "txn"])
 async def test_a_large_delete_returns_its_values_although_the_history_moves_on(port, monkeypatch, is_txn):
-    kv, select, are_waiting = port.kv, view.select, []
+    kv, select, are_waiting = port.kv, read_view.select, []
     values = {b"k%02d" % number: LARGE for number in range(12)}
     await kv.put_all(values)
 
@@ -186,7 +186,7 @@ async def test_a_large_delete_returns_its_values_although_the_history_moves_on(p
             yield None
         yield from select(*query)
 
-    monkeypatch.setattr(view, "select", slow)
+    monkeypatch.setattr(read_view, "select", slow)
     request = m.DeleteRangeRequest(b"k", b"l", prev_kv=True)
     in_txn = methods.TXN, [], [m.RequestOp(request_delete_range=request)]
     delete = asyncio.ensure_future(port.call(*in_txn if is_txn else (methods.DELETE_RANGE, b"k", b"l", True)))
@@ -267,7 +267,7 @@ async def test_a_range_that_has_waited_for_memory_shows_one_revision(port, budge
 @of_etcd
 @with_tls_in_long_runs
 async def test_a_read_without_memory_is_refused_in_the_end_and_a_delete_changes_nothing(port, budget, monkeypatch):
-    monkeypatch.setattr(reader, "ROOM_S", 0.01)
+    monkeypatch.setattr(read_executor, "ROOM_S", 0.01)
     await port.kv.put_all({b"k%02d" % number: LARGE for number in range(12)})
     with await budget.reserve(BUDGET_BYTES):
         assert "too many requests" in await refusal_of(port.range(b"k"))
@@ -330,7 +330,7 @@ async def test_many_large_lists_at_once_stay_near_the_budget(security, port, con
 async def test_clients_that_stop_reading_do_not_keep_others_from_their_answers(
     security, port, config, budget, monkeypatch
 ):
-    monkeypatch.setattr(backlog, "STALLED_CHECKS", 2)
+    monkeypatch.setattr(memory_budget, "STALLED_CHECKS", 2)
     values = {b"k%02d" % number: LARGE for number in range(60)}  # more than the kernel takes
     await port.kv.put_all(values)
     async with AsyncExitStack() as stack:

@@ -9,7 +9,7 @@ import pytest
 from paxoskv.etcd import methods
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.server import ServerConnection
-from paxoskv.internal.uploads import SLOW_CHECKS
+from paxoskv.internal.upload_budget import SLOW_CHECKS
 from scripts.fuzz.grpc import Pipe, request_headers
 from tests.node.live import idle
 from tests.security import also_with_tls

@@ -13,12 +13,12 @@ import pytest
 
 import paxoskv
 from paxoskv.client.admin import users
-from paxoskv.internal.scheduler import Budget, Steps
-from paxoskv.kv import operations, rights
+from paxoskv.internal.time_budget import Budget, Steps
+from paxoskv.kv import operations, permissions
 from paxoskv.net import passwords, protocol
-from paxoskv.node.answers import Refusal
-from paxoskv.web import edits
-from paxoskv.web.entries import to_id
+from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.web import key_edits
+from paxoskv.web.entry_encoding import to_id
 from paxoskv.web.logins import LOGIN_S
 from paxoskv.web.page import BODY_BYTES_MAX
 from tests.support import PortLease
@@ -38,15 +38,15 @@ async def town(
         verifier = passwords.make_verifier("password")
         await users.govern(
             kv,
-            (rights.SET_USER, "root", verifier, b"s" * 32),
-            (rights.GIVE, "root", rights.ADMIN),
-            (rights.SET_USER, "ana", verifier, b""),
-            (rights.ALLOW, "team", b"jobs/", b"jobs0", rights.READ | rights.WRITE),
-            (rights.ALLOW, "team", b"config/", b"config0", rights.READ),
-            (rights.GIVE, "ana", "team"),
+            (permissions.SET_USER, "root", verifier, b"s" * 32),
+            (permissions.GIVE, "root", permissions.ADMIN),
+            (permissions.SET_USER, "ana", verifier, b""),
+            (permissions.ALLOW, "team", b"jobs/", b"jobs0", permissions.READ | permissions.WRITE),
+            (permissions.ALLOW, "team", b"config/", b"config0", permissions.READ),
+            (permissions.GIVE, "ana", "team"),
         )
         async with paxoskv.connect(config.listen_client, timeout_s=20, user="root", password="password") as root:
-            await users.govern(root, (rights.ENFORCE, 1))
+            await users.govern(root, (permissions.ENFORCE, 1))
             yield visitor, root, f"http://{config.http_address}/"
 
 
@@ -106,7 +106,7 @@ async def test_editing_a_key_needs_a_login_and_the_revision_that_was_shown(
     assert (await root.get("jobs/1")).value == b"held"
     assert (await post("/page/key", job | {"modified": None}))[0] == 200, "whatever it holds"
 
-    await users.govern(root, (rights.SET_USER, "ana", passwords.make_verifier("another"), b""))
+    await users.govern(root, (permissions.SET_USER, "ana", passwords.make_verifier("another"), b""))
     assert (await visitor.get("/page/keys?prefix=am9icy8"))[0] == 401
     assert (await visitor.get("/page/keys"))[0] == 403, "the browser has forgotten the cookie"
 
@@ -126,7 +126,7 @@ async def logged_in(visitor: Visitor, user: str = "ana") -> dict[str, str]:
 async def test_logging_out_ends_a_login_for_all_who_have_a_copy(town, monkeypatch, has_leader: bool) -> None:
     visitor, root, address = town
     if not has_leader:
-        monkeypatch.setattr(edits, "write", AsyncMock(side_effect=Refusal(protocol.UNAVAILABLE, "no leader")))
+        monkeypatch.setattr(key_edits, "write", AsyncMock(side_effect=Refusal(protocol.UNAVAILABLE, "no leader")))
     copy = await logged_in(visitor)
     async with aiohttp.ClientSession(address, headers=copy) as other:
 
@@ -151,7 +151,7 @@ async def test_a_cookie_is_secure_over_tls_and_a_logout_that_fails_says_so(town,
         origin = {"Origin": address.replace("http", scheme).rstrip("/")}
         async with visitor.session.post("/page/login", json=login, headers=origin) as response:
             assert ("Secure" in response.headers["Set-Cookie"].split("; ")) == (scheme == "https")
-    monkeypatch.setattr(edits, "write", AsyncMock(side_effect=Refusal(protocol.UNAVAILABLE, "no leader")))
+    monkeypatch.setattr(key_edits, "write", AsyncMock(side_effect=Refusal(protocol.UNAVAILABLE, "no leader")))
     async with visitor.session.post("/page/logout", json={}) as response:
         assert (response.status, "its cookie is still valid" in await response.text()) == (503, True)
     assert not visitor.session.cookie_jar
@@ -172,9 +172,9 @@ async def test_folders_show_what_one_may_read_and_no_more(town: tuple[Visitor, p
     recent = json.loads((await visitor.get("/page/recent"))[1])
     assert {change["text"] for change in recent["changes"]} == {"jobs/1", "config/color"}
     seen = json.loads((await visitor.get("/page/keys"))[1])["mark"]
-    await users.govern(root, (rights.ALLOW, "team", b"config/", b"config0", 0))
+    await users.govern(root, (permissions.ALLOW, "team", b"config/", b"config0", 0))
     assert await rows(f"/page/keys?seen={seen}") == ["jobs/"]
-    await users.govern(root, (rights.TAKE, "ana", "team"))
+    await users.govern(root, (permissions.TAKE, "ana", "team"))
     assert (await visitor.get(f"/page/keys?seen={seen}"))[0] == 403
 
 
@@ -195,7 +195,7 @@ async def test_a_read_in_progress_is_refused_once_its_permission_is_revoked(
     monkeypatch.setattr(Budget, "run", slowly)
     asking = asyncio.create_task(visitor.get(f"/page/keys?prefix={to_id(b'jobs/')}"))
     await has_read.wait()
-    await users.govern(root, (rights.TAKE, "ana", "team"))
+    await users.govern(root, (permissions.TAKE, "ana", "team"))
     may_tell.set()
     status, text = await asking
     assert (status, "jobs/1" in text or "open" in text) == (403, False)
@@ -210,9 +210,11 @@ async def test_keys_are_hidden_as_soon_as_permissions_are_enforced(
         await kv.put("secret", "before")
         assert (await visitor.get("/page/keys"))[0] == 200
         verifier = passwords.make_verifier("password")
-        await users.govern(kv, (rights.SET_USER, "root", verifier, b"s" * 32), (rights.GIVE, "root", rights.ADMIN))
+        await users.govern(
+            kv, (permissions.SET_USER, "root", verifier, b"s" * 32), (permissions.GIVE, "root", permissions.ADMIN)
+        )
         async with paxoskv.connect(config.listen_client, timeout_s=20, user="root", password="password") as root:
-            await users.govern(root, (rights.ENFORCE, 1))
+            await users.govern(root, (permissions.ENFORCE, 1))
         for path in ("/page/keys", "/page/key?id=c2VjcmV0"):
             status, text = await visitor.get(path)
             assert (status, "secret" in text) == (403, False)
@@ -223,13 +225,13 @@ async def test_a_new_password_logs_out_the_caller_of_a_request(town, monkeypatch
     """P56: a long request asks the node several times."""
     visitor, root, _ = town
     await logged_in(visitor)
-    write, senders = edits.write, []
-    monkeypatch.setattr(edits, "write", lambda *arguments: senders.append(arguments[:2]) or write(*arguments))
+    write, senders = key_edits.write, []
+    monkeypatch.setattr(key_edits, "write", lambda *arguments: senders.append(arguments[:2]) or write(*arguments))
     edit = {"id": to_id(b"jobs/1"), "value": "done", "modified": None}
     async with visitor.session.post("/page/key", json=edit) as response:
         assert response.status == 200
     await write(*senders[0], operations.put(b"jobs/1", b"again"))
-    await users.govern(root, (rights.SET_USER, "ana", passwords.make_verifier("another"), b""))
+    await users.govern(root, (permissions.SET_USER, "ana", passwords.make_verifier("another"), b""))
     with pytest.raises(Refusal, match="not logged in"):
         await write(*senders[0], operations.put(b"jobs/1", b"once more"))
 

@@ -13,19 +13,19 @@ from typing import Any
 import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure
-from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import TIMEOUT_S, as_user, output_option
 from paxoskv.cli.common.output import OutputLost, print_message, print_result
+from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.diagnose import status
-from paxoskv.cli.local import layout as files, members, processes, startup
+from paxoskv.cli.local import directory_layout as files, members, processes, startup
+from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.local.foreground import EventPrinter, follow
-from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, with_processes
-from paxoskv.client.admin import survey
-from paxoskv.client.admin.survey import Survey
+from paxoskv.client.admin import cluster_status
+from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config.access import Access
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
-from paxoskv.launcher import detached
+from paxoskv.launcher import detached_nodes
 from paxoskv.node.config import ConfigError
 
 _directory_option = click.option(
@@ -122,7 +122,7 @@ def up_command(
 def status_command(directory: Path, as_json: bool) -> int:
     """Show every node and its process. The exit code is 3 unless there is a leader that can commit writes."""
     layout = files.read(directory)
-    found = asyncio.run(survey.ask(layout.endpoints, TIMEOUT_S, **layout.access.tls()))
+    found = asyncio.run(cluster_status.ask(layout.endpoints, TIMEOUT_S, **layout.access.tls()))
     return status.show(with_processes(layout, found), as_json)
 
 
@@ -301,7 +301,7 @@ def _warn_ignored(layout: Layout) -> None:
 
 def _send(layout: Layout, node: int, signal_number: int) -> int:
     """Signal a node and return its pid. Raises: Failure if it does not run."""
-    pid = detached.send(layout.data(node), signal_number)
+    pid = detached_nodes.send(layout.data(node), signal_number)
     if pid is None:
         raise Failure(NOT_MET, "not_running", f"node {node} does not run: `paxoskv cluster start {node}` starts it")
     return pid

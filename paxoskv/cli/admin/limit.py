@@ -10,14 +10,14 @@ from typing import get_args
 import click
 from msgspec.structs import asdict
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, UNAVAILABLE, Failure
-from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_message, print_result, table
-from paxoskv.cli.common.runner import perform
-from paxoskv.cli.diagnose.surveys import remote_target
-from paxoskv.client.admin import advice, quota
-from paxoskv.client.transport import answers
+from paxoskv.cli.common.typo_suggestions import HelpfulGroup
+from paxoskv.cli.diagnose.status_queries import remote_target
+from paxoskv.client.admin import diagnosis, quota
+from paxoskv.client.transport import reply_validation
 from paxoskv.kv import commands
 from paxoskv.kv.limits import COUNT_MAX, QUOTA_BYTES_MAX, QUOTA_BYTES_MIN, Settable
 
@@ -40,9 +40,9 @@ def list_command(client: ClientOptions) -> int:
     A limit with a NODE is a setting of each node. It is shown for the node that is nearest to it.
     """
     survey = remote_target(client).survey(client.timeout_s)
-    found = advice.limits(survey)
+    found = diagnosis.limits(survey)
     if row := quota.row_of(survey):
-        found.append(advice.Limit(QUOTA, row["quota_used_bytes"], row["quota_bytes"]))
+        found.append(diagnosis.Limit(QUOTA, row["quota_used_bytes"], row["quota_bytes"]))
     if not found:
         raise Failure(UNAVAILABLE, "unavailable", "no node has reported its limits: run `paxoskv doctor` to see why")
     rows = [(one.name, f"{one.used:,}", f"{one.limit:,}", str(one.node or "")) for one in found]
@@ -71,7 +71,7 @@ def set_command(client: ClientOptions, name: str, number: str) -> int:
     """
     value = parse_quota(number) if name == QUOTA else _parse_count(number)
     _, (_, revision, slot, *_) = perform(
-        client, lambda kv: kv._write(answers.write_answer, commands.set_limit, name, value)
+        client, lambda kv: kv._write(reply_validation.write_answer, commands.set_limit, name, value)
     )
     effective, warnings = _effect(client, value) if name == QUOTA and value else (value, [])
     for warning in warnings:

@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE
-from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.member_changes import PATIENCE_S, adding, change, promote
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import print_document, table
-from paxoskv.cli.common.runner import perform
-from paxoskv.cli.diagnose.surveys import remote_target
+from paxoskv.cli.common.typo_suggestions import HelpfulGroup
+from paxoskv.cli.diagnose.status_queries import remote_target
 from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, MOVE, PROMOTE, QUORUM, REMOVE, Member, Membership

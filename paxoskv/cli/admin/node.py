@@ -19,10 +19,10 @@ from paxoskv.cli.common.output import print_message
 from paxoskv.node.config import ConfigError, NodeConfig, given, made, misspelt, settings, unset_limits
 from paxoskv.node.process.joining import join, must_rejoin
 from paxoskv.node.process.preflight import check_settings, wait_for_certificates
-from paxoskv.node.process.service_manager import announced
+from paxoskv.node.process.systemd_notify import announced
 from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure, as_failure
 from paxoskv.node.settings import Setting
-from paxoskv.storage.directory import directory_id
+from paxoskv.storage.data_directory import directory_id
 from paxoskv.storage.errors import StorageError
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ def _as_failures() -> Iterator[None]:
 @asynccontextmanager
 async def _waiting(values: Mapping[str, Any]) -> AsyncIterator[None]:
     """Check that the node could start, and answer probes on its HTTP port while it waits to join."""
-    from paxoskv.web.joining import waiting_port
+    from paxoskv.web.health_while_joining import waiting_port
 
     await check_settings(values)
     async with waiting_port(values):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE
-from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_result
-from paxoskv.cli.common.runner import perform
+from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.client.admin.upgrade import finish
 
 

@@ -15,13 +15,13 @@ import click
 
 from paxoskv.backup.rotation import name_at, rotate
 from paxoskv.backup.schema import BackupDamaged
+from paxoskv.cli.common.async_runner import connected, run_loop
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, print_written, written_to
 from paxoskv.cli.common.failures import CORRUPT, DONE, USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.common.runner import connected, run_loop
-from paxoskv.client import Client, access
+from paxoskv.client import Client, recipe_support
 from paxoskv.client.results import BackupResult
 from paxoskv.errors import DiskFull, NoAnswer, PaxoskvError
 from paxoskv.net import protocol
@@ -121,7 +121,9 @@ async def _recorded(kv: Client, backup: Awaitable[BackupResult], warn: Callable[
     async def record(error: str) -> None:
         duration_ms = round((time.monotonic() - began_s) * 1000)
         try:
-            await access.read(kv, tuple, protocol.RECORD_BACKUP, duration_ms, socket.gethostname(), os.getpid(), error)
+            await recipe_support.read(
+                kv, tuple, protocol.RECORD_BACKUP, duration_ms, socket.gethostname(), os.getpid(), error
+            )
         except PaxoskvError as problem:
             warn(f"this run was not recorded, so `paxoskv doctor` and the alerts do not know of it: {problem}")
 

@@ -13,16 +13,16 @@ from typing import Any
 import click
 
 from paxoskv.backup.reader import open_backup
-from paxoskv.cli.backups.failures import explained
+from paxoskv.cli.backups.error_messages import explained
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, read_from
 from paxoskv.cli.common.failures import CORRUPT, DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document, print_result, table
 from paxoskv.client_config.choices import FILE_NAME
 from paxoskv.node.config import ConfigError, NodeConfig, load
-from paxoskv.node.process.offline import DirectoryContents, VoteFound, examine
+from paxoskv.node.process.offline_inspection import DirectoryContents, VoteFound, examine
 from paxoskv.storage.checkpoints import NEWEST, OLDER
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
+from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
 
 SLOTS_SHOWN = 8
 _TRACES = (JOURNAL_NAME, WAL_NAME, MARK_NAME, NEWEST, OLDER)

@@ -9,19 +9,19 @@ from pathlib import Path
 
 import click
 
-from paxoskv.backup.draft import BackupWriter
 from paxoskv.backup.schema import BackupMetadata
-from paxoskv.cli.backups.failures import explained
+from paxoskv.backup.writer import BackupWriter
+from paxoskv.cli.backups.error_messages import explained
 from paxoskv.cli.backups.inspect import check_directory, configuration_of
 from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
 from paxoskv.cli.common.failures import CORRUPT, DONE, Failure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.signals import interruptible
-from paxoskv.kv.snapshot import SnapshotKind
-from paxoskv.node.process.rescue import NothingLeft, Rescued, rescue
-from paxoskv.storage.directory import check_finished
-from paxoskv.storage.pieces import Framer, Head
+from paxoskv.kv.snapshots.snapshot import SnapshotKind
+from paxoskv.node.process.disaster_recovery import NothingLeft, Rescued, rescue
+from paxoskv.storage.checkpoint_framing import Framer, Head
+from paxoskv.storage.data_directory import check_finished
 
 
 @click.command("recover")

@@ -12,18 +12,18 @@ from typing import Any
 
 import click
 
-from paxoskv.backup.founding import first_revision, found_node, whole_or_nothing
 from paxoskv.backup.reader import Backup, open_backup
-from paxoskv.cli.backups.failures import explained
+from paxoskv.backup.restore import first_revision, found_node, whole_or_nothing
+from paxoskv.cli.backups.error_messages import explained
 from paxoskv.cli.common.atomic_files import FileName, read_from
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document, print_message
 from paxoskv.cli.common.signals import interruptible
-from paxoskv.cli.local import layout as files, startup
+from paxoskv.cli.local import directory_layout as files, startup
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.node.config import ConfigError, NodeConfig, load
-from paxoskv.node.process.charter import RESTORED_NAME, save_charter
+from paxoskv.node.process.founding_record import RESTORED_NAME, save_charter
 
 COMMAND = "paxoskv restore"
 

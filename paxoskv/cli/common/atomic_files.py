@@ -15,7 +15,7 @@ import click
 from paxoskv.cli.common.failures import USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import standard_input
 from paxoskv.errors import PaxoskvError
-from paxoskv.storage.scratch import scratch_directory
+from paxoskv.storage.temp_directory import scratch_directory
 
 STANDARD_STREAM = Path("-")
 

@@ -61,7 +61,7 @@ def _ignores_space(name: str) -> bool:
 
 
 def _has_run(directory: os.PathLike[str] | str) -> bool:
-    from paxoskv.storage.precheck import JOURNAL_NAME  # which few commands need
+    from paxoskv.storage.startup_checks import JOURNAL_NAME  # which few commands need
 
     return os.path.exists(os.path.join(directory, JOURNAL_NAME))
 

@@ -11,8 +11,8 @@ import click
 from click.exceptions import NoArgsIsHelpError
 
 from paxoskv import errors
-from paxoskv.cli.common.hints import option_hint
 from paxoskv.cli.common.output import OutputLost, print_message
+from paxoskv.cli.common.typo_suggestions import option_hint
 from paxoskv.client_config.access import BadEnvironment
 from paxoskv.client_config.choices import DamagedChoices
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET
 from paxoskv.cli.common.options import (
     ClientOptions,
@@ -28,7 +29,6 @@ from paxoskv.cli.common.output import (
     print_message,
     print_result,
 )
-from paxoskv.cli.common.runner import perform
 from paxoskv.client import DeleteRangeResult, DeleteResult
 
 

@@ -7,13 +7,13 @@ from typing import Any, Literal, get_args
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table, time_text
-from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client
 from paxoskv.client.admin.jobs import change_job, job_names, job_reports
-from paxoskv.client.recipes.line import directory
+from paxoskv.client.recipes.wait_queue import directory
 from paxoskv.errors import BadRequest, PermissionDenied
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import Action, NotPossible, Report

@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET
 from paxoskv.cli.common.options import (
     ClientOptions,
@@ -36,7 +37,6 @@ from paxoskv.cli.common.output import (
     print_message,
     print_result,
 )
-from paxoskv.cli.common.runner import perform
 from paxoskv.client import CasResult, Client, Consistency, Event, GetResult, PutResult
 from paxoskv.errors import PermissionDenied
 from paxoskv.kv.operations import NUMBER_MAX
@@ -185,7 +185,7 @@ async def _get(
     created it. When the time is up, the keys are read once more.
     """
     if wait_s:
-        from paxoskv.cli.data.waiting import wait_for_any  # imported late, so that a plain `get` starts faster
+        from paxoskv.cli.data.wait_for_key import wait_for_any  # imported late, so that a plain `get` starts faster
 
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):

@@ -11,18 +11,18 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.async_runner import connected, perform, run_loop
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import blob_field, format_value, optional_document, print_document, print_message
-from paxoskv.cli.common.runner import connected, perform, run_loop
-from paxoskv.cli.data import lock_and_job
-from paxoskv.cli.data.child import check_command, run_child
-from paxoskv.cli.data.command_job import CommandJob
-from paxoskv.cli.data.holder_commands import describe_holders, show
+from paxoskv.cli.data import lock_job_exclusion
+from paxoskv.cli.data.lock_holders import describe_holders, show
+from paxoskv.cli.data.locked_subprocess import check_command, run_child
+from paxoskv.cli.data.scheduled_command import CommandJob
 from paxoskv.client import Client, Election, Lock, PeriodicJob
+from paxoskv.client.recipes.clock_periods import LONGEST_S
+from paxoskv.client.recipes.job_schedules import to_schedule
 from paxoskv.client.recipes.locks import Holding
-from paxoskv.client.recipes.periods import LONGEST_S
-from paxoskv.client.recipes.schedules import to_schedule
 from paxoskv.errors import LeaseLost, NoAnswer, PaxoskvError, Unavailable
 
 LONG_WAIT_S = 5.0
@@ -138,7 +138,7 @@ def lock_command(
         raise click.UsageError("Missing argument 'CMD...'.")
 
     async def work(kv: Client) -> int:
-        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=lock_and_job.owner(name))
+        holding = _lock(kv, name, schedule, ttl_s=ttl_s, value=lock_job_exclusion.owner(name))
         return await _run(kv, client, holding, name, words, wait_s, forever)
 
     if forever:  # A refused login ends the command, but a store that is down does not.
@@ -276,7 +276,7 @@ async def _run(
             "PAXOSKV_LOCK_KEY": os.fsdecode(holding.key),
             "PAXOSKV_LOCK_NAME": name,
             "PAXOSKV_ENDPOINTS": client.endpoints,
-            **lock_and_job.variables(),
+            **lock_job_exclusion.variables(),
             **client.access.variables(),
             **more,
         }
@@ -297,7 +297,7 @@ async def _held(kv: Client, holding: Holding, name: str, wait_s: float | None) -
     """
     reporting = asyncio.create_task(_report_wait(kv, holding, name))
     try:
-        await lock_and_job.acquire(holding, wait_s)
+        await lock_job_exclusion.acquire(holding, wait_s)
     except NoAnswer:
         raise
     except TimeoutError:

@@ -12,6 +12,7 @@ from typing import Any, NoReturn
 import click
 from msgpack import unpackb
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, Unfinished, unwritable
 from paxoskv.cli.common.options import (
     ClientOptions,
@@ -30,12 +31,11 @@ from paxoskv.cli.common.output import (
     print_message,
     print_result,
 )
-from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.client.ops import ORDERS, Order
 from paxoskv.client.results import CountOfKeys
 from paxoskv.errors import PaxoskvError
-from paxoskv.internal.packing import pack
+from paxoskv.internal.msgpack_encoder import pack
 
 PAGE_ENTRIES = 1000
 _OPENING = '{"entries": ['

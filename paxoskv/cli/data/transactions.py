@@ -8,12 +8,12 @@ from pathlib import Path
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET
 from paxoskv.cli.common.options import ClientOptions, client_options, read_input, standard_input
 from paxoskv.cli.common.output import place, print_document, print_message
-from paxoskv.cli.common.runner import perform
-from paxoskv.cli.data.txn import document, results, text
-from paxoskv.cli.data.txn.fields import Plan
+from paxoskv.cli.data.txn import json_parser, results, text_parser
+from paxoskv.cli.data.txn.operation_syntax import Plan
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.internal.textfiles import NotText, to_utf8, utf8_lines
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
@@ -95,7 +95,7 @@ def _plan(file: str, interactive: bool) -> Plan:
         data = to_utf8(read_input("the transaction") if file == "-" else _read(Path(file)))
     except NotText as error:
         raise BadRequest(f"{error}; write binary data as \\xHH in double quotes") from None
-    return document.parse(data) if _JSON.match(data) else text.parse(data)
+    return json_parser.parse(data) if _JSON.match(data) else text_parser.parse(data)
 
 
 def _read(path: Path) -> bytes:
@@ -115,7 +115,7 @@ def _ask() -> Plan:
     typed = standard_input().buffer
     next_line = typed.readline if standard_input().isatty() else partial(next, utf8_lines(typed), b"")
     for section, words in enumerate(_ASKED):
-        click.echo(f"{text.SECTIONS[section]}: {words}", err=True)
+        click.echo(f"{text_parser.SECTIONS[section]}: {words}", err=True)
         while line := next_line().strip():
             _add(plan, section, line)
             _warn(plan)  # at once, while Ctrl-C can still prevent the transaction
@@ -130,7 +130,7 @@ def _warn(plan: Plan) -> None:
 def _add(plan: Plan, section: int, line: bytes) -> None:
     """Add a line to the plan. On a terminal, an invalid line is reported and skipped."""
     try:
-        text.add(plan, section, line)
+        text_parser.add(plan, section, line)
     except BadRequest as error:
         if not standard_input().isatty():
             raise

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.options import ClientOptions, base64_option, client_options, end_option, prefix_option, span
 from paxoskv.cli.common.output import (
@@ -21,8 +22,7 @@ from paxoskv.cli.common.output import (
     print_document,
     print_message,
 )
-from paxoskv.cli.common.runner import perform
-from paxoskv.cli.data.piping import run_with_input
+from paxoskv.cli.data.subprocess_input import run_with_input
 from paxoskv.client import Client, Event, Watch
 
 _NUL = b"\0"

@@ -1,1 +1,4 @@
-"""Commands that show how a cluster is doing: `status`, `doctor`, `top` and `sysdump`. `surveys` asks the nodes."""
+"""Commands that show how a cluster is doing: `status`, `doctor`, `top` and `sysdump`.
+
+`status_queries` asks the nodes.
+"""

@@ -12,17 +12,17 @@ import click
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import print_document
-from paxoskv.cli.diagnose.surveys import Target, directory_option, find_target, suggest_start
+from paxoskv.cli.diagnose.status_queries import Target, directory_option, find_target, suggest_start
 from paxoskv.client import connect
-from paxoskv.client.admin import advice, quota, sizes
-from paxoskv.client.admin.advice import WARNING, Problem
+from paxoskv.client.admin import diagnosis, key_sizes, quota
+from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.client.admin.diagnosis import WARNING, Problem
 from paxoskv.client.admin.jobs import job_reports
-from paxoskv.client.admin.survey import Survey
 from paxoskv.errors import PaxoskvError
-from paxoskv.internal.untrusted import prose
+from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import BAD_STATES, Report
-from paxoskv.kv.quota import megabytes
+from paxoskv.kv.quota_usage import megabytes
 from paxoskv.net import protocol
 
 LARGEST_SHOWN = 3
@@ -42,7 +42,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     """
     target = find_target(client, directory)
     survey = target.survey(client.timeout_s)
-    found = advice.problems(survey)
+    found = diagnosis.problems(survey)
     if quota.is_nearly_full(survey):
         largest, use = asyncio.run(_largest(target, client.timeout_s)), quota.quota_use(survey)
         found = [one._replace(remedy=f"{largest} {one.remedy}") if one.what == use else one for one in found]
@@ -50,7 +50,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     found += backups
     if client.as_json:
         problems = [problem._asdict() for problem in found]
-        verdict, notes = advice.verdict(survey, found, _has_bad_jobs(jobs)), _notes(survey, found)
+        verdict, notes = diagnosis.verdict(survey, found, _has_bad_jobs(jobs)), _notes(survey, found)
         print_document({"verdict": verdict, "problems": problems, "notes": notes + jobs, **survey.document()})
     else:
         click.echo(text_of(survey, found, jobs))
@@ -64,12 +64,12 @@ async def _largest(target: Target, timeout_s: float) -> str:
     """Return a sentence about the largest folders. The read is stale, so that it needs no quorum."""
     try:
         async with connect(target.endpoints, timeout_s=timeout_s, **target.access.arguments()) as kv:
-            found = await sizes.sizes(kv, b"", protocol.STALE)
+            found = await key_sizes.sizes(kv, b"", protocol.STALE)
     except PaxoskvError as error:
         return f"The sizes of the folders are unknown: {error}."
     if found is None:
         return "The node is too old to measure its folders."
-    largest = sizes.largest_first(found.children)[:LARGEST_SHOWN]
+    largest = key_sizes.largest_first(found.children)[:LARGEST_SHOWN]
     named = [f"{shown(one.name)} with {megabytes(one.size_bytes or 0)}" for one in largest]
     return f"The largest: {', '.join(named)}." if named else "No key that you may read takes any room."
 
@@ -106,7 +106,7 @@ def text_of(survey: Survey, found: list[Problem], job_notes: Sequence[str] = ())
     """Return the verdict and key facts, followed by two lines for each problem, and the notes."""
     problems = [f"{one.severity}: {one.what}\n    {one.remedy}" for one in found]
     notes = [f"note: {note}" for note in (*job_notes, *_notes(survey, found))]
-    return "\n".join([advice.heading(survey, found, _has_bad_jobs(job_notes)), *problems, *notes])
+    return "\n".join([diagnosis.heading(survey, found, _has_bad_jobs(job_notes)), *problems, *notes])
 
 
 def _has_bad_jobs(job_notes: Sequence[str]) -> bool:
@@ -115,5 +115,5 @@ def _has_bad_jobs(job_notes: Sequence[str]) -> bool:
 
 def _notes(survey: Survey, found: list[Problem]) -> list[str]:
     """Return what the operator should know although it is no problem."""
-    notes = (advice.quota_use(survey), advice.rollback(survey), advice.pair_of_voters(survey))
+    notes = (diagnosis.quota_use(survey), diagnosis.rollback(survey), diagnosis.pair_of_voters(survey))
     return [note for note in notes if note and not any(note == problem.what for problem in found)]

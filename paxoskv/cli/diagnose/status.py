@@ -13,9 +13,9 @@ import click
 from paxoskv.cli.common.failures import DONE, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_document, table
-from paxoskv.cli.diagnose.surveys import remote_target, suggest_start
-from paxoskv.client.admin import advice
-from paxoskv.client.admin.survey import VOTER, Survey
+from paxoskv.cli.diagnose.status_queries import remote_target, suggest_start
+from paxoskv.client.admin import diagnosis
+from paxoskv.client.admin.cluster_status import VOTER, Survey
 
 _DISPENSABLE = ("COMMIT", "APPLIED", "BALLOT", "VERSION", "REVISION")
 """The columns that are omitted, in this order, until the table fits."""
@@ -53,15 +53,15 @@ def show(survey: Survey, as_json: bool, is_wide: bool = False) -> int:
 def _summary(survey: Survey) -> list[str]:
     """Return the sentences below the table."""
     lines = []
-    if different := advice.versions(survey):
+    if different := diagnosis.versions(survey):
         lines.append(f"mixed versions: {different}")
-    if rollback := advice.rollback(survey):
+    if rollback := diagnosis.rollback(survey):
         lines.append(rollback)
-    if use := advice.quota_use(survey):
+    if use := diagnosis.quota_use(survey):
         lines.append(use)
-    if survey.serves and (tolerated := advice.tolerated(survey)):
+    if survey.serves and (tolerated := diagnosis.tolerated(survey)):
         lines.append(tolerated)
-    return [*lines, advice.leadership(survey)]
+    return [*lines, diagnosis.leadership(survey)]
 
 
 def text_of(survey: Survey, width: int = sys.maxsize) -> str:
@@ -116,7 +116,7 @@ def _cells(row: Mapping[str, Any], is_lonely: bool) -> dict[str, str]:
         "COMMIT": row["commit_slot"],
         "APPLIED": row["applied_slot"],
         "REVISION": row["revision"],
-        "VERSION": advice.build_of(row) or None,
+        "VERSION": diagnosis.build_of(row) or None,
         "STATE": state,
     }
     return {name: "-" if cell is None else str(cell) for name, cell in cells.items()}

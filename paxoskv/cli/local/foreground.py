@@ -13,15 +13,15 @@ from typing import Any
 
 from paxoskv.cli.common.failures import CORRUPT, DONE, UNAVAILABLE, USAGE
 from paxoskv.cli.common.output import print_message, print_result
-from paxoskv.cli.local import layout as files, processes
-from paxoskv.cli.local.layout import Layout
+from paxoskv.cli.local import directory_layout as files, processes
+from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.local.processes import Started, explain_exit
-from paxoskv.client.admin import survey
-from paxoskv.client.admin.survey import Survey
-from paxoskv.internal.interpreter import module_command
-from paxoskv.launcher import detached
-from paxoskv.storage.directory import reason_of_quarantine
-from paxoskv.storage.precheck import MARK_NAME
+from paxoskv.client.admin import cluster_status
+from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.internal.python_command import module_command
+from paxoskv.launcher import detached_nodes
+from paxoskv.storage.data_directory import reason_of_quarantine
+from paxoskv.storage.startup_checks import MARK_NAME
 
 LOOK_INTERVAL_S = 0.5
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -63,7 +63,11 @@ class Watcher:
         """Poll the nodes until `stop` is set or no node is left."""
         while not stop.is_set():
             self._layout = files.current(self._layout)
-            self.update(await survey.ask(self._layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **self._layout.access.tls()))
+            self.update(
+                await cluster_status.ask(
+                    self._layout.endpoints, cluster_status.ASK_TIMEOUT_S_MAX, **self._layout.access.tls()
+                )
+            )
             if not self._children and not self._answering and not processes.running(self._layout):
                 self._narrator.print("all nodes have exited", "empty")
                 return
@@ -153,7 +157,7 @@ async def follow(layout: Layout, started: Collection[Started], narrator: EventPr
 def _kill_all(layout: Layout) -> None:
     layout = files.current(layout)
     for node in layout.nodes:
-        detached.send(layout.data(node), signal.SIGKILL)
+        detached_nodes.send(layout.data(node), signal.SIGKILL)
 
 
 def _first_steps(layout: Layout) -> str:

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.cli.common.member_changes import PATIENCE_S, adding, change, promote
 from paxoskv.cli.common.options import ClientOptions
-from paxoskv.cli.common.runner import perform
-from paxoskv.cli.local import layout as files, processes, startup
-from paxoskv.cli.local.layout import Layout
+from paxoskv.cli.local import directory_layout as files, processes, startup
+from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, REMOVE, Membership

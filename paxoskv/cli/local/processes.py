@@ -12,20 +12,20 @@ import click
 
 from paxoskv.cli.common.failures import CORRUPT, UNAVAILABLE, Failure
 from paxoskv.cli.common.output import print_message
-from paxoskv.cli.local.layout import Layout
-from paxoskv.client.admin import survey
-from paxoskv.client.admin.survey import Survey
+from paxoskv.cli.local.directory_layout import Layout
+from paxoskv.client.admin import cluster_status
+from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config.choices import HOST
-from paxoskv.internal.starter import CLUSTER, STARTER_VARIABLE
-from paxoskv.launcher.detached import send, state_of
+from paxoskv.internal.launch_method import CLUSTER, STARTER_VARIABLE
+from paxoskv.launcher.detached_nodes import send, state_of
 from paxoskv.launcher.nodes import poll
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.config import settings
 from paxoskv.node.runtime import exits
-from paxoskv.storage.directory import reason_of_quarantine
+from paxoskv.storage.data_directory import reason_of_quarantine
 from paxoskv.storage.lockfile import holder
-from paxoskv.storage.precheck import JOURNAL_NAME
 from paxoskv.storage.recovery import LOADING
+from paxoskv.storage.startup_checks import JOURNAL_NAME
 
 LOG_BYTES_MAX = 16 << 20
 """A longer log is rotated when its node starts. Only one older log is kept."""
@@ -195,7 +195,7 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
 
     async def check() -> Survey | None:
         nonlocal told_s
-        found = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
+        found = await cluster_status.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
         exited.update({item.node: ended(item) for item in started if not (item.process.runs or item.node in exited)})
         alive = {item.node for item in started} - exited.keys()
         if exited:
@@ -220,7 +220,9 @@ async def find_leader(layout: Layout) -> int:
     """Return the node that leads, after any election that is under way. Raises: Failure."""
 
     async def leader() -> int | None:
-        return (await survey.ask(layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **layout.access.tls())).leader
+        return (
+            await cluster_status.ask(layout.endpoints, cluster_status.ASK_TIMEOUT_S_MAX, **layout.access.tls())
+        ).leader
 
     if node := await poll(leader, _Patience((), _ELECTION_S).is_over, _WAIT_POLL_S):
         return node
@@ -237,7 +239,7 @@ async def wait_for_answer(layout: Layout, started: Started, timeout_s: float = R
     async def answers() -> bool:
         if not started.process.runs:
             raise ended(started)
-        found = await survey.ask([endpoint], _ASK_TIMEOUT_S, **layout.access.tls())
+        found = await cluster_status.ask([endpoint], _ASK_TIMEOUT_S, **layout.access.tls())
         return bool(found.rows[0]["node"] == started.node)
 
     if not await poll(answers, _Patience([started], timeout_s).is_over, _WAIT_POLL_S):

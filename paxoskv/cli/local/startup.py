@@ -10,15 +10,15 @@ from typing import Any
 
 from paxoskv.cli.common.failures import CORRUPT, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.output import print_message
-from paxoskv.cli.local import layout as files
-from paxoskv.cli.local.layout import Layout
+from paxoskv.cli.local import directory_layout as files
+from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.client_config.choices import HOST
 from paxoskv.launcher.ports import why_taken
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig, load, misspelt, settings
 from paxoskv.node.runtime.exits import as_failure
 from paxoskv.node.runtime.ports import warning_of
 from paxoskv.node.settings import Setting
-from paxoskv.storage.directory import check_finished
+from paxoskv.storage.data_directory import check_finished
 from paxoskv.storage.errors import DirectoryUnusable, StorageError
 from paxoskv.storage.journal import Journal
 

@@ -11,12 +11,12 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, replaced
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, entry_document, print_result
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.errors import Compacted
 

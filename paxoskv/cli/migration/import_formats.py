@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final
 
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 
 OURS: Final = "paxoskv"
 CONSUL: Final = "consul"

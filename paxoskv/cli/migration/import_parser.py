@@ -14,7 +14,7 @@ from paxoskv.cli.migration import import_formats
 from paxoskv.cli.migration.import_formats import CONSUL, ETCD, NOTHING, OURS
 from paxoskv.errors import BadRequest
 from paxoskv.internal.textfiles import json_hint, unique_fields, utf8_lines
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 
 LINE_BYTES_MAX = 256 << 20
 """Each line is read whole. Lines of an export have a few MiB at most, but `range -o json` prints only one line."""

@@ -16,12 +16,12 @@ from paxoskv.cli.migration.import_parser import WrongFile, refuse_if_known
 from paxoskv.client import Store, ops
 from paxoskv.client.arguments import interval
 from paxoskv.client.calls.watches import read_all
-from paxoskv.client.recipes.settings import layout
+from paxoskv.client.recipes.settings import key_layout
 from paxoskv.client.results import Entry
 from paxoskv.client.typed import is_data
 from paxoskv.errors import PermissionDenied, TooLarge
 from paxoskv.internal.textfiles import NotText, json_hint, to_utf8, toml_hint, unique_fields
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.limits import ITEMS_MAX
 
 FORMAT: Final = "settings"
@@ -51,10 +51,12 @@ class SettingsFile(dict[bytes, bytes]):
 
     def __init__(self, document: Mapping[str, Any]) -> None:
         self._values = unique_fields(list(_keys(document, "")))
-        if "" in self._values or any(name.startswith(layout.WHOLE) for name in document):
-            raise ValueError(f"a name is empty, or begins with {layout.WHOLE}")
+        if "" in self._values or any(name.startswith(key_layout.WHOLE) for name in document):
+            raise ValueError(f"a name is empty, or begins with {key_layout.WHOLE}")
         super().__init__({name.encode(): _to_text(value) for name, value in self._values.items()})
-        self.whole = {(layout.IN_WHOLE + name).encode(): layout.encode(value) for name, value in document.items()}
+        self.whole = {
+            (key_layout.IN_WHOLE + name).encode(): key_layout.encode(value) for name, value in document.items()
+        }
 
     def describe_ambiguous(self) -> Iterator[str]:
         """Name the values that are stored like a value of another type."""
@@ -132,7 +134,7 @@ def _has_own_keys(value: Any) -> bool:
 def _to_text(value: Any) -> bytes:
     if isinstance(value, date | time):
         value = value.isoformat()
-    return value.encode() if isinstance(value, str) else layout.encode(value)
+    return value.encode() if isinstance(value, str) else key_layout.encode(value)
 
 
 def _looks_like_json(text: str) -> bool:
@@ -155,11 +157,13 @@ async def store_file(kv: Store, file: SettingsFile, prefix: bytes, *, is_whole: 
             raise
         remedy = f"For a key per value, split the file, or raise the nodes' txn_operations_max (up to {ITEMS_MAX})"
         entries, _ = await _read(kv, prefix, list(file), needs_all=False)
-        fields = {name.decode().removeprefix(layout.IN_WHOLE) for name in file.whole}
-        if not prefix or layout.find_overriding(fields, (layout.to_name(prefix, entry.key) for entry in entries)):
+        fields = {name.decode().removeprefix(key_layout.IN_WHOLE) for name in file.whole}
+        if not prefix or key_layout.find_overriding(
+            fields, (key_layout.to_name(prefix, entry.key) for entry in entries)
+        ):
             raise WrongFile(f"{error}: use --whole. {remedy}") from None
         imported = await write_settings(kv, file.whole, prefix=prefix, **rules)
-        imported.warnings.append(f"{error}, so the file is in the key {layout.WHOLE}, as with --whole. {remedy}")
+        imported.warnings.append(f"{error}, so the file is in the key {key_layout.WHOLE}, as with --whole. {remedy}")
     return imported
 
 
@@ -168,29 +172,29 @@ async def write_settings(
 ) -> Imported:
     """Write the keys that differ, in one transaction. Raises: WrongFile if they are too many for one."""
     wanted = {key.decode(): value for key, value in values.items()}
-    is_whole = any(name.startswith(layout.IN_WHOLE) for name in wanted)
+    is_whole = any(name.startswith(key_layout.IN_WHOLE) for name in wanted)
     while True:
         entries, revision = await _read(kv, prefix, list(values), needs_all=delete or is_whole)
         own = [
             entry for entry in entries if entry.key[len(prefix) :] in values or is_data(kv, prefix, entry.key, entry)
         ]
-        stored = {layout.to_name(prefix, entry.key): entry.value for entry in own}
-        if is_whole and (stray := [name for name in stored if name.startswith(layout.IN_WHOLE)]):
+        stored = {key_layout.to_name(prefix, entry.key): entry.value for entry in own}
+        if is_whole and (stray := [name for name in stored if name.startswith(key_layout.IN_WHOLE)]):
             raise WrongFile(f"the keys {_listed(stray)} hide fields of the stored file: delete them first")
-        if is_whole and layout.WHOLE in stored:
-            stored |= layout.split(layout.WHOLE, stored.pop(layout.WHOLE))
-        filled = _find_filled({layout.to_name(prefix, entry.key): entry for entry in own})
+        if is_whole and key_layout.WHOLE in stored:
+            stored |= key_layout.split(key_layout.WHOLE, stored.pop(key_layout.WHOLE))
+        filled = _find_filled({key_layout.to_name(prefix, entry.key): entry for entry in own})
         writes, imported = _plan(wanted, stored, filled, is_whole=is_whole, overwrite=overwrite, delete=delete)
-        leased = {layout.to_name(prefix, entry.key): entry.value for entry in own if entry.lease}
+        leased = {key_layout.to_name(prefix, entry.key): entry.value for entry in own if entry.lease}
         # A value that is only written again would lose its TTL.
         writes = {name: raw for name, raw in writes.items() if (name, raw) not in leased.items()}
         if delete or is_whole or None in writes.values():
             unchanged = [ops.modified(interval(prefix, None, None), "<", revision + 1)]
         else:
             modified = {entry.key: entry.modified for entry in entries}
-            keys = [layout.to_key(prefix, name) for name in writes]
+            keys = [key_layout.to_key(prefix, name) for name in writes]
             unchanged = [ops.modified(key, "=", modified.get(key, 0)) for key in keys]
-        operations = layout.to_operations(prefix, writes, entries)
+        operations = key_layout.to_operations(prefix, writes, entries)
         if len(operations) > ITEMS_MAX:  # no node would decode the request
             raise WrongFile(f"{len(wanted)} values do not fit in one revision")
         try:
@@ -246,19 +250,21 @@ def _plan(
     folders = [name for name, raw in wanted.items() if is_whole or raw == b"null" or raw.startswith((b"{}", b'{"'))]
     if not is_whole:  # The keys under an unchanged value were put there to override it.
         folders = [name for name in folders if stored.get(name) != wanted[name] or name in filled]
-    overriding = layout.find_overriding({name.removeprefix(layout.IN_WHOLE) for name in folders}, others)
+    overriding = key_layout.find_overriding({name.removeprefix(key_layout.IN_WHOLE) for name in folders}, others)
     kept = [] if overwrite else differing + overriding * is_whole
     deleted = sorted(set(others if delete else overriding * overwrite) - set(kept))
     left = sorted(set(others) - {*deleted, *kept})
     writes = dict.fromkeys(deleted) | {name: wanted[name] for name in created + differing * overwrite}
     if is_whole:
-        writes = layout.join(stored, writes)
+        writes = key_layout.join(stored, writes)
     elif overwrite:  # A return to the earlier file must not look like an unchanged file with overrides.
-        above = (key for key in left if _is_unsplit(stored[key]) and layout.find_overriding([key], created + differing))
+        above = (
+            key for key in left if _is_unsplit(stored[key]) and key_layout.find_overriding([key], created + differing)
+        )
         writes |= {key: stored[key] for key in above}
     counts = Counter(created=len(created), unchanged=len(wanted) - len(created) - len(differing))
     counts.update(overwritten=len(differing) * overwrite, kept=len(kept), deleted=len(deleted))
     warnings = [f"these keys are not in the file, and stay in force: {_listed(left)}; see --delete"] if left else []
     if deleted and not delete:
         warnings.append(f"these keys would override the file, and were deleted: {_listed(deleted)}")
-    return writes, Imported(counts, [layout.to_key(b"", name) for name in kept], warnings)
+    return writes, Imported(counts, [key_layout.to_key(b"", name) for name in kept], warnings)

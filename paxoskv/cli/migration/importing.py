@@ -15,19 +15,19 @@ from typing import Any, BinaryIO, NamedTuple
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import ClientOptions, client_options, shown, standard_input
 from paxoskv.cli.common.output import count_text, print_document, print_message
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.common.runner import perform
 from paxoskv.cli.migration import import_settings
 from paxoskv.cli.migration.from_etcd.command import EtcdOptions, import_from_etcd
 from paxoskv.cli.migration.import_formats import MARKS
 from paxoskv.cli.migration.import_parser import BadLine, Line, Remarks, WrongFile, read_entries
 from paxoskv.client import Store, TxnResult, ops
-from paxoskv.client.admin.outcomes import in_steps
+from paxoskv.client.admin.change_outcomes import in_steps
 from paxoskv.client.ops import Operation
-from paxoskv.client.recipes.settings import layout
+from paxoskv.client.recipes.settings import key_layout
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.internal.textfiles import NotText
 
@@ -134,7 +134,7 @@ def import_command(
 def _import_settings(client: ClientOptions, path: str, rules: ImportOptions, *, is_whole: bool, delete: bool) -> int:
     if rules.keep_ttl or rules.skip_leased or rules.strip or rules.from_line > 1:
         raise click.UsageError("--keep-ttl, --skip-leased, --strip-prefix and --from-line do not apply to settings.")
-    prefix = layout.to_folder(rules.add)
+    prefix = key_layout.to_folder(rules.add)
     if (is_whole or delete) and not prefix:
         raise click.UsageError("--whole and --delete need the --prefix of the settings.")
 

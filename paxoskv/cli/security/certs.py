@@ -11,17 +11,17 @@ import click
 from click.core import ParameterSource
 
 from paxoskv.cli.common.failures import DONE, UsageFailure
-from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import print_document, table
+from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.client_config.access import environment_secret
 from paxoskv.client_config.secret import authority_of
-from paxoskv.net.node_names import ANY
+from paxoskv.net.certificate_names import ANY
 
 if TYPE_CHECKING:
     from types import ModuleType
 
-    from paxoskv.cli.security.authority import Certificate
+    from paxoskv.cli.security.certificate_authority import Certificate
 
 DAYS_MAX = 36_500
 NODE_MAX = 999_999_999
@@ -47,7 +47,7 @@ DAYS = 365
 def load_authority() -> ModuleType:
     """Import the module that creates certificates. Raises: Failure if cryptography is not installed."""
     try:
-        from paxoskv.cli.security import authority
+        from paxoskv.cli.security import certificate_authority
     except ModuleNotFoundError as error:
         if error.name is None or error.name.partition(".")[0] != "cryptography":
             raise
@@ -56,7 +56,7 @@ def load_authority() -> ModuleType:
             " With pipx or uv, install paxoskv again with that extra."
             " Nodes and clients do not need it, and accept certificates from other tools"
         ) from None
-    return authority
+    return certificate_authority
 
 
 class NodeNumber(click.IntRange):

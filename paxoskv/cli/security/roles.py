@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE
-from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import (
     ClientOptions,
     base64_option,
@@ -18,13 +18,13 @@ from paxoskv.cli.common.options import (
     to_bytes,
 )
 from paxoskv.cli.common.output import blob_field, print_document, print_message, table
-from paxoskv.cli.common.runner import perform
+from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.security.users import change, print_done
 from paxoskv.client.admin import users
-from paxoskv.kv import rights
+from paxoskv.kv import permissions
 from paxoskv.net.protocol import prefix_end
 
-_ACCESS = {"read": rights.READ, "write": rights.WRITE, "both": rights.READ | rights.WRITE}
+_ACCESS = {"read": permissions.READ, "write": permissions.WRITE, "both": permissions.READ | permissions.WRITE}
 _NAMES = {access: name for name, access in _ACCESS.items()}
 
 
@@ -48,7 +48,7 @@ def allow_command(
 ) -> int:
     """Allow ROLE to read or write KEY, or a range of keys. An empty KEY with --prefix means all keys."""
     start, stop = _interval(key, is_prefix, end, is_base64)
-    return change(client, f"permission granted to {role}", (rights.ALLOW, role, start, stop, _ACCESS[access]))
+    return change(client, f"permission granted to {role}", (permissions.ALLOW, role, start, stop, _ACCESS[access]))
 
 
 @role_command.command("forbid", short_help="Revoke a permission.")
@@ -75,7 +75,7 @@ def forbid_command(
 @client_options()
 def allow_backup_command(client: ClientOptions, role: str) -> int:
     """Allow ROLE to run `paxoskv backup`. A backup contains all keys and password hashes, so keep it secret."""
-    return change(client, f"{role} may take backups", (rights.COPY, role, 1))
+    return change(client, f"{role} may take backups", (permissions.COPY, role, 1))
 
 
 @role_command.command("forbid-backup", short_help="Revoke the backup permission.")
@@ -83,7 +83,7 @@ def allow_backup_command(client: ClientOptions, role: str) -> int:
 @client_options()
 def forbid_backup_command(client: ClientOptions, role: str) -> int:
     """Revoke ROLE's permission to take backups."""
-    return change(client, f"{role} may not take backups", (rights.COPY, role, 0))
+    return change(client, f"{role} may not take backups", (permissions.COPY, role, 0))
 
 
 @role_command.command("delete", short_help="Remove a role.")
@@ -91,7 +91,7 @@ def forbid_backup_command(client: ClientOptions, role: str) -> int:
 @client_options()
 def delete_command(client: ClientOptions, role: str) -> int:
     """Delete ROLE, and revoke it from all users."""
-    return change(client, f"role {role} deleted", (rights.DROP_ROLE, role))
+    return change(client, f"role {role} deleted", (permissions.DROP_ROLE, role))
 
 
 @role_command.command("list", short_help="List roles and their permissions.")

@@ -8,18 +8,18 @@ import sys
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, UsageFailure
-from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_document, print_result, table
-from paxoskv.cli.common.runner import perform
+from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.client import Client
 from paxoskv.client.admin import users
 from paxoskv.client_config.access import PASSWORD_VARIABLE
 from paxoskv.client_config.defaults import forget, remember
 from paxoskv.errors import LoginFailed
-from paxoskv.kv import rights
-from paxoskv.kv.rights import Action
+from paxoskv.kv import permissions
+from paxoskv.kv.permissions import Action
 from paxoskv.net.passwords import VERIFIER_BYTES, is_utf8, make_verifier
 from paxoskv.node.access.logins import SECRET_CHARS_MAX, TOKEN_PREFIX
 
@@ -70,7 +70,7 @@ def password_command(client: ClientOptions, name: str | None, keep_old: bool, dr
         done = f"{user} has a new password, and the old one stays valid until `paxoskv user password {user} --drop-old`"
     elif drop_old:
         done = f"only the newest password of {user} is valid"
-    return change(client, done, (rights.SET_PASSWORD, user, verifier, kept))
+    return change(client, done, (permissions.SET_PASSWORD, user, verifier, kept))
 
 
 @user_command.command("delete", short_help="Remove a user.")
@@ -78,7 +78,7 @@ def password_command(client: ClientOptions, name: str | None, keep_old: bool, dr
 @client_options()
 def delete_command(client: ClientOptions, name: str) -> int:
     """Delete the user NAME. Connected clients of this user lose access immediately."""
-    return change(client, f"user {name} deleted", (rights.DROP_USER, name))
+    return change(client, f"user {name} deleted", (permissions.DROP_USER, name))
 
 
 @user_command.command("grant", short_help="Give a user a role.")
@@ -87,7 +87,7 @@ def delete_command(client: ClientOptions, name: str) -> int:
 @client_options()
 def grant_command(client: ClientOptions, name: str, role: str) -> int:
     """Grant ROLE to the user NAME. ROLE is one from `paxoskv role`, or admin, which allows everything."""
-    return change(client, f"{name} has the role {role}", (rights.GIVE, name, role))
+    return change(client, f"{name} has the role {role}", (permissions.GIVE, name, role))
 
 
 @user_command.command("revoke", short_help="Revoke a role from a user.")
@@ -96,7 +96,7 @@ def grant_command(client: ClientOptions, name: str, role: str) -> int:
 @client_options()
 def revoke_command(client: ClientOptions, name: str, role: str) -> int:
     """Revoke ROLE from the user NAME."""
-    return change(client, f"{name} no longer has the role {role}", (rights.TAKE, name, role))
+    return change(client, f"{name} no longer has the role {role}", (permissions.TAKE, name, role))
 
 
 @user_command.command("enforce", short_help="Turn permission checks on or off.")
@@ -107,7 +107,7 @@ def enforce_command(client: ClientOptions, state: str) -> int:
 
     Turning them on ends the sessions and leases of anonymous clients, so give your programs their logins first.
     """
-    return change(client, f"permissions are {state}", (rights.ENFORCE, int(state == "on")))
+    return change(client, f"permissions are {state}", (permissions.ENFORCE, int(state == "on")))
 
 
 @user_command.command("list", short_help="List users and their roles.")
@@ -158,7 +158,7 @@ async def _set(kv: Client, name: str, password: str | None) -> bool:
     known = await users.known(kv)
     is_new = all(name != one for one, _, _ in known.users)
     verifier = b"" if password is None else await asyncio.to_thread(make_verifier, password, known.takes_hard)
-    await users.govern(kv, (rights.SET_USER, name, verifier, os.urandom(_SECRET_BYTES)))
+    await users.govern(kv, (permissions.SET_USER, name, verifier, os.urandom(_SECRET_BYTES)))
     return is_new
 
 

@@ -16,18 +16,18 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import BUG, DENIED, DONE, UNAVAILABLE, Failure, failure_of
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import count_text, print_message, print_result
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.common.runner import perform
 from paxoskv.cli.verification.bench_operations import ANY_KEY, OPERATIONS, PREFIX, STAMP_BYTES, VALUES, Keys
 from paxoskv.cli.verification.bench_worker import Job, job_line
 from paxoskv.client import Client, Lease, ops
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import LoginFailed, PaxoskvError, PermissionDenied
 from paxoskv.internal.histogram import Histogram
-from paxoskv.internal.interpreter import module_command
+from paxoskv.internal.python_command import module_command
 
 CLIENTS_PER_PROCESS = 64
 CLIENTS_PER_CONNECTION = 8

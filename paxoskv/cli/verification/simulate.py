@@ -19,15 +19,15 @@ from paxoskv.cli.common.output import print_document, print_result, table
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.internal.textfiles import to_utf8
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds
-from paxoskv.verification.simulator.plans import saved
+from paxoskv.verification.simulator.plans import plan_files
+from paxoskv.verification.simulator.plans.random_plans import draw_small
 from paxoskv.verification.simulator.plans.shrink import Shrinker
-from paxoskv.verification.simulator.plans.swarm import draw_small
-from paxoskv.verification.simulator.tracing.chronicle import EventRecorder
-from paxoskv.verification.simulator.tracing.marks import never_hit
-from paxoskv.verification.simulator.tracing.page import life_page
-from paxoskv.verification.simulator.tracing.stories import STORIES
-from paxoskv.verification.simulator.tracing.story_page import story_page
-from paxoskv.verification.simulator.tracing.story_stage import StoryPlayer
+from paxoskv.verification.simulator.tracing.event_recorder import EventRecorder
+from paxoskv.verification.simulator.tracing.rare_events import never_hit
+from paxoskv.verification.simulator.tracing.sequence_diagram import life_page
+from paxoskv.verification.simulator.tracing.story_player import StoryPlayer
+from paxoskv.verification.simulator.tracing.story_slides import story_page
+from paxoskv.verification.simulator.tracing.teaching_stories import STORIES
 
 MARKS_DEMANDED_FROM_SEEDS = 1_000
 """A run of this many seeds with all faults fails unless it has seen every mark."""
@@ -117,7 +117,7 @@ def parse_kinds(faults: str) -> Sequence[str]:
 def read_plan(path: Path) -> Plan:
     """Return the plan in a file. Raises: Failure."""
     try:
-        return saved.read_plan(to_utf8(path.read_bytes()).decode())
+        return plan_files.read_plan(to_utf8(path.read_bytes()).decode())
     except ValueError as error:
         raise UsageFailure(f"{path} cannot be replayed: {error}") from None
 

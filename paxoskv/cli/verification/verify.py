@@ -15,19 +15,19 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.async_runner import run_loop
 from paxoskv.cli.common.atomic_files import FileName
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import Seconds, output_option
 from paxoskv.cli.common.output import print_document, table
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.common.runner import run_loop
-from paxoskv.cli.local.layout import certify
+from paxoskv.cli.local.directory_layout import certify
 from paxoskv.client_config.choices import CERTIFICATES
 from paxoskv.launcher.process import THIS
-from paxoskv.verification.testbed.builds import installed_for
 from paxoskv.verification.testbed.cluster import LATER_MAX
-from paxoskv.verification.verifier.exhaustive import flips, syncs
-from paxoskv.verification.verifier.exhaustive.flip import Outcome
+from paxoskv.verification.testbed.node_versions import installed_for
+from paxoskv.verification.verifier.exhaustive import bit_flips, kill_at_each_sync
+from paxoskv.verification.verifier.exhaustive.bit_flip_worker import Outcome
 from paxoskv.verification.verifier.faults import FAULTS, Fault
 from paxoskv.verification.verifier.nemesis import tuning
 from paxoskv.verification.verifier.report import document_of, figures_of, page_of, text_of
@@ -274,10 +274,10 @@ def run_exhaustive(kind: str, every: int, as_json: bool) -> int:
 
 
 def _syncs(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, Any], str]:
-    def on_point(tally: syncs.SyncResults) -> None:
+    def on_point(tally: kill_at_each_sync.SyncResults) -> None:
         progress.show(f"verify: {tally.points} of {-(-tally.syncs // every)} kills, {len(tally.violations)} violations")
 
-    tally = run_loop(syncs.SyncRun(root, lambda count: range(1, count + 1, every), on_point).run())
+    tally = run_loop(kill_at_each_sync.SyncRun(root, lambda count: range(1, count + 1, every), on_point).run())
     document = {
         "exhaustive": "syncs",
         "every": every,
@@ -300,11 +300,11 @@ def _syncs(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, An
 
 
 def _bytes(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, Any], str]:
-    def on_progress(tally: flips.FlipResults) -> None:
+    def on_progress(tally: bit_flips.FlipResults) -> None:
         wrong = len(tally.violations)
         progress.show(f"verify: {tally.flips:,} flips, {tally.real_starts} real starts, {wrong} violations")
 
-    tally = run_loop(flips.FlipRun(root, every, on_progress).run())
+    tally = run_loop(bit_flips.FlipRun(root, every, on_progress).run())
     outcomes = {outcome.value: tally.outcomes[outcome.value] for outcome in Outcome}
     document = {
         "exhaustive": "bytes",
@@ -321,7 +321,7 @@ def _bytes(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, An
     return document, _bytes_text(tally, outcomes)
 
 
-def _bytes_text(tally: flips.FlipResults, outcomes: dict[str, int]) -> str:
+def _bytes_text(tally: bit_flips.FlipResults, outcomes: dict[str, int]) -> str:
     lines = [f"{tally.flips:,} of {tally.bytes_in_all:,} bytes were flipped, one at a time:"]
     lines += [f"  {count:7,} {name}" for name, count in outcomes.items()]
     lines += [

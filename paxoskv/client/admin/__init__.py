@@ -1,7 +1,7 @@
 """Calls for operators.
 
-- Diagnosis: `survey` (the status of every node), `availability`, `quota` and `advice` (problems), `remedies` (their
-  commands, and when a restart is safe).
-- Administration: `users`, `members`, `jobs`, `backup`, `sizes` (what fills the store), `upgrade`, `outcomes` (what
-  became of a change).
+- Diagnosis: `cluster_status` (the status of every node), `member_diagnosis`, `quota` and `diagnosis` (problems),
+  `suggested_commands` (their commands, and when a restart is safe).
+- Administration: `users`, `members`, `jobs`, `backup`, `key_sizes` (what fills the store), `upgrade`, `change_outcomes`
+  (what became of a change).
 """

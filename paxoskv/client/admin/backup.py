@@ -11,12 +11,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, Self, TypeVar
 
-from paxoskv.backup.draft import BackupWriter, StateDamaged, StateTooNew
 from paxoskv.backup.reader import Backup
+from paxoskv.backup.writer import BackupWriter, StateDamaged, StateTooNew
 from paxoskv.client.arguments import Endpoint
+from paxoskv.client.native_threads import Outcome, start_real_thread, user_code
 from paxoskv.client.results import BackupResult
-from paxoskv.client.threads import Outcome, start_real_thread, user_code
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.connection import Connection, LoginDoubted
 from paxoskv.client.transport.login import Security
 from paxoskv.client.transport.probe import Destination, Probe
@@ -180,8 +180,8 @@ async def _copy(probe: Probe, source: Source, mode: int, draft: _Drafting, progr
     clock, silence_s = asyncio.get_running_loop().time, source.silence_s
     began_s, round_trip_s = clock(), 0.0
     may_be_long = protocol.SIZED_PARTS in probe.connection.features and not source.is_gentle
-    echo = probe.send(answers.sync_answer, protocol.SYNC, protocol.STALE) if may_be_long else None
-    begun = probe.send(answers.backup_answer, protocol.BACKUP, mode)
+    echo = probe.send(reply_validation.sync_answer, protocol.SYNC, protocol.STALE) if may_be_long else None
+    begun = probe.send(reply_validation.backup_answer, protocol.BACKUP, mode)
     if echo is not None:
         await probe.receive(silence_s, echo)
         round_trip_s = clock() - began_s
@@ -195,7 +195,7 @@ async def _copy(probe: Probe, source: Source, mode: int, draft: _Drafting, progr
     while at < size:
         while len(asked) < window and (offset := at + len(asked) * PART_BYTES) < size:
             sized = (PART_BYTES,) if window > 1 else ()  # a single part may be as large as the node likes
-            asked.append((clock(), probe.send(answers.part_answer, protocol.PART, backup, offset, *sized)))
+            asked.append((clock(), probe.send(reply_validation.part_answer, protocol.PART, backup, offset, *sized)))
         began_s, answer = asked.popleft()
         data = await probe.receive(silence_s, answer)
         arrivals_s.append(now_s := clock())

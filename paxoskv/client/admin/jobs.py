@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 
-from paxoskv.client import access, ops
+from paxoskv.client import ops, recipe_support
 from paxoskv.client.arguments import interval
 from paxoskv.client.calls.watches import read_all
 from paxoskv.client.client import Client
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.features import JOBS
+from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport.cluster_features import JOBS
 from paxoskv.errors import BadRequest
 from paxoskv.kv.job_reports import LINE, NEED_IDLE, Action, Report, StoredJob
 from paxoskv.kv.job_runs import FOLDER, SCANNED_KEYS_MAX
@@ -19,14 +19,14 @@ from paxoskv.net import protocol
 _AT_ONCE = 50
 
 
-class _Page(answers.Read):
+class _Page(reply_validation.Read):
     names: list[bytes]
     resume: bytes | None
 
 
 async def job_names(kv: Client, prefix: bytes) -> list[bytes]:
     """Return the names with a prefix. Raises: PermissionDenied; BadRequest if an old node has too many keys."""
-    if not access.features(kv).supports(JOBS):
+    if not recipe_support.features(kv).supports(JOBS):
         if (await kv.count(prefix)).keys > SCANNED_KEYS_MAX:
             raise BadRequest(f"this node finds jobs only among {SCANNED_KEYS_MAX} keys: upgrade it, or give a prefix")
         keys = [entry.key async for entry in kv.scan(prefix, keys_only=True)]
@@ -34,7 +34,9 @@ async def job_names(kv: Client, prefix: bytes) -> list[bytes]:
     names: list[bytes] = []
     start = b""
     while True:
-        page: _Page = await access.read(kv, lambda answer: answers.checked(answer, _Page), protocol.JOBS, prefix, start)
+        page: _Page = await recipe_support.read(
+            kv, lambda answer: reply_validation.checked(answer, _Page), protocol.JOBS, prefix, start
+        )
         names += page.names
         if page.resume is None or page.resume <= start:
             return names

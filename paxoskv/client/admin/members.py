@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
-from paxoskv.client.admin.outcomes import REHEARSAL, request_change
+from paxoskv.client.admin.change_outcomes import REHEARSAL, request_change
 from paxoskv.client.store import Store
-from paxoskv.internal.untrusted import Fields
+from paxoskv.internal.untrusted_input import Fields
 from paxoskv.kv.members import FORMER, LEARNER, VOTER
 from paxoskv.net import protocol
-from paxoskv.net.checks import items, number, text, words
+from paxoskv.net.field_validation import items, number, text, words
 from paxoskv.net.protocol import ProtocolError
 
 ADD, PROMOTE, REMOVE, MOVE, QUORUM = range(1, 6)

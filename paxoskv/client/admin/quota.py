@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from paxoskv.client.admin.availability import ERROR, WARNING, Problem, answers
-from paxoskv.client.admin.remedies import Row, named, with_restart
-from paxoskv.client.admin.survey import Survey
+from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.client.admin.member_diagnosis import ERROR, WARNING, Problem, answers
+from paxoskv.client.admin.suggested_commands import Row, named, with_restart
 from paxoskv.kv.operations import SET_QUOTA
-from paxoskv.kv.quota import WARNING_SHARE, megabytes
+from paxoskv.kv.quota_usage import WARNING_SHARE, megabytes
 
 _DELETE = "Find the large folders with `paxoskv ls --by-size`, and remove one with `paxoskv delete --prefix FOLDER/`."
 _MB = 1_000_000

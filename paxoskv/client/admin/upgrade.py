@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from paxoskv.client.admin import members
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import BadRequest, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.kv.replies import Number
@@ -66,11 +66,11 @@ async def _is_upgraded(kv: Store, endpoint: str) -> bool | None:
 async def _ask(kv: Store, is_rehearsal: bool) -> bool:
     """Return whether the upgrade is finished. If it is not, the leader begins to finish it, except in a rehearsal."""
     try:
-        answer = await kv._read(partial(answers.checked, shape=_Upgrade), protocol.UPGRADE, int(is_rehearsal))
+        answer = await kv._read(partial(reply_validation.checked, shape=_Upgrade), protocol.UPGRADE, int(is_rehearsal))
     except BadRequest:  # the node does not know the request
         raise Unavailable("a node runs an older version: upgrade all members first") from None
     return bool(answer.is_finished)
 
 
-class _Upgrade(answers.Answer):
+class _Upgrade(reply_validation.Answer):
     is_finished: Number

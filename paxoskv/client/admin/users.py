@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from paxoskv.client.calls.base import Calls
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.errors import PaxoskvError, PermissionDenied, Refused
-from paxoskv.internal.untrusted import Fields, shown
-from paxoskv.kv import commands, rights
+from paxoskv.internal.untrusted_input import Fields, shown
+from paxoskv.kv import commands, permissions
+from paxoskv.kv.permissions import Action
 from paxoskv.kv.replies import Number
-from paxoskv.kv.rights import Action
 from paxoskv.net import protocol
 
 
@@ -48,7 +48,7 @@ async def govern(kv: Calls, *actions: Action) -> None:
     """Apply changes in order. Raises: PermissionDenied, Refused."""
     for action in actions:
         try:
-            await kv._write(answers.write_answer, commands.govern, action)
+            await kv._write(reply_validation.write_answer, commands.govern, action)
         except PermissionDenied as denied:
             raise PermissionDenied(await _why_denied(kv, action) or str(denied)) from None
 
@@ -56,7 +56,7 @@ async def govern(kv: Calls, *actions: Action) -> None:
 async def _why_denied(kv: Calls, action: Action) -> str | None:
     """Return why even an administrator may not do this, or None if the caller is not one."""
     match action:
-        case rights.SET_PASSWORD, user, verifier, keeps_old, *_ if verifier and keeps_old:
+        case permissions.SET_PASSWORD, user, verifier, keeps_old, *_ if verifier and keeps_old:
             return (
                 f"no role allows that, or {user} already has two passwords: run `paxoskv user password {user}"
                 " --drop-old` first"
@@ -66,14 +66,14 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
     except PaxoskvError:
         return None
     counts = len(now.users), len(now.roles), *map(len, now.roles.values())
-    if max(counts) >= rights.COUNT_MAX:
-        return f"the limit is {rights.COUNT_MAX:,} each for users, roles, and permissions per role"
+    if max(counts) >= permissions.COUNT_MAX:
+        return f"the limit is {permissions.COUNT_MAX:,} each for users, roles, and permissions per role"
     if now.is_enforced:
         return (
             "to prevent a lockout, administrators cannot remove their own admin role, password or user: ask another"
             " administrator"
         )
-    if action[0] == rights.ENFORCE:
+    if action[0] == permissions.ENFORCE:
         return (
             "to prevent a lockout, only a logged-in administrator can enforce permissions: run `paxoskv user grant"
             " NAME admin`, then `paxoskv --user NAME user enforce on`"
@@ -94,7 +94,7 @@ async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> ForbidResult
     The log has no reply for a missing permission, so this looks for it first.
     Raises: PermissionDenied; Refused if there is no such role, or it keeps access to some keys and lost none.
     """
-    if role == rights.ADMIN:
+    if role == permissions.ADMIN:
         raise Refused(f"the role {shown(role)} always has access to all keys: revoke it from its users instead")
     grants = (await known(kv)).roles.get(role)
     if grants is None:
@@ -103,7 +103,7 @@ async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> ForbidResult
     has_others = any((not end or first < end) and (not last or start < last) for first, last, _ in others)
     has_entry = len(others) < len(grants)
     if has_entry:
-        await govern(kv, (rights.ALLOW, role, start, end, 0))
+        await govern(kv, (permissions.ALLOW, role, start, end, 0))
     elif has_others:
         raise Refused(
             f"the role {shown(role)} keeps its access, because it has no entry for exactly these keys, so nothing has"
@@ -118,7 +118,7 @@ async def known(kv: Calls) -> UsersAndRoles:
     return found
 
 
-class _Rights(answers.Read):
+class _Rights(reply_validation.Read):
     is_enforced: Number
     users: tuple[User, ...]
     roles: tuple[tuple[str, tuple[Permission, ...]], ...]
@@ -127,5 +127,5 @@ class _Rights(answers.Read):
 
 
 def _parse(answer: Fields) -> UsersAndRoles:
-    read = answers.checked(answer, _Rights)
+    read = reply_validation.checked(answer, _Rights)
     return UsersAndRoles(bool(read.is_enforced), read.users, dict(read.roles), bool(read.takes_hard), read.copiers)

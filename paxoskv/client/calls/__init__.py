@@ -2,5 +2,6 @@
 
 All derive from `base.Calls`, which holds the view's deadline, key prefix and guards.
 
-Where to start reading: `base`, `keys` (the simplest family), `ranges`, `watches`, `browsing`, `leases`, `cluster`.
+Where to start reading: `base`, `keys` (the simplest family), `ranges`, `watches`, `ls_and_history`, `leases`,
+`cluster`.
 """

@@ -7,16 +7,16 @@ from typing import Any, Literal, Protocol
 
 from paxoskv.client.arguments import to_int, to_key, to_revision, to_seconds
 from paxoskv.client.results import Entry, LeaseNumber
-from paxoskv.client.transport.answers import WriteAnswer, reply_to, result_of
+from paxoskv.client.transport.reply_validation import WriteAnswer, reply_to, result_of
 from paxoskv.client.transport.request import Parse
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import BadRequest, GuardFailed, Unavailable
-from paxoskv.internal.untrusted import Fields, shown
+from paxoskv.internal.untrusted_input import Fields, shown
 from paxoskv.kv import commands, operations, replies
 from paxoskv.kv.operations import Compare, Operation
 from paxoskv.kv.schema import OPERATIONS
 from paxoskv.net import protocol
-from paxoskv.net.checks import NUMBER_MAX, items
+from paxoskv.net.field_validation import NUMBER_MAX, items
 
 Text = str | bytes
 Consistency = Literal["linearizable", "lease", "stale"]

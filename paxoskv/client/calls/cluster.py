@@ -7,12 +7,12 @@ from typing import Any
 from paxoskv.client.arguments import parse_endpoint, to_int
 from paxoskv.client.calls.base import Calls
 from paxoskv.client.results import TransferResult, WriteResult
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.probe import status_at
 from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import BadRequest, Overloaded, Unavailable
 from paxoskv.net import protocol
-from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.net.field_validation import NUMBER_MAX
 
 
 class ClusterCalls(Calls):
@@ -28,7 +28,7 @@ class ClusterCalls(Calls):
         """Return the status of the node at `endpoint`, or by default of the node that this client is connected to."""
         if endpoint is not None:
             return await status_at(parse_endpoint(endpoint), self._timeout_s, self._state.security)
-        fields: dict[str, Any] = await self._read(answers.status_answer, protocol.STATUS)
+        fields: dict[str, Any] = await self._read(reply_validation.status_answer, protocol.STATUS)
         return fields
 
     async def transfer(self, node: int) -> TransferResult:
@@ -41,7 +41,7 @@ class ClusterCalls(Calls):
         if not 1 <= to_int("node", node) <= NUMBER_MAX:
             raise BadRequest(f"the node is {node}: nodes count from 1")
         try:
-            ballot = await self._read(answers.transfer_answer, protocol.TRANSFER, node)
+            ballot = await self._read(reply_validation.transfer_answer, protocol.TRANSFER, node)
         except (Unavailable, Overloaded) as error:  # The node may have taken over, and only the answer was lost.
             error.args = (f"{cause_of(error)}. `paxoskv status` shows which node leads",)
             raise

@@ -24,14 +24,14 @@ from paxoskv.client.results import (
     TxnResult,
 )
 from paxoskv.client.steps import put_options, scoped
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.answers import GetAnswer, WriteAnswer
+from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport.reply_validation import GetAnswer, WriteAnswer
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, NotANumber, NumberOverflow, TooLarge, Unavailable
-from paxoskv.internal.untrusted import Fields, shown
+from paxoskv.internal.untrusted_input import Fields, shown
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
-from paxoskv.net.checks import NUMBER_MAX, items as array
+from paxoskv.net.field_validation import NUMBER_MAX, items as array
 
 _LARGE_BYTES = 64 << 10
 """A smaller expected value cannot be the reason that a request is too large."""
@@ -39,8 +39,8 @@ _LARGE_BYTES = 64 << 10
 _new = tuple.__new__
 """Makes a named tuple from all its fields, in half the time that its constructor takes."""
 
-_PLAIN_PUT = answers.write_answer, commands.put
-_EXPIRING_PUT = answers.put_with_answer, commands.put_expiring
+_PLAIN_PUT = reply_validation.write_answer, commands.put
+_EXPIRING_PUT = reply_validation.put_with_answer, commands.put_expiring
 """For each of the two simple kinds of put: the function that checks its answer, and the one that encodes it."""
 
 Items = Mapping[str, Text] | Mapping[bytes, Text] | Iterable[tuple[Text, Text]]
@@ -116,7 +116,7 @@ class KeyCalls(Calls):
         if entry is None or not entry.expires:
             return None
         fields = (protocol.LEASE, protocol.LINEARIZABLE, entry.lease, b"", 0)
-        found, _ = await self._read(answers.lease_answer, *fields)
+        found, _ = await self._read(reply_validation.lease_answer, *fields)
         return None if found is None else float(found.remaining_s)
 
     async def _put_with(self, name: bytes, content: bytes, attached: int, options: int) -> PutResult:
@@ -169,7 +169,9 @@ class KeyCalls(Calls):
         if previous:
             operation = operations.delete_range(name, name + b"\0", 0, operations.PREVIOUS)
             ballot, (_, revision, slot, deleted, _, records, *_) = await self._write_keys(operation)
-            return DeleteResult(bool(deleted), revision, slot, ballot, *answers.entries(records[:1], self._prefix))
+            return DeleteResult(
+                bool(deleted), revision, slot, ballot, *reply_validation.entries(records[:1], self._prefix)
+            )
         ballot, (_, revision, slot, deleted, *_) = await self._write_keys(operations.delete(name))
         return DeleteResult(bool(deleted), revision, slot, ballot)
 
@@ -217,7 +219,7 @@ class KeyCalls(Calls):
         if self._guards or options:
             return await self._cas_by_txn(write, condition, operand)
         ballot, reply = await self._write(
-            answers.reply_to(commands.CAS), commands.cas, name, content, condition, operand
+            reply_validation.reply_to(commands.CAS), commands.cas, name, content, condition, operand
         )
         code, at, slot, *found = reply
         current = self._entry(name, found[0]) if code else None
@@ -262,7 +264,9 @@ class KeyCalls(Calls):
         if consistency == "linearizable" and revision is None and min_revision is None:
             deadline_s, channel = self._state.now_s() + self._timeout_s, self._state.channel
             whole = self._prefix + name
-            request = channel.request(answers.get_answer, deadline_s, False, protocol.GET, protocol.LINEARIZABLE, whole)
+            request = channel.request(
+                reply_validation.get_answer, deadline_s, False, protocol.GET, protocol.LINEARIZABLE, whole
+            )
             answer = await channel.perform(request)
         else:
             answer = await self._get_with(self._prefix + name, consistency, revision, min_revision)
@@ -283,7 +287,7 @@ class KeyCalls(Calls):
         names_revision = revision is not None or min_revision is not None
         more = (to_revision("revision", revision or 0), least) if names_revision else ()
         try:
-            answer: GetAnswer = await self._read(answers.get_answer, protocol.GET, mode, name, *more)
+            answer: GetAnswer = await self._read(reply_validation.get_answer, protocol.GET, mode, name, *more)
         except Unavailable as error:
             raise explained(error, least) from None
         return answer
@@ -292,7 +296,7 @@ class KeyCalls(Calls):
         """Return the entries of several keys at one revision. Raises: Compacted if the store changes very fast."""
         names = [self.whole_key(key) for key in to_items("keys", "a list of str or bytes", keys, _is_text)]
         mode, _ = read_mode(consistency)
-        now: answers.SyncAnswer = await self._read(answers.sync_answer, protocol.SYNC, mode)
+        now: reply_validation.SyncAnswer = await self._read(reply_validation.sync_answer, protocol.SYNC, mode)
         found = await asyncio.gather(*(self._entry_at(name, now.revision) for name in names))
         entries = Entries((entry.key, entry) for entry in found if entry is not None)
         return GetManyResult(entries, now.revision, now.slot, now.ballot)
@@ -335,7 +339,7 @@ class KeyCalls(Calls):
         compares = (holds,) if condition == commands.ABSENT else (holds, exists)
         write = operations.txn(compares, (put,), (operations.get(name),))
         ballot, (_, revision, slot, succeeded, results, *_) = await self._write_keys(write)
-        found = None if succeeded else answers.result_of(operations.GET, array(results, 1)[0])
+        found = None if succeeded else reply_validation.result_of(operations.GET, array(results, 1)[0])
         return CasResult(bool(succeeded), revision, slot, ballot, self._entry(name, found))
 
     async def _entry_at(self, name: bytes, revision: int) -> Entry | None:
@@ -343,7 +347,7 @@ class KeyCalls(Calls):
         if not revision:
             return None
         fields = (protocol.GET, protocol.AT_LEAST, name, revision, revision)
-        _, _, _, record, *_ = await self._read(answers.get_answer, *fields)
+        _, _, _, record, *_ = await self._read(reply_validation.get_answer, *fields)
         return self._entry(name, record)
 
 
@@ -428,7 +432,7 @@ def txn_parser(txn: operations.Operation, scope: bytes) -> Parse:
     """Return the parser of the answer to a transaction. It puts a TxnResult after the slot of an applied one."""
 
     def parse(answer: Fields) -> WriteAnswer:
-        ballot, reply = answers.write_answer(answer)
+        ballot, reply = reply_validation.write_answer(answer)
         code, revision, slot = reply[:3]
         if code == replies.APPLIED:
             result = outcomes.carried_out(txn, reply[3:5], scope, (revision, slot, ballot))

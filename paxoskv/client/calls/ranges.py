@@ -18,13 +18,13 @@ from paxoskv.client.results import (
     WriteResult,
 )
 from paxoskv.client.steps import range_options, scoped
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.answers import RangeAnswer
+from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport.reply_validation import RangeAnswer
 from paxoskv.errors import BadRequest, Unavailable
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv import commands, operations
 from paxoskv.net import protocol
-from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.net.field_validation import NUMBER_MAX
 
 _ANY: Revisions = (0, 0)
 
@@ -229,7 +229,7 @@ class RangeCalls(Calls):
         ballot, (_, revision, slot, deleted, more, records, *_) = await self._write_keys(
             scoped(operation, self._prefix)
         )
-        gone = answers.entries(records, self._prefix)
+        gone = reply_validation.entries(records, self._prefix)
         return DeleteRangeResult(deleted, bool(more), gone, revision, slot, ballot)
 
     async def compact(self, revision: int) -> WriteResult:
@@ -238,7 +238,7 @@ class RangeCalls(Calls):
         Raises: FutureRevision.
         """
         oldest = to_revision("revision", revision)
-        ballot, (_, at, slot, *_) = await self._write(answers.write_answer, commands.compact, oldest)
+        ballot, (_, at, slot, *_) = await self._write(reply_validation.write_answer, commands.compact, oldest)
         return WriteResult(at, slot, ballot)
 
     async def _ask(
@@ -255,7 +255,7 @@ class RangeCalls(Calls):
         bounds = (*to_bounds("modified", modified), *to_bounds("created", created))
         fields = (mode, *where, limit, options, revision, least, *bounds)
         try:
-            answer: RangeAnswer = await self._read(answers.range_answer, protocol.RANGE, *fields)
+            answer: RangeAnswer = await self._read(reply_validation.range_answer, protocol.RANGE, *fields)
         except Unavailable as error:
             raise explained(error, least) from None
         return answer
@@ -263,7 +263,7 @@ class RangeCalls(Calls):
     def _page(self, answer: RangeAnswer) -> RangeResult:
         ballot, revision, slot, found, _, resume, age_s = answer
         continuation = None if resume is None else Continuation(revision, resume)
-        return RangeResult(answers.entries(found, self._prefix), continuation, revision, slot, ballot, age_s)
+        return RangeResult(reply_validation.entries(found, self._prefix), continuation, revision, slot, ballot, age_s)
 
 
 def _beyond(where: Interval, key: bytes, descending: bool) -> Interval:

@@ -16,7 +16,7 @@ from paxoskv.client.events import Event
 from paxoskv.client.results import Continuation, Entries, Entry, GetResult
 from paxoskv.client.watch import LastingRead, Resumable, Watch, next_batch
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.net import protocol
 
 T = TypeVar("T")

@@ -8,14 +8,22 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
-from paxoskv.client import access, ops
+from paxoskv.client import ops, recipe_support
 from paxoskv.client.arguments import to_int, to_limit_s, to_patience_s
-from paxoskv.client.caller import acting_holder
+from paxoskv.client.caller_identity import acting_holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S
-from paxoskv.client.recipes.holders import Holders
-from paxoskv.client.recipes.line import QueuePosition, WaitQueue, described, directory, line_now, next_change, to_store
+from paxoskv.client.recipes.lock_ownership import Holders
 from paxoskv.client.recipes.retry import asking, is_over, through_outages, unless_lost, until
+from paxoskv.client.recipes.wait_queue import (
+    QueuePosition,
+    WaitQueue,
+    described,
+    directory,
+    line_now,
+    next_change,
+    to_store,
+)
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, Compacted, LeaseLost
@@ -109,7 +117,7 @@ class Barrier:
 
     async def _leave(self, place: QueuePosition | None, timeout_s: float | None) -> None:
         patience_s = to_patience_s(timeout_s)
-        access.check_loop(self._kv)
+        recipe_support.check_loop(self._kv)
         if place is None:
             raise RuntimeError(f"the barrier is not entered: enter {self._what} first")
         until_s = until(patience_s)

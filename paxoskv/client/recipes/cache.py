@@ -13,8 +13,8 @@ from paxoskv.client.arguments import to_bytes
 from paxoskv.client.calls.base import Text
 from paxoskv.client.codecs import Codec
 from paxoskv.client.events import Event
-from paxoskv.client.recipes.line import to_store
 from paxoskv.client.recipes.mirror import Mirror
+from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, decode_entry, decode_event, is_data, store_of

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from paxoskv.client.arguments import to_key, to_signed
 from paxoskv.client.calls.base import Text
-from paxoskv.client.recipes.line import to_store
+from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.store import Store
 from paxoskv.errors import NotANumber
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 
 
 class Counter:

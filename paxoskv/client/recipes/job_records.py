@@ -21,11 +21,11 @@ import msgspec
 from paxoskv.client import ops
 from paxoskv.client.arguments import interval
 from paxoskv.client.calls.watches import read_all
-from paxoskv.client.recipes.schedules import Fixed, Schedule, Span
+from paxoskv.client.recipes.job_schedules import Fixed, Schedule, Span
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import InvalidValue
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.job_runs import FOLDER, LAST, TIME_S_MAX, JobRun, parse_run
 from paxoskv.kv.jobs import AGAIN, RECORD, STARTS, JobRecord, name_of, parse_record, rerun
 

@@ -8,12 +8,12 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Generic, NamedTuple, Self, TypeVar
 
-from paxoskv.client import access, ops
+from paxoskv.client import ops, recipe_support
 from paxoskv.client.arguments import to_items, to_key, to_limit_s
-from paxoskv.client.caller import acting_holder
+from paxoskv.client.caller_identity import acting_holder
 from paxoskv.client.lease import GIVE_UP_S, Lease
-from paxoskv.client.recipes.line import QueuePosition, described, directory, line_now, next_change, to_store
 from paxoskv.client.recipes.retry import asking, is_over, unless_lost, until
+from paxoskv.client.recipes.wait_queue import QueuePosition, described, directory, line_now, next_change, to_store
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
 
@@ -120,7 +120,7 @@ class Partitioner(Generic[NameT]):
     def guard(self, part: NameT) -> ops.Compare:
         """Return a comparison like a lock's `guard`. It is true while this member owns the part. Raises: NotHeld."""
         name = to_key(part)
-        access.refuse_fork(self._kv)
+        recipe_support.refuse_fork(self._kv)
         if name not in self._ours:
             raise NotHeld(f"{part!r:.80} is not in our share of {self._what}")
         return ops.guard(self._kv.whole_key(self._parts + name), self._ours[name])
@@ -173,7 +173,7 @@ class Partitioner(Generic[NameT]):
     def _entered(self) -> QueuePosition:
         if self._place is None:
             raise RuntimeError(f"{self._what} is not entered: use it in a block")
-        access.refuse_fork(self._kv)
+        recipe_support.refuse_fork(self._kv)
         return self._place
 
 

@@ -7,16 +7,16 @@ import secrets
 from types import TracebackType
 from typing import Self
 
-from paxoskv.client import access
+from paxoskv.client import recipe_support
 from paxoskv.client.arguments import to_bytes, to_key
-from paxoskv.client.caller import BLOCKED
+from paxoskv.client.caller_identity import BLOCKED
 from paxoskv.client.calls.base import Text
 from paxoskv.client.leased_key import LeasedKey
-from paxoskv.client.recipes.line import to_store
 from paxoskv.client.recipes.retry import REGISTRATION_ERRORS, RETRY_S, cancel_all
+from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
-from paxoskv.client.transport.keeper import LeaseOwner
+from paxoskv.client.transport.lease_keepalive import LeaseOwner
 from paxoskv.errors import LeaseLost
 
 
@@ -99,5 +99,5 @@ async def _stay_listed(
         finally:
             await leased.abandon()
         await asyncio.sleep(RETRY_S)
-        if listed.done() and access.why_closed(kv):
+        if listed.done() and recipe_support.why_closed(kv):
             return

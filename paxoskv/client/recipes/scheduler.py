@@ -8,16 +8,16 @@ from contextvars import Context
 from datetime import tzinfo
 from typing import Self, TypeVar
 
-from paxoskv.client import access, host
+from paxoskv.client import process_hooks, recipe_support
 from paxoskv.client.arguments import to_key, to_limit_s
 from paxoskv.client.calls.base import Text, to_ttl_ms
-from paxoskv.client.recipes.line import to_store
 from paxoskv.client.recipes.periodic_job import PeriodicJob
 from paxoskv.client.recipes.timetable import STOP_S, Timed, Timetable
+from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.recipes.work import Call, Work, check_work, followed_by
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 
 WorkT = TypeVar("WorkT", bound=Work)
 
@@ -99,12 +99,12 @@ class Scheduler:
 
     async def start(self) -> None:
         """Keep the schedules in the background. This waits for no node, and does nothing if it has started."""
-        access.check_loop(self._kv)
+        recipe_support.check_loop(self._kv)
         if not self._is_started():
             self._timetable = Timetable(self._kv, self._timed)
             # The jobs must not inherit the locks or the request of the code that happens to start them.
             self._task = asyncio.create_task(_keep(self._timetable), name="paxoskv scheduler", context=Context())
-            access.stop_before_closing(self._kv, self._task, self.__aexit__)
+            recipe_support.stop_before_closing(self._kv, self._task, self.__aexit__)
 
     async def stop(self, timeout_s: float | None = None) -> bool:
         """Begin no further run, and wait until running work has ended and is recorded. Return whether it has.
@@ -118,7 +118,7 @@ class Scheduler:
         """Keep the schedules in the foreground until SIGTERM, a cancellation, `stop` or the client's end, and stop."""
         loop = asyncio.get_running_loop()
         async with self:
-            with host.on_sigterm(lambda: loop.call_soon_threadsafe(self._timetable.begin_stop)):
+            with process_hooks.on_sigterm(lambda: loop.call_soon_threadsafe(self._timetable.begin_stop)):
                 await self._timetable.stopping.wait()
 
     async def __aenter__(self) -> Self:
@@ -138,7 +138,7 @@ class Scheduler:
 
     def _is_ending(self) -> bool:
         """Whether the client or the event loop ends, which a hung thread must not prevent."""
-        return bool(access.why_closed(self._kv) or (self._task is not None and self._task.cancelling()))
+        return bool(recipe_support.why_closed(self._kv) or (self._task is not None and self._task.cancelling()))
 
 
 async def _keep(timetable: Timetable) -> None:

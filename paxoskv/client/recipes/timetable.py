@@ -11,16 +11,16 @@ from contextvars import ContextVar
 from random import Random
 from typing import NamedTuple
 
-from paxoskv.client import access
-from paxoskv.client.caller import BLOCKED
+from paxoskv.client import recipe_support
+from paxoskv.client.caller_identity import BLOCKED
 from paxoskv.client.logs import Log
-from paxoskv.client.recipes import periods
-from paxoskv.client.recipes.attempts import Outcome
+from paxoskv.client.recipes import clock_periods
+from paxoskv.client.recipes.job_attempts import Outcome
+from paxoskv.client.recipes.job_decisions import Caller, JobDecision, decide
 from paxoskv.client.recipes.job_records import Records
-from paxoskv.client.recipes.line import described, directory, line_now, next_change
+from paxoskv.client.recipes.job_schedules import Schedule
 from paxoskv.client.recipes.retry import cancel_all
-from paxoskv.client.recipes.rounds import Caller, JobDecision, decide
-from paxoskv.client.recipes.schedules import Schedule
+from paxoskv.client.recipes.wait_queue import described, directory, line_now, next_change
 from paxoskv.client.recipes.work import UnusableWork
 from paxoskv.client.store import Store
 from paxoskv.kv.job_runs import FOLDER
@@ -80,7 +80,7 @@ class Timetable:
 
     async def run(self) -> BaseException | None:
         """Keep the jobs until they are stopped or the client closes. Return the error that has ended one, if any."""
-        access.check_loop(self._kv)
+        recipe_support.check_loop(self._kv)
         within = _WITHIN.set(self)
         self._tasks = {asyncio.create_task(follower.follow()): follower for follower in self._followers}
         _WITHIN.reset(within)
@@ -126,8 +126,8 @@ class Timetable:
         return not self.is_cut_off and not any(follower.is_busy for follower in self._followers)
 
     async def _tick(self) -> None:
-        while not access.why_closed(self._kv):
-            now_s = periods.now_s()
+        while not recipe_support.why_closed(self._kv):
+            now_s = clock_periods.now_s()
             for follower in self._followers:
                 follower.on_tick(now_s)
             await asyncio.sleep(TICK_S)
@@ -145,7 +145,7 @@ class _Follower:
         self._line = directory(job.name, "job")
         self._what = described(self._line)
         self._random = Random()
-        self._began_s = periods.now_s()
+        self._began_s = clock_periods.now_s()
         self._created = 0
         self._problem: type[Exception] | None = None
         self._failure: object = None
@@ -183,11 +183,11 @@ class _Follower:
             self._watching.cancel()
 
     def _is_over(self) -> bool:
-        return self._stopping.is_set() or bool(access.why_closed(self._kv))
+        return self._stopping.is_set() or bool(recipe_support.why_closed(self._kv))
 
     async def _take_step(self) -> FinishedAttempt | None:
         records = await Records.read(self._kv, self.job.name)
-        step = self._decide(records, periods.now_s())
+        step = self._decide(records, clock_periods.now_s())
         if step.action == "store":
             await records.store(self._kv, self.job.schedule, step.record)
         elif step.action == "wait":
@@ -249,7 +249,7 @@ class _Follower:
         self._wakes_s = self._looked_s + wait_s
         self._watching = watching = asyncio.create_task(next_change(self._kv, folder, revision))
         try:
-            await asyncio.wait([watching], timeout=min(wait_s, periods.LONGEST_S))
+            await asyncio.wait([watching], timeout=min(wait_s, clock_periods.LONGEST_S))
             if watching.done() and not watching.cancelled():
                 watching.result()
         finally:

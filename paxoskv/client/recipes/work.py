@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from paxoskv.client import threads
+from paxoskv.client import native_threads
 from paxoskv.client.logs import Log
 
 log = Log(__name__)
@@ -197,7 +197,7 @@ class JobCall:
         if self.has_succeeded or self._thread_error is not None:
             return Ending(self._thread_error)
         task = asyncio.current_task()
-        return Ending(error, threads.is_main_thread(), was_cut_short=task is not None and task.cancelling() > 0)
+        return Ending(error, native_threads.is_main_thread(), was_cut_short=task is not None and task.cancelling() > 0)
 
     def _call_on_loop(self) -> object:
         began_s = time.monotonic()
@@ -215,7 +215,7 @@ class JobCall:
                 )
 
     async def _call_in_thread(self) -> object:
-        calling = threads.in_thread(self._work)
+        calling = native_threads.in_thread(self._work)
         try:
             await asyncio.wait([calling])
         except asyncio.CancelledError:

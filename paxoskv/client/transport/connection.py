@@ -11,15 +11,15 @@ from typing import Any
 
 from paxoskv.client.arguments import Endpoint, parse_endpoint
 from paxoskv.client.tls import to_tls_error
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.login import PLAIN, Login, Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import AnotherCluster, BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
 from paxoskv.internal.sockets import progress
-from paxoskv.internal.untrusted import Fields, shown
-from paxoskv.net import protocol, shapes
-from paxoskv.net.checks import NUMBER_MAX, items, lease_number, number, text, words
+from paxoskv.internal.untrusted_input import Fields, shown
+from paxoskv.net import fast_decoding, protocol
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, StallAwareTimeout
+from paxoskv.net.field_validation import NUMBER_MAX, items, lease_number, number, text, words
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import FLUSH_BYTES, FrameStream
@@ -42,7 +42,7 @@ class Listener:
     def on_answer(self, connection: Connection, number: int, status: int, answer: Fields) -> None:
         """An answer arrived. Raises: ProtocolError, which closes the connection."""
 
-    def on_checked(self, connection: Connection, parse: Parse, checked: shapes.Messages) -> None:
+    def on_checked(self, connection: Connection, parse: Parse, checked: fast_decoding.Messages) -> None:
         """Successful answers arrived, and are already checked as `parse` would check them. Raises: ProtocolError."""
         for answer in checked:
             self.on_answer(connection, answer[0], protocol.OK, answer)
@@ -155,16 +155,16 @@ class Connection(FrameStream):
         if not self._welcomed:
             self._on_welcome(protocol.decode(payload))
         # The fields of an answer to a get or a put are already its result, so `on_checked` need not run a parser.
-        elif checked := shapes.GET_ANSWERS.read(payload):
-            self._listener.on_checked(self, answers.get_answer, checked)
-        elif checked := shapes.PUT_ANSWERS.read(payload):
-            self._listener.on_checked(self, answers.write_answer, checked)
+        elif checked := fast_decoding.GET_ANSWERS.read(payload):
+            self._listener.on_checked(self, reply_validation.get_answer, checked)
+        elif checked := fast_decoding.PUT_ANSWERS.read(payload):
+            self._listener.on_checked(self, reply_validation.write_answer, checked)
         # PUT_WITH is a put with options, such as a TTL. Its answer has one more field, for the key's old entry.
-        elif checked := shapes.PUT_WITH_ANSWERS.read(payload):
-            self._listener.on_checked(self, answers.put_with_answer, checked)
+        elif checked := fast_decoding.PUT_WITH_ANSWERS.read(payload):
+            self._listener.on_checked(self, reply_validation.put_with_answer, checked)
         # The answer to a range read still needs its parser, which builds a result object, so it skips `on_checked`.
         # An "aged" answer has one more field, which says how old the data of a stale read may be.
-        elif pages := shapes.RANGE_ANSWERS.read(payload) or shapes.AGED_RANGE_ANSWERS.read(payload):
+        elif pages := fast_decoding.RANGE_ANSWERS.read(payload) or fast_decoding.AGED_RANGE_ANSWERS.read(payload):
             self._on_messages(pages)
         # All other answers, errors, notifications and frames of mixed kinds go through the general decoder.
         else:

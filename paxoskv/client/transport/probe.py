@@ -11,12 +11,12 @@ from typing import Any
 
 from paxoskv.client.arguments import Endpoint, parse_endpoint, to_timeout_s
 from paxoskv.client.tls import to_context
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.connection import NOTHING_LISTENS, Connection, Listener, dial
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, DiskFull, Overloaded, PaxoskvError, PermissionDenied, Unavailable
-from paxoskv.internal.untrusted import Fields
+from paxoskv.internal.untrusted_input import Fields
 from paxoskv.net import protocol
 from paxoskv.net.dialling import Dialler, first_of
 from paxoskv.net.frames import frame
@@ -86,7 +86,7 @@ class Probe(Listener):
 
 
 def _error(connection: Connection, answer: Fields) -> PaxoskvError:
-    refusal = answers.refusal(answer)
+    refusal = reply_validation.refusal(answer)
     message = f"{connection.endpoint}: {refusal.message}"
     if refusal.status == protocol.OVERLOADED:
         return Overloaded(message, refusal.retry_after_s)
@@ -147,7 +147,7 @@ class Destination:
         """Return the node's status. `timeout_s` includes the time of the lookup. Raises: as `node_status`."""
         try:
             async with asyncio.timeout(timeout_s - self.lookup_s), self.probing(timeout_s) as probe:
-                status: dict[str, Any] = await probe.ask(timeout_s, answers.status_answer, protocol.STATUS)
+                status: dict[str, Any] = await probe.ask(timeout_s, reply_validation.status_answer, protocol.STATUS)
                 return status
         except TimeoutError:
             cause = f", of which {self.lookup_s:g} s were spent on the name server" if self.lookup_s else ""

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from paxoskv.client.transport.answers import Refusal
+from paxoskv.client.transport.reply_validation import Refusal
 from paxoskv.errors import (
     HOW_TO_SETTLE,
     BadRequest,
@@ -26,7 +26,7 @@ from paxoskv.errors import (
     TooLarge,
     Unavailable,
 )
-from paxoskv.internal.untrusted import Fields
+from paxoskv.internal.untrusted_input import Fields
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 

@@ -14,14 +14,14 @@ from functools import partial
 from random import Random
 from typing import NamedTuple
 
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.answers import CROWDED, REFUSALS, Refusal, WriteAnswer, refused
-from paxoskv.client.transport.background import BackgroundTasks
-from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport.background_tasks import BackgroundTasks
+from paxoskv.client.transport.reply_validation import CROWDED, REFUSALS, Refusal, WriteAnswer, refused
 from paxoskv.client.transport.request import FIRST_S, Parse, Request, backoff_s, too_large
-from paxoskv.client.transport.window import TINY_BYTES, Place, Window
+from paxoskv.client.transport.request_multiplexer import Channel
+from paxoskv.client.transport.write_window import TINY_BYTES, Place, Window
 from paxoskv.errors import InternalError, OutcomeUnknown, PaxoskvError, SessionExpired, Unavailable
-from paxoskv.internal.packing import pack
+from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
@@ -274,7 +274,7 @@ class Writer:
             if self._loop.time() >= deadline_s:
                 raise Unavailable("not sent in time: an earlier write of this client is not done")
             await asyncio.sleep(FIRST_S)
-        await self.write(deadline_s, answers.write_answer, commands.write, (_NOTHING,))
+        await self.write(deadline_s, reply_validation.write_answer, commands.write, (_NOTHING,))
 
     async def settle_all(self, deadline_s: float) -> None:
         """Like `settle`, but also end the leftovers that other writes leave alone. Raises: PaxoskvError."""
@@ -307,7 +307,9 @@ class Writer:
         # The session counts as a leftover until the cluster replies. This adds nothing if all outcomes are known.
         self._leftovers += session.left_closed()
         command = commands.close_session(session.id, session.begin(), session.acked)
-        request = self._channel.request(answers.write_answer, deadline_s, _IN_DOUBT_IF_LOST, protocol.WRITE, command)
+        request = self._channel.request(
+            reply_validation.write_answer, deadline_s, _IN_DOUBT_IF_LOST, protocol.WRITE, command
+        )
         with contextlib.suppress(PaxoskvError):
             _, reply = await self._channel.perform(request)
             # CROWDED means that the command has not run. After any other reply, the session is gone.
@@ -340,7 +342,7 @@ class Writer:
             request = self._channel.request(tuple, deadline_s, _HARMLESS_IF_LOST, protocol.CANCEL, 0)
         else:
             request = self._channel.request(
-                answers.sync_answer, deadline_s, _HARMLESS_IF_LOST, protocol.SYNC, protocol.STALE
+                reply_validation.sync_answer, deadline_s, _HARMLESS_IF_LOST, protocol.SYNC, protocol.STALE
             )
         with self._window.paused():
             await self._channel.perform(request)
@@ -382,7 +384,7 @@ class Writer:
         `_leftovers` are the client's old sessions that it still has to end. If the cluster was replaced meanwhile,
         their ids may now belong to other clients. So only those that `precedes` finds to be of this cluster are kept.
         """
-        parse = answers.reply_to(commands.OPEN_SESSION)
+        parse = reply_validation.reply_to(commands.OPEN_SESSION)
         _ballot, reply = await self.write_freely(deadline_s, parse, commands.open_session())
         _code, _revision, slot, id, *_ = reply
         self._unused = session = Session(id, self._channel.cluster, slot)
@@ -395,7 +397,7 @@ class Writer:
         session always has room for the write that follows `acked`.
         """
         request = self._channel.request(
-            answers.any_reply, deadline_s, _HARMLESS_IF_LOST, protocol.WRITE, leftover.command
+            reply_validation.any_reply, deadline_s, _HARMLESS_IF_LOST, protocol.WRITE, leftover.command
         )
         request.is_urgent = True
         await self._channel.perform(request)

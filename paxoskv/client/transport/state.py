@@ -10,16 +10,16 @@ from functools import partial
 from typing import Any
 
 from paxoskv.client.events import WatchStream
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.answers import SyncAnswer
-from paxoskv.client.transport.background import BackgroundTasks, Cleanups
-from paxoskv.client.transport.channel import Channel
-from paxoskv.client.transport.follower import LeaseNotifications
-from paxoskv.client.transport.keeper import LeaseKeepalive
+from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport.background_tasks import BackgroundTasks, Cleanups
+from paxoskv.client.transport.lease_keepalive import LeaseKeepalive
+from paxoskv.client.transport.lease_notifications import LeaseNotifications
 from paxoskv.client.transport.login import PLAIN
+from paxoskv.client.transport.reply_validation import SyncAnswer
+from paxoskv.client.transport.request_multiplexer import Channel
 from paxoskv.client.transport.session import Writer
 from paxoskv.errors import AnotherCluster, PaxoskvError, WrongLoop
-from paxoskv.internal.untrusted import Fields
+from paxoskv.internal.untrusted_input import Fields
 from paxoskv.net import protocol
 
 QUIET_S = 1.0
@@ -92,7 +92,7 @@ class WatchKeepalive:
 
     def _synced(self, reached: int, answer: Fields) -> SyncAnswer:
         """reached: by the watches before the read was sent, so that its answer cannot be lower."""
-        checked, streams = answers.sync_answer(answer), self._channel.streams
+        checked, streams = reply_validation.sync_answer(answer), self._channel.streams
         if checked.revision < min(reached, streams.reached):  # a concurrent read may have started over already
             what = f"the store is at revision {checked.revision}, but a watch had reached {reached}"
             why = "its nodes were wiped or restored without a new cluster token"

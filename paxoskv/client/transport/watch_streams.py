@@ -9,12 +9,12 @@ from random import Random
 
 from paxoskv.client import events
 from paxoskv.client.events import SharedProgress, WatchResponse, WatchStream
-from paxoskv.client.transport import answers
-from paxoskv.client.transport.answers import Refusal
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.connection import Connection
+from paxoskv.client.transport.reply_validation import Refusal
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import BadRequest, Compacted, Overloaded, PaxoskvError, PermissionDenied
-from paxoskv.internal.untrusted import Fields
+from paxoskv.internal.untrusted_input import Fields
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 
@@ -138,7 +138,7 @@ class WatchStreams:
         if stream is None:
             return
         if status == protocol.OK:
-            revision = answers.sync_answer(answer).revision
+            revision = reply_validation.sync_answer(answer).revision
             if stream.was_confirmed and revision < self.reached:
                 self.doubt.set()
             self.reached = max(self.reached, revision)
@@ -146,7 +146,7 @@ class WatchStreams:
             stream.retries = 0
             self._unsynced[stream] = None
         else:
-            self._on_ended(stream, answers.refusal(answer))
+            self._on_ended(stream, reply_validation.refusal(answer))
 
     def on_events(self, answer: Fields) -> None:
         """Pass a message with events to the watches that it names. Raises: ProtocolError."""

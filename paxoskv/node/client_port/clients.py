@@ -12,21 +12,21 @@ from typing import Any
 from paxoskv.grpc.http2 import PREFACE
 from paxoskv.grpc.server import Server, ServerConnection
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.internal.packing import pack
+from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.internal.sockets import STUCK_S, keep_queue_short
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.commands import is_renewal
 from paxoskv.kv.limits import LARGE_BYTES
-from paxoskv.net import protocol, shapes
-from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.net import fast_decoding, protocol
+from paxoskv.net.fast_decoding import Messages
+from paxoskv.net.field_validation import NUMBER_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, NOT_HTTP, frame
-from paxoskv.net.peering import PEER_MAGIC
+from paxoskv.net.peer_handshake import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import HELLO_TIMEOUT_S, Act, FrameStream, act_on_all
-from paxoskv.node.answers import Caller, Refusal, Waiter
 from paxoskv.node.api import Events, NodeApi
-from paxoskv.node.client_port.bundles import Bundles
+from paxoskv.node.callers_and_replies import Caller, Refusal, Waiter
+from paxoskv.node.client_port.batched_requests import Bundles
 from paxoskv.node.client_port.large_writes import LargeWrites
 from paxoskv.node.client_port.reads import Request
 from paxoskv.node.client_port.request_reader import RequestReader
@@ -97,9 +97,9 @@ class ClientStream(FrameStream):
             self._read_ahead(len(payload))
         # `_bundled_bytes`, from `FrameStream`, limits the size of a bundle. It is 0 unless the client's hello has said
         # that it supports bundles, so the two fast decoders accept no request before the hello.
-        if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
+        if self._bundled_bytes and (gets := fast_decoding.GETS.read(payload)):
             return self._on_same_shape(gets, self._clients.bundles.parse_gets)
-        if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
+        if self._bundled_bytes and (writes := fast_decoding.WRITES.read(payload)):
             # `_in_flight` counts this connection's unanswered requests. `_on_same_shape` handles several writes
             # together, and also the refusal of a write when that count is at its limit.
             if len(writes) > 1 or self._in_flight >= self._clients.requests_max:

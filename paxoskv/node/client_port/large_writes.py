@@ -10,10 +10,10 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
-from paxoskv.internal.uploads import Uploads
+from paxoskv.internal.upload_budget import Uploads
 from paxoskv.net import protocol
-from paxoskv.node.answers import Waiter
 from paxoskv.node.api import RetryTimes
+from paxoskv.node.callers_and_replies import Waiter
 
 WAIT_S_MAX = 1.0
 """Then a write is refused. It may wait again at the leader, and should be answered before its client gives up."""

@@ -9,9 +9,9 @@ from weakref import proxy
 import msgpack
 from zlib_ng.zlib_ng import crc32
 
-from paxoskv.internal.uploads import UNCOUNTED_BYTES, Uploads
+from paxoskv.internal.upload_budget import UNCOUNTED_BYTES, Uploads
 from paxoskv.kv.limits import LARGE_BYTES
-from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.net.field_validation import NUMBER_MAX
 from paxoskv.net.frames import HEADER, FrameReader, damaged
 
 _HEAD_BYTES = 23

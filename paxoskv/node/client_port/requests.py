@@ -9,18 +9,18 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
-from paxoskv.internal.untrusted import shown
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv import backup_job
-from paxoskv.kv.rights import HARD_PASSWORDS
+from paxoskv.kv.permissions import HARD_PASSWORDS
 from paxoskv.net import protocol
-from paxoskv.net.checks import blob, items, number, text
+from paxoskv.net.error_phrases import UNKNOWN_REQUEST
+from paxoskv.net.field_validation import blob, items, number, text
 from paxoskv.net.passwords import VERIFIER_BYTES
-from paxoskv.net.phrases import UNKNOWN_REQUEST
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act
 from paxoskv.node.admin import Backup, ChangeRequest, MemberList
-from paxoskv.node.answers import Done, Refusal, Waiter
 from paxoskv.node.api import Login, NodeApi
+from paxoskv.node.callers_and_replies import Done, Refusal, Waiter
 from paxoskv.node.client_port.reads import Connection, ReadRequests, Request, fields_of
 
 T = TypeVar("T")

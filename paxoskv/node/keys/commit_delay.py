@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from paxoskv.internal.scheduler import Loop, Timer
+from paxoskv.internal.time_budget import Loop, Timer
 
 COMMANDS_MIN = 3
 """Two commands are often those of a lock: one releases it, one joins the line. Delaying the first slows all waiters."""

@@ -2,7 +2,7 @@
 
 It is never more than the memory of every voter holds, because deletes and checkpoints need memory too.
 The leader decides, before a command enters the log. So the quota also protects members that run an earlier release.
-`paxoskv.kv.quota` says how it is divided.
+`paxoskv.kv.quota_usage` says how it is divided.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from paxoskv.kv.commands import NUMBER_MAX, close_session
-from paxoskv.kv.gate import Entry, admit
-from paxoskv.kv.growth import GROWTH_MAX, GrowthEstimator, is_essential, is_long_grant, is_small_change
+from paxoskv.kv.estimates.memory_growth import GROWTH_MAX, GrowthEstimator, is_essential, is_long_grant, is_small_change
 from paxoskv.kv.limits import QUOTA_BYTES_MAX
 from paxoskv.kv.members import VOTER
-from paxoskv.kv.quota import WARNING_SHARE, Usage, is_too_small, megabytes
-from paxoskv.kv.rights import Permissions
+from paxoskv.kv.permissions import Permissions
+from paxoskv.kv.quota_usage import WARNING_SHARE, Usage, is_too_small, megabytes
 from paxoskv.kv.schema import Command
+from paxoskv.kv.validation import Entry, admit
 from paxoskv.net import protocol
-from paxoskv.node.answers import Refusal, Waiter
+from paxoskv.node.callers_and_replies import Refusal, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.mesh import PeerSink

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from paxoskv.internal.scheduler import Budget
-from paxoskv.internal.untrusted import shown
-from paxoskv.kv.queries import PAGE_KEYS_MAX
+from paxoskv.internal.time_budget import Budget
+from paxoskv.internal.untrusted_input import shown
+from paxoskv.kv.state.range_queries import PAGE_KEYS_MAX
 from paxoskv.net import protocol
-from paxoskv.node.answers import Waiter
-from paxoskv.node.keys.read_gates import ReadGate, RevisionWaits, Scan, Serve, queue_scan
+from paxoskv.node.callers_and_replies import Waiter
+from paxoskv.node.keys.read_barriers import ReadGate, RevisionWaits, Scan, Serve, queue_scan
 from paxoskv.node.replication.engine import Engine
 
 LEASES_ARE_OFF = (

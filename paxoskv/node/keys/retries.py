@@ -12,14 +12,14 @@ from typing import Any
 
 from msgspec import Struct
 
-from paxoskv.internal.packing import pack
-from paxoskv.internal.scheduler import LoopScheduler
+from paxoskv.internal.msgpack_encoder import pack
+from paxoskv.internal.time_budget import LoopScheduler
 from paxoskv.kv.commands import OPEN_SESSION
 from paxoskv.kv.operations import Operation
 from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED, TOO_MANY_REPLIES
 from paxoskv.net import protocol
 from paxoskv.net.stream import Act
-from paxoskv.node.answers import Call, Callback, Caller, Done, Refusal, Waiter
+from paxoskv.node.callers_and_replies import Call, Callback, Caller, Done, Refusal, Waiter
 from paxoskv.node.keys.reads import Reads
 from paxoskv.node.replication.engine import Engine
 

@@ -18,8 +18,8 @@ from typing import NamedTuple
 from zlib_ng.zlib_ng import crc32
 
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.replication.freshness import Freshness
-from paxoskv.storage.directory import FILE_MODE
+from paxoskv.node.replication.staleness import Freshness
+from paxoskv.storage.data_directory import FILE_MODE
 
 SAMPLE_S = 1.0
 PRECISION = 50

@@ -2,8 +2,8 @@
 
 Any node accepts the request and forwards it to the leader. The leader asks the successor whether it could lead, and
 keeps working until it has the answer. Then it hands over, which takes about as long as a write
-(`paxoskv.paxos.transfer`). The node that has the request sees for itself when the successor leads. The leader only
-reports failures.
+(`paxoskv.paxos.leadership_transfer`). The node that has the request sees for itself when the successor leads. The
+leader only reports failures.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from collections import deque
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
-from paxoskv.internal.untrusted import prose
+from paxoskv.internal.untrusted_input import prose
 from paxoskv.net import protocol
 from paxoskv.node import features
-from paxoskv.node.answers import Done, Refusal
+from paxoskv.node.callers_and_replies import Done, Refusal
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import TransferAnswer, TransferRequest
 from paxoskv.node.replication.engine import Engine

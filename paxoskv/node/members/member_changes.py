@@ -14,17 +14,17 @@ from typing import Any, NamedTuple
 
 from paxoskv.kv import replies
 from paxoskv.kv.commands import BadCommand, change_members
-from paxoskv.kv.gate import admit_own
 from paxoskv.kv.members import FORMER, LEARNER, VOTER, Member, MembersChange
+from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
-from paxoskv.net.phrases import REMOVED
+from paxoskv.net.error_phrases import REMOVED
 from paxoskv.node import features
-from paxoskv.node.answers import Callback, Done, Refusal, Waiter
+from paxoskv.node.callers_and_replies import Callback, Done, Refusal, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import Proposals
-from paxoskv.node.members.tolerance import disk_of, is_heard, keeps_up
-from paxoskv.node.peers import newcomers
+from paxoskv.node.members.fault_tolerance import disk_of, is_heard, keeps_up
+from paxoskv.node.peers import join_requests
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Mesh, Newcomer
 from paxoskv.node.peers.messages import Claim, CopyProgress, Settled
@@ -146,7 +146,7 @@ class MemberChanges:
     # Newcomers
 
     def _on_newcomer(self, _: NodeId, newcomer: Newcomer) -> None:
-        newcomers.answer(newcomer.inbound, newcomer.request, self._handshake, self._config.cluster_settings, self)
+        join_requests.answer(newcomer.inbound, newcomer.request, self._handshake, self._config.cluster_settings, self)
 
     def _on_claim(self, _: NodeId, claim: Claim) -> None:
         if self._engine.leads:

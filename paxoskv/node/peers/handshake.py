@@ -7,16 +7,16 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Set
 from typing import NamedTuple
 
-from paxoskv.internal.untrusted import prose
-from paxoskv.kv.founding import Founding
-from paxoskv.kv.machine import Machine
+from paxoskv.internal.untrusted_input import prose
+from paxoskv.kv.state.initial_state import Founding
+from paxoskv.kv.state_machine import Machine
 from paxoskv.net.dialling import retrieve_error
-from paxoskv.net.peering import Hello, Incarnation, InitialState, Refused, RosterSnapshot
-from paxoskv.net.phrases import COPY, OTHER_CLUSTER, OTHER_INCARNATION, REMOVED, SAME_NUMBER
+from paxoskv.net.error_phrases import COPY, OTHER_CLUSTER, OTHER_INCARNATION, REMOVED, SAME_NUMBER
+from paxoskv.net.peer_handshake import Hello, Incarnation, InitialState, Refused, RosterSnapshot
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.features import FEATURES
-from paxoskv.node.peers.announcements import Announcements
-from paxoskv.node.peers.founders import FoundingMembers
+from paxoskv.node.peers.announced_features import Announcements
+from paxoskv.node.peers.founding_members import FoundingMembers
 from paxoskv.node.peers.roster import Roster
 from paxoskv.node.runtime.exits import Quarantined
 from paxoskv.node.runtime.supervisor import Supervisor

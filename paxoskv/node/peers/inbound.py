@@ -6,17 +6,17 @@ import logging
 from functools import partial
 from typing import Any, Protocol
 
+from paxoskv.net.certificate_names import PeerNames
 from paxoskv.net.dialling import ANSWER_S_MAX
-from paxoskv.net.flow import Pieces
-from paxoskv.net.founding import decode_question
+from paxoskv.net.flow_control import Pieces
+from paxoskv.net.founding_messages import decode_question
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, FrameError
-from paxoskv.net.node_names import PeerNames
-from paxoskv.net.offers import Offer, decode_offer
-from paxoskv.net.peering import Hello, Refused, Request, decode_hello, decode_request, encode_refusal
+from paxoskv.net.identity_messages import NodeIdentity, decode_standing
+from paxoskv.net.join_offers import Offer, decode_offer
+from paxoskv.net.peer_handshake import Hello, Refused, Request, decode_hello, decode_request, encode_refusal
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.standing import NodeIdentity, decode_standing
 from paxoskv.net.stream import Act, FrameStream
-from paxoskv.paxos.plausibility import Implausible
+from paxoskv.paxos.message_validation import Implausible
 
 log = logging.getLogger(__name__)
 
@@ -90,9 +90,9 @@ class Inbound(FrameStream):
         frame. That is usually the hello of a member. Each decoder returns None if the frame is not of its kind.
         A node that is no member may begin with one of these instead:
 
-        - a question whether a cluster exists (net/founding.py);
-        - an offer to become a member, from a node that runs inside an application (net/offers.py);
-        - a question about this node's cluster and directory (net/standing.py);
+        - a question whether a cluster exists (net/founding_messages.py);
+        - an offer to become a member, from a node that runs inside an application (net/join_offers.py);
+        - a question about this node's cluster and directory (net/identity_messages.py);
         - a request to join.
         """
         if self.peer is not None:

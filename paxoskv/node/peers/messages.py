@@ -11,12 +11,12 @@ from typing import Annotated, Any, ClassVar
 
 from msgspec import Meta, Struct, ValidationError, convert
 
-from paxoskv.internal.untrusted import prose, shown
-from paxoskv.kv.machine import MARKS_MAX
+from paxoskv.internal.untrusted_input import prose, shown
 from paxoskv.kv.members import ADDRESS_CHARS_MAX, INCARNATION_CHARS_MAX, MEMBERS_MAX
-from paxoskv.net import checks, flow
+from paxoskv.kv.state_machine import MARKS_MAX
+from paxoskv.net import field_validation, flow_control
 from paxoskv.net.codec import Number
-from paxoskv.net.peering import ENDPOINT_CHARS_MAX
+from paxoskv.net.peer_handshake import ENDPOINT_CHARS_MAX
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node import features
 
@@ -47,19 +47,19 @@ class Forwarded(Struct, gc=False):
     answer: tuple[Any, ...]  # as the client gets it: the follower passes it on without a conversion
 
 
-class Mark(PeerMessage, tag=flow.MARK):
+class Mark(PeerMessage, tag=flow_control.MARK):
     """Asks for a `Marked` once everything before it has been read (P46)."""
 
     position: Number
 
 
-class Marked(PeerMessage, tag=flow.MARKED):
+class Marked(PeerMessage, tag=flow_control.MARKED):
     """The answer to a `Mark`. The link then has room for more values."""
 
     position: Number
 
 
-class Piece(PeerMessage, tag=flow.PIECE):
+class Piece(PeerMessage, tag=flow_control.PIECE):
     """A part of a large message, so that urgent messages can pass between the parts (P46)."""
 
     whole: Number  # identifies the message
@@ -137,7 +137,7 @@ class CopyProgress(PeerMessage, tag=37):
 
 
 class Listing(PeerMessage, tag=38):
-    """The sender's `Report`; see `paxoskv.node.members.resizing`. A record is [address, node, event]."""
+    """The sender's `Report`; see `paxoskv.node.members.resize_rules`. A record is [address, node, event]."""
 
     feature = features.MEMBER_LISTS
     listed: Annotated[tuple[Address, ...], Meta(max_length=256)]
@@ -173,11 +173,11 @@ _BY_TAG = {kind.__struct_config__.tag: kind for kind in PeerMessage.__subclasses
 
 def parse(fields: tuple[Any, ...]) -> PeerMessage | Forwarded:
     """Return the message that a decoded array holds (P43). Raises: ProtocolError."""
-    tag = checks.number(fields[0] if fields else None)
+    tag = field_validation.number(fields[0] if fields else None)
     if tag == FORWARDED:
         if len(fields) < 3:
             raise ProtocolError("an answer to a forward has a number and a status")
-        return Forwarded(checks.number(fields[1]), fields[2:])
+        return Forwarded(field_validation.number(fields[1]), fields[2:])
     if tag not in _BY_TAG:
         raise ProtocolError(f"unknown message type {shown(tag)}")
     try:

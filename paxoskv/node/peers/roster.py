@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from paxoskv.kv.members import FORMER, VOTER, Member, MembersChange
-from paxoskv.net.checks import number
-from paxoskv.net.peering import RosterSnapshot, decode_roster
+from paxoskv.net.field_validation import number
+from paxoskv.net.peer_handshake import RosterSnapshot, decode_roster
 from paxoskv.node.settings import ConfigError
-from paxoskv.storage.directory import replace_file
+from paxoskv.storage.data_directory import replace_file
 
 JOINED_NAME = "joined.json"
 

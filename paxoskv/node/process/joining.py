@@ -23,26 +23,26 @@ from typing import Any, NamedTuple
 
 from paxoskv.kv.members import VOTER
 from paxoskv.net.addresses import is_wildcard
-from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.exchange import exchange
-from paxoskv.net.offers import Offer, digest_token, is_other_token
-from paxoskv.net.peering import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
-from paxoskv.net.phrases import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN, WRONG_LENGTH
+from paxoskv.net.error_phrases import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN, WRONG_LENGTH
+from paxoskv.net.field_validation import items, number, text, words
+from paxoskv.net.join_offers import Offer, digest_token, is_other_token
+from paxoskv.net.one_shot_request import exchange
+from paxoskv.net.peer_handshake import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
 from paxoskv.net.protocol import MAGIC, ProtocolError, decode, encode
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
 from paxoskv.node.config_fields import REJOIN_DELAY_S
 from paxoskv.node.peers.roster import JOINED_NAME, Joined, read_joined, save_joined
-from paxoskv.node.process.obsolete import FOLDER_NAME, is_obsolete, set_aside
-from paxoskv.node.process.service_manager import ServiceManager
+from paxoskv.node.process.obsolete_directory import FOLDER_NAME, is_obsolete, set_aside
+from paxoskv.node.process.systemd_notify import ServiceManager
 from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.ports import is_local
 from paxoskv.node.settings import ConfigError, Setting, parse_address
-from paxoskv.storage.creation import next_incarnation, reserve_incarnation
-from paxoskv.storage.directory import check_quarantine
+from paxoskv.storage.data_directory import check_quarantine
 from paxoskv.storage.errors import StorageError
+from paxoskv.storage.journal_creation import next_incarnation, reserve_incarnation
 from paxoskv.storage.lockfile import DirectoryLock
-from paxoskv.storage.precheck import has_journal
+from paxoskv.storage.startup_checks import has_journal
 
 RETRY_S = 0.5
 

@@ -13,9 +13,9 @@ from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, NoReturn
 
-from paxoskv.internal.garbage import collect_seldom
+from paxoskv.internal.gc_tuning import collect_seldom
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.process.service_manager import ServiceManager
+from paxoskv.node.process.systemd_notify import ServiceManager
 from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, OK, OUT_OF_MEMORY, USAGE, NodeFailure
 from paxoskv.node.runtime.logs import LogPipe, structured_logs

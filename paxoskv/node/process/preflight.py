@@ -11,13 +11,13 @@ from dataclasses import replace
 from typing import Any
 
 from paxoskv.kv.members import NODE_MAX
-from paxoskv.net.node_names import UNKNOWN_NODE
+from paxoskv.net.certificate_names import UNKNOWN_NODE
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made
-from paxoskv.node.runtime.credentials import check_certificates
+from paxoskv.node.runtime.certificate_reload import check_certificates
 from paxoskv.node.runtime.ports import bind
 from paxoskv.node.settings import ConfigError
-from paxoskv.storage.precheck import check_sqlite
+from paxoskv.storage.startup_checks import check_sqlite
 
 RETRY_S = 0.5
 

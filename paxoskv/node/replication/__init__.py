@@ -2,8 +2,8 @@
 
 Where to start reading: `engine` (carries out the effects of the core), and `ticker` (its timer).
 
-- For peers: `catch_up` (sends missing slots), `redial` (dead links).
+- For peers: `catch_up` (sends missing slots), `dead_link_detection`.
 - `upgrade` decides when the log starts to use new features.
-- Time: `log_time` (by which leases expire), `freshness` (the age of the applied state).
-- `membership` computes the result of a change of members, and `reasons` records what the core refused.
+- Time: `log_time` (by which leases expire), `staleness` (the age of the applied state).
+- `membership` computes the result of a change of members, and `refusal_reasons` records what the core refused.
 """

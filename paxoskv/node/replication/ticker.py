@@ -9,9 +9,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from paxoskv.internal.scheduler import Loop, Timer
+from paxoskv.internal.time_budget import Loop, Timer
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.runtime.watchdog import Watchdog
+from paxoskv.node.runtime.loop_lag import Watchdog
 
 SLEEP_S_MAX = 0.2
 """The longest time between two ticks. The timeout of a request may be this late."""

@@ -12,8 +12,8 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from paxoskv.internal.garbage import expect_buffers
-from paxoskv.kv.quota import megabytes
+from paxoskv.internal.gc_tuning import expect_buffers
+from paxoskv.kv.quota_usage import megabytes
 from paxoskv.node.runtime import cgroups
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY, NodeFailure
 

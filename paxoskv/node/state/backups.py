@@ -7,13 +7,13 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
-from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.kv.snapshots.snapshot import BadSnapshot
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller, Done, Receiver, Refusal
-from paxoskv.node.state.sender import PART_BYTES_MAX
+from paxoskv.node.callers_and_replies import Caller, Done, Receiver, Refusal
+from paxoskv.node.state.checkpoint_sender import PART_BYTES_MAX
+from paxoskv.storage.async_files import HeldFile, Unreadable
 from paxoskv.storage.checkpoints import CheckpointDamaged
 from paxoskv.storage.errors import DiskFull
-from paxoskv.storage.folder import HeldFile, Unreadable
 
 BACKUPS_MAX = 4
 """The most concurrent backups. Each needs as much disk space as a checkpoint."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from paxoskv.kv.machine import MARKS_MAX
+from paxoskv.kv.state_machine import MARKS_MAX
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import NodeId, Slot
 

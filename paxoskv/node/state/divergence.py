@@ -22,7 +22,7 @@ from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.state.digests import Verdict
 from paxoskv.node.state.state_transfer import StateTransfer
 from paxoskv.paxos.ballot import NodeId
-from paxoskv.storage.directory import quarantine
+from paxoskv.storage.data_directory import quarantine
 from paxoskv.storage.errors import DiskFull
 
 COMPARE_S = 1.0

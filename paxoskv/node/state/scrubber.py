@@ -9,8 +9,8 @@ from typing import Any
 
 from paxoskv.paxos.ballot import Slot
 from paxoskv.storage.errors import DiskFull
-from paxoskv.storage.inspection import ROWS_MAX
 from paxoskv.storage.journal import Journal
+from paxoskv.storage.scrubbing import ROWS_MAX
 
 PAUSE_S = 0.1
 """The pause between two reads of `ROWS_MAX` rows. This gives a few hundred rows a second, and a commit waits for at

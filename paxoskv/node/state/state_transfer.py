@@ -17,18 +17,18 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import BadSnapshot, Verification
+from paxoskv.kv.snapshots.snapshot import BadSnapshot, Verification
+from paxoskv.kv.state_machine import Machine
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.peers.messages import CopyProgress, StatePart, StateRequest
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.state.loading import read
+from paxoskv.node.state.checkpoint_loading import read
 from paxoskv.paxos.ballot import NodeId, Slot
+from paxoskv.storage.checkpoint_framing import Head
 from paxoskv.storage.checkpoints import FETCHED, CheckpointDamaged, Checkpoints
 from paxoskv.storage.errors import DiskFull, JournalFailed, VoteDamaged
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.pieces import Head
 
 APPLIED_BYTES = 64 << 10
 """The bytes applied in one turn of the event loop."""

@@ -1,4 +1,5 @@
 """What a node reports about itself.
 
-Where to start reading: `report`, with the counters since the start. It draws on `recent` (samples, disk and memory).
+Where to start reading: `report`, with the counters since the start. It draws on `activity_samples` (samples, disk and
+memory).
 """

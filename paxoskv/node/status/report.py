@@ -8,14 +8,14 @@ from collections.abc import Callable
 from typing import Any
 
 from paxoskv.internal.histogram import Histogram
-from paxoskv.internal.starter import describe_start
+from paxoskv.internal.launch_method import describe_start
 from paxoskv.net import protocol
-from paxoskv.net.offers import digest_token, without_nonce
+from paxoskv.net.join_offers import digest_token, without_nonce
 from paxoskv.net.stream import Traffic
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.runtime.watchdog import Watchdog
+from paxoskv.node.runtime.loop_lag import Watchdog
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import HeartbeatAck
 from paxoskv.paxos.settings import Role

@@ -25,9 +25,9 @@ Where to start reading: `judge` (the entry point).
 
 - Histories: `events`, `history`.
 - The specification, and the check of a given order: `model`.
-- The two searches: `wgl` and `configurations`. `unknowns` prunes them.
-- Revision order: `revisions`.
-- Explaining a violation: `shrink`, `counterexample`, `words`, `page`.
+- The two searches: `depth_first_search` and `state_set_search`. `unknown_outcomes` prunes them.
+- Revision order: `revision_order`.
+- Explaining a violation: `shrink`, `counterexample`, `formatting`, `html_report`.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ from __future__ import annotations
 from paxoskv.verification.checker.counterexample import Counterexample
 from paxoskv.verification.checker.events import BadEvent, BadOrder, HistoryError, Step, Txn, TxnOutcome
 from paxoskv.verification.checker.history import HistoryWriter, Operation, parse_history, read_history
+from paxoskv.verification.checker.html_report import verdict_page
 from paxoskv.verification.checker.judge import BUDGET_STEPS, KeyVerdict, Verdict, judge, verdict_document
-from paxoskv.verification.checker.page import verdict_page
-from paxoskv.verification.checker.revisions import RevisionReport
+from paxoskv.verification.checker.revision_order import RevisionReport
 
 __all__ = [
     "BUDGET_STEPS",

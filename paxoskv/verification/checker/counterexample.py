@@ -7,14 +7,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from paxoskv.verification.checker import configurations
+from paxoskv.verification.checker import state_set_search
 from paxoskv.verification.checker.events import APPEND, CAS, DELETE, FAIL, GET, INFO, OK
+from paxoskv.verification.checker.formatting import held_text, operation_text, sight_text, value_text
 from paxoskv.verification.checker.history import Operation
 from paxoskv.verification.checker.model import Held
-from paxoskv.verification.checker.revisions import OrderViolation
+from paxoskv.verification.checker.revision_order import OrderViolation
 from paxoskv.verification.checker.shrink import Pieces, known_at, seen_by, shrink
-from paxoskv.verification.checker.unknowns import adds_up, product, settle
-from paxoskv.verification.checker.words import held_text, operation_text, sight_text, value_text
+from paxoskv.verification.checker.unknown_outcomes import adds_up, product, settle
 
 ANSWERS_TRIED_MAX = 8
 """The most values that are tried as a correct answer."""
@@ -84,7 +84,7 @@ def _overlap(one: Operation, other: Operation) -> bool:
 def _right_answers(known: Sequence[Operation], accused: Operation) -> tuple[Held, ...]:
     """Return the first few values that the get could have read without a contradiction."""
     rest = [op for op in known if op.began != accused.began]
-    met = configurations.held_during(settle(known), accused, ANSWERS_STEPS)
+    met = state_set_search.held_during(settle(known), accused, ANSWERS_STEPS)
     values = [state for state in met if state is None or isinstance(state, bytes)]
     values += [product(op) for op in rest if not op.is_observer and _overlap(op, accused)]
     candidates = sorted(set(values), key=lambda value: (value is None, value or b""))[:ANSWERS_TRIED_MAX]
@@ -92,7 +92,7 @@ def _right_answers(known: Sequence[Operation], accused: Operation) -> tuple[Held
 
 
 def _explains(rest: Sequence[Operation], read: Operation) -> bool:
-    return configurations.search(settle([*rest, read]), ANSWERS_STEPS).linearizable is True
+    return state_set_search.search(settle([*rest, read]), ANSWERS_STEPS).linearizable is True
 
 
 # Classifies a contradiction with the usual name of the anomaly, such as "stale read"

@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from paxoskv.verification.checker import configurations, counterexample, wgl
+from paxoskv.verification.checker import counterexample, depth_first_search, state_set_search
 from paxoskv.verification.checker.counterexample import Counterexample
 from paxoskv.verification.checker.events import INFO, text_field
 from paxoskv.verification.checker.history import Operation, end_of
 from paxoskv.verification.checker.model import flaw, split
-from paxoskv.verification.checker.revisions import VIOLATED, OrderViolation, RevisionReport, check_revisions
-from paxoskv.verification.checker.unknowns import settle
+from paxoskv.verification.checker.revision_order import VIOLATED, OrderViolation, RevisionReport, check_revisions
+from paxoskv.verification.checker.unknown_outcomes import settle
 
 BUDGET_STEPS = 2_000_000
 """The default budget for one key, in steps. A step tries one operation."""
@@ -98,14 +98,14 @@ def judge(operations: Iterable[Operation], budget: int | None = None, progress: 
 def _judge_key(key: bytes, operations: Sequence[Operation], budget: int, claimed: Sequence[Operation]) -> _Judged:
     """Check one key. claimed: the order given by its revisions, if there is one."""
     history = settle(operations)
-    found = wgl.search(history, max(1, budget // DEPTH_FIRST_SHARE))
+    found = depth_first_search.search(history, max(1, budget // DEPTH_FIRST_SHARE))
     if found.linearizable:
         wrong = flaw(operations, found.order)
         assert wrong is None, f"the depth-first search found an invalid order: {wrong}"
         return _Judged(KeyVerdict(key, len(operations), True, found.steps), None)
     if found.linearizable is None and claimed and flaw(operations, claimed) is None:
         return _Judged(KeyVerdict(key, len(operations), True, found.steps), None)
-    swept = configurations.search(history, budget)
+    swept = state_set_search.search(history, budget)
     steps = found.steps + swept.steps
     if swept.linearizable is None and found.linearizable is False:
         return _Judged(KeyVerdict(key, len(operations), False, steps), max(history.required, key=end_of))

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from paxoskv.verification.checker import configurations
+from paxoskv.verification.checker import state_set_search
 from paxoskv.verification.checker.events import APPEND, CAS, GET, INFO, OK, PUT
 from paxoskv.verification.checker.history import Operation
 from paxoskv.verification.checker.model import Held
-from paxoskv.verification.checker.unknowns import LATER, adds_up, product, settle
+from paxoskv.verification.checker.unknown_outcomes import LATER, adds_up, product, settle
 
 FIRST_SIZE = 8
 """The number of most relevant operations that is tried first. It is doubled until they contradict each other."""
@@ -105,7 +105,7 @@ class _Attempts:
         budget = min(ATTEMPT_STEPS, self._steps_left)
         strict = set(numbers)
         weaker = (op if number in strict else weaken(op) for number, op in enumerate(self.operations))
-        judged = configurations.search(settle(op for op in weaker if op is not None), budget)
+        judged = state_set_search.search(settle(op for op in weaker if op is not None), budget)
         self._steps_left = max(0, self._steps_left - judged.steps)
         self.gave_up |= judged.linearizable is None
         return judged.linearizable is False

@@ -14,20 +14,20 @@ Where to start reading: `world` (time) and `run` (one run), which puts these par
 - `plans`: what happens in a run, drawn from its seed.
 - `machines`: processes, network and disks, and the nodes on them.
 - `workloads`: the clients and operators.
-- `faults`: what goes wrong. They act on a `scene`.
+- `faults`: what goes wrong. They act on the `fault_targets`.
 - `checks`: what must hold. They compare the nodes with the state machine in `reference`.
 - `tracing`: traces, the coverage of rare events, diagrams and stories.
 
-`runner` and `worker` run many seeds in several processes.
+`seed_runner` and `seed_worker` run many seeds in several processes.
 """
 
 from __future__ import annotations
 
 from paxoskv.verification.simulator.faults import CATALOGUE
 from paxoskv.verification.simulator.plans.plan import Plan
-from paxoskv.verification.simulator.plans.swarm import draw
+from paxoskv.verification.simulator.plans.random_plans import draw
 from paxoskv.verification.simulator.run import Result, run_plan, run_seed
-from paxoskv.verification.simulator.runner import Totals, run_seeds
-from paxoskv.verification.simulator.tracing.marks import MARKS
+from paxoskv.verification.simulator.seed_runner import Totals, run_seeds
+from paxoskv.verification.simulator.tracing.rare_events import MARKS
 
 __all__ = ["CATALOGUE", "MARKS", "Plan", "Result", "Totals", "draw", "run_plan", "run_seed", "run_seeds"]

@@ -10,41 +10,41 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
+from paxoskv.kv.state_machine import Machine
 from paxoskv.node.config import NodeConfig
 from paxoskv.paxos.ballot import NO_BALLOT, NodeId, Slot, Value
 from paxoskv.paxos.effects import Effects, Note
 from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
 from paxoskv.paxos.replica import Replica
 from paxoskv.storage.journal import Journal
-from paxoskv.verification.simulator.checks.ending import FinalPhase, excesses
+from paxoskv.verification.simulator.checks.client_replies import Judge
 from paxoskv.verification.simulator.checks.expiry import ExpiryCheck
-from paxoskv.verification.simulator.checks.judge import Judge
-from paxoskv.verification.simulator.checks.oracle import Oracle
-from paxoskv.verification.simulator.checks.read_watch import ReadCheck
+from paxoskv.verification.simulator.checks.final_liveness import FinalPhase, excesses
+from paxoskv.verification.simulator.checks.linearizable_reads import ReadCheck
+from paxoskv.verification.simulator.checks.safety_invariants import Oracle
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults import CATALOGUE
 from paxoskv.verification.simulator.machines.cluster import PEER_PORT, Cluster
 from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.node import SimulatedNode, Watcher
 from paxoskv.verification.simulator.plans import knobs
-from paxoskv.verification.simulator.plans.bulk import StableLeaderCheck
+from paxoskv.verification.simulator.plans.large_values import StableLeaderCheck
 from paxoskv.verification.simulator.plans.plan import Plan
 from paxoskv.verification.simulator.plans.quota import QuotaCheck
+from paxoskv.verification.simulator.plans.random_plans import ALL, draw
 from paxoskv.verification.simulator.plans.read_leases import LeaderLeaseCheck
-from paxoskv.verification.simulator.plans.swarm import ALL, draw
 from paxoskv.verification.simulator.reference.model import Model
-from paxoskv.verification.simulator.scene import FaultTargets
 from paxoskv.verification.simulator.tracing import trace
-from paxoskv.verification.simulator.tracing.chronicle import Cuts, EventRecorder
-from paxoskv.verification.simulator.tracing.marks import Marks
-from paxoskv.verification.simulator.tracing.sightings import RareEventDetector
+from paxoskv.verification.simulator.tracing.event_recorder import Cuts, EventRecorder
+from paxoskv.verification.simulator.tracing.rare_event_detection import RareEventDetector
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.tracing.trace import in_words
 from paxoskv.verification.simulator.workloads.client import Program, WorkloadMix
-from paxoskv.verification.simulator.workloads.deploys import Orchestrator
-from paxoskv.verification.simulator.workloads.sessionless import Sessionless
-from paxoskv.verification.simulator.workloads.users import PROGRAM, Users
+from paxoskv.verification.simulator.workloads.restricted_users import PROGRAM, Users
+from paxoskv.verification.simulator.workloads.rolling_deploys import Orchestrator
+from paxoskv.verification.simulator.workloads.sessionless_clients import Sessionless
 from paxoskv.verification.simulator.world import Violation, World
 
 PROGRAM_HOST = 100

@@ -16,8 +16,8 @@ from paxoskv.launcher.process import THIS, Build, Child, NodeProcess, config_tex
 from paxoskv.node.config import NO_HTTP, NodeConfig, load
 from paxoskv.node.runtime.memory import safe_quota
 from paxoskv.storage.journal import Journal
-from paxoskv.verification.testbed.links.disturbance import CLIENTS
 from paxoskv.verification.testbed.links.link import client_context
+from paxoskv.verification.testbed.links.link_faults import CLIENTS
 from paxoskv.verification.testbed.links.network import Addresses, Network
 from paxoskv.verification.testbed.shim.library import Page, Shim
 

@@ -11,12 +11,14 @@ once, and never reports a fault as passed if it could not be injected. Its check
 
 Where to start reading: `run` (the steps of a run).
 
-- Faults: `faults` (the kinds), `nemesis` (timing), `stage` (their targets, and the status of the nodes).
-- Recording: `workload` (clients), `watch_recorder` (watches), `churn` (the writes that may leave a watch behind).
-- Through etcd's API: `etcd_workload`. Through every port, for the fault of memory: `large_answers`, `bystander`.
-- Leases and TTLs: `expiry_workload` (clients), `expiries` (their judge).
-- Locks, elections and queues: `recipes`, `recipe_worker`.
-- Reports of health: `honesty`.
+- Faults: `faults` (the kinds), `nemesis` (timing), `cluster_under_test` (their targets, and the status of the nodes).
+- Recording: `workload` (clients), `watch_recorder` (watches), `write_volume` (the writes that may leave a watch
+  behind).
+- Through etcd's API: `etcd_workload`. Through every port, for the fault of memory: `large_reply_workload`,
+  `lock_holding_client`.
+- Leases and TTLs: `expiry_workload` (clients), `expiry_checks` (their judge).
+- Locks, elections and queues: `recipe_workload`, `recipe_worker`.
+- Reports of health: `status_accuracy`.
 - Results: `verdict`, `report`.
 - `exhaustive` tests every sync and every byte.
 """

@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import count
 
 from paxoskv import Client, LeaseNotFound, PaxoskvError, connect
-from paxoskv.verification.verifier.expiries import ObservedLifetime, Probe
+from paxoskv.verification.verifier.expiry_checks import ObservedLifetime, Probe
 from paxoskv.verification.verifier.workload import CAUSED_BY_FAULTS
 
 TTLS_S = (0.5, 2.0, 8.0)

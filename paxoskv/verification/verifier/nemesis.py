@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from random import Random
 
+from paxoskv.verification.verifier.cluster_under_test import ClusterUnderTest
 from paxoskv.verification.verifier.faults import Fault, Lane, Need
-from paxoskv.verification.verifier.stage import ClusterUnderTest
 
 REST_S = (0.1, 0.8)
 

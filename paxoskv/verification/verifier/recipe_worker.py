@@ -1,7 +1,8 @@
 """A process that uses locks, an election, a job and queues as applications do, and often cancels its own requests.
 
 Its arguments are the endpoints and its name. A line on stdin stops its work, and the end of stdin closes its clients.
-On stdout it notes `ORDER STATE` for each request, in the words of `recipes`. A note survives the death of the process.
+On stdout it notes `ORDER STATE` for each request, in the words of `recipe_workload`. A note survives the death of the
+process.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from paxoskv import (
     ops,
     sync,
 )
-from paxoskv.verification.verifier.recipes import PREFIX, TTL_S
+from paxoskv.verification.verifier.recipe_workload import PREFIX, TTL_S
 
 CONNECT_TIMEOUT_S = 3600.0
 CALL_TIMEOUT_S = 2.0

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from paxoskv.verification.checker import Operation
-from paxoskv.verification.checker.page import counterexample_section
-from paxoskv.verification.checker.revisions import UNDECIDED
+from paxoskv.verification.checker.html_report import counterexample_section
+from paxoskv.verification.checker.revision_order import UNDECIDED
 from paxoskv.verification.report.document import Chart, Legend, Plot, Point, Report, Section, Span, Table, Text
 from paxoskv.verification.report.viewer import render
+from paxoskv.verification.verifier.cluster_under_test import Sample
 from paxoskv.verification.verifier.faults import FAULTS
-from paxoskv.verification.verifier.stage import Sample
 from paxoskv.verification.verifier.verdict import Evidence, Verdict
 
 BUCKETS_MAX = 240

@@ -12,17 +12,17 @@ from typing import TextIO
 from paxoskv import BadRequest, Client, PaxoskvError, connect
 from paxoskv.launcher.process import THIS, Build
 from paxoskv.verification.checker import HistoryWriter
-from paxoskv.verification.testbed.builds import NEXT
 from paxoskv.verification.testbed.cluster import Cluster
+from paxoskv.verification.testbed.node_versions import NEXT
 from paxoskv.verification.testbed.shim.library import prepare
+from paxoskv.verification.verifier.cluster_under_test import ClusterUnderTest, Observer
 from paxoskv.verification.verifier.etcd_workload import EtcdWatch, EtcdWorkload
 from paxoskv.verification.verifier.expiry_workload import ExpiryWorkload
 from paxoskv.verification.verifier.faults import Fault
 from paxoskv.verification.verifier.faults.base import in_background
-from paxoskv.verification.verifier.honesty import StatusAccuracyCheck
 from paxoskv.verification.verifier.nemesis import Nemesis, mend, unavailable
-from paxoskv.verification.verifier.recipes import RecipeWorkers
-from paxoskv.verification.verifier.stage import ClusterUnderTest, Observer
+from paxoskv.verification.verifier.recipe_workload import RecipeWorkers
+from paxoskv.verification.verifier.status_accuracy import StatusAccuracyCheck
 from paxoskv.verification.verifier.verdict import Counter, Evidence, Final
 from paxoskv.verification.verifier.watch_recorder import WatchRecorder, last_changes
 from paxoskv.verification.verifier.workload import CONNECT_TIMEOUT_S, Workload

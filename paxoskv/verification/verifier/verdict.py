@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from paxoskv.verification.checker import Operation, Verdict as HistoryVerdict, judge
-from paxoskv.verification.checker.unknowns import product
-from paxoskv.verification.verifier.expiries import STOPPING_TIME, ObservedLifetime, Period, Skew, wrong_expiries
+from paxoskv.verification.checker.unknown_outcomes import product
+from paxoskv.verification.verifier.cluster_under_test import Sample
+from paxoskv.verification.verifier.expiry_checks import STOPPING_TIME, ObservedLifetime, Period, Skew, wrong_expiries
 from paxoskv.verification.verifier.nemesis import Injection
-from paxoskv.verification.verifier.stage import Sample
 from paxoskv.verification.verifier.watch_recorder import WatchEvent, unseen
 from paxoskv.verification.verifier.workload import counter_number
 

@@ -15,17 +15,17 @@ from pathlib import Path
 import pytest
 
 from paxoskv import testing
-from paxoskv.backup.founding import GAP, found_node
 from paxoskv.backup.reader import open_backup
+from paxoskv.backup.restore import GAP, found_node
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.process.offline import identity_of
-from paxoskv.node.process.rescue import rescue
+from paxoskv.node.process.disaster_recovery import rescue
+from paxoskv.node.process.offline_inspection import identity_of
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.effects import SavePromise
-from paxoskv.storage import sectors
+from paxoskv.storage import bad_sectors
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
+from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from tests.backup.making import machine_of, sent, write
 from tests.cli.conftest import Call
 
@@ -251,7 +251,7 @@ async def test_recover_warns_of_missing_slots_if_the_end_of_the_log_is_unreadabl
             raise OSError(errno.EIO, "Input/output error")
         return read(fd, size, at)
 
-    monkeypatch.setattr(sectors.os, "pread", pread)
+    monkeypatch.setattr(bad_sectors.os, "pread", pread)
     rescued = await rescue(crashed, lambda node: None)
     assert rescued.machine.applied_slot > 0
     assert "perhaps the latest slots, since" in rescued.missing

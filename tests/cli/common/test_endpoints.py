@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.cli.local import layout
+from paxoskv.cli.local import directory_layout
 from paxoskv.client_config.choices import DEFAULT_DIRECTORY, FILE_NAME
 from tests.cli.conftest import Call
 from tests.support import PortLease
@@ -30,7 +30,7 @@ def asked(call: Call, *arguments: str) -> list[str]:
 def test_all_nodes_of_the_cluster_in_this_directory_are_asked(call: Call, directory: Path, ports: PortLease) -> None:
     base = ports.base(5)
     directory.mkdir()
-    layout.found(layout.plan(directory, 5, base))
+    directory_layout.found(directory_layout.plan(directory, 5, base))
     assert asked(call) == [f"127.0.0.1:{base + node}" for node in range(1, 6)]
     assert asked(call, "--endpoints", "127.0.0.1:1") == ["127.0.0.1:1"]
 

@@ -14,7 +14,7 @@ import pytest
 
 from paxoskv.cli.common import output
 from paxoskv.cli.common.options import make_input_wait
-from paxoskv.cli.data import holder_commands
+from paxoskv.cli.data import lock_holders
 from tests.cli.conftest import PATIENCE_S, Shell
 from tests.support import eventually
 
@@ -108,10 +108,10 @@ def test_a_question_waits_for_its_answer(monkeypatch: pytest.MonkeyPatch, typed:
         monkeypatch.setattr(sys, "stdin", stream)
         make_input_wait()
         if is_freed:
-            holder_commands._confirm(b"db", [])
+            lock_holders._confirm(b"db", [])
         else:
-            with pytest.raises(holder_commands.Failure, match="nothing was freed"):
-                holder_commands._confirm(b"db", [])
+            with pytest.raises(lock_holders.Failure, match="nothing was freed"):
+                lock_holders._confirm(b"db", [])
 
 
 @pytest.mark.parametrize("words", [["lock", "db"], ["elect", "db", "me"]])

@@ -9,7 +9,7 @@ from hypothesis import given, strategies as st
 
 from paxoskv.cli.app import COMMANDS, root
 from paxoskv.cli.common.options import Seconds
-from paxoskv.cli.data.txn.text import parse
+from paxoskv.cli.data.txn.text_parser import parse
 from paxoskv.internal.durations import parse_seconds
 from paxoskv.node.config import ConfigError, given as given_settings, settings
 

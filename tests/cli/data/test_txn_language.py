@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from paxoskv.cli.data.txn import document, text
-from paxoskv.cli.data.txn.fields import Plan
+from paxoskv.cli.data.txn import json_parser, text_parser
+from paxoskv.cli.data.txn.operation_syntax import Plan
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.kv import operations
@@ -87,35 +87,35 @@ OPERATIONS: list[tuple[str, operations.Operation]] = [
 
 @pytest.mark.parametrize(("line", "compare"), COMPARES, ids=[line for line, _ in COMPARES])
 def test_a_compare(line: str, compare: operations.Compare) -> None:
-    assert sent(text.parse(line.encode())) == [[compare], [], []]
+    assert sent(text_parser.parse(line.encode())) == [[compare], [], []]
 
 
 @pytest.mark.parametrize(("line", "operation"), OPERATIONS, ids=[line for line, _ in OPERATIONS])
 def test_an_operation(line: str, operation: operations.Operation) -> None:
-    assert sent(text.parse(f"then\n{line}\n".encode())) == [[], [operation], []]
+    assert sent(text_parser.parse(f"then\n{line}\n".encode())) == [[], [operation], []]
 
 
 def test_digits_after_a_zero_byte_are_octal_only_in_a_file_for_etcdctl() -> None:
-    assert sent(text.parse(b'then\nput k "a\\012"'))[1] == [operations.put(b"k", b"a\x0012")]
-    assert sent(text.parse(b'\nput k "a\\012"'))[1] == [operations.put(b"k", b"a\n")]
+    assert sent(text_parser.parse(b'then\nput k "a\\012"'))[1] == [operations.put(b"k", b"a\x0012")]
+    assert sent(text_parser.parse(b'\nput k "a\\012"'))[1] == [operations.put(b"k", b"a\n")]
 
 
 @pytest.mark.parametrize(
     "ours", ["absent(a)\n", "version(a) = 0\n", "\nincr a", "\nput a b --ttl 5", '\nput a "b\\089"', "then"]
 )
 def test_a_file_that_etcdctl_would_refuse_is_read_as_our_own(ours: str) -> None:
-    plan = text.parse(f'{ours}\nput k "a\\012"\nput k"v w"'.encode())
+    plan = text_parser.parse(f'{ours}\nput k "a\\012"\nput k"v w"'.encode())
     assert sent(plan)[1][-2:] == [operations.put(b"k", b"a\x0012"), operations.put(b"k", b"v w")]
 
 
 def test_a_word_may_end_with_a_quote_in_a_file_for_etcdctl() -> None:
-    assert sent(text.parse(b'ver("k") = "0"\n\nput k a="b"'))[1] == [operations.put(b"k", b'a="b"')]
+    assert sent(text_parser.parse(b'ver("k") = "0"\n\nput k a="b"'))[1] == [operations.put(b"k", b'a="b"')]
 
 
 def test_headings_and_empty_lines_end_sections_alike() -> None:
-    headed = text.parse(b"if:\n\n  version(a) = 0\n\n# none\nthen\n  put a 1\n  put b 1\nelse\n\n  get a\n")
-    spaced = text.parse(b'ver("a") = "0"\n\nput a 1\nput b 1\n\nget a\n\n')
-    prompted = text.parse(
+    headed = text_parser.parse(b"if:\n\n  version(a) = 0\n\n# none\nthen\n  put a 1\n  put b 1\nelse\n\n  get a\n")
+    spaced = text_parser.parse(b'ver("a") = "0"\n\nput a 1\nput b 1\n\nget a\n\n')
+    prompted = text_parser.parse(
         b'compares:\nver("a") = "0"\n\nsuccess requests (get, put, del):\nput a 1\nput b 1\n\n'
         b"failure requests (get, put, del):\nget a\n"
     )
@@ -165,7 +165,7 @@ WRONG_LINES = [
 @pytest.mark.parametrize(("given", "message"), WRONG_LINES, ids=[line for line, _ in WRONG_LINES])
 def test_a_wrong_line_is_named(given: str, message: str) -> None:
     with pytest.raises(BadRequest) as error:
-        text.parse(given.encode())
+        text_parser.parse(given.encode())
     assert message in str(error.value)
 
 
@@ -174,31 +174,31 @@ def test_any_line_has_words_or_an_explanation(line: bytes) -> None:
     """H1: input from anywhere is understood or refused, never a bug."""
     for punctuated in (False, True):
         try:
-            text.split(line, punctuated=punctuated)
+            text_parser.split(line, punctuated=punctuated)
         except BadRequest as error:
             assert str(error)  # noqa: PT017 - the other outcome
 
 
 _PIECES = ["put", "get", "del", "delete", "range", "value(", ")", "=", "k", '""', '"', "#", "#k", "--", '"\\u']
 _PIECES += ["--end", "--end=", "--limit=1", '--lease="x"']
-_PIECES += [f"--{name}" for options in text.OPTIONS.values() for name in options]
+_PIECES += [f"--{name}" for options in text_parser.OPTIONS.values() for name in options]
 
 
 @given(st.sampled_from(["if", "then"]), st.lists(st.sampled_from(_PIECES), max_size=5))
 @settings(max_examples=500)
 def test_any_words_are_a_plan_or_are_refused(heading: str, words: list[str]) -> None:
     with suppress(BadRequest):
-        assert sum(map(len, sent(text.parse(f"{heading}\n{' '.join(words)}".encode())))) <= 1
+        assert sum(map(len, sent(text_parser.parse(f"{heading}\n{' '.join(words)}".encode())))) <= 1
 
 
 @given(st.binary())
 def test_any_bytes_can_be_quoted(data: bytes) -> None:
     quoted = b'"' + b"".join(b"\\x%02x" % byte for byte in data) + b'"'
-    assert text.split(quoted) == [text.Word(data, True)]
+    assert text_parser.split(quoted) == [text_parser.Word(data, True)]
 
 
 def test_a_document_says_the_same_as_a_text() -> None:
-    lines = text.parse(
+    lines = text_parser.parse(
         b"version(k)=0\nabsent(p --prefix)\n\nput k v --previous\n\nrange a --end c --keys-only\nincr n 2\n"
     )
     given = {
@@ -209,12 +209,12 @@ def test_a_document_says_the_same_as_a_text() -> None:
         "then": [{"op": "put", "key_base64": "aw==", "value": "v", "previous": True}],
         "else": [{"op": "range", "start": "a", "end": "c", "keys_only": True}, {"op": "incr", "key": "n", "by": 2}],
     }
-    assert sent(document.parse(json.dumps(given).encode())) == sent(lines)
+    assert sent(json_parser.parse(json.dumps(given).encode())) == sent(lines)
 
 
 def test_a_document_may_nest() -> None:
     inner = {"compare": [{"target": "value", "key": "k", "relation": "=", "operand": "v"}], "then": []}
-    (step,) = document.parse(json.dumps({"then": [{"op": "txn", **inner}]}).encode()).then
+    (step,) = json_parser.parse(json.dumps({"then": [{"op": "txn", **inner}]}).encode()).then
     assert step.op == "txn"
     assert step.plan is not None
     assert sent(step.plan)[0] == [operations.compare(operations.VALUE, operations.EQUAL, b"k", b"v")]
@@ -255,5 +255,5 @@ WRONG_DOCUMENTS: list[tuple[str, str]] = [
 @pytest.mark.parametrize(("given", "message"), WRONG_DOCUMENTS, ids=[given[:60] for given, _ in WRONG_DOCUMENTS])
 def test_a_wrong_document_is_explained(given: str, message: str) -> None:
     with pytest.raises(BadRequest) as error:
-        document.parse(given.encode())
+        json_parser.parse(given.encode())
     assert message in str(error.value)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from paxoskv.cli.diagnose.status import text_of
-from paxoskv.cli.local.layout import plan
+from paxoskv.cli.local.directory_layout import plan
 from paxoskv.cli.local.processes import with_processes
-from paxoskv.client.admin.survey import FIELDS, Survey
-from paxoskv.storage.directory import quarantine
+from paxoskv.client.admin.cluster_status import FIELDS, Survey
+from paxoskv.storage.data_directory import quarantine
 
 
 def test_the_status_of_a_local_cluster_names_quarantine_and_reason(tmp_path: Path) -> None:

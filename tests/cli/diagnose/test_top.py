@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from paxoskv.cli.diagnose.top import lines
-from paxoskv.client.admin.survey import Survey
+from paxoskv.client.admin.cluster_status import Survey
 from tests.cli.conftest import Shell
 from tests.cli.statuses import play
 from tests.client.admin.rows import answering, gone

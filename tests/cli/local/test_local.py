@@ -13,11 +13,11 @@ import pytest
 
 from paxoskv.cli.common.failures import UNAVAILABLE, USAGE, Failure
 from paxoskv.cli.local import processes
-from paxoskv.cli.local.layout import Layout, plan, read
+from paxoskv.cli.local.directory_layout import Layout, plan, read
 from paxoskv.cli.local.processes import Started
 from paxoskv.cli.local.startup import create, http_address, ignored, prepare
-from paxoskv.client.admin import survey
-from paxoskv.client.admin.survey import Survey
+from paxoskv.client.admin import cluster_status
+from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.config import NO_HTTP
 from paxoskv.node.runtime import ports
@@ -152,7 +152,7 @@ async def test_nodes_that_load_their_journals_are_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], wait: Any
 ) -> None:
     nodes = Nodes(tmp_path / "log", [line("loading the journal", slot) for slot in range(100, 600, 100)])
-    monkeypatch.setattr(survey, "ask", nodes.ask)
+    monkeypatch.setattr(cluster_status, "ask", nodes.ask)
     await wait(plan(tmp_path, 1, 7300), nodes.started)
     assert "node 1 is loading the journal replayed=300 of=600" in capsys.readouterr().err
 
@@ -162,7 +162,7 @@ async def test_nodes_that_make_no_progress_are_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wait: Any
 ) -> None:
     nodes = Nodes(tmp_path / "log", [line("something else", slot) for slot in range(100)])
-    monkeypatch.setattr(survey, "ask", nodes.ask)
+    monkeypatch.setattr(cluster_status, "ask", nodes.ask)
     with pytest.raises(Failure, match=r"no leader within|does not answer") as raised:
         await wait(plan(tmp_path, 1, 7300), nodes.started)
     assert raised.value.code == UNAVAILABLE

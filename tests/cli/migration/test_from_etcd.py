@@ -14,9 +14,9 @@ from paxoskv.cli.app import run
 from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.migration.from_etcd import mirror as mirroring
+from paxoskv.cli.migration.from_etcd.etcd_reader import OutOfStep, Source
 from paxoskv.cli.migration.from_etcd.mirror import Leases, Mirror
-from paxoskv.cli.migration.from_etcd.plan import KeyWrite, batches, differences
-from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
+from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite, batches, differences
 from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
 

@@ -9,7 +9,7 @@ import click
 import pytest
 
 from paxoskv.cli.app import root, run
-from paxoskv.cli.verification.check import check_command
+from paxoskv.cli.verification.check_history import check_command
 
 
 def helps(command):

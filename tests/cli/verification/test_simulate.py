@@ -17,10 +17,10 @@ import pytest
 
 from paxoskv.cli import app
 from paxoskv.cli.verification import simulate
-from paxoskv.kv.sessions import Session
+from paxoskv.kv.state.sessions import Session
 from paxoskv.verification.simulator import CATALOGUE, MARKS, draw, run_seed
-from paxoskv.verification.simulator.plans import swarm
-from paxoskv.verification.simulator.plans.saved import read_plan
+from paxoskv.verification.simulator.plans import random_plans
+from paxoskv.verification.simulator.plans.plan_files import read_plan
 from tests.support import eventually, processes_with
 
 KINDS = "reset,kill"
@@ -53,7 +53,7 @@ def document(capsys: pytest.CaptureFixture[str]) -> dict[str, Any]:
 @pytest.fixture(autouse=True)
 def short_work(monkeypatch: pytest.MonkeyPatch) -> None:
     """Long runs and long shrinking would test nothing more about the command."""
-    monkeypatch.setattr(swarm, "SAFETY_S", (1.0,))
+    monkeypatch.setattr(random_plans, "SAFETY_S", (1.0,))
     monkeypatch.setattr(simulate, "SHRINKING_RUNS_MAX", 6)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.client.admin.survey import REFUSED, answered, silent
+from paxoskv.client.admin.cluster_status import REFUSED, answered, silent
 
 LEADER = 1
 

@@ -11,8 +11,8 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv import client
-from paxoskv.client.admin import survey
-from paxoskv.client.admin.advice import problems
+from paxoskv.client.admin import cluster_status
+from paxoskv.client.admin.diagnosis import problems
 from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import dialling
 from paxoskv.web.node_view import Members
@@ -79,7 +79,7 @@ def name_all(names, trio, delays_s, dead=()):
 @pytest.mark.parametrize("listed", [1, 3])
 @pytest.mark.parametrize("delays_s", [(5, 5, 5), (0, 5, 20), (20, 0, 0.99)])
 async def test_a_lookup_may_take_the_whole_timeout(names, trio, delays_s, listed, patience_s):
-    found = await survey.ask_all(name_all(names, trio, delays_s)[:listed], 30.0, patience_s=patience_s)
+    found = await cluster_status.ask_all(name_all(names, trio, delays_s)[:listed], 30.0, patience_s=patience_s)
     assert [row["error"] for row in found.rows] == [None] * 3
 
 
@@ -87,8 +87,8 @@ async def test_a_lookup_may_take_the_whole_timeout(names, trio, delays_s, listed
 async def test_the_lookup_of_a_dead_node_is_not_awaited(names, trio, listed):
     clock = asyncio.get_running_loop().time
     began_s = clock()
-    found = await survey.ask_all(name_all(names, trio, (0, 0, NEVER_S), dead=[3])[:listed], 30.0)
-    assert clock() - began_s == pytest.approx(survey.ASK_TIMEOUT_S_MAX, abs=0.1)
+    found = await cluster_status.ask_all(name_all(names, trio, (0, 0, NEVER_S), dead=[3])[:listed], 30.0)
+    assert clock() - began_s == pytest.approx(cluster_status.ASK_TIMEOUT_S_MAX, abs=0.1)
     assert found.rows[2]["error"].endswith("the name server is slow")
 
 
@@ -99,14 +99,14 @@ async def test_an_alias_is_not_awaited_if_a_dead_node_explains_it(names, trio, d
     names.addresses["alias.test"], names.delays_s["alias.test"] = [LOOPBACK], delay_s
     clock = asyncio.get_running_loop().time
     began_s = clock()
-    await survey.ask_all([first, third.replace("kv3", "alias")], 30.0)
+    await cluster_status.ask_all([first, third.replace("kv3", "alias")], 30.0)
     assert clock() - began_s == pytest.approx(took_s, abs=0.1)
 
 
 async def test_the_time_of_a_lookup_is_no_error_of_the_clock(names, node, monkeypatch):
-    monkeypatch.setattr(survey.time, "time", lambda: 100.0)
+    monkeypatch.setattr(cluster_status.time, "time", lambda: 100.0)
     node.always["status"] = reports(time_s=100.0)
-    row = await survey.ask_one(names.endpoint(node, 5), 30.0, None)
+    row = await cluster_status.ask_one(names.endpoint(node, 5), 30.0, None)
     assert row["clock_ahead_s"] == pytest.approx(0, abs=0.1)
 
 
@@ -157,7 +157,7 @@ async def test_a_client_blames_the_name_server_until_it_has_answered(names, node
 
 
 async def test_doctor_blames_the_name_server_and_not_the_nodes(names, node):
-    found = await survey.ask_all([names.endpoint(node, NEVER_S), "unknown.test:1"], 3.0)
+    found = await cluster_status.ask_all([names.endpoint(node, NEVER_S), "unknown.test:1"], 3.0)
     assert "the lookup of its host name failed: unknown name" in found.rows[1]["error"]
     remedies = [problem.remedy for problem in problems(found)]
     assert len(remedies) == 3

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from paxoskv.client.admin import survey
-from paxoskv.client.admin.advice import Problem, problems
-from paxoskv.client.admin.survey import REFUSED, Survey, answered, silent
-from paxoskv.node.members.tolerance import failure_tolerance, gaps
+from paxoskv.client.admin import cluster_status
+from paxoskv.client.admin.cluster_status import REFUSED, Survey, answered, silent
+from paxoskv.client.admin.diagnosis import Problem, problems
+from paxoskv.node.members.fault_tolerance import failure_tolerance, gaps
 from paxoskv.paxos.quorum import Quorums
 
 WELL, DEAD, CUT_OFF, FULL = "well", "dead", "cut off", "full disk"
@@ -111,6 +111,6 @@ def ask(world: World, endpoints: Iterable[str], monkeypatch: pytest.MonkeyPatch)
     async def ask_one(where: str, *_: object) -> dict[str, Any]:
         return world.answer(where)
 
-    monkeypatch.setattr(survey, "ask_one", ask_one)
-    picture = asyncio.run(survey.ask_all(list(endpoints), 1.0))
+    monkeypatch.setattr(cluster_status, "ask_one", ask_one)
+    picture = asyncio.run(cluster_status.ask_all(list(endpoints), 1.0))
     return picture, problems(picture)

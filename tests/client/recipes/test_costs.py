@@ -6,7 +6,7 @@ import random
 import pytest
 
 from paxoskv.client import RateLimiter, ops
-from paxoskv.client.recipes import periods
+from paxoskv.client.recipes import clock_periods
 from paxoskv.errors import BadRequest
 from tests.client.fake import apply_and_drop
 
@@ -15,7 +15,7 @@ HOUR_S = 3600.0
 
 @pytest.fixture(autouse=True)
 def _one_period(monkeypatch):
-    monkeypatch.setattr(periods.time, "time", lambda: 1000 * HOUR_S)
+    monkeypatch.setattr(clock_periods.time, "time", lambda: 1000 * HOUR_S)
 
 
 async def test_a_hit_takes_all_of_its_cost_or_nothing(node, kv):

@@ -10,11 +10,11 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Lock, Queue, RWLock, Semaphore, ops
-from paxoskv.client.recipes.line import NEAR_MAX
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.retry import asking
+from paxoskv.client.recipes.wait_queue import NEAR_MAX
 from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, OutcomeUnknown, Unavailable
-from paxoskv.kv.lines import count_holders
+from paxoskv.kv.wait_queues import count_holders
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold, refuse
 from tests.support import Clock, eventually

@@ -18,8 +18,8 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client.admin.jobs import change_job
-from paxoskv.client.recipes import periods, timetable
-from paxoskv.client.recipes.schedules import to_schedule
+from paxoskv.client.recipes import clock_periods, timetable
+from paxoskv.client.recipes.job_schedules import to_schedule
 from paxoskv.kv.job_reports import StoredJob
 from paxoskv.kv.jobs import parse_record
 from tests import virtual_time
@@ -167,7 +167,7 @@ async def test_each_period_is_done_once_or_repeated_for_a_recorded_reason_or_rep
     world = World(node, kv.with_timeout(60), seed)
     caplog.set_level(logging.CRITICAL, "paxoskv")
     monkeypatch.setattr(virtual_time, "IDLE_S_MAX", 1e6)
-    monkeypatch.setattr(periods, "now_s", world.now_s)
+    monkeypatch.setattr(clock_periods, "now_s", world.now_s)
     monkeypatch.setattr(timetable, "Random", lambda: Random(world.random.random()))
     await world.start()
     await asyncio.sleep(1)
@@ -213,7 +213,7 @@ async def run_by(way, job, kv):
 @pytest.mark.parametrize("way", ["run", "block", "schedule", "0.4.0", "0.5.0"])
 async def test_a_healthy_job_raises_no_alarm_until_it_stops(node, kv, monkeypatch, way, kind):
     world = World(node, kv, 1)
-    monkeypatch.setattr(periods, "now_s", world.now_s)
+    monkeypatch.setattr(clock_periods, "now_s", world.now_s)
     job = client.PeriodicJob(kv, "name", **SCHEDULES[kind])
     for number in range(12):
         period = job._schedule.after(job._schedule.at(world.now_s()))
@@ -229,7 +229,7 @@ async def test_a_healthy_job_raises_no_alarm_until_it_stops(node, kv, monkeypatc
 
 
 async def test_a_job_that_cron_starts_at_its_times_is_overdue_after_a_minute(kv, monkeypatch):
-    monkeypatch.setattr(periods, "now_s", lambda: 86_401.0)
+    monkeypatch.setattr(clock_periods, "now_s", lambda: 86_401.0)
     await client.PeriodicJob(kv, "name", cron="@daily").run(list)
     assert await states(kv, 2 * 86_400 + 61) == ["overdue"]
 
@@ -243,6 +243,6 @@ async def test_a_pause_survives_a_changed_schedule(kv, kind):
     assert not await job.run(list)
     await run_by("schedule", job, kv)
     await change_job(kv, b"name", "forget", "every 60 s")
-    assert await states(kv, periods.now_s()) == ["paused"]
+    assert await states(kv, clock_periods.now_s()) == ["paused"]
     await change_job(kv, b"name", "resume")
     assert await job.run(list)

@@ -9,7 +9,7 @@ import pytest
 
 from paxoskv import InvalidValue, JobRun, LeaseLost, PeriodicJob
 from paxoskv.client.recipes.job_records import STARTS_KEPT, Records
-from paxoskv.client.recipes.schedules import to_schedule
+from paxoskv.client.recipes.job_schedules import to_schedule
 from paxoskv.kv.job_runs import RECORD_BYTES_MAX, parse_run
 from paxoskv.kv.jobs import parse_record
 

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv import GuardFailed, InvalidValue, LeaseLost, NotHeld, PeriodicJob, client, sync
-from paxoskv.client.recipes import periods
+from paxoskv.client.recipes import clock_periods
 from tests.client.fake import hold, serve
 from tests.support import Clock, eventually
 
@@ -31,7 +31,7 @@ def clock(monkeypatch):
     """The clock of all hosts, at 00:10 UTC."""
     clock = Clock()
     clock.now_s = 20_000 * DAY_S + 600
-    monkeypatch.setattr(periods.time, "time", clock)
+    monkeypatch.setattr(clock_periods.time, "time", clock)
     return clock
 
 

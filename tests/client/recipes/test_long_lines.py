@@ -6,8 +6,9 @@ from random import Random
 import pytest
 
 from paxoskv import Lock, RWLock, Semaphore, ops
-from paxoskv.client.recipes.waiters import waiters_now
-from paxoskv.kv import line_orders, lines
+from paxoskv.client.recipes.lock_waiters import waiters_now
+from paxoskv.kv import wait_queues
+from paxoskv.kv.state import wait_queue_index
 from tests.kv.driver import Driver
 
 WAITERS = 150
@@ -24,8 +25,8 @@ WAITERS = 150
 )
 async def test_a_waiter_reads_few_keys_and_the_line_is_sorted_once(node, kv, monkeypatch, make, most):
     inside, counts, sortings = set(), [], []
-    real = line_orders.SortedList
-    monkeypatch.setattr(line_orders, "SortedList", lambda keys: sortings.append(1) or real(keys))
+    real = wait_queue_index.SortedList
+    monkeypatch.setattr(wait_queue_index, "SortedList", lambda keys: sortings.append(1) or real(keys))
 
     async def visit(at):
         async with make(kv, at):
@@ -45,7 +46,7 @@ async def test_a_waiter_reads_few_keys_and_the_line_is_sorted_once(node, kv, mon
     [(b"n/.lock/", [b""]), (b"n/.rwlock/", [b".r"] * 20 + [b".w"]), (b"n/.semaphore/", [b".30"] * 20 + [b".12"])],
 )
 async def test_a_part_of_a_line_blocks_a_waiter_exactly_if_the_whole_does(kv, monkeypatch, directory, endings, seed):
-    monkeypatch.setattr(lines, "AHEAD_MAX", 3)
+    monkeypatch.setattr(wait_queues, "AHEAD_MAX", 3)
     rng, line = Random(seed), {}
     for _ in range(150):
         key = b"%b%x%b" % (directory, rng.getrandbits(48), rng.choice(endings))
@@ -57,14 +58,16 @@ async def test_a_part_of_a_line_blocks_a_waiter_exactly_if_the_whole_does(kv, mo
             waiter = rng.choice(list(line))
             whole = [other for other in line if line[other] < line[waiter]]
             *part, last = [entry.key for entry in (await waiters_now(kv, directory, token=line[waiter])).entries]
-            assert (last, part[-lines.NEAR_MAX - 1 :]) == (waiter, whole[-lines.NEAR_MAX - 1 :])
-            assert bool(lines.blockers(directory, part, waiter)) == bool(lines.blockers(directory, whole, waiter))
+            assert (last, part[-wait_queues.NEAR_MAX - 1 :]) == (waiter, whole[-wait_queues.NEAR_MAX - 1 :])
+            assert bool(wait_queues.blockers(directory, part, waiter)) == bool(
+                wait_queues.blockers(directory, whole, waiter)
+            )
 
 
 def test_the_order_that_was_used_longest_ago_makes_room(monkeypatch):
-    monkeypatch.setattr(lines, "AHEAD_MAX", 2)
-    monkeypatch.setattr(line_orders, "KEYS_MAX", 6)
-    kv, orders = Driver(), line_orders.WaitQueueIndex()
+    monkeypatch.setattr(wait_queues, "AHEAD_MAX", 2)
+    monkeypatch.setattr(wait_queue_index, "KEYS_MAX", 6)
+    kv, orders = Driver(), wait_queue_index.WaitQueueIndex()
     for directory in (b"a/.lock/", b"b/.lock/", b"a/.lock/", b"c/.lock/"):
         for name in (b"1", b"2", b"3"):
             kv.put(directory + name, b"")
@@ -73,8 +76,8 @@ def test_the_order_that_was_used_longest_ago_makes_room(monkeypatch):
 
 
 def test_a_line_is_sorted_again_if_its_changes_have_left_the_history(monkeypatch):
-    monkeypatch.setattr(lines, "AHEAD_MAX", 2)
-    kv, orders = Driver(), line_orders.WaitQueueIndex()
+    monkeypatch.setattr(wait_queues, "AHEAD_MAX", 2)
+    kv, orders = Driver(), wait_queue_index.WaitQueueIndex()
     for number in range(5):
         kv.put(b"a/.lock/%d" % number, b"")
         kv.machine.store.history.restart(kv.machine.revision)

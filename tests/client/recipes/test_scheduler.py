@@ -24,9 +24,9 @@ from paxoskv import (
     sync,
 )
 from paxoskv.client import Scheduler
-from paxoskv.client.recipes import periods
+from paxoskv.client.recipes import clock_periods
+from paxoskv.client.recipes.job_decisions import VANISHED
 from paxoskv.client.recipes.job_records import Records
-from paxoskv.client.recipes.rounds import VANISHED
 from paxoskv.kv import jobs
 from tests.support import eventually
 from tests.virtual_time import in_thread
@@ -63,7 +63,7 @@ async def record_of(kv):
 
 async def state_of(kv):
     tokens = [entry.created async for entry in kv.scan("name/.job/")]
-    return (await record_of(kv)).state(min(tokens, default=None), periods.now_s())
+    return (await record_of(kv)).state(min(tokens, default=None), clock_periods.now_s())
 
 
 async def change(kv, transition):
@@ -74,7 +74,7 @@ async def change(kv, transition):
 
 async def test_replicas_share_three_attempts_and_their_pauses_until_a_person_asks_again(kv, replica, due, caplog):
     async def work():
-        times_s.append(periods.now_s())
+        times_s.append(clock_periods.now_s())
         raise KeyError
 
     times_s = []
@@ -101,7 +101,7 @@ async def test_a_run_takes_few_writes_and_an_idle_job_asks_nothing(node, replica
 
     for _ in range(16):
         await replica(partial(asyncio.sleep, work_s), cron="* * * * *")
-    await asyncio.sleep(80 - periods.now_s() % 60)
+    await asyncio.sleep(80 - clock_periods.now_s() % 60)
     before = counts()
     await asyncio.sleep(30)
     assert counts() == before
@@ -365,7 +365,7 @@ async def test_a_vanished_attempt_does_not_hide_the_later_run_of_an_earlier_rele
     first = await replica(asyncio.Event().wait)
     await asyncio.sleep(1)
     await first._kv._parts.close()
-    later = (await record_of(kv)).attempt.run._replace(started_s=periods.now_s())
+    later = (await record_of(kv)).attempt.run._replace(started_s=clock_periods.now_s())
     await kv.txn(then=(await due._read()).success(due._schedule, due._schedule.numbered(due.period), later))
     await replica(list)
     await asyncio.sleep(10)
@@ -461,7 +461,7 @@ async def test_a_failure_during_an_outage_is_recorded_afterwards(node, replica, 
 
 async def test_a_pause_after_a_failure_ends_although_the_wall_clock_stands_still(replica, due, monkeypatch):
     runs = []
-    monkeypatch.setattr(periods, "now_s", partial(float, periods.now_s()))
+    monkeypatch.setattr(clock_periods, "now_s", partial(float, clock_periods.now_s()))
     await replica(lambda: runs.append(1) or 1 / 0, retry_delay_s=10)
     await asyncio.sleep(15)
     assert len(runs) == 2

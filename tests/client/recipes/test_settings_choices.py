@@ -4,9 +4,9 @@ import dataclasses
 
 import pytest
 
-from paxoskv.client.recipes.settings import changes
-from paxoskv.client.recipes.settings.changes import Stored
+from paxoskv.client.recipes.settings import last_valid_values
 from paxoskv.client.recipes.settings.fields import Fields, Invalid
+from paxoskv.client.recipes.settings.last_valid_values import Stored
 
 
 @dataclasses.dataclass
@@ -29,12 +29,12 @@ FIELDS = Fields(Config)
 def replayed(history):
     """Return the choice of a running replica and the keys after `low=2,high=3 low=`, which are two revisions."""
     stored = Stored({}, {}, 0)
-    choice = changes.valid(FIELDS, stored)
+    choice = last_valid_values.valid(FIELDS, stored)
     for revision, text in enumerate(history.split(), start=1):
         writes = {key: value.encode() or None for key, value in (write.split("=") for write in text.split(","))}
-        values = changes.with_writes(stored.values, writes)
+        values = last_valid_values.with_writes(stored.values, writes)
         stored = Stored(values, {key: revision if key in writes else stored.modified[key] for key in values}, revision)
-        choice = changes.advance(FIELDS, choice, stored)
+        choice = last_valid_values.advance(FIELDS, choice, stored)
     return choice, stored
 
 
@@ -87,9 +87,9 @@ def test_a_new_replica_leaves_out_only_the_keys_that_are_surely_at_fault(history
     _, stored = replayed(history)
     if settings is None:
         with pytest.raises(Invalid):
-            changes.begin(FIELDS, stored, held)
+            last_valid_values.begin(FIELDS, stored, held)
     else:
-        choice = changes.begin(FIELDS, stored, held)
+        choice = last_valid_values.begin(FIELDS, stored, held)
         assert (choice.settings, choice.held, {fault.key for fault in choice.faults}) == (
             settings,
             left_out,
@@ -98,8 +98,10 @@ def test_a_new_replica_leaves_out_only_the_keys_that_are_surely_at_fault(history
 
 
 def test_an_update_without_a_replica_passes_a_bad_value_but_no_contradiction():
-    assert changes.update(FIELDS, None, replayed("low=x high=5")[1], {"name": "a"})[1] == Config(high=5, name="a")
+    assert last_valid_values.update(FIELDS, None, replayed("low=x high=5")[1], {"name": "a"})[1] == Config(
+        high=5, name="a"
+    )
     _, contradicting = replayed("low=8,high=5")
-    assert changes.update(FIELDS, None, contradicting, {"high": 9}) == ({"high": b"9"}, Config(low=8, high=9))
+    assert last_valid_values.update(FIELDS, None, contradicting, {"high": 9}) == ({"high": b"9"}, Config(low=8, high=9))
     with pytest.raises(Invalid, match="wrong"):
-        changes.update(FIELDS, None, contradicting, {"name": "a"})
+        last_valid_values.update(FIELDS, None, contradicting, {"name": "a"})

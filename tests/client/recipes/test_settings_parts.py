@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings as budget, strategies as st
 
 from paxoskv import client
-from paxoskv.client.recipes.settings import changes
+from paxoskv.client.recipes.settings import last_valid_values
 from paxoskv.client.recipes.settings.fields import Fields
 
 
@@ -63,7 +63,7 @@ def encoded(values):
 
 def begin(kind, file):
     values = {f"@json/{name}": json.dumps(value).encode() for name, value in file.items()}
-    return changes.begin(Fields(kind), changes.Stored(values, dict.fromkeys(values, 1), 1), None)
+    return last_valid_values.begin(Fields(kind), last_valid_values.Stored(values, dict.fromkeys(values, 1), 1), None)
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -21,7 +21,7 @@ import pytest
 from hypothesis import given, settings as budget, strategies as st
 
 from paxoskv.client import Settings
-from paxoskv.client.recipes.settings import changes
+from paxoskv.client.recipes.settings import last_valid_values
 from paxoskv.client.recipes.settings.fields import Fields, Invalid
 
 IS_LONG = bool(os.environ.get("PAXOSKV_LONG_TESTS"))
@@ -242,7 +242,7 @@ WRITTEN = {
 
 
 def written_and_read(fields, **values):
-    writes, _ = changes.update(fields, None, changes.Stored({}, {}, 0), values)
+    writes, _ = last_valid_values.update(fields, None, last_valid_values.Stored({}, {}, 0), values)
     return fields.build(writes)
 
 

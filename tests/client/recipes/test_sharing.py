@@ -12,7 +12,7 @@ import pytest
 
 from paxoskv import client, sync
 from paxoskv.client import Barrier, Lock, RWLock, Semaphore
-from paxoskv.client.caller import present_holders
+from paxoskv.client.caller_identity import present_holders
 from paxoskv.errors import GuardFailed, LeaseLost, NotHeld
 from tests.client.fake import FakeNode
 from tests.support import eventually

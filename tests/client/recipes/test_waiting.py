@@ -11,10 +11,10 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Barrier, Election, Lock, RWLock, Semaphore, ops
-from paxoskv.client.recipes import line, retry
+from paxoskv.client.recipes import retry, wait_queue
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.errors import BadRequest, LeaseLost, NoAnswer, NotHeld, Unavailable
-from paxoskv.kv.lines import AHEAD_MAX
+from paxoskv.kv.wait_queues import AHEAD_MAX
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold, refuse
 from tests.support import Clock, eventually
@@ -412,9 +412,9 @@ class TestSemaphoresOfDifferentLimits:
         assert (await kv.txn(compare=[ops.present(f"name/.semaphore/{lease:016x}")], then=[])).succeeded
 
 
-@pytest.mark.parametrize("near_max", [0, line.NEAR_MAX], ids=["far back", "near"])
+@pytest.mark.parametrize("near_max", [0, wait_queue.NEAR_MAX], ids=["far back", "near"])
 async def test_a_waiter_gets_the_room_of_any_holder_and_of_no_other_waiter(node, kv, monkeypatch, near_max) -> None:
-    monkeypatch.setattr(line, "NEAR_MAX", near_max)
+    monkeypatch.setattr(wait_queue, "NEAR_MAX", near_max)
     holders = [Semaphore(kv, "name", 2) for _ in range(2)]
     for holder in holders:
         await holder.acquire()

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from paxoskv import Cache, Election, Lock, client, errors
-from paxoskv.client.transport import navigator
+from paxoskv.client.transport import endpoint_selection
 from tests.client.fake import FakeNode, fake_cluster
 
 pytestmark = pytest.mark.core
@@ -103,7 +103,7 @@ async def test_an_endpoint_of_another_cluster_does_not_end_a_watch_during_an_out
         async with client.connect([node.endpoint, other.endpoint]) as kv, kv.watch("a/") as events:
             before = other.accepted
             await node.stop()
-            await asyncio.sleep(2 * navigator.STRANGERS_S)
+            await asyncio.sleep(2 * endpoint_selection.STRANGERS_S)
             assert other.accepted >= before + 8
             await node.start()
             await kv.put("a/1", "x")

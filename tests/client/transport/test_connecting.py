@@ -132,7 +132,7 @@ async def test_each_round_without_a_welcome_waits_longer_than_the_last(
         waits_s.append(wait_s)
         return StallAwareTimeout(wait_s)
 
-    monkeypatch.setattr("paxoskv.client.transport.navigator.StallAwareTimeout", patience)
+    monkeypatch.setattr("paxoskv.client.transport.endpoint_selection.StallAwareTimeout", patience)
     node.greeting = b""
     entering = asyncio.create_task(client.connect(node.endpoint, timeout_s=PATIENCE_S).open())
     await eventually(lambda: len(waits_s) >= 3, PATIENCE_S)

@@ -7,7 +7,7 @@ import os
 import pytest
 
 from paxoskv import client, sync
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.session import CONFIRM_S, LARGE_REPLY_BYTES
 from paxoskv.errors import AnotherCluster, OutcomeUnknown, SessionExpired, Unavailable
 from paxoskv.kv import commands, replies
@@ -177,7 +177,7 @@ async def test_a_forked_child_settles_a_write_behind_one_that_its_parent_still_w
     await eventually(lambda: node.held)
     apply_late = await left_open(node, kv.put("k", "late"))
     parent = await as_in_a_child(kv, monkeypatch)
-    await parent.writer.write(math.inf, answers.write_answer, commands.put, (b"parent", b"goes on"))
+    await parent.writer.write(math.inf, reply_validation.write_answer, commands.put, (b"parent", b"goes on"))
     await kv.settle()
     apply_late()
     assert not await kv.get("k")

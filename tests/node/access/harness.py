@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.kv import commands, rights
-from paxoskv.kv.rights import ADMIN, READ, WRITE, Action
+from paxoskv.kv import commands, permissions
+from paxoskv.kv.permissions import ADMIN, READ, WRITE, Action
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller
+from paxoskv.node.callers_and_replies import Caller
 from tests.node.client_port.harness import RequestsHarness
 from tests.node.lab import Answers
 
@@ -52,14 +52,14 @@ class RightsHarness:
 
     def enforce(self) -> None:
         self.govern(
-            (rights.SET_USER, "root", b"", b"s"),
-            (rights.GIVE, "root", ADMIN),
-            (rights.SET_USER, "ana", b"", b""),
-            (rights.ALLOW, "team", b"jobs/", b"jobs0", READ | WRITE),
-            (rights.ALLOW, "readers", b"", b"", READ),
-            (rights.GIVE, "ana", "team"),
-            (rights.GIVE, "ana", "readers"),
-            (rights.ENFORCE, 1),
+            (permissions.SET_USER, "root", b"", b"s"),
+            (permissions.GIVE, "root", ADMIN),
+            (permissions.SET_USER, "ana", b"", b""),
+            (permissions.ALLOW, "team", b"jobs/", b"jobs0", READ | WRITE),
+            (permissions.ALLOW, "readers", b"", b"", READ),
+            (permissions.GIVE, "ana", "team"),
+            (permissions.GIVE, "ana", "readers"),
+            (permissions.ENFORCE, 1),
         )
 
     def renewed(self, user: str | None, *leases: int) -> list[bool]:

@@ -11,8 +11,8 @@ import pytest
 import paxoskv
 from paxoskv import PermissionDenied
 from paxoskv.client.admin import users
-from paxoskv.kv import rights
-from paxoskv.kv.rights import READ, WRITE
+from paxoskv.kv import permissions
+from paxoskv.kv.permissions import READ, WRITE
 from paxoskv.net import passwords
 from tests.nodes import config_in, running
 from tests.support import PortLease
@@ -37,17 +37,17 @@ class Place:
         verifier = passwords.make_verifier("password")
         await users.govern(
             nobody,
-            (rights.SET_USER, "root", verifier, b"s" * 32),
-            (rights.GIVE, "root", rights.ADMIN),
-            (rights.SET_USER, "ana", verifier, b""),
-            (rights.ALLOW, "team", b"a/", b"a0", READ | WRITE),
-            (rights.ALLOW, "team", b"pub/", b"pub0", READ),
-            (rights.GIVE, "ana", "team"),
+            (permissions.SET_USER, "root", verifier, b"s" * 32),
+            (permissions.GIVE, "root", permissions.ADMIN),
+            (permissions.SET_USER, "ana", verifier, b""),
+            (permissions.ALLOW, "team", b"a/", b"a0", READ | WRITE),
+            (permissions.ALLOW, "team", b"pub/", b"pub0", READ),
+            (permissions.GIVE, "ana", "team"),
         )
         with pytest.raises(PermissionDenied):  # or nobody could ever log in as an administrator
-            await users.govern(nobody, (rights.ENFORCE, 1))
+            await users.govern(nobody, (permissions.ENFORCE, 1))
         self.root = await self.client("root")
-        await users.govern(self.root, (rights.ENFORCE, 1))
+        await users.govern(self.root, (permissions.ENFORCE, 1))
         self.ana = await self.client("ana")
         self.nobody = nobody
 

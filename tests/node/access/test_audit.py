@@ -8,11 +8,11 @@ from datetime import datetime
 import pytest
 
 from paxoskv.kv import commands, operations as ops
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.rights import SET_USER
+from paxoskv.kv.permissions import SET_USER
+from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
-from paxoskv.node.answers import Refusal
+from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.runtime.logs import fields_of, render_json, render_text
 from tests.kv.users import LIMITS, Client as Admin
 from tests.node.lab import Answers

@@ -2,19 +2,19 @@
 
 import pytest
 
-from paxoskv.kv import commands, gate, operations as ops, rights
-from paxoskv.kv.queries import Query
+from paxoskv.kv import commands, operations as ops, permissions, validation
 from paxoskv.kv.replies import APPLIED, DENIED
+from paxoskv.kv.state.range_queries import Query
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
-from paxoskv.node.answers import Caller, Refusal, ShortCall
-from paxoskv.node.reader import Reading
+from paxoskv.node.callers_and_replies import Caller, Refusal, ShortCall
+from paxoskv.node.read_executor import Reading
 from tests.node.access.harness import RightsHarness, Somebody
 from tests.node.lab import do
 
 pytestmark = pytest.mark.core
 
-REVOCATION = rights.TAKE, "ana", "team"
+REVOCATION = permissions.TAKE, "ana", "team"
 COUNTER = ops.incr(b"jobs/n", 1, 60_000)
 """It needs a feature that the log does not require yet."""
 
@@ -25,7 +25,7 @@ class Race(RightsHarness):
     def __init__(self):
         super().__init__()
         self.lab, self.service = self.harness.lab, self.harness.service
-        self.lab.mesh.handshake.supported.update(gate.FEATURES)
+        self.lab.mesh.handshake.supported.update(validation.FEATURES)
         self.enforce()
 
     def command(self, user, make, *arguments):
@@ -71,7 +71,7 @@ def test_a_write_of_another_port_that_only_the_log_denies_is_audited_with_its_ad
 def test_the_leader_audits_a_write_that_a_follower_has_let_pass(caplog):
     race, follower = Race(), Somebody(None)
     follower.peername = "node 2"
-    command, _ = gate.admit(
+    command, _ = validation.admit(
         race.command("ana", commands.put, b"secret", b"v"), race.service.api.config.kv_limits, "ana"
     )
     do(race.service.router.write_forwarded(command, follower.waiter(1)))
@@ -109,7 +109,7 @@ def test_a_write_that_races_a_revocation_uses_no_new_feature(caplog, revocation)
 
 def test_a_permitted_write_that_meets_another_change_succeeds_when_it_is_repeated(caplog):
     race = Race()
-    race.send("root", race.command("root", commands.govern, (rights.TAKE, "ana", "readers")))
+    race.send("root", race.command("root", commands.govern, (permissions.TAKE, "ana", "readers")))
     race.send("ana", command := race.command("ana", commands.write, COUNTER))
     race.lab.settle()
     assert race.ask("ana", command)[0] == APPLIED
@@ -118,11 +118,11 @@ def test_a_permitted_write_that_meets_another_change_succeeds_when_it_is_repeate
 
 def test_an_administrator_who_loses_the_role_meanwhile_finishes_no_upgrade(caplog):
     race, ana = Race(), Somebody("ana")
-    race.govern((rights.GIVE, "ana", rights.ADMIN))
+    race.govern((permissions.GIVE, "ana", permissions.ADMIN))
     waiting = []
     race.service.reads.read = lambda mode, least, serve, waiter: waiting.append(lambda: serve(waiter))
     do(race.service.requests.parse((protocol.UPGRADE, 1, 0), ana))
-    race.govern((rights.TAKE, "ana", rights.ADMIN))
+    race.govern((permissions.TAKE, "ana", permissions.ADMIN))
     waiting.pop()()
     assert ana.statuses == {1: protocol.DENIED}
     assert [action for _, _, action, _ in denials(caplog)] == ["finish upgrade"]
@@ -131,7 +131,7 @@ def test_an_administrator_who_loses_the_role_meanwhile_finishes_no_upgrade(caplo
 def test_a_watch_that_loses_its_permission_is_audited(caplog):
     race = Race()
     do(race.service.requests.parse((protocol.WATCH, 1, b"a", b"b", 0, 0), Somebody("ana")))
-    race.govern((rights.TAKE, "ana", "readers"))
+    race.govern((permissions.TAKE, "ana", "readers"))
     assert denials(caplog) == [("ana", "", "watch", ["[a, b)"])]
 
 
@@ -170,7 +170,7 @@ def test_one_huge_denied_write_hides_no_other_client(caplog, audit_writes):
     if audit_writes:
         log.writing(None, "10.0.0.7:1", waiter, command).refuse(Refusal.denied(None))
     else:
-        log.denying("10.0.0.7:1", waiter, gate.decode_command(command)).refuse(Refusal.denied(None))
+        log.denying("10.0.0.7:1", waiter, validation.decode_command(command)).refuse(Refusal.denied(None))
     log.denial("ana", "10.0.0.8:1", "read", [b"secret"])
     *huge, other = denials(caplog)
     assert other == ("ana", "10.0.0.8:1", "read", ["secret"])
@@ -180,7 +180,7 @@ def test_one_huge_denied_write_hides_no_other_client(caplog, audit_writes):
 
 
 def test_one_denied_range_with_huge_bounds_hides_no_other_client(caplog):
-    log, bound = audit.Audit(float), b"\xff" * rights.BOUND_BYTES_MAX
+    log, bound = audit.Audit(float), b"\xff" * permissions.BOUND_BYTES_MAX
     log.denied_watch(None, "10.0.0.7:1", (bound, bound))
     log.denied_watch("ana", "10.0.0.8:1", (b"a", b"b"))
     assert [user for user, *_ in denials(caplog)] == [None, "ana"]

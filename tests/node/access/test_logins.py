@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from paxoskv.kv import rights
+from paxoskv.kv import permissions
 from paxoskv.net import passwords, protocol
 from paxoskv.node.access import logins
 from paxoskv.node.access.logins import sign, verified
@@ -27,7 +27,7 @@ async def test_a_login_gets_one_answer_by_the_password_that_the_node_learns_mean
     catch_up = node.lose_quorum()
     node.api.logins.log_in("", "ana", password, answers.append)
     await eventually(lambda: not node.api.logins._tasks)
-    await node.govern((rights.SET_USER, "ana", passwords.make_verifier("the new one"), b""))
+    await node.govern((permissions.SET_USER, "ana", passwords.make_verifier("the new one"), b""))
     assert not answers
     catch_up()
     await eventually(lambda: answers and not node.api.logins._tasks)

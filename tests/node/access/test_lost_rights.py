@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.kv import commands, rights
-from paxoskv.kv.gate import admit
+from paxoskv.kv import commands, permissions
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.rights import READ, WRITE, Action
+from paxoskv.kv.permissions import READ, WRITE, Action
+from paxoskv.kv.validation import admit
 from paxoskv.net import protocol
 from tests.node.access.harness import TTL_MS, RightsHarness
 
@@ -25,11 +25,11 @@ def test_a_certificate_user_keeps_its_leases_when_permissions_are_enabled() -> N
 @pytest.mark.parametrize(
     "taken",
     [
-        [(rights.DROP_USER, "ana")],
-        [(rights.TAKE, "ana", "team"), (rights.TAKE, "ana", "readers")],
-        [(rights.TAKE, "ana", "team")],
-        [(rights.DROP_ROLE, "team")],
-        [(rights.ALLOW, "team", b"jobs/", b"jobs0", READ)],
+        [(permissions.DROP_USER, "ana")],
+        [(permissions.TAKE, "ana", "team"), (permissions.TAKE, "ana", "readers")],
+        [(permissions.TAKE, "ana", "team")],
+        [(permissions.DROP_ROLE, "team")],
+        [(permissions.ALLOW, "team", b"jobs/", b"jobs0", READ)],
     ],
     ids=["user", "last role", "role", "whole role", "right to write"],
 )
@@ -48,13 +48,13 @@ def test_a_lock_ends_when_its_user_may_not_have_it_any_more(taken: list[Action])
 def test_one_lost_lease_among_others_ends_alone() -> None:
     harness = RightsHarness()
     harness.enforce()
-    harness.govern((rights.ALLOW, "more", b"more/", b"more0", WRITE), (rights.GIVE, "ana", "more"))
+    harness.govern((permissions.ALLOW, "more", b"more/", b"more0", WRITE), (permissions.GIVE, "ana", "more"))
     lock, more, empty = (
         harness.lock("ana"),
         harness.lock("ana", b"more/1"),
         harness.write("ana", commands.grant, TTL_MS)[3],
     )
-    harness.govern((rights.TAKE, "ana", "team"))
+    harness.govern((permissions.TAKE, "ana", "team"))
     assert harness.renewed("ana", more, lock, empty) == [True, False, True]
 
 
@@ -70,7 +70,7 @@ def test_a_renewal_is_audited_with_the_leases_that_its_user_may_not_keep(caplog)
 
     assert audited(lock, ended) == []
     assert audited(lock, foreign) == [("ana", "127.0.0.1:9", [str(foreign)], "denied")]
-    harness.govern((rights.TAKE, "ana", "team"))
+    harness.govern((permissions.TAKE, "ana", "team"))
     assert audited(lock, ended) == [("ana", "127.0.0.1:9", [str(lock)], "denied")]
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from paxoskv import Cache, Election, Lock, errors
 from paxoskv.client.admin import users
-from paxoskv.kv import rights
+from paxoskv.kv import permissions
 from paxoskv.net import passwords
 from paxoskv.node.access import logins
 from tests.node.access.secured import Place, place as place
@@ -74,7 +74,7 @@ async def test_waiting_calls_fail_with_login_failed_after_a_password_change(plac
         begun = asyncio.Event()
         tasks[name] = asyncio.create_task(work(await place.client("ana"), begun))
         await begun.wait()
-    await users.govern(place.root, (rights.SET_USER, "ana", passwords.make_verifier("another one"), b""))
+    await users.govern(place.root, (permissions.SET_USER, "ana", passwords.make_verifier("another one"), b""))
     async with asyncio.timeout(20):
         ended = await asyncio.gather(*tasks.values(), return_exceptions=True)
     assert {name: type(error) for name, error in zip(tasks, ended, strict=True)} == dict.fromkeys(
@@ -83,7 +83,7 @@ async def test_waiting_calls_fail_with_login_failed_after_a_password_change(plac
     for _ in range(2):
         with pytest.raises(errors.LoginFailed, match="refuses ana"):
             await place.ana.get("a/1")
-    await users.govern(place.root, (rights.SET_USER, "ana", passwords.make_verifier("password"), b""))
+    await users.govern(place.root, (permissions.SET_USER, "ana", passwords.make_verifier("password"), b""))
     assert (await place.ana.get("a/1")).value == b"1", "who has the right password again goes on"
 
 
@@ -93,14 +93,14 @@ async def test_a_password_is_changed_without_an_outage(place: Place) -> None:
     size, verifier = passwords.VERIFIER_BYTES, passwords.make_verifier("another one")
     connection = place.ana._state.channel.connection
     async with place.ana.watch("a/") as events:
-        await own((rights.SET_PASSWORD, "ana", verifier, size))
+        await own((permissions.SET_PASSWORD, "ana", verifier, size))
         with pytest.raises(errors.PermissionDenied, match="already has two passwords"):  # as when a command is repeated
-            await own((rights.SET_PASSWORD, "ana", verifier, size))
+            await own((permissions.SET_PASSWORD, "ana", verifier, size))
         newer, older = await place.client("ana", "another one"), await place.client("ana", "password")
         await older.put("a/1", "still there")
         assert (await events.next(timeout_s=20)).value == b"still there"
         assert place.ana._state.channel.connection is connection
-        await users.govern(newer, (rights.SET_PASSWORD, "ana", b"", size))
+        await users.govern(newer, (permissions.SET_PASSWORD, "ana", b"", size))
         with pytest.raises(errors.LoginFailed):
             await events.next(timeout_s=20)
     assert (await newer.get("a/1")).value == b"still there"

@@ -10,8 +10,8 @@ import pytest
 
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.queries import Page, Query
+from paxoskv.kv.state.range_queries import Page, Query
+from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.client_port.clients import Clients, ClientStream
 from tests.cluster.wire import plain_client

@@ -5,11 +5,11 @@ from random import Random
 
 import pytest
 
-from paxoskv.internal.packing import pack
+from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller
-from paxoskv.node.client_port.bundles import Bundles
+from paxoskv.node.callers_and_replies import Caller
+from paxoskv.node.client_port.batched_requests import Bundles
 from paxoskv.node.client_port.clients import ClientStream
 from tests.cluster.wire import wire
 from tests.kv.logs import FOUNDING, KEYS, new_permissions

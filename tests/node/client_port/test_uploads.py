@@ -8,13 +8,13 @@ from unittest.mock import Mock
 import pytest
 from hypothesis import given, strategies as st
 
-from paxoskv.internal.uploads import Uploads
+from paxoskv.internal.upload_budget import Uploads
 from paxoskv.kv import commands
 from paxoskv.net import protocol
-from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.net.field_validation import NUMBER_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
 from paxoskv.net.protocol import OK, OVERLOADED, WRITE
-from paxoskv.node.answers import RETRY_AFTER_MS, Caller
+from paxoskv.node.callers_and_replies import RETRY_AFTER_MS, Caller
 from paxoskv.node.client_port.clients import Clients, ClientStream
 from paxoskv.node.client_port.large_writes import WAIT_S_MAX
 from paxoskv.node.client_port.request_reader import RequestReader, kind_and_number

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from itertools import count
 
-from paxoskv.internal.scheduler import LoopScheduler
+from paxoskv.internal.time_budget import LoopScheduler
 from paxoskv.kv import commands
-from paxoskv.kv.gate import admit_own
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import VOTER, Member
+from paxoskv.kv.validation import admit_own
 from paxoskv.node.keys.commit_delay import DELAY_S_MAX
+from paxoskv.node.keys.proposal_queues import LARGE_SHARE
 from paxoskv.node.keys.proposals import (
     Proposals,
 )
-from paxoskv.node.keys.queues import LARGE_SHARE
 from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.paxos.messages import Accept, Promise
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured

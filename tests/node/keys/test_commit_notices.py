@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv.net import protocol
-from paxoskv.node.keys.forwards import QUIET_S, CommitNotices
+from paxoskv.node.keys.write_forwarding import QUIET_S, CommitNotices
 from paxoskv.node.peers.messages import Forwarded
 from tests.node.lab import Lab
 

@@ -2,10 +2,12 @@
 
 import pytest
 
-from paxoskv.kv import commands, gaps, operations, snapshot
+from paxoskv.kv import commands, operations
+from paxoskv.kv.history import unchanged_revisions
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.snapshots import snapshot
 from paxoskv.net import protocol
-from paxoskv.node.keys import watch_groups, watch_unsynced
+from paxoskv.node.keys import watch_catch_up, watch_groups
 from paxoskv.node.keys.watches import RECENT_S, STALLED_S
 from tests.kv.driver import restored
 from tests.node.watching import Watcher, WatchHarness, one_key
@@ -30,7 +32,7 @@ def wait(node, seconds):
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_watch_resumes_exactly_if_its_keys_did_not_change_in_what_is_forgotten(is_restarted, monkeypatch):
-    monkeypatch.setattr(gaps, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(unchanged_revisions, "STEP_KEYS_MAX", 1)
     monkeypatch.setattr(snapshot, "EVENTS_MAX", 5)
     node, client = WatchHarness(SHORT), Watcher()
     for key in (b"p/a", b"p/b", b"p/c"):
@@ -129,7 +131,7 @@ def test_a_compaction_is_followed_by_a_progress_message():
 
 
 def test_a_watch_from_long_ago_does_not_hold_up_one_that_reconnects(monkeypatch):
-    monkeypatch.setattr(watch_unsynced, "FAR_REVISIONS", 10)
+    monkeypatch.setattr(watch_catch_up, "FAR_REVISIONS", 10)
     monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
     node, client = WatchHarness(), Watcher()
     flood(node)
@@ -142,7 +144,7 @@ def test_a_watch_from_long_ago_does_not_hold_up_one_that_reconnects(monkeypatch)
 
 
 def test_a_long_search_takes_many_turns_and_delays_no_other_watch(monkeypatch):
-    monkeypatch.setattr(gaps, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(unchanged_revisions, "STEP_KEYS_MAX", 1)
     node, client = WatchHarness(SHORT), Watcher()
     first = node.operate(operations.txn([], [operations.put(b"p/%d" % n, b"") for n in range(100)]))[1] + 1
     flood(node)

@@ -5,21 +5,21 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.internal.untrusted import unpack
-from paxoskv.kv import commands, operations as ops, replies, rights as actions
-from paxoskv.kv.gate import admit_own
+from paxoskv.internal.untrusted_input import unpack
+from paxoskv.kv import commands, operations as ops, permissions as actions, replies
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import LEARNER, VOTER
-from paxoskv.kv.rights import Permissions
+from paxoskv.kv.permissions import Permissions
+from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
-from paxoskv.net.peering import Announcement
-from paxoskv.node.answers import Waiter
+from paxoskv.net.peer_handshake import Announcement
+from paxoskv.node.callers_and_replies import Waiter
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.keys.quota import LOG_S
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.peers.roster import Roster, RosterSnapshot
 from paxoskv.node.replication.upgrade import Upgrade
-from tests.kv.snapshots import reloaded
+from tests.kv.restored_machines import reloaded
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 
 pytestmark = pytest.mark.core
@@ -387,7 +387,7 @@ def test_the_idlest_sessions_with_large_replies_are_closed_and_their_retries_do_
         leader.run(swaps[-1])
     rights.users, rights.is_enforced = {user: None}, user is not None
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("paxoskv.kv.access.may", lambda *_: True)
+        patch.setattr("paxoskv.kv.apply.permission_checks.may", lambda *_: True)
         leader.proposals.on_timer()
         queue = leader.proposals._queue
         assert queue.size_bytes == sum(len(one.command) for one in queue) > 0, "or a batch could be too large"

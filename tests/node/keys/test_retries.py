@@ -7,10 +7,10 @@ import pytest
 
 from paxoskv.kv.commands import PUT, encode_batch
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, DENIED
+from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller, Refusal
+from paxoskv.node.callers_and_replies import Caller, Refusal
 from paxoskv.node.keys import retries
 from paxoskv.node.keys.retries import Retries, Write, WriteResult
 from tests.node.lab import Lab

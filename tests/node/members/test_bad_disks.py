@@ -6,9 +6,9 @@ from unittest.mock import Mock
 import pytest
 
 from paxoskv.kv.members import LEARNER, VOTER, Member
-from paxoskv.node.answers import Refusal
+from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.members.cluster_resizer import Resizer
 from paxoskv.node.members.member_changes import MemberChanges
-from paxoskv.node.members.resizer import Resizer
 from paxoskv.node.replication.membership import ADD, PROMOTE, QUORUM, REMOVE, ChangeRequest
 from paxoskv.paxos.timing import Timing
 from tests.node.lab import FakeMesh, configured

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Set
 
 import pytest
 
-from paxoskv.net.peering import Hello, Refused
+from paxoskv.net.peer_handshake import Hello, Refused
 from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.identity import Identity

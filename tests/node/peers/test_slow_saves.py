@@ -5,16 +5,16 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from paxoskv.node.peers import announcements
-from paxoskv.node.peers.announcements import Announcements, PeerRecord
+from paxoskv.node.peers import announced_features
+from paxoskv.node.peers.announced_features import Announcements, PeerRecord
 
 pytestmark = pytest.mark.core
 
 
 @pytest.mark.parametrize(("peer", "pauses"), [(2, True), (3, False)], ids=["routine", "first meeting"])
 async def test_only_a_routine_save_pauses_after_a_slow_sync(monkeypatch, peer, pauses):
-    monkeypatch.setattr(announcements, "SLOW_S", -1)
-    monkeypatch.setattr(announcements, "PAUSE_S", 0.001)
+    monkeypatch.setattr(announced_features, "SLOW_S", -1)
+    monkeypatch.setattr(announced_features, "PAUSE_S", 0.001)
     journal = Mock(peers={2: PeerRecord("a", 1)}, notes={}, save_note=AsyncMock(), save_peers=AsyncMock())
     journal.identity.node = 1
     known = Announcements(journal=journal, features=frozenset())

@@ -14,15 +14,15 @@ from unittest.mock import AsyncMock
 import pytest
 
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.peering import Refused, RosterSnapshot
+from paxoskv.net.peer_handshake import Refused, RosterSnapshot
 from paxoskv.net.protocol import encode
 from paxoskv.node.config import settings
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.roster import Joined, read_joined, save_joined
-from paxoskv.node.process import joining, service_manager
+from paxoskv.node.process import joining, systemd_notify
 from paxoskv.node.process.joining import JoinRequest, join
 from paxoskv.node.settings import ConfigError
-from paxoskv.storage.directory import quarantine
+from paxoskv.storage.data_directory import quarantine
 from paxoskv.storage.errors import DirectoryInUse, JournalCorrupt
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import DirectoryLock, holder
@@ -276,11 +276,11 @@ async def test_systemd_waits_for_the_vote_of_a_rejoined_node_only_with_a_quorum(
         return has_quorum
 
     monkeypatch.setenv("NOTIFY_SOCKET", "@nobody")
-    monkeypatch.setattr(service_manager, "_is_served", is_served)
-    monkeypatch.setattr(service_manager.ServiceManager, "notify", lambda self, **fields: told.extend(fields))
+    monkeypatch.setattr(systemd_notify, "_is_served", is_served)
+    monkeypatch.setattr(systemd_notify.ServiceManager, "notify", lambda self, **fields: told.extend(fields))
     node = SimpleNamespace(leadership=SimpleNamespace(leader=None))
     node.status = lambda: SimpleNamespace(predecessor=predecessors.pop(0))
-    async with service_manager.announced(None, None) as on_started:
+    async with systemd_notify.announced(None, None) as on_started:
         on_started(node)
         await eventually(lambda: "READY" in told, 60)
     assert len(predecessors) == 3 - looks
@@ -293,11 +293,11 @@ async def test_systemd_stops_waiting_for_the_vote_of_a_rejoined_node_when_the_qu
         return bool(served and served.pop())
 
     monkeypatch.setenv("NOTIFY_SOCKET", "@nobody")
-    monkeypatch.setattr(service_manager, "POLL_S", 0.001)
-    monkeypatch.setattr(service_manager, "_is_served", is_served)
-    monkeypatch.setattr(service_manager.ServiceManager, "notify", lambda self, **fields: told.append(fields))
+    monkeypatch.setattr(systemd_notify, "POLL_S", 0.001)
+    monkeypatch.setattr(systemd_notify, "_is_served", is_served)
+    monkeypatch.setattr(systemd_notify.ServiceManager, "notify", lambda self, **fields: told.append(fields))
     node = SimpleNamespace(leadership=SimpleNamespace(leader=None), status=lambda: SimpleNamespace(predecessor=3))
-    async with service_manager.announced(None, None) as on_started:
+    async with systemd_notify.announced(None, None) as on_started:
         on_started(node)
         await eventually(lambda: {"READY": 1, "STATUS": "waiting for other nodes: no quorum"} in told)
 

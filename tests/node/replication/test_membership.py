@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member, MembersChange
-from paxoskv.net.peering import RosterSnapshot
+from paxoskv.net.peer_handshake import RosterSnapshot
 from paxoskv.node.peers.roster import Roster
 from paxoskv.node.replication.membership import (
     ADD,
@@ -21,7 +21,7 @@ from paxoskv.node.replication.membership import (
     tidying,
     why_not_able,
 )
-from paxoskv.paxos.ability import READY
+from paxoskv.paxos.leader_eligibility import READY
 
 pytestmark = pytest.mark.core
 

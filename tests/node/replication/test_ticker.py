@@ -9,7 +9,7 @@ import pytest
 from paxoskv.kv.commands import encode_batch
 from paxoskv.node.peers.mesh import Gone
 from paxoskv.node.replication.ticker import Ticker
-from paxoskv.node.runtime.watchdog import Watchdog
+from paxoskv.node.runtime.loop_lag import Watchdog
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from tests.node.lab import TICK_S, TIMING, Lab
 

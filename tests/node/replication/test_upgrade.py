@@ -9,7 +9,7 @@ import pytest
 
 import paxoskv
 from paxoskv.cli.app import run
-from paxoskv.kv import gate
+from paxoskv.kv import validation
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import EXPIRING, SET_QUOTA, STRICT_EXPIRY
 from paxoskv.net import protocol
@@ -55,7 +55,7 @@ async def test_an_upgraded_cluster_can_roll_back_until_the_upgrade_is_finished(u
             assert document == {"finished": True, "changed": is_changed, "dry_run": False}
     async with running(upgraded) as node:
         assert not (await node.status())["missing_features"]
-        has_new_features = gate.FEATURES > gate.PREVIOUS_FEATURES
+        has_new_features = validation.FEATURES > validation.PREVIOUS_FEATURES
         verdict = "no longer possible" if has_new_features else "possible, and there is nothing to finish"
         assert f"a rollback to the previous release is {verdict}" in await say("status")
 
@@ -64,7 +64,10 @@ async def test_a_feature_of_an_earlier_release_brings_the_others_of_that_release
     async with running(upgraded) as node, paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
         await kv.incr("hits", ttl_s=60)
         status = await node.status()
-    assert (status["can_downgrade"], set(status["missing_features"])) == (True, gate.FEATURES - gate.FEATURES_OF_0_3)
+    assert (status["can_downgrade"], set(status["missing_features"])) == (
+        True,
+        validation.FEATURES - validation.FEATURES_OF_0_3,
+    )
     (line,) = (record for record in caplog.records if "a rollback" in record.message)
     assert line.message == "ruling out a rollback to 0.2.0"
     assert line.reason == "a command uses expiring counters"
@@ -83,27 +86,27 @@ async def test_a_new_cluster_needs_no_step_and_says_nothing_of_a_rollback(tmp_pa
     assert "a rollback" not in printed + caplog.text
 
 
-NEXT = gate.FEATURES | {"a", "b"}
-OLDER, PREVIOUS = gate.OLDER_FEATURES, gate.PREVIOUS_FEATURES
+NEXT = validation.FEATURES | {"a", "b"}
+OLDER, PREVIOUS = validation.OLDER_FEATURES, validation.PREVIOUS_FEATURES
 
 
 @pytest.mark.parametrize(
     ("origin", "required", "needed", "after", "closed"),
     [
         ("new", set(), (), NEXT, None),
-        ("0.3.0", set(), (), gate.FEATURES_OF_0_3, None),
-        ("0.3.0", set(), ("expiring counters",), gate.FEATURES_OF_0_3, None),
+        ("0.3.0", set(), (), validation.FEATURES_OF_0_3, None),
+        ("0.3.0", set(), ("expiring counters",), validation.FEATURES_OF_0_3, None),
         ("older", set(), (EXPIRING,), {EXPIRING}, None),
-        ("older", OLDER, ("raise-revision",), gate.FEATURES_OF_0_3, "0.2.0"),
+        ("older", OLDER, ("raise-revision",), validation.FEATURES_OF_0_3, "0.2.0"),
         ("0.3.0", set(), (SET_QUOTA,), PREVIOUS, "0.3.0"),
-        ("older", gate.FEATURES_OF_0_3, ("raise-revision",), gate.FEATURES_OF_0_3, None),
+        ("older", validation.FEATURES_OF_0_3, ("raise-revision",), validation.FEATURES_OF_0_3, None),
         ("older", PREVIOUS, (SET_QUOTA,), PREVIOUS, None),
-        ("older", PREVIOUS, ("a",), NEXT, gate.PREVIOUS_VERSION),
-        ("older", OLDER, ("a",), NEXT, gate.PREVIOUS_VERSION),
+        ("older", PREVIOUS, ("a",), NEXT, validation.PREVIOUS_VERSION),
+        ("older", OLDER, ("a",), NEXT, validation.PREVIOUS_VERSION),
     ],
 )
 def test_a_batch_brings_the_features_of_one_release(monkeypatch, caplog, origin, required, needed, after, closed):
-    monkeypatch.setattr(gate, "FEATURES", NEXT)
+    monkeypatch.setattr(validation, "FEATURES", NEXT)
     announcements = SimpleNamespace(is_uniform=origin == "new", began_with_previous=origin == "0.3.0")
     engine = SimpleNamespace(machine=SimpleNamespace(features=frozenset(required)), ballot=(1, 1))
     upgrade = Upgrade(engine, SimpleNamespace(announcements=announcements, all_support=lambda _: True))
@@ -116,7 +119,7 @@ def test_a_batch_brings_the_features_of_one_release(monkeypatch, caplog, origin,
     ("third", "refusal"),
     [
         ([], "node 3 is not known to run this version: start it with this version, or remove it"),
-        ([hello(3, gate.OLDER_FEATURES)], "node 3 runs an older version: upgrade it first"),
+        ([hello(3, validation.OLDER_FEATURES)], "node 3 runs an older version: upgrade it first"),
         ([hello(3, FEATURES)], None),
     ],
 )
@@ -132,7 +135,7 @@ async def test_an_upgrade_is_finished_only_if_all_members_are_upgraded(third, re
 
 
 def test_the_features_of_the_previous_release_are_all_still_there():
-    assert gate.OLDER_FEATURES < gate.PREVIOUS_FEATURES <= gate.FEATURES
+    assert validation.OLDER_FEATURES < validation.PREVIOUS_FEATURES <= validation.FEATURES
 
 
 async def delete_many(kv):

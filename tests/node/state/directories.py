@@ -8,11 +8,11 @@ from pathlib import Path
 
 from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
+from paxoskv.kv.state_machine import Machine
 from paxoskv.paxos.ballot import Ballot
+from paxoskv.storage.async_files import Folder
+from paxoskv.storage.checkpoint_framing import Head
 from paxoskv.storage.checkpoints import Checkpoints
-from paxoskv.storage.folder import Folder
-from paxoskv.storage.pieces import Head
 from tests.node.lab import OPEN
 from tests.storage.journals import opened, vote, written
 

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.kv import milestones
 from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import MARK_SLOTS, MARKS_MAX, Machine
-from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.kv.snapshots import past_digests
+from paxoskv.kv.snapshots.snapshot import BadSnapshot
+from paxoskv.kv.state_machine import MARK_SLOTS, MARKS_MAX, Machine
 from paxoskv.node.state.digests import HEARD_S, Digests, Verdict
 from tests.node.altered import reloaded
 
@@ -124,10 +124,10 @@ def test_two_nodes_share_a_milestone_however_far_apart_they_are(apart):
     """However far they are apart, and not much longer ago than that."""
     slower, faster = {}, {}
     for number in range(1, 3000):
-        milestones.add(slower, 7 * number, "a", 7)
+        past_digests.add(slower, 7 * number, "a", 7)
     faster |= slower
     for number in range(3000, 3000 + apart):
-        milestones.add(faster, 7 * number, "a", 7)
+        past_digests.add(faster, 7 * number, "a", 7)
     assert 2999 - max(slower.keys() & faster.keys()) // 7 <= 2 * apart
     assert len(faster) <= 13
 

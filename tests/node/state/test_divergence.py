@@ -8,23 +8,23 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.internal.scheduler import LoopScheduler
+from paxoskv.internal.time_budget import LoopScheduler
 from paxoskv.kv.commands import encode_batch
-from paxoskv.kv.founding import Founding
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.state.initial_state import Founding
 from paxoskv.net import protocol
-from paxoskv.net.peering import Refused
-from paxoskv.node.peers.founders import FoundingMembers
+from paxoskv.net.peer_handshake import Refused
+from paxoskv.node.peers.founding_members import FoundingMembers
 from paxoskv.node.peers.messages import StateDigests, StatePart, StateRequest
 from paxoskv.node.state import divergence as module
 from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.state.divergence import DISPUTE_S, Divergence
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.messages import Accept, PreVoteReply
+from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import NEWEST, WRONG, Checkpoints
-from paxoskv.storage.directory import check_quarantine
+from paxoskv.storage.data_directory import check_quarantine
 from paxoskv.storage.errors import JournalCorrupt
-from paxoskv.storage.folder import Folder
 from tests.node.lab import OPEN, Answers, FakeMesh, Lab, configured, do, serve
 from tests.storage.journals import opened
 from tests.support import eventually
@@ -256,7 +256,7 @@ async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(t
 
 async def test_a_checkpoint_that_is_known_to_be_right_stays_until_the_next_one_is(harness, monkeypatch):
     monkeypatch.setattr("paxoskv.node.state.checkpointer.CHECK_S", 0)
-    monkeypatch.setattr("paxoskv.node.state.schedule.GROWTH_BYTES_MIN", 1)
+    monkeypatch.setattr("paxoskv.node.state.checkpoint_schedule.GROWTH_BYTES_MIN", 1)
     for _ in range(2):
         harness.engine.propose(encode_batch(0, [OPEN]))
         harness.lab.settle()

@@ -13,17 +13,17 @@ from msgspec.structs import replace
 
 from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.queries import Query
-from paxoskv.node.answers import Refusal
+from paxoskv.kv.state.range_queries import Query
+from paxoskv.kv.state_machine import Machine
+from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.peers.messages import CopyProgress, StatePart, StateRequest
 from paxoskv.node.replication.engine import LOADING
 from paxoskv.node.state import state_transfer
 from paxoskv.node.state.state_transfer import StateTransfer
+from paxoskv.storage.async_files import Folder
+from paxoskv.storage.checkpoint_framing import Head
 from paxoskv.storage.checkpoints import FETCHED, NEWEST, Checkpoints
 from paxoskv.storage.errors import JournalFailed
-from paxoskv.storage.folder import Folder
-from paxoskv.storage.pieces import Head
 from tests.node.lab import OPEN, FakeMesh, Lab, configured
 from tests.node.state.directories import HIGH, directory, state_at
 from tests.storage.journals import opened

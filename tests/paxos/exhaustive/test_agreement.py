@@ -24,7 +24,7 @@ from paxoskv.paxos.messages import Accept, Accepted, Learn, Prepare, Promise
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Role, Settings
 from paxoskv.paxos.timing import Timing
-from paxoskv.storage.scan import Recovered
+from paxoskv.storage.vote_scan import Recovered
 from tests.paxos.exhaustive.search import visit_all
 
 pytestmark = pytest.mark.core

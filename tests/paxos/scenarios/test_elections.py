@@ -19,8 +19,8 @@ import pytest
 
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.log import SLOT_AHEAD_MAX
+from paxoskv.paxos.message_validation import Implausible
 from paxoskv.paxos.messages import Accept, Prepare, PreVote, Promise
-from paxoskv.paxos.plausibility import Implausible
 from paxoskv.paxos.replica import Role
 from tests.paxos.world import TIMEOUT_S, Cluster, Packet
 

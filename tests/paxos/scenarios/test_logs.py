@@ -16,8 +16,8 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
+from paxoskv.paxos.message_validation import Implausible
 from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Heartbeat, Learn, Prepare, Promise
-from paxoskv.paxos.plausibility import Implausible
 from paxoskv.paxos.replica import Role
 from tests.paxos.journal import FakeJournal
 from tests.paxos.world import TIMEOUT_S, Cluster, Packet

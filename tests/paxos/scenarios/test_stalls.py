@@ -17,7 +17,7 @@ import pytest
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.lease import LeaseTerms
 from paxoskv.paxos.messages import Heartbeat
-from paxoskv.paxos.stalls import ALLOWED_TIMEOUTS_MAX, REMEMBERED_TIMEOUTS, Stalls
+from paxoskv.paxos.process_pauses import ALLOWED_TIMEOUTS_MAX, REMEMBERED_TIMEOUTS, Stalls
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 

@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from paxoskv.verification.checker import Operation, configurations, wgl
+from paxoskv.verification.checker import Operation, depth_first_search, state_set_search
 from paxoskv.verification.checker.events import APPEND, CAS, DELETE, GET, OK, PUT
 from paxoskv.verification.checker.model import flaw, split
-from paxoskv.verification.checker.unknowns import settle
+from paxoskv.verification.checker.unknown_outcomes import settle
 from tests.verification.checker.brute import brute_force
 from tests.verification.checker.pictures import drawn
 from tests.verification.checker.small import SMALL_HISTORIES, small_history
@@ -23,8 +23,8 @@ PLENTY = 10_000_000
 def both(operations: list[Operation]) -> bool:
     """Return the verdict of both searches, which must agree, and check the order that one of them found."""
     history = settle(operations)
-    found = wgl.search(history, PLENTY)
-    swept = configurations.search(history, PLENTY)
+    found = depth_first_search.search(history, PLENTY)
+    swept = state_set_search.search(history, PLENTY)
     assert found.linearizable is not None
     assert found.linearizable == swept.linearizable
     if found.linearizable:
@@ -66,7 +66,7 @@ MIXES = [
 @pytest.mark.parametrize("mix", MIXES, ids=str)
 def test_a_long_history_of_a_right_store_passes(mix: Mix) -> None:
     operations = record(random_calls(1, mix))
-    found = wgl.search(settle(operations), PLENTY)
+    found = depth_first_search.search(settle(operations), PLENTY)
     assert found.linearizable is True
     assert flaw(operations, found.order) is None
 
@@ -74,7 +74,7 @@ def test_a_long_history_of_a_right_store_passes(mix: Mix) -> None:
 @pytest.mark.parametrize("mix", MIXES[:-2], ids=str)
 def test_the_search_over_configurations_lets_it_pass_too(mix: Mix) -> None:
     operations = record(random_calls(2, replace(mix, operations=200)))
-    assert configurations.search(settle(operations), PLENTY).linearizable is True
+    assert state_set_search.search(settle(operations), PLENTY).linearizable is True
 
 
 @given(
@@ -100,7 +100,7 @@ def test_any_history_of_a_right_store_passes(seed: int, mix: Mix) -> None:
 def test_one_stale_read_in_a_long_history_is_found(mix: Mix) -> None:
     """The hard case for a depth-first search: the search over configurations has to decide it."""
     operations = record(with_stale_read(random_calls(1, mix), seed=1))
-    assert configurations.search(settle(operations), PLENTY).linearizable is False
+    assert state_set_search.search(settle(operations), PLENTY).linearizable is False
 
 
 def mutated(calls: list[Call], rng: random.Random) -> list[Call]:
@@ -122,12 +122,12 @@ def test_exchanged_replies_are_judged_alike_by_both(functions: tuple[str, ...]) 
 
 def test_an_exhausted_budget_is_no_verdict() -> None:
     history = settle(record(with_stale_read(random_calls(1, MIXES[0]), 1)))
-    assert wgl.search(history, 5).linearizable is None
-    assert configurations.search(history, 5).linearizable is None
+    assert depth_first_search.search(history, 5).linearizable is None
+    assert state_set_search.search(history, 5).linearizable is None
 
 
 def test_the_culprit_is_the_operation_at_whose_completion_it_showed() -> None:
-    culprit = configurations.search(settle(drawn("[put 1]  [put 2]  [get 1]  [get 7]")), PLENTY).culprit
+    culprit = state_set_search.search(settle(drawn("[put 1]  [put 2]  [get 1]  [get 7]")), PLENTY).culprit
     assert culprit is not None
     assert (culprit.f, culprit.result) == (GET, b"1")
 
@@ -143,7 +143,7 @@ def test_many_unknown_outcomes_do_not_double_the_work_each() -> None:
         done.append(Call(100, GET, b"k", None, start + 4, start + 7, result=value if number < 40 else None))
     assert both(record([*unknown, *done]))
     done[-1] = done[-1]._replace(result=b"3")
-    swept = configurations.search(settle(record([*unknown, *done])), PLENTY)
+    swept = state_set_search.search(settle(record([*unknown, *done])), PLENTY)
     assert swept.linearizable is False
     assert swept.steps < 100_000
 
@@ -168,7 +168,7 @@ def test_the_possible_values_of_a_key_during_a_read_are_listed() -> None:
     )
     history = settle(operations)
     read = next(op for op in operations if op.f == GET)
-    assert configurations.held_during(history, read, PLENTY) == {b"2", b"3"}
+    assert state_set_search.held_during(history, read, PLENTY) == {b"2", b"3"}
 
 
 def test_an_open_cas_is_no_proof_that_it_happened() -> None:

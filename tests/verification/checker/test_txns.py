@@ -23,8 +23,8 @@ from paxoskv.verification.checker import (
     verdict_document,
 )
 from paxoskv.verification.checker.events import DELETE, GET, INCR, INFO, OK, PUT, TXN
+from paxoskv.verification.checker.html_report import verdict_page
 from paxoskv.verification.checker.model import split
-from paxoskv.verification.checker.page import verdict_page
 from tests.verification.checker.ledgers import KEYS, Deed, explained, random_value, right_deeds, transfer, written
 
 A, B, N = b"a", b"b", b"n"

@@ -10,7 +10,7 @@ from typing import Any
 from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.process import Process
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 PORT = 1

@@ -7,9 +7,9 @@ import base64
 import tempfile
 from pathlib import Path
 
-from paxoskv.verification.simulator.tracing.stories import STORIES
-from paxoskv.verification.simulator.tracing.story_page import story_page
-from paxoskv.verification.simulator.tracing.story_stage import StoryPlayer
+from paxoskv.verification.simulator.tracing.story_player import StoryPlayer
+from paxoskv.verification.simulator.tracing.story_slides import story_page
+from paxoskv.verification.simulator.tracing.teaching_stories import STORIES
 from tests.manual import ROOT
 from tests.web.browser import browser
 

@@ -13,8 +13,8 @@ from paxoskv.paxos.messages import Accept, Accepted, Envelope, Message
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Settings
 from paxoskv.paxos.timing import Timing
-from paxoskv.storage.scan import Recovered
-from paxoskv.verification.simulator.checks.oracle import Oracle
+from paxoskv.storage.vote_scan import Recovered
+from paxoskv.verification.simulator.checks.safety_invariants import Oracle
 from paxoskv.verification.simulator.machines.disk import Disk
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.world import World

@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 
 from paxoskv.paxos.ballot import Ballot
+from paxoskv.storage.async_files import Unreadable
 from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER
 from paxoskv.storage.errors import DiskFull
-from paxoskv.storage.folder import Unreadable
 from paxoskv.storage.identity import Identity
 from paxoskv.verification.simulator.machines.disk import Disk, SimulatedBallast, SimulatedFolder
 from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.process import Process
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 INSERT = "INSERT OR REPLACE INTO peers VALUES (?, 'x', 1, 0)"

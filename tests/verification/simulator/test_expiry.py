@@ -5,14 +5,14 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
-from paxoskv.kv.leases import Leases
-from paxoskv.kv.state import MachineState
+from paxoskv.kv.state.leases import Leases
+from paxoskv.kv.state.machine_state import MachineState
 from paxoskv.node.replication import log_time
 from paxoskv.verification.simulator import Plan, draw, run_plan
 from paxoskv.verification.simulator.checks import expiry
 from paxoskv.verification.simulator.plans.knobs import TICK
-from paxoskv.verification.simulator.plans.long_slots import LONG_SLOTS
 from paxoskv.verification.simulator.plans.plan import FaultEvent
+from paxoskv.verification.simulator.plans.slow_commands import LONG_SLOTS
 from paxoskv.verification.simulator.workloads import client
 from paxoskv.verification.simulator.workloads.calls.leases import grant
 

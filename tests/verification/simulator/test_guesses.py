@@ -8,16 +8,16 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from paxoskv.embedded import founding_port
+from paxoskv.embedded import peer_discovery
 from paxoskv.embedded.control import to_options
-from paxoskv.embedded.founding import Outcome
+from paxoskv.embedded.found_or_join import Outcome
 from paxoskv.kv.members import VOTER
-from paxoskv.node.members import resizer, resizing, waits
+from paxoskv.node.members import cluster_resizer, resize_rules, waits
 from paxoskv.node.members.waits import State
 from paxoskv.node.replication.membership import ADD, ChangeRequest
 from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.machines import loop
-from paxoskv.verification.simulator.workloads.deploys import Machine, Orchestrator
+from paxoskv.verification.simulator.workloads.rolling_deploys import Machine, Orchestrator
 from scripts.deploy.seeds import draw_deploys
 
 DISKS = pytest.mark.parametrize("is_fresh", [False, True], ids=["kept disks", "fresh disks"])
@@ -114,8 +114,8 @@ def test_a_replica_stays_out_of_an_older_cluster_that_ignores_its_token(play, mo
         assert not self._wait(lambda: stranger.node or stranger.address in self._members(), 2)
         stranger.kill()
 
-    monkeypatch.setattr(resizer, "is_other_token", lambda *_: False)
-    monkeypatch.setattr(resizer, "SAME_TOKEN", "a change of members is under way")
+    monkeypatch.setattr(cluster_resizer, "is_other_token", lambda *_: False)
+    monkeypatch.setattr(cluster_resizer, "SAME_TOKEN", "a change of members is under way")
     assert play(story) == ""
 
 
@@ -145,7 +145,7 @@ def test_a_replica_that_stops_while_the_quorum_is_lost_keeps_its_disk(play):
 
 def test_an_ordinary_node_stays_a_member_while_it_is_down(play, monkeypatch):
     assert play(lambda self: self._reboot(True)) == ""
-    monkeypatch.setattr(resizing, "was_listed", lambda *_: True)
+    monkeypatch.setattr(resize_rules, "was_listed", lambda *_: True)
     assert "no list has ever named" in play(lambda self: self._reboot(True))
 
 
@@ -183,7 +183,7 @@ def test_an_empty_replica_that_nobody_reaches_founds_unless_it_is_told_of_its_cl
 ):
     async def decide_and_join(machine):
         config = to_options("d", machine.address, [machine.address], {}).provisional()
-        port = founding_port.FoundingPort(config, str, "", lambda nonce: None)
+        port = peer_discovery.FoundingPort(config, str, "", lambda nonce: None)
         if cluster_exists:
             port.forbid_founding()
         outcomes.append(await port.decide(lambda: None, lambda: True))
@@ -206,7 +206,7 @@ def test_an_empty_replica_that_nobody_reaches_founds_unless_it_is_told_of_its_cl
     monkeypatch.setattr(
         loop.Loop, "create_server", lambda self, make, sock, **_: listen(self, make, sock=sock, backlog=0)
     )
-    monkeypatch.setattr(founding_port, "bind", AsyncMock(side_effect=lambda at, _: nullcontext(int(at.split(":")[1]))))
+    monkeypatch.setattr(peer_discovery, "bind", AsyncMock(side_effect=lambda at, _: nullcontext(int(at.split(":")[1]))))
     monkeypatch.setattr(Machine, "_join", decide_and_join)
     assert (play(story), outcomes) == ("", [Outcome.JOIN if cluster_exists else Outcome.FOUND])
 
@@ -268,8 +268,8 @@ def test_a_replica_that_an_operator_has_added_without_a_vote_says_so(play, warns
     ("state", "name", "value"),
     [
         (State.UNHEALTHY, "paxoskv.node.state.health.Health.error", "the disk is full"),
-        (State.BEHIND, "paxoskv.node.replication.freshness.Freshness.age_ms", None),
-        (State.RESIZING, "paxoskv.node.members.resizing.why_not_arrived", "a change of members is under way"),
+        (State.BEHIND, "paxoskv.node.replication.staleness.Freshness.age_ms", None),
+        (State.RESIZING, "paxoskv.node.members.resize_rules.why_not_arrived", "a change of members is under way"),
     ],
     ids=["unhealthy", "behind", "resizing"],
 )

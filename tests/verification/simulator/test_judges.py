@@ -9,11 +9,11 @@ import pytest
 from paxoskv.errors import LeaseNotFound, NotANumber, PaxoskvError
 from paxoskv.kv import commands, operations, replies
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
-from paxoskv.verification.simulator.checks.judge import Judge, Ledger
+from paxoskv.kv.state_machine import Machine
+from paxoskv.verification.simulator.checks.client_replies import Judge, Ledger
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.reference.model_history import Interval, Question
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 LIMITS = KvLimits(sessions_max=3, session_replies_max=3, session_reply_bytes_max=20, session_idle_ms=100)

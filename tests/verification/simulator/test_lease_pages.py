@@ -3,7 +3,7 @@
 import pytest
 
 from paxoskv.node.client_port import reads
-from paxoskv.verification.simulator.checks.judge import are_pages_of
+from paxoskv.verification.simulator.checks.client_replies import are_pages_of
 
 
 @pytest.mark.parametrize("limit", ["PAGE_KEYS_MAX", "PAGE_BYTES_MAX"])

@@ -12,7 +12,7 @@ import pytest
 from paxoskv.paxos.lease import Hold, LeaderLease, LeaseTerms
 from paxoskv.paxos.replica import Replica
 from paxoskv.verification.simulator import CATALOGUE, draw, run_plan
-from paxoskv.verification.simulator.plans import swarm
+from paxoskv.verification.simulator.plans import random_plans
 from paxoskv.verification.simulator.plans.plan import FaultEvent
 from paxoskv.verification.simulator.plans.read_leases import BEYOND_BOUNDS, LeaderLeaseCheck, with_leases
 from paxoskv.verification.simulator.run import Result
@@ -23,7 +23,7 @@ SEEDS = range(1, 201)
 
 @pytest.fixture(autouse=True)
 def shortest_usual_lives(monkeypatch):
-    monkeypatch.setattr(swarm, "SAFETY_S", (4.0,))
+    monkeypatch.setattr(random_plans, "SAFETY_S", (4.0,))
 
 
 def lives(kinds: tuple[str, ...]) -> Iterator[Result]:

@@ -10,9 +10,9 @@ from paxoskv.kv import commands
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.messages import Accept
 from paxoskv.verification.simulator import Result, run_plan
-from paxoskv.verification.simulator.plans.swarm import draw_small
-from paxoskv.verification.simulator.tracing.chronicle import EventRecorder, Learned, Moment, SentMessage
-from paxoskv.verification.simulator.tracing.page import life_page
+from paxoskv.verification.simulator.plans.random_plans import draw_small
+from paxoskv.verification.simulator.tracing.event_recorder import EventRecorder, Learned, Moment, SentMessage
+from paxoskv.verification.simulator.tracing.sequence_diagram import life_page
 from tests.reports import body, text_in
 
 

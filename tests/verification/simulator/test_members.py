@@ -11,10 +11,10 @@ from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.lease import Hold
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.verification.simulator import draw, run_plan
-from paxoskv.verification.simulator.checks import ending
-from paxoskv.verification.simulator.plans import swarm
+from paxoskv.verification.simulator.checks import final_liveness
+from paxoskv.verification.simulator.plans import random_plans
 from paxoskv.verification.simulator.plans.changing_members import MADE, MEMBERS, REJOIN, REPLACEMENT, RIVALS
-from paxoskv.verification.simulator.reference.electorate import MembershipHistory
+from paxoskv.verification.simulator.reference.membership import MembershipHistory
 from tests.verification.simulator.scripted import Bench
 
 FOUNDING = Quorums.of([1, 2, 3])
@@ -66,7 +66,7 @@ def test_a_share_of_all_seeds_has_each_kind_of_changes() -> None:
 def test_membership_plans_reach_their_intended_situations(
     kind: str, marks: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(swarm, "SAFETY_S", (4.0,))
+    monkeypatch.setattr(random_plans, "SAFETY_S", (4.0,))
     seen: set[str] = set()
     for seed in range(1, 41):
         result = run_plan(draw(seed, kinds=(kind,)))
@@ -86,8 +86,8 @@ def test_membership_plans_reach_their_intended_situations(
 )
 @pytest.mark.long
 def test_a_rejoin_that_never_ends_or_ends_too_early_is_seen(name, broken, complaint, monkeypatch) -> None:
-    monkeypatch.setattr(swarm, "SAFETY_S", (2.0,))
-    monkeypatch.setattr(ending, "REJOIN_S", 2.0)
+    monkeypatch.setattr(random_plans, "SAFETY_S", (2.0,))
+    monkeypatch.setattr(final_liveness, "REJOIN_S", 2.0)
     monkeypatch.setattr(MemberChanges, name, broken)
     results = (run_plan(draw(seed, nodes=3, kinds=(REJOIN,))) for seed in range(1, 41))
     assert complaint in next(result.violation for result in results if not result.passed)

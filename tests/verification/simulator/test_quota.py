@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.kv.quota import Usage
+from paxoskv.kv.quota_usage import Usage
 from paxoskv.verification.simulator import Plan, run_plan
 from paxoskv.verification.simulator.plans.knobs import TICK
 from paxoskv.verification.simulator.plans.quota import with_quota

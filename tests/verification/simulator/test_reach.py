@@ -4,13 +4,14 @@ from itertools import count, islice
 
 import pytest
 
-from paxoskv.kv import access, rights
+from paxoskv.kv import permissions
+from paxoskv.kv.apply import permission_checks
 from paxoskv.kv.schema import KeepAlive
-from paxoskv.node.answers import Refusal
-from paxoskv.node.keys.early_renewals import EarlyRenewals
-from paxoskv.node.keys.read_gates import RevisionWaits
-from paxoskv.node.keys.routing import Router
+from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.keys.lease_pipelining import EarlyRenewals
+from paxoskv.node.keys.read_barriers import RevisionWaits
 from paxoskv.node.keys.watches import Watches
+from paxoskv.node.keys.write_routing import Router
 from paxoskv.paxos.reads import LeaderReads
 from paxoskv.verification.simulator import draw, run_plan
 
@@ -44,23 +45,25 @@ def renew_no_lock_again(monkeypatch):
 
 
 def let_readers_put_in_bulk(monkeypatch):
-    allows_keys = rights.Permissions.allows_keys
+    allows_keys = permissions.Permissions.allows_keys
     monkeypatch.setattr(
-        rights.Permissions, "allows_keys", lambda self, user, _, keys: allows_keys(self, user, rights.READ, keys)
+        permissions.Permissions,
+        "allows_keys",
+        lambda self, user, _, keys: allows_keys(self, user, permissions.READ, keys),
     )
 
 
 def renew_without_rights(monkeypatch):
-    monkeypatch.setattr(rights.Permissions, "may_keep", lambda *_: True)
+    monkeypatch.setattr(permissions.Permissions, "may_keep", lambda *_: True)
 
 
 def open_shared_leases_to_all(monkeypatch):
-    may_use_lease = access.may_use_lease
+    may_use_lease = permission_checks.may_use_lease
 
     def may_use_any_shared(rules, leases, user, lease):
         return leases.is_shared(lease) or may_use_lease(rules, leases, user, lease)
 
-    monkeypatch.setattr(access, "may_use_lease", may_use_any_shared)
+    monkeypatch.setattr(permission_checks, "may_use_lease", may_use_any_shared)
 
 
 def deny_by_a_stale_state(monkeypatch):

@@ -12,7 +12,7 @@ from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.machines.cluster import Cluster
 from paxoskv.verification.simulator.machines.disk import Disk
 from paxoskv.verification.simulator.machines.node import SimulatedNode, Watcher
-from paxoskv.verification.simulator.workloads import deploys
+from paxoskv.verification.simulator.workloads import rolling_deploys
 from scripts.deploy.seeds import draw_deploys
 
 STRAY = 80
@@ -21,7 +21,7 @@ STRAY = 80
 @pytest.mark.parametrize("replacements", [4, pytest.param(300, marks=pytest.mark.long)])
 def test_a_stray_gives_way_after_each_deploy_and_no_member_ever_does(replacements: int, monkeypatch) -> None:
     faulthandler.cancel_dump_traceback_later()  # the long run takes minutes on a loaded machine
-    check, let_in, reasons = deploys.Orchestrator._check, Cluster.let_in, []
+    check, let_in, reasons = rolling_deploys.Orchestrator._check, Cluster.let_in, []
     address = "127.0.0.1:6100"
     listed = [address]
 
@@ -46,7 +46,7 @@ def test_a_stray_gives_way_after_each_deploy_and_no_member_ever_does(replacement
         disk.close()
 
     monkeypatch.setattr(Cluster, "let_in", let_in_with_list)
-    monkeypatch.setattr(deploys.Orchestrator, "_check", check_and_start_a_stray)
+    monkeypatch.setattr(rolling_deploys.Orchestrator, "_check", check_and_start_a_stray)
     assert run_plan(draw_deploys(2, replacements)).violation == ""
     assert reasons
     assert all("another cluster answers at" in reason for reason in reasons)

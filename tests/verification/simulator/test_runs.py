@@ -15,10 +15,10 @@ import pytest
 
 from paxoskv import paxos
 from paxoskv.net import read_ahead
-from paxoskv.node.state import receivers, sender
+from paxoskv.node.state import checkpoint_receivers, checkpoint_sender
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds
-from paxoskv.verification.simulator.checks.ending import FinalPhase
-from paxoskv.verification.simulator.checks.judge import Judge
+from paxoskv.verification.simulator.checks.client_replies import Judge
+from paxoskv.verification.simulator.checks.final_liveness import FinalPhase
 from paxoskv.verification.simulator.faults import wrong_states
 from paxoskv.verification.simulator.plans.knobs import TICK, turned
 from paxoskv.verification.simulator.plans.plan import FaultEvent
@@ -27,7 +27,7 @@ from paxoskv.verification.simulator.world import World
 
 HASHES = """
 from paxoskv.verification.simulator import run_seed
-from paxoskv.verification.simulator.plans import swarm
+from paxoskv.verification.simulator.plans import random_plans as swarm
 swarm.SAFETY_S = (1.0,)
 print([run_seed(seed).trace_hash for seed in (3, 4, 5)])
 """
@@ -58,7 +58,7 @@ def test_a_forced_queue_holds_all_that_a_transfer_sends_ahead():
     assert plans
     for plan in plans:
         with turned(plan.knobs, plan.limits, World(plan.seed)):
-            largest_part_bytes = sender.PART_BYTES_MAX * receivers.PART_SCALE_MAX
+            largest_part_bytes = checkpoint_sender.PART_BYTES_MAX * checkpoint_receivers.PART_SCALE_MAX
             assert read_ahead.AHEAD_BYTES_MAX + largest_part_bytes < plan.forced["peer_queue_bytes_max"]
 
 
@@ -146,9 +146,9 @@ def test_the_fault_of_a_wrong_state_leaves_a_node_alone_while_it_loads_another_s
     monkeypatch.setattr(wrong_states, "LOOK_S", 0.001)
     knobs = {
         TICK: 0.04,
-        "paxoskv.kv.machine.MARK_SLOTS": 1,
+        "paxoskv.kv.state_machine.MARK_SLOTS": 1,
         "paxoskv.node.state.divergence.COMPARE_S": 0.05,
-        "paxoskv.node.state.schedule.GROWTH_BYTES_MIN": 500,
+        "paxoskv.node.state.checkpoint_schedule.GROWTH_BYTES_MIN": 500,
         "paxoskv.node.state.state_transfer.KEPT_BYTES_MAX": 1,
         "paxoskv.storage.checkpoints.READ_BYTES": 40,
     }

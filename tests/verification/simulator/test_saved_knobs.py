@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv.verification.simulator import Plan
 from paxoskv.verification.simulator.plans.knobs import KNOBS, current_name, turned
-from paxoskv.verification.simulator.plans.saved import read_plan
+from paxoskv.verification.simulator.plans.plan_files import read_plan
 from paxoskv.verification.simulator.world import World
 
 
@@ -26,11 +26,23 @@ def test_a_plan_saved_by_the_last_release_opens_with_all_its_knobs() -> None:
 
 @pytest.mark.parametrize("saved", ["paxoskv.scheduler.CHECKPOINT_SLICE_S", "paxoskv.node.checkpointer.BUSY_S_MIN"])
 def test_a_saved_knob_is_found_in_the_module_that_has_it_today(saved: str) -> None:
-    assert current_name(saved, ()) == "paxoskv.internal.scheduler.CHECKPOINT_SLICE_S"
+    assert current_name(saved, ()) == "paxoskv.internal.time_budget.CHECKPOINT_SLICE_S"
     assert current_name(saved, ()) in KNOBS
 
 
 def test_a_released_plan_with_large_values_is_read():
     saved = {"paxoskv.node.proposals.LARGE_BYTES": 1, "paxoskv.node.proposals.LARGE_BATCH_BYTES": 2}
     plan = read_plan(Plan(seed=1, nodes=3, safety_s=1.0, knobs=saved).to_json())
-    assert plan.knobs == {"paxoskv.node.keys.proposals.LARGE_BYTES": 1, "paxoskv.node.keys.queues.LARGE_BATCH_BYTES": 2}
+    assert plan.knobs == {
+        "paxoskv.node.keys.proposals.LARGE_BYTES": 1,
+        "paxoskv.node.keys.proposal_queues.LARGE_BATCH_BYTES": 2,
+    }
+
+
+def test_a_plan_of_0_8_opens_after_its_modules_were_renamed() -> None:
+    saved = {"paxoskv.kv.kept_replies.SHARED_BYTES_MIN": 2, "paxoskv.node.state.sender.SERVED_S": 1}
+    plan = read_plan(Plan(seed=1, nodes=3, safety_s=1.0, knobs=saved).to_json())
+    assert plan.knobs == {
+        "paxoskv.kv.state.reply_cache.SHARED_BYTES_MIN": 2,
+        "paxoskv.node.state.checkpoint_sender.SERVED_S": 1,
+    }

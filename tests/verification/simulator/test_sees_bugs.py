@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from paxoskv.kv.sessions import Session
+from paxoskv.kv.state.sessions import Session
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.log_time import LogClock
@@ -18,9 +18,9 @@ from paxoskv.paxos.election import Election
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.reads import LeaderReads
 from paxoskv.verification.simulator import Plan, Result, run_seed
-from paxoskv.verification.simulator.checks import ending
+from paxoskv.verification.simulator.checks import final_liveness
+from paxoskv.verification.simulator.plans.random_plans import draw
 from paxoskv.verification.simulator.plans.shrink import Shrinker
-from paxoskv.verification.simulator.plans.swarm import draw
 from paxoskv.verification.simulator.run import run_plan
 
 SEEDS = 300
@@ -104,8 +104,8 @@ def with_time_behind_open_slots(patch: pytest.MonkeyPatch) -> None:
 
 def with_ttls_that_do_not_wait_for_the_time(patch: pytest.MonkeyPatch) -> None:
     """P26."""
-    patch.setattr("paxoskv.node.keys.early_renewals.BatchTime.must_wait", lambda *_: False)
-    patch.setattr("paxoskv.node.keys.early_renewals.EarlyRenewals.add", lambda self, commands: None)
+    patch.setattr("paxoskv.node.keys.lease_pipelining.BatchTime.must_wait", lambda *_: False)
+    patch.setattr("paxoskv.node.keys.lease_pipelining.EarlyRenewals.add", lambda self, commands: None)
 
 
 def with_bytes_that_stay_in_flight(patch: pytest.MonkeyPatch) -> None:
@@ -174,8 +174,8 @@ def test_a_broken_rule_is_seen(name: str, monkeypatch: pytest.MonkeyPatch) -> No
     ("break_it", "rule"), [(with_bytes_that_stay_in_flight, "I10"), (without_elections, "I11")], ids=["I10", "I11"]
 )
 def test_the_end_of_a_run_sees_what_is_stuck(break_it: Patch, rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ending, "PROGRESS_S", 3.0)
-    monkeypatch.setattr(ending, "QUIET_S", 3.0)
+    monkeypatch.setattr(final_liveness, "PROGRESS_S", 3.0)
+    monkeypatch.setattr(final_liveness, "QUIET_S", 3.0)
     plan = Plan(seed=1, nodes=3, safety_s=0.1, programs=1, turn_s=0.002)
     assert run_plan(plan).passed
     break_it(monkeypatch)

@@ -11,7 +11,7 @@ from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.reference.model_history import EVERYTHING, Interval
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.workloads.watches import WatchCheck, WatchOptions
 from paxoskv.verification.simulator.world import World
 

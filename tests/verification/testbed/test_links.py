@@ -11,8 +11,8 @@ import pytest
 
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.net.frames import FrameError, FrameReader, frame
-from paxoskv.verification.testbed.links.disturbance import HEALTHY, Direction, Disturbance
 from paxoskv.verification.testbed.links.link import Link
+from paxoskv.verification.testbed.links.link_faults import HEALTHY, Direction, Disturbance
 from tests.support import eventually, stop_listening
 
 FRAME_BYTES_MAX = 1 << 22

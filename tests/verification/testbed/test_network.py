@@ -13,8 +13,8 @@ import pytest
 
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.net.frames import frame
-from paxoskv.verification.testbed.links import process
-from paxoskv.verification.testbed.links.disturbance import CLIENTS, Disturbance
+from paxoskv.verification.testbed.links import proxy_process
+from paxoskv.verification.testbed.links.link_faults import CLIENTS, Disturbance
 from paxoskv.verification.testbed.links.network import Addresses, Network
 from tests.support import can_bind, eventually, stop_listening
 
@@ -141,19 +141,19 @@ async def test_held_ports_are_nobody_elses_and_come_back() -> None:
 
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs /proc (Linux)")
 async def test_a_later_process_with_the_pid_of_a_guarded_one_is_spared(monkeypatch) -> None:
-    proxies, killed = process.Proxies(seed=1), []
+    proxies, killed = proxy_process.Proxies(seed=1), []
     await proxies.obey({"guard": os.getpid()})
     monkeypatch.setattr(os, "kill", lambda pid, _: killed.append(pid))
     proxies.clean_up()
     assert killed == [os.getpid()]
-    monkeypatch.setattr(process, "_start_of", lambda _: "later")
+    monkeypatch.setattr(proxy_process, "_start_of", lambda _: "later")
     proxies.clean_up()
     assert killed == [os.getpid()]
 
 
 async def test_a_swept_directory_is_removed_at_the_end(tmp_path) -> None:
     (directory := tmp_path / "cluster" / "node1").mkdir(parents=True)
-    proxies = process.Proxies(seed=1)
+    proxies = proxy_process.Proxies(seed=1)
     await proxies.obey({"sweep": [str(directory.parent)]})
     assert directory.exists()
     proxies.clean_up()

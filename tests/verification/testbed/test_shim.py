@@ -17,7 +17,7 @@ import pytest
 
 from paxoskv.verification.testbed.shim import library
 from paxoskv.verification.testbed.shim.library import Page, Shim, prepare
-from paxoskv.verification.verifier.exhaustive.crash import Loss, read_crash_state
+from paxoskv.verification.verifier.exhaustive.power_failure import Loss, read_crash_state
 from tests.support import wait_for
 
 WRITER = """

@@ -9,8 +9,8 @@ from random import Random
 import pytest
 import uvloop
 
-from paxoskv.verification.testbed.links.disturbance import Direction
 from paxoskv.verification.testbed.links.link import Link
+from paxoskv.verification.testbed.links.link_faults import Direction
 from tests.support import LOOPBACK, eventually
 
 

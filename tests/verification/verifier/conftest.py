@@ -15,8 +15,8 @@ import pytest_asyncio
 from paxoskv import PaxoskvError, connect
 from paxoskv.verification.testbed.cluster import Cluster
 from paxoskv.verification.testbed.shim.library import prepare
+from paxoskv.verification.verifier.cluster_under_test import ClusterUnderTest, Observer
 from paxoskv.verification.verifier.nemesis import mend
-from paxoskv.verification.verifier.stage import ClusterUnderTest, Observer
 from tests.support import eventually
 
 START_TIMEOUT_S = 60

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 from paxoskv.verification.checker import HistoryWriter, Operation
+from paxoskv.verification.verifier.cluster_under_test import Sample
 from paxoskv.verification.verifier.nemesis import Injection
-from paxoskv.verification.verifier.stage import Sample
 from paxoskv.verification.verifier.verdict import Counter, Evidence, Final
 from paxoskv.verification.verifier.watch_recorder import WatchEvent
 

@@ -12,15 +12,15 @@ import pytest
 from paxoskv.cli.app import run as run_command
 from paxoskv.verification.testbed.cluster import PipedProcess
 from paxoskv.verification.testbed.shim.library import prepare
-from paxoskv.verification.verifier.exhaustive import flips, syncs
-from paxoskv.verification.verifier.exhaustive.crash import Loss
-from paxoskv.verification.verifier.exhaustive.syncs import Ledger, SyncResults, SyncRun
+from paxoskv.verification.verifier.exhaustive import bit_flips, kill_at_each_sync
+from paxoskv.verification.verifier.exhaustive.kill_at_each_sync import Ledger, SyncResults, SyncRun
+from paxoskv.verification.verifier.exhaustive.power_failure import Loss
 from paxoskv.verification.verifier.run import CannotRun
 
 pytestmark = pytest.mark.cluster
 
 HASTY = """
-import paxoskv.storage.connection as module
+import paxoskv.storage.sqlite_connection as module
 module.SETTINGS = tuple(
     (name, "NORMAL", 1) if name == "synchronous" else (name, value, expected)
     for name, value, expected in module.SETTINGS
@@ -61,15 +61,15 @@ async def test_a_journal_that_does_not_sync_its_commits_is_found_out(
     site = tmp_path_factory.mktemp("site")
     (site / "sitecustomize.py").write_text(HASTY)
     monkeypatch.setenv("PYTHONPATH", str(site))
-    monkeypatch.setattr(syncs, "AGREE_TIMEOUT_S", 5.0)
-    monkeypatch.setattr(syncs, "Loss", [Loss.LOST])
+    monkeypatch.setattr(kill_at_each_sync, "AGREE_TIMEOUT_S", 5.0)
+    monkeypatch.setattr(kill_at_each_sync, "Loss", [Loss.LOST])
     tally = await run_at(tmp_path, lambda count: [count - 2])
     assert any("was acknowledged but is gone" in what for what in tally.violations), tally
 
 
 async def test_a_script_that_cannot_be_followed_is_no_proof(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where nothing was tried, nothing has passed."""
-    monkeypatch.setattr(syncs, "WRITE_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(kill_at_each_sync, "WRITE_TIMEOUT_S", 0.05)
     build = (str(shutil.which("false")),)
     monkeypatch.setattr(
         "paxoskv.verification.testbed.cluster.PipedProcess", lambda *given: PipedProcess(*given[:2], build)
@@ -113,8 +113,8 @@ def test_the_ledger_knows_what_was_promised() -> None:
 def test_the_command_prints_counts_of_flips(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sample_of = flips.sample_of
-    monkeypatch.setattr(flips, "sample_of", lambda found: list(sample_of(found))[:2])
+    sample_of = bit_flips.sample_of
+    monkeypatch.setattr(bit_flips, "sample_of", lambda found: list(sample_of(found))[:2])
     code = run_command(["verify", "--exhaustive", "bytes", "--every", "2000", "-o", "json"])
     document = json.loads(capsys.readouterr().out)
     assert code == 0, document["violations"]

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.verification.verifier.exhaustive.crash import read_files, write_files
+from paxoskv.verification.verifier.exhaustive.power_failure import read_files, write_files
 from paxoskv.verification.verifier.faults import FAULTS
 from paxoskv.verification.verifier.faults.files import Damage, cut_short, flip, misplace, remove_one
 from tests.verification.verifier.conftest import Live

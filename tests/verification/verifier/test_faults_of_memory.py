@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.cli.local.layout import certify
+from paxoskv.cli.local.directory_layout import certify
 from paxoskv.verification.verifier.faults import FAULTS, memory
 from tests.verification.verifier.conftest import live_cluster
 

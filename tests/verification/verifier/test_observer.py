@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from paxoskv.verification.testbed.cluster import Cluster
-from paxoskv.verification.verifier import stage as module
-from paxoskv.verification.verifier.stage import Observer
+from paxoskv.verification.verifier import cluster_under_test as module
+from paxoskv.verification.verifier.cluster_under_test import Observer
 
 NODES = cast(Cluster, SimpleNamespace(nodes=[1, 2, 3]))
 

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from paxoskv import connect
-from paxoskv.client.admin.survey import Survey
-from paxoskv.verification.testbed.links.disturbance import Disturbance
+from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.verification.testbed.links.link_faults import Disturbance
 from tests.paxos.progress import FULL, GOOD, HUNG, Case
 from tests.support import eventually
 from tests.verification.verifier.conftest import live_cluster

@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv import connect
 from paxoskv.launcher.process import THIS
-from paxoskv.verification.testbed.builds import NEXT, tally
+from paxoskv.verification.testbed.node_versions import NEXT, tally
 from paxoskv.verification.verifier.faults import FAULTS
 from paxoskv.verification.verifier.faults.upgrades import KEY
 from tests.support import eventually

@@ -11,16 +11,16 @@ from typing import NamedTuple
 
 import click
 
+from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.common.runner import perform
 from paxoskv.cli.common.signals import stop_signals
+from paxoskv.cli.migration.from_etcd.etcd_reader import Source
 from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
-from paxoskv.cli.migration.from_etcd.source import Source
 from paxoskv.client import Client
-from paxoskv.client.admin.outcomes import in_steps
+from paxoskv.client.admin.change_outcomes import in_steps
 from paxoskv.client.arguments import parse_endpoints
 
 PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"

@@ -18,12 +18,12 @@ from paxoskv.cli.common.failures import NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.output import count_text
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.migration.from_etcd.plan import KeyWrite, batches, differences, holds_the_same, turned_back
-from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
+from paxoskv.cli.migration.from_etcd.etcd_reader import OutOfStep, Source
+from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite, batches, differences, holds_the_same, turned_back
 from paxoskv.client import Client, Entry, Store, ops
 from paxoskv.client.admin.upgrade import lacks
 from paxoskv.client.recipes.retry import cancel_all
-from paxoskv.client.transport import answers
+from paxoskv.client.transport import reply_validation
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
@@ -323,7 +323,7 @@ class Revision:
         if not self._is_admin or lacks(await self._client.status(), RaiseRevision.feature):
             return False
         try:
-            await self._target._write(answers.write_answer, commands.raise_revision, revision)
+            await self._target._write(reply_validation.write_answer, commands.raise_revision, revision)
         except PermissionDenied:
             self._is_admin = False
         return self._is_admin

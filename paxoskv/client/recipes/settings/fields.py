@@ -8,10 +8,10 @@ from functools import cache, partial
 from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 from paxoskv.client.codecs import name_of
-from paxoskv.client.recipes.settings import layout, models, plain, texts
+from paxoskv.client.recipes.settings import key_layout, models, plain, value_encoding
 from paxoskv.client.recipes.settings.defaults import fresh
 from paxoskv.client.recipes.settings.shapes import MISSING, Default, Folder, Path, Problem, Rejected, Shape
-from paxoskv.internal.untrusted import prose, shown
+from paxoskv.internal.untrusted_input import prose, shown
 
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ class Place(NamedTuple):
         """Return the JSON value of the key. Raises: ValueError."""
         if not self.path:  # a whole file that could not be split
             raise ValueError("Expected a JSON object")
-        return texts.parse(self.shapes[-1], raw, is_in_folder=len(self.path) > 1, is_exact=self.is_exact)
+        return value_encoding.parse(self.shapes[-1], raw, is_in_folder=len(self.path) > 1, is_exact=self.is_exact)
 
     def may_be_split(self, raw: bytes) -> bool:
         """Whether a number may be text for a validator that makes a list, as `17` is beside `17,23`."""
@@ -84,10 +84,10 @@ class Fields(Generic[T]):
 
     def place(self, key: str) -> Place | None:
         """Return what a key sets, or None if it names no field."""
-        if key == layout.WHOLE:
+        if key == key_layout.WHOLE:
             return Place((), (self._shape,))
-        is_exact = key.startswith(layout.IN_WHOLE)
-        path, shapes, rest = list[str](), [self._shape], key.removeprefix(layout.IN_WHOLE)
+        is_exact = key.startswith(key_layout.IN_WHOLE)
+        path, shapes, rest = list[str](), [self._shape], key.removeprefix(key_layout.IN_WHOLE)
         while len(path) < DEPTH_MAX:
             shape, (name, slash, deeper) = shapes[-1], rest.partition("/")
             child = shape.child(name) if path else shape.named.get(name)
@@ -171,7 +171,7 @@ class Fields(Generic[T]):
         """Return as JSON what the default of a key's field has in place of one part of the key's value, or MISSING."""
         with suppress(Exception):  # It has no such part, or none that JSON can express, or its factory fails.
             default = self._defaults_in((*place.path, *part[:-1]), models.read_environment)[part[-1]]
-            return texts.to_json(default.value, place.shapes[-1].is_pydantic)
+            return value_encoding.to_json(default.value, place.shapes[-1].is_pydantic)
         return MISSING
 
     def _default(self, owner: Shape, path: Path, name: str) -> Any:
@@ -246,16 +246,16 @@ class Fields(Generic[T]):
         covered = set()
         for name, value in values.items():
             field = next((field for field in self._shape.fields or () if field.attribute == name), None)
-            key = name if field is None else "/".join(texts.written_path(field.paths))
+            key = name if field is None else "/".join(value_encoding.written_path(field.paths))
             place = self.place(key)
-            if place is None or key.startswith(layout.WHOLE):
+            if place is None or key.startswith(key_layout.WHOLE):
                 raise TypeError(f"{self.kind.__name__} has no field {shown(name)}")
             try:
-                writes[key] = texts.spell(place.shapes[-1], value, is_in_folder=len(place.path) > 1)
+                writes[key] = value_encoding.spell(place.shapes[-1], value, is_in_folder=len(place.path) > 1)
             except (ValueError, TypeError, RecursionError) as error:
                 raise Invalid(Fault(key, prose(str(error)))) from None
             covered |= {key, *self._aliases(place)}
-        overriding = filter(self.place, layout.find_overriding(covered, stored))
+        overriding = filter(self.place, key_layout.find_overriding(covered, stored))
         return dict.fromkeys(overriding) | writes
 
     def check_read_back(self, values: Mapping[str, Any], settings: T) -> None:
@@ -266,7 +266,7 @@ class Fields(Generic[T]):
                 kinds = [member.origin for member in Shape(field.annotation).members]
                 if type(given) in kinds and type(read) in kinds and type(given) is not type(read) and given != read:
                     message = f"`{type(given).__name__}` would be read back as `{type(read).__name__}`"
-                    raise Invalid(Fault("/".join(texts.written_path(field.paths)), message))
+                    raise Invalid(Fault("/".join(value_encoding.written_path(field.paths)), message))
 
 
 def _names(owner: Shape, name: str) -> list[Any]:
@@ -295,7 +295,7 @@ def _to_folder(shape: Shape, default: Any) -> Folder:
 def _parts(shape: Shape, default: Any) -> dict[Any, Any]:
     """Return the parts of a default by their names, so that a key can replace one of them."""
     if isinstance(default, Mapping):
-        names = texts.to_json(dict.fromkeys(default), shape.is_pydantic)
+        names = value_encoding.to_json(dict.fromkeys(default), shape.is_pydantic)
         return {name: Default(part) for name, part in zip(names, default.values(), strict=True)}
     own = Shape(type(default))
     if own.is_model and own.fields is None:

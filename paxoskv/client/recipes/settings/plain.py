@@ -13,7 +13,7 @@ import msgspec
 
 from paxoskv.client.recipes.settings import models
 from paxoskv.client.recipes.settings.defaults import fresh
-from paxoskv.client.recipes.settings.scalars import FROM_TEXT, converted, respelled
+from paxoskv.client.recipes.settings.scalar_parsing import FROM_TEXT, converted, respelled
 from paxoskv.client.recipes.settings.shapes import MISSING, Default, Field, Folder, Path, Problem, Rejected, Shape
 
 

@@ -1,8 +1,8 @@
 """The checks that decide whether a run has passed.
 
-Where to start reading: `oracle` (votes, disks and state machines), `judge` (replies to clients), `ending` (progress
-after healing).
+Where to start reading: `safety_invariants` (votes, disks and state machines), `client_replies` (replies to clients),
+`final_liveness` (progress after healing).
 
-- Leases: `clock_gains` (how early one may end), `expiry` (how late).
-- Reads: `read_watch` (what a read waits for).
+- Leases: `clock_drift` (how early one may end), `expiry` (how late).
+- Reads: `linearizable_reads` (what a read waits for).
 """

@@ -16,7 +16,7 @@ from paxoskv.paxos.replica import Replica
 from paxoskv.verification.simulator.machines.cluster import Cluster
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.reference.model_operations import DEADLINES, EXPIRES_BY_ITSELF
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 ROUNDING_S = 0.002

@@ -3,15 +3,15 @@
 `catalogue` holds the list; each family adds to it when it is imported, which happens here.
 
 Where to start reading: `catalogue`, then by target: `links`, `bandwidth`, `partitions`, `processes`, `disks`,
-`elections`, `members`, `rival_leaders`, `slowness`, `overload`, `wrong_states`, `copies` (late duplicates) and
-`strangers`.
+`elections`, `members`, `rival_leaders`, `slowness`, `overload`, `wrong_states`, `client_duplicates` (late duplicates)
+and `unknown_peers`.
 """
 
 from __future__ import annotations
 
 from paxoskv.verification.simulator.faults import (
     bandwidth,
-    copies,
+    client_duplicates,
     disks,
     elections,
     links,
@@ -21,7 +21,7 @@ from paxoskv.verification.simulator.faults import (
     processes,
     rival_leaders,
     slowness,
-    strangers,
+    unknown_peers,
     wrong_states,
 )
 from paxoskv.verification.simulator.faults.catalogue import CATALOGUE, Fault
@@ -30,7 +30,7 @@ __all__ = [
     "CATALOGUE",
     "Fault",
     "bandwidth",
-    "copies",
+    "client_duplicates",
     "disks",
     "elections",
     "links",
@@ -40,6 +40,6 @@ __all__ = [
     "processes",
     "rival_leaders",
     "slowness",
-    "strangers",
+    "unknown_peers",
     "wrong_states",
 ]

@@ -1,12 +1,12 @@
-"""Links of limited bandwidth, and values that use much of it (P46). See `plans.bulk` for the plans."""
+"""Links of limited bandwidth, and values that use much of it (P46). See `plans.large_values` for the plans."""
 
 from __future__ import annotations
 
 from random import Random
 
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
-from paxoskv.verification.simulator.plans.bulk import BANDWIDTH
-from paxoskv.verification.simulator.scene import FaultTargets
+from paxoskv.verification.simulator.plans.large_values import BANDWIDTH
 
 _VALUE_TAKES_S = (0.01, 0.08, 0.3, 1.0)
 """How long the largest value keeps a link busy: as long as 1 MiB does at 100, 12.5, 3 and 1 MB/s."""

@@ -7,10 +7,10 @@ from random import Random
 
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.identity import Identity
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES, Disk
 from paxoskv.verification.simulator.machines.node import SimulatedNode
-from paxoskv.verification.simulator.scene import FaultTargets
 
 
 @fault("slow disk", "S18", "syncs take 10 to 1000 times as long")

@@ -7,16 +7,16 @@ from functools import partial
 from random import Random
 
 from paxoskv.kv import commands
-from paxoskv.kv.gate import admit_own
+from paxoskv.kv.validation import admit_own
 from paxoskv.net import codec
-from paxoskv.node.answers import Callback, Caller, Waiter
+from paxoskv.node.callers_and_replies import Callback, Caller, Waiter
 from paxoskv.paxos.messages import Accepted, Learn, Prepare, PreVote, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.faults.disks import flipped
 from paxoskv.verification.simulator.machines.links import Link
 from paxoskv.verification.simulator.machines.node import SimulatedNode
-from paxoskv.verification.simulator.scene import FaultTargets
 
 _PAUSES = 4
 _STRANDED_WRITES = 12

@@ -8,9 +8,9 @@ from random import Random
 from typing import Any
 
 from paxoskv.net.frames import frame
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.links import Link
-from paxoskv.verification.simulator.scene import FaultTargets
 
 _TAGS = range(1, 14)
 """The tags of the messages between cores, in `paxoskv.net.codec`."""

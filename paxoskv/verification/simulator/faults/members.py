@@ -6,16 +6,16 @@ from collections.abc import Collection
 from random import Random
 
 from paxoskv.kv.commands import change_members
-from paxoskv.kv.gate import admit_own
 from paxoskv.kv.members import LEARNER, VOTER, Member
+from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
-from paxoskv.node.answers import Callback, Waiter
+from paxoskv.node.callers_and_replies import Callback, Waiter
 from paxoskv.node.server import Node
 from paxoskv.paxos.ballot import NodeId
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.plans.changing_members import MEMBERS, REJOIN, REPLACEMENT
-from paxoskv.verification.simulator.scene import FaultTargets
 
 
 @fault(MEMBERS, "S33 P17", "the voters change, possibly with a different quorum size")

@@ -10,15 +10,15 @@ from random import Random
 from paxoskv.client.client import Client
 from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.kv import operations
+from paxoskv.verification.simulator.fault_targets import DEMANDING_HOST, FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
-from paxoskv.verification.simulator.plans.bulk import scaled_knobs
+from paxoskv.verification.simulator.plans.large_values import scaled_knobs
 from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
-from paxoskv.verification.simulator.scene import DEMANDING_HOST, FaultTargets
 
 OVERLOAD = "overload"
 SCALE = 64
-"""All sizes are this many times smaller than real ones, as in `plans.bulk`."""
+"""All sizes are this many times smaller than real ones, as in `plans.large_values`."""
 VALUE_BYTES = 1_000_000 // SCALE
 PUTS_PER_S = 15
 """What the links between the nodes can carry."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from itertools import pairwise
 from random import Random
 
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.links import Link
-from paxoskv.verification.simulator.scene import FaultTargets
 
 
 def _keep(scene: FaultTargets, rng: Random, kept: set[tuple[int, int]]) -> None:

@@ -8,12 +8,12 @@ from random import Random
 
 from paxoskv.node.replication.engine import LONG_SLOT_S
 from paxoskv.storage.checkpoints import DRAFT, FETCHED
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.machines.process import Process
-from paxoskv.verification.simulator.plans.long_slots import LONG_SLOTS
-from paxoskv.verification.simulator.scene import FaultTargets
-from paxoskv.verification.simulator.workloads.sessionless import put_expiring
+from paxoskv.verification.simulator.plans.slow_commands import LONG_SLOTS
+from paxoskv.verification.simulator.workloads.sessionless_clients import put_expiring
 
 WORK_STEP_S = 0.02
 """A long slot calls its pulse this often."""

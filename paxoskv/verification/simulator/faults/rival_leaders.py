@@ -8,12 +8,12 @@ from random import Random
 from paxoskv.net import codec
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import Accept, Prepare
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.faults.members import propose
 from paxoskv.verification.simulator.machines.links import Link
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.plans.changing_members import RIVAL_NODES, RIVALS
-from paxoskv.verification.simulator.scene import FaultTargets
 
 _LOOK_S = 0.005
 _ACCEPT = codec.TAGS[Accept]

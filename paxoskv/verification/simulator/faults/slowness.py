@@ -10,11 +10,11 @@ from statistics import median
 
 from paxoskv.client.client import Client
 from paxoskv.errors import PaxoskvError
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES
 from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
-from paxoskv.verification.simulator.scene import FaultTargets
 
 SLOWNESS = "slowness"
 ROUND_TRIPS_S = (0.0, 0.002, 0.03, 0.15)

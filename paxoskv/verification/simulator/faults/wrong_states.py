@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 
 from paxoskv.storage.checkpoints import WRONG
+from paxoskv.verification.simulator.fault_targets import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.node import SimulatedNode
-from paxoskv.verification.simulator.scene import FaultTargets
 
 LOOK_S = 0.1
 KILL_LOOK_S = 0.002

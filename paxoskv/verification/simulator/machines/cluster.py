@@ -13,7 +13,7 @@ from paxoskv.storage.identity import Identity
 from paxoskv.verification.simulator.machines.disk import Disk, Image
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.node import SimulatedNode, Watcher
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 CLIENT_PORT = 7300

@@ -16,14 +16,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot, Value, Vote
+from paxoskv.storage.async_files import Folder, HeldFile, Unreadable
+from paxoskv.storage.checkpoint_framing import HEAD_BYTES, head_of
 from paxoskv.storage.checkpoints import DRAFT, FETCHED, OLDER
-from paxoskv.storage.connection import translated
-from paxoskv.storage.creation import create_tables
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.files import Ballast
-from paxoskv.storage.folder import Folder, HeldFile, Unreadable
 from paxoskv.storage.identity import Identity
-from paxoskv.storage.pieces import HEAD_BYTES, head_of
+from paxoskv.storage.journal_creation import create_tables
 from paxoskv.storage.records import (
     SAVE_META,
     PromiseRecord,
@@ -32,7 +31,8 @@ from paxoskv.storage.records import (
     decode_promise,
     encode_promise,
 )
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.storage.sqlite_connection import translated
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 if TYPE_CHECKING:
@@ -403,7 +403,7 @@ class SimulatedFolder(Folder):
 
 
 class DiskConnection:
-    """The part of an aiosqlite connection that `paxoskv.storage.connection` uses."""
+    """The part of an aiosqlite connection that `paxoskv.storage.sqlite_connection` uses."""
 
     def __init__(self, disk: Disk, process: Process) -> None:
         self._disk = disk

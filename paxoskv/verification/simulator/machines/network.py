@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from paxoskv.verification.simulator.machines.links import Link, LinkFaults
 from paxoskv.verification.simulator.machines.transport import Transport
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 if TYPE_CHECKING:

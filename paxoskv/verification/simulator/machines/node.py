@@ -9,17 +9,17 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, cast
 
-from paxoskv.internal.scheduler import LoopScheduler
+from paxoskv.internal.time_budget import LoopScheduler
 from paxoskv.kv.commands import BadBatch
-from paxoskv.kv.gate import Decoded
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
-from paxoskv.kv.snapshot import SnapshotLoader
+from paxoskv.kv.snapshots.snapshot import SnapshotLoader
+from paxoskv.kv.state_machine import Machine
+from paxoskv.kv.validation import Decoded
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.peering import RosterSnapshot
+from paxoskv.net.peer_handshake import RosterSnapshot
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.peers.lookout import Outranked
+from paxoskv.node.peers.split_brain_detection import Outranked
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.runtime.exits import BUG, OK, USAGE, NodeFailure, as_failure
 from paxoskv.node.runtime.supervisor import Supervisor
@@ -30,9 +30,9 @@ from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import Message
 from paxoskv.paxos.replica import Replica, Settings
 from paxoskv.storage.checkpoints import Checkpoints
-from paxoskv.storage.connection import Connection
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.journal import Journal
+from paxoskv.storage.sqlite_connection import Connection
 from paxoskv.verification.simulator.machines.disk import Disk, SimulatedBallast, SimulatedFolder
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.process import Process

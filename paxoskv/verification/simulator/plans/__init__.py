@@ -1,8 +1,9 @@
 """What happens in a run: its settings, its workload and its faults.
 
-Where to start reading: `plan` (the description of a run), `swarm` (from a seed to a plan), `knobs` (tiny limits).
+Where to start reading: `plan` (the description of a run), `random_plans` (from a seed to a plan), `knobs` (tiny
+limits).
 
-- Plans for rare situations, some with a check of their own: `bulk` (large values), `changing_members`, `long_slots`,
+- Plans for rare situations, some with a check of their own: `large_values`, `changing_members`, `slow_commands`,
   `quota`, `read_leases`.
-- Plans that have failed: `shrink` makes one smaller, and `saved` reads one from a file.
+- Plans that have failed: `shrink` makes one smaller, and `plan_files` reads one from a file.
 """

@@ -33,24 +33,24 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.node.keys.watch_groups.PAGE_REVISIONS_MAX": (1, 4),
     "paxoskv.node.keys.watch_groups.PAGE_BYTES_MAX": (1, 200),
     "paxoskv.node.keys.watch_groups.PAGE_BYTES_MIN": (1, 100),
-    "paxoskv.node.state.schedule.GROWTH_BYTES_MIN": (50, 500, 5_000),
-    "paxoskv.node.state.sender.PART_BYTES_MAX": (700, 5_000),
+    "paxoskv.node.state.checkpoint_schedule.GROWTH_BYTES_MIN": (50, 500, 5_000),
+    "paxoskv.node.state.checkpoint_sender.PART_BYTES_MAX": (700, 5_000),
     "paxoskv.node.state.checkpointer.VERIFIED_S": (0.1, 3.0),
-    "paxoskv.node.state.sender.SERVED_S": (0.1, 2.0),
-    "paxoskv.internal.scheduler.CHECKPOINT_SLICE_S": (0.000001,),
+    "paxoskv.node.state.checkpoint_sender.SERVED_S": (0.1, 2.0),
+    "paxoskv.internal.time_budget.CHECKPOINT_SLICE_S": (0.000001,),
     "paxoskv.node.state.state_transfer.KEPT_BYTES_MAX": (1,),
-    "paxoskv.node.state.disk_room.SHRINK_BYTES_MIN": (1, 200),
-    "paxoskv.node.state.disk_room.SHRINK_DELAY_S": (0.001, 1.0),
-    "paxoskv.kv.machine.MARK_SLOTS": (1, 7, 64),
+    "paxoskv.node.state.disk_space.SHRINK_BYTES_MIN": (1, 200),
+    "paxoskv.node.state.disk_space.SHRINK_DELAY_S": (0.001, 1.0),
+    "paxoskv.kv.state_machine.MARK_SLOTS": (1, 7, 64),
     "paxoskv.node.state.divergence.COMPARE_S": (0.05, 0.3),
-    "paxoskv.node.state.disk_room.CHECK_S": (0.05, 0.2),
-    "paxoskv.kv.snapshot.PIECE_ITEMS": (1, 4),
-    "paxoskv.kv.snapshot.PIECE_BYTES": (50, 500),
-    "paxoskv.kv.sessions.SESSION_BYTES_MAX": (1, 200),
-    "paxoskv.kv.snapshot.EVENTS_MAX": (1, 50),
+    "paxoskv.node.state.disk_space.CHECK_S": (0.05, 0.2),
+    "paxoskv.kv.snapshots.snapshot.PIECE_ITEMS": (1, 4),
+    "paxoskv.kv.snapshots.snapshot.PIECE_BYTES": (50, 500),
+    "paxoskv.kv.state.sessions.SESSION_BYTES_MAX": (1, 200),
+    "paxoskv.kv.snapshots.snapshot.EVENTS_MAX": (1, 50),
     "paxoskv.storage.checkpoints.READ_BYTES": (40, 1_000),
     "paxoskv.storage.journal.TRIM_ROWS_MAX": (1, 5),
-    "paxoskv.node.keys.read_gates.TURN_KEYS_MAX": (1, 5),
+    "paxoskv.node.keys.read_barriers.TURN_KEYS_MAX": (1, 5),
     "paxoskv.node.keys.watches.PROGRESS_S": (0.05, 0.5),
     "paxoskv.node.keys.watches.PROGRESS_REVISIONS_MIN": (1, 4),
     "paxoskv.client.events.HELD_BYTES_MAX": (1, 4_000),
@@ -66,7 +66,7 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.node.client_port.clients.PAUSE_BYTES": (50, 1_000),
     "paxoskv.node.peers.handshake.SAVE_S": (0.1, 1.0),
     "paxoskv.node.state.scrubber.PAUSE_S": (0.001, 0.02),
-    "paxoskv.storage.inspection.ROWS_MAX": (1, 10),
+    "paxoskv.storage.scrubbing.ROWS_MAX": (1, 10),
 }
 """`module.NAME` -> values to choose from."""
 
@@ -74,8 +74,30 @@ TICK = "paxoskv.node.server.TICK_S"
 TICKS_S = (0.01, 0.02, 0.04)
 """The interval between ticks of a node's core. It is coarser than in production, to keep runs short."""
 
-_DIALLING = ("node.process.joining", "client.transport.navigator", "client.transport.connection")
+_DIALLING = ("node.process.joining", "client.transport.endpoint_selection", "client.transport.connection")
 """The modules that connect to hosts by name."""
+
+_MOVED = {
+    ("client", "window"): "paxoskv.client.transport.write_window",
+    ("internal", "scheduler"): "paxoskv.internal.time_budget",
+    ("kv", "kept_replies"): "paxoskv.kv.state.reply_cache",
+    ("kv", "machine"): "paxoskv.kv.state_machine",
+    ("kv", "segments"): "paxoskv.kv.history.revision_segments",
+    ("kv", "sessions"): "paxoskv.kv.state.sessions",
+    ("kv", "snapshot"): "paxoskv.kv.snapshots.snapshot",
+    ("kv", "store"): "paxoskv.kv.state.store",
+    ("net", "byte_limit"): "paxoskv.net.in_flight_limit",
+    ("net", "flow"): "paxoskv.net.flow_control",
+    ("node", "forwards"): "paxoskv.node.keys.write_forwarding",
+    ("node", "queues"): "paxoskv.node.keys.proposal_queues",
+    ("node", "read_gates"): "paxoskv.node.keys.read_barriers",
+    ("node", "disk_room"): "paxoskv.node.state.disk_space",
+    ("node", "receivers"): "paxoskv.node.state.checkpoint_receivers",
+    ("node", "schedule"): "paxoskv.node.state.checkpoint_schedule",
+    ("node", "sender"): "paxoskv.node.state.checkpoint_sender",
+    ("storage", "inspection"): "paxoskv.storage.scrubbing",
+}
+"""The package and the file that a saved plan may name, and that module today."""
 
 
 def current_name(saved: str, others: Iterable[str]) -> str:
@@ -85,9 +107,12 @@ def current_name(saved: str, others: Iterable[str]) -> str:
     """
     saved = saved.replace(".proposals.LARGE_BA", ".queues.LARGE_BA")
     saved = saved.replace(".STRETCH_", ".PAGE_").replace(".TELL_S", ".COMPARE_S").replace(".LOOK_S", ".CHECK_S")
-    saved = re.sub(r".*\.(BUSY_S_MIN|CHECKPOINT_SLICE_S)$", "paxoskv.internal.scheduler.CHECKPOINT_SLICE_S", saved)
+    saved = re.sub(r".*\.(BUSY_S_MIN|CHECKPOINT_SLICE_S)$", "paxoskv.internal.time_budget.CHECKPOINT_SLICE_S", saved)
     saved = re.sub(r"\.checkpointer\.(PART_BYTES_MAX|SERVED_S)$", r".sender.\1", saved)
     saved = saved.replace(".checkpointer.GROWTH_", ".schedule.GROWTH_")
+    match saved.split("."):
+        case ["paxoskv", package, *_, file, constant] if (package, file) in _MOVED:
+            return f"{_MOVED[package, file]}.{constant}"
     moved = {re.sub(r"^(paxoskv\.\w+)\.\w+(\.\w+\.\w+)$", r"\1\2", name): name for name in (*KNOBS, *others)}
     return moved.get(saved, saved)
 
@@ -101,8 +126,8 @@ def turned(settings: Mapping[str, float], limits: Mapping[str, int], world: Worl
     clients = world.rng("clients' own")
     values: dict[str, Any] = {
         **settings,
-        "paxoskv.net.link.random": world.rng("links' own"),
-        "paxoskv.node.keys.forwards.random": world.rng("forwards' own"),
+        "paxoskv.net.peer_link.random": world.rng("links' own"),
+        "paxoskv.node.keys.write_forwarding.random": world.rng("forwards' own"),
         **{f"paxoskv.{place}.Dialler": SimulatedDialler for place in _DIALLING},
         "paxoskv.node.config.KvLimits": partial(KvLimits, **limits),
         "paxoskv.client.client.boot_s": lambda: asyncio.get_running_loop().time(),

@@ -8,12 +8,12 @@ from random import Random
 from typing import NamedTuple
 
 from paxoskv.kv import commands, operations
-from paxoskv.kv.machine import Machine
-from paxoskv.verification.simulator.plans.bulk import BANDWIDTH
+from paxoskv.kv.state_machine import Machine
 from paxoskv.verification.simulator.plans.changing_members import MEMBERS, RIVALS
+from paxoskv.verification.simulator.plans.large_values import BANDWIDTH
 from paxoskv.verification.simulator.plans.plan import Plan
 from paxoskv.verification.simulator.reference.model import Deed, Model
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 SHARE = 0.2
@@ -24,8 +24,8 @@ _QUOTAS_BYTES = (5_000, 8_000)
 QUOTA_KNOBS = {
     "paxoskv.node.config.QUOTA_BYTES_MIN": 1,
     "paxoskv.kv.schema.QUOTA_BYTES_MIN": 1,
-    "paxoskv.kv.sessions.SESSION_BYTES": 38,
-    "paxoskv.kv.sessions.REPLY_BYTES": 16,
+    "paxoskv.kv.state.sessions.SESSION_BYTES": 38,
+    "paxoskv.kv.state.sessions.REPLY_BYTES": 16,
 }
 """Sessions count a tenth of their real size. Otherwise a full store would have no room for a single one."""
 

@@ -9,7 +9,7 @@ from random import Random
 from paxoskv.paxos.replica import Replica
 from paxoskv.verification.simulator.machines.cluster import Cluster
 from paxoskv.verification.simulator.plans.plan import Plan
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 BEYOND_BOUNDS = ("clock rate", "clock stops", "clock jumps", "zombie clock", "duel")

@@ -1,7 +1,7 @@
 """A second, simpler state machine, which computes what the production one has to answer.
 
-It shares nothing with `paxoskv.kv.machine` but the encoding of commands, so a mistake goes unseen only if it is made
-twice.
+It shares nothing with `paxoskv.kv.state_machine` but the encoding of commands, so a mistake goes unseen only if it is
+made twice.
 """
 
 from __future__ import annotations
@@ -12,14 +12,13 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Any
 
-from paxoskv.kv import commands, operations as ops, quota, replies, schema
-from paxoskv.kv.gate import as_tuple, decode_command
+from paxoskv.kv import commands, operations as ops, quota_usage, replies, schema
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import HEADER_BYTES
-from paxoskv.verification.simulator.reference.electorate import MembershipHistory
+from paxoskv.kv.validation import as_tuple, decode_command
 from paxoskv.verification.simulator.reference.key_leases import KeyLeases
+from paxoskv.verification.simulator.reference.membership import MembershipHistory
 from paxoskv.verification.simulator.reference.model_history import Past, Record
-from paxoskv.verification.simulator.reference.model_lines import line_of, names_of
 from paxoskv.verification.simulator.reference.model_operations import (
     DEADLINES,
     EXPIRES_BY_ITSELF,
@@ -27,6 +26,7 @@ from paxoskv.verification.simulator.reference.model_operations import (
     Refusal,
     Trial,
 )
+from paxoskv.verification.simulator.reference.model_wait_queues import line_of, names_of
 from paxoskv.verification.simulator.reference.permissions import Permissions, written_keys
 
 _EXPIRY_KEYS_MAX = 1024
@@ -114,11 +114,11 @@ class Model:
     def data_bytes(self) -> int:
         """What the keys and leases count toward the quota, without users and owners."""
         keys, leases = self._keys, self.leases.alive
-        size = sum(quota.KEY_BYTES + HEADER_BYTES + len(key) + len(record[0]) for key, record in keys.items())
-        size += sum(quota.INDEX_BYTES + len(key) for key, record in keys.items() if record[4])
+        size = sum(quota_usage.KEY_BYTES + HEADER_BYTES + len(key) + len(record[0]) for key, record in keys.items())
+        size += sum(quota_usage.INDEX_BYTES + len(key) for key, record in keys.items() if record[4])
         groups = {record[4] for record in keys.values() if record[4] in leases} | set(names_of(keys).values())
-        origins = sum(quota.ORIGIN_BYTES + len(self._hosts[lease]) for lease in leases if lease in self._hosts)
-        return size + quota.GROUP_BYTES * len(groups) + quota.LEASE_BYTES * len(leases) + origins
+        origins = sum(quota_usage.ORIGIN_BYTES + len(self._hosts[lease]) for lease in leases if lease in self._hosts)
+        return size + quota_usage.GROUP_BYTES * len(groups) + quota_usage.LEASE_BYTES * len(leases) + origins
 
     def apply(self, slot: int, value: bytes) -> list[Reply]:
         """Execute the next slot; return the expected reply to each command."""

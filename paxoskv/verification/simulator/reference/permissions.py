@@ -1,4 +1,4 @@
-"""A second, simpler implementation of users and roles, to check `paxoskv.kv.rights`.
+"""A second, simpler implementation of users and roles, to check `paxoskv.kv.permissions`.
 
 The two share only their constants. An interval is split at every bound that a role names. It is allowed if the first
 key of each part is allowed.
@@ -10,9 +10,9 @@ from collections.abc import Callable
 from copy import deepcopy
 from typing import Any
 
-from paxoskv.kv import commands, operations as ops, replies, rights
+from paxoskv.kv import commands, operations as ops, permissions, replies
 from paxoskv.kv.operations import Operation
-from paxoskv.kv.rights import READ, WRITE
+from paxoskv.kv.permissions import READ, WRITE
 from paxoskv.verification.simulator.reference.model_operations import OPERATIONS
 
 Deed = Operation
@@ -37,7 +37,7 @@ class Permissions:
 
     def is_admin(self, user: str | None) -> bool:
         """Whether a user has the role of administrators."""
-        return user in self.users and rights.ADMIN in self.users[user][1]
+        return user in self.users and permissions.ADMIN in self.users[user][1]
 
     def is_known(self, user: str | None) -> bool:
         """Whether the user exists, or permissions are not enforced."""
@@ -88,7 +88,9 @@ class Permissions:
         if self.counts and not self.is_admin(user):
             return replies.DENIED
         before = self.counts, deepcopy(self.users), deepcopy(self.roles)
-        code = self._add(*action) if action[0] in (rights.ADD_USER, rights.ADD_ROLE) else self._change(*action)
+        code = (
+            self._add(*action) if action[0] in (permissions.ADD_USER, permissions.ADD_ROLE) else self._change(*action)
+        )
         had_password = user in before[1] and before[1][user][0]
         is_out = self.counts and not (self.is_admin(user) and (self.users[str(user)][0] or not had_password))
         if code or is_out:
@@ -96,28 +98,28 @@ class Permissions:
         return code or (replies.DENIED if is_out else replies.APPLIED)
 
     def _add(self, kind: int, name: str, *more: Any) -> int:
-        if name in (self.users if kind == rights.ADD_USER else {rights.ADMIN, *self.roles}):
+        if name in (self.users if kind == permissions.ADD_USER else {permissions.ADMIN, *self.roles}):
             return replies.ALREADY_EXISTS
-        if kind == rights.ADD_USER:
-            return self._change(rights.SET_USER, name, *more)
-        return self._change(rights.ALLOW, name, b"", b"", 0)
+        if kind == permissions.ADD_USER:
+            return self._change(permissions.SET_USER, name, *more)
+        return self._change(permissions.ALLOW, name, b"", b"", 0)
 
     def _change(self, kind: int, name: Any, *more: Any) -> int:
-        if kind == rights.ENFORCE:
+        if kind == permissions.ENFORCE:
             self.counts = bool(name)
-        elif kind == rights.SET_USER:
+        elif kind == permissions.SET_USER:
             self.users[name] = (more[0] != b"", self.users.get(name, (False, frozenset()))[1])
-        elif kind == rights.ALLOW:
+        elif kind == permissions.ALLOW:
             start, end, access = more
             self.roles[name] = {**self.roles.get(name, {}), (start, end): access}
-        elif kind == rights.DROP_ROLE and name in self.roles:
+        elif kind == permissions.DROP_ROLE and name in self.roles:
             del self.roles[name]
             self.users = {user: (password, roles - {name}) for user, (password, roles) in self.users.items()}
-        elif kind == rights.DROP_USER and name in self.users:
+        elif kind == permissions.DROP_USER and name in self.users:
             del self.users[name]
-        elif kind == rights.GIVE and name in self.users and more[0] in {rights.ADMIN, *self.roles}:
+        elif kind == permissions.GIVE and name in self.users and more[0] in {permissions.ADMIN, *self.roles}:
             self.users[name] = (self.users[name][0], self.users[name][1] | {more[0]})
-        elif kind == rights.TAKE and name in self.users and more[0] in self.users[name][1]:
+        elif kind == permissions.TAKE and name in self.users and more[0] in self.users[name][1]:
             self.users[name] = (self.users[name][0], self.users[name][1] - {more[0]})
         else:
             return replies.NO_SUCH_USER

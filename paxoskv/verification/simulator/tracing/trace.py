@@ -6,10 +6,10 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from paxoskv.kv.words import value_in_words
+from paxoskv.kv.formatting import value_in_words
 from paxoskv.paxos import messages as m
 from paxoskv.paxos.ballot import NO_BALLOT, Slot, Value, Vote
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.world import World
 
 _COMMANDS_SHOWN = 3

@@ -2,6 +2,7 @@
 
 Where to start reading: `client` (a program with the production client), its `calls` and its `watches`.
 
-- Other clients: `rude` (sends duplicates), `sessionless` (as etcd's clients), `users` (with limited rights).
-- Operators: `replacement` (of members), `deploys` (of embedded replicas).
+- Other clients: `duplicating_client` (sends duplicates), `sessionless_clients` (as etcd's clients), `restricted_users`
+  (with limited rights).
+- Operators: `member_replacement`, `rolling_deploys` (of embedded replicas).
 """

@@ -12,7 +12,7 @@ from paxoskv.client.calls.base import Consistency
 from paxoskv.client.client import Client
 from paxoskv.client.lease import Lease
 from paxoskv.errors import LeaseLost, OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Refused, Unavailable
-from paxoskv.verification.simulator.checks.judge import Judge, PendingOperation
+from paxoskv.verification.simulator.checks.client_replies import Judge, PendingOperation
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.network import Network
 from paxoskv.verification.simulator.machines.process import Process

@@ -12,11 +12,11 @@ from paxoskv.client.results import Entry
 from paxoskv.client.watch import Watch
 from paxoskv.errors import Compacted, Overloaded, Unavailable
 from paxoskv.node.keys.watches import MISSED
-from paxoskv.verification.simulator.checks.judge import Judge
+from paxoskv.verification.simulator.checks.client_replies import Judge
 from paxoskv.verification.simulator.reference.model import Model
 from paxoskv.verification.simulator.reference.model_history import Event, Interval, Record
 from paxoskv.verification.simulator.reference.model_operations import DEADLINES, GONE_BY_ITSELF
-from paxoskv.verification.simulator.tracing.marks import Marks
+from paxoskv.verification.simulator.tracing.rare_events import Marks
 from paxoskv.verification.simulator.workloads.calls.context import ANY, COUNTERS, KEYS, TEXTS, record_of
 from paxoskv.verification.simulator.world import World
 

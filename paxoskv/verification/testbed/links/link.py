@@ -17,7 +17,7 @@ from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.net.dialling import hand_over
 from paxoskv.net.frames import HEADER, HEADER_BYTES
 from paxoskv.net.tls import Files, client_side
-from paxoskv.verification.testbed.links.disturbance import Direction
+from paxoskv.verification.testbed.links.link_faults import Direction
 
 POLL_INTERVAL_S = 0.02
 """The interval at which a link checks whether its dead target is listening again."""

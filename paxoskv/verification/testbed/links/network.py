@@ -10,10 +10,10 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from paxoskv.internal.interpreter import module_command
+from paxoskv.internal.python_command import module_command
 from paxoskv.launcher.ports import Ports
-from paxoskv.verification.testbed.links.disturbance import CLIENTS, Disturbance
-from paxoskv.verification.testbed.links.process import LINE_BYTES_MAX
+from paxoskv.verification.testbed.links.link_faults import CLIENTS, Disturbance
+from paxoskv.verification.testbed.links.proxy_process import LINE_BYTES_MAX
 
 _ANSWER_TIMEOUT_S = 120.0
 """The timeout for a stuck proxy process. On an overloaded machine, a healthy one can take some seconds."""
@@ -47,7 +47,7 @@ class Network:
     ) -> Network:
         """Start the proxies of every directed link between `nodes`, and from the clients to each of them."""
         process = await asyncio.create_subprocess_exec(
-            *module_command("paxoskv.verification.testbed.links.process"),
+            *module_command("paxoskv.verification.testbed.links.proxy_process"),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,  # uvloop would clear O_NONBLOCK on ours, which other programs share

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import Enum
 from random import Random
 
-from paxoskv.verification.verifier.stage import ClusterUnderTest
+from paxoskv.verification.verifier.cluster_under_test import ClusterUnderTest
 
 Inject = Callable[[ClusterUnderTest, Random], AbstractAsyncContextManager[str]]
 """Entering injects the fault, and leaving heals it. The value describes the target."""

@@ -20,8 +20,8 @@ from paxoskv.node.runtime.exits import NOT_YET, QUARANTINED
 from paxoskv.storage.files import BALLAST_NAME
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import LOCK_NAME
+from paxoskv.verification.verifier.cluster_under_test import ANSWER_TIMEOUT_S, CATCH_UP_TIMEOUT_S, ClusterUnderTest
 from paxoskv.verification.verifier.faults.base import Lane, fault
-from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, CATCH_UP_TIMEOUT_S, ClusterUnderTest
 
 FLIPS_MAX = 4
 PROGRESS_S = 1.0

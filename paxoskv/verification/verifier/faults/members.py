@@ -8,10 +8,10 @@ from random import Random
 
 from paxoskv.errors import PaxoskvError
 from paxoskv.launcher.process import THIS
-from paxoskv.verification.testbed import changes
-from paxoskv.verification.testbed.builds import NEXT
+from paxoskv.verification.testbed import member_changes
+from paxoskv.verification.testbed.node_versions import NEXT
+from paxoskv.verification.verifier.cluster_under_test import CATCH_UP_TIMEOUT_S, ClusterUnderTest
 from paxoskv.verification.verifier.faults.base import Lane, fault
-from paxoskv.verification.verifier.stage import CATCH_UP_TIMEOUT_S, ClusterUnderTest
 
 NEWCOMERS = 3
 """The new nodes that one such fault needs."""
@@ -33,15 +33,15 @@ async def _members(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str
         return
     before = stage.cluster.nodes
     for _ in range(2):
-        await _change(stage, partial(changes.add, stage.cluster, CATCH_UP_TIMEOUT_S))
+        await _change(stage, partial(member_changes.add, stage.cluster, CATCH_UP_TIMEOUT_S))
         await _kill_and_start(stage, random)
     yield f"nodes {before}, then {stage.cluster.nodes}"
     dead = stage.victim(random)
     await stage.cluster.kill(dead)
-    await _change(stage, partial(changes.add, stage.cluster, CATCH_UP_TIMEOUT_S, dead))
+    await _change(stage, partial(member_changes.add, stage.cluster, CATCH_UP_TIMEOUT_S, dead))
     while len(stage.cluster.nodes) > len(before):
         leaving = stage.victim(random)
-        if not await _change(stage, partial(changes.remove, stage.cluster, leaving, CATCH_UP_TIMEOUT_S)):
+        if not await _change(stage, partial(member_changes.remove, stage.cluster, leaving, CATCH_UP_TIMEOUT_S)):
             return
         await _kill_and_start(stage, random)
 
@@ -67,13 +67,13 @@ async def _rejoin(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]
 @fault("rejoin-learner", "a learner is added, loses its disk, rejoins, and is removed", "S38 P3 P17", Lane.NODES)
 async def _rejoin_learner(stage: ClusterUnderTest, random: Random) -> AsyncIterator[str]:
     old = stage.cluster.next_number
-    adding = partial(changes.add_learner, stage.cluster, CATCH_UP_TIMEOUT_S)
+    adding = partial(member_changes.add_learner, stage.cluster, CATCH_UP_TIMEOUT_S)
     if not _can_rejoin(stage, newcomers=2) or not await _change(stage, adding):
         yield ""
         return
     new = await _lose_disk(stage, old, "learner")
     yield f"node {old}, in vain" if new is None else f"node {old} as node {new}"
-    await _change(stage, partial(changes.remove, stage.cluster, new or old, CATCH_UP_TIMEOUT_S))
+    await _change(stage, partial(member_changes.remove, stage.cluster, new or old, CATCH_UP_TIMEOUT_S))
 
 
 def _can_rejoin(stage: ClusterUnderTest, newcomers: int) -> bool:

@@ -10,9 +10,9 @@ from random import Random
 from paxoskv import Lock, connect
 from paxoskv.errors import PaxoskvError
 from paxoskv.launcher.process import THIS
-from paxoskv.verification.testbed import changes
-from paxoskv.verification.testbed.builds import NEXT
-from paxoskv.verification.testbed.fillers import (
+from paxoskv.verification.testbed import member_changes
+from paxoskv.verification.testbed.node_versions import NEXT
+from paxoskv.verification.testbed.store_filling import (
     LARGE_VALUES,
     LEASE_TTL_S,
     PREFIX,
@@ -22,10 +22,10 @@ from paxoskv.verification.testbed.fillers import (
     empty,
     write_forever,
 )
-from paxoskv.verification.verifier import large_answers
-from paxoskv.verification.verifier.bystander import KEY, VALUE, Suffered, bystander
+from paxoskv.verification.verifier import large_reply_workload
+from paxoskv.verification.verifier.cluster_under_test import CATCH_UP_TIMEOUT_S, ClusterUnderTest
 from paxoskv.verification.verifier.faults.base import Lane, fault, in_background
-from paxoskv.verification.verifier.stage import CATCH_UP_TIMEOUT_S, ClusterUnderTest
+from paxoskv.verification.verifier.lock_holding_client import KEY, VALUE, Suffered, bystander
 
 MEMORY_BYTES = 300 << 20
 """The least memory whose default quota fits beside the 200 MiB that the manual plans for the node itself."""
@@ -83,7 +83,7 @@ async def _fill(stage: ClusterUnderTest, way: FillMethod, random: Random, replac
             victim = stage.victim(random)
             if replaces:
                 await cluster.kill(victim)
-                await changes.add(cluster, CATCH_UP_TIMEOUT_S, victim)
+                await member_changes.add(cluster, CATCH_UP_TIMEOUT_S, victim)
             else:
                 await _restart(stage, victim)
 
@@ -94,15 +94,15 @@ async def _empty(stage: ClusterUnderTest, way: FillMethod, number: int) -> None:
     async with connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv:  # it has no session yet
         revision = (await kv.sync()).revision + 1
         # Other huge answers wait for a slow watcher, so every second round goes without one.
-        slow = () if number % 2 else large_answers.slow_watchers(cluster, revision)
-        async with in_background(*slow, *large_answers.readers(cluster, revision)), bystander(cluster.endpoints):
+        slow = () if number % 2 else large_reply_workload.slow_watchers(cluster, revision)
+        async with in_background(*slow, *large_reply_workload.readers(cluster, revision)), bystander(cluster.endpoints):
             await asyncio.sleep(READING_S)
             stage.churn.quota_bytes = quota_bytes = (await kv.status())["quota_bytes"]
             first = (await kv.sync()).revision + 1
             # The last overwrite of each writer was cancelled, and may have taken effect without an answer.
             unanswered = Written(1, old_bytes=way.writers * way.written.old_bytes)
             stage.churn.writes.append((range(revision - way.writers, first), unanswered))
-            await large_answers.delete(cluster, number)
+            await large_reply_workload.delete(cluster, number)
             await empty(kv)
             deleting = range(first, (await kv.sync()).revision + 1)
             stage.churn.writes.append((deleting, Written(1, old_bytes=quota_bytes)))

@@ -9,11 +9,11 @@ from contextlib import asynccontextmanager, suppress
 from random import Random
 
 from paxoskv import PaxoskvError, connect
-from paxoskv.verification.testbed.links.disturbance import CLIENTS, HEALTHY, Disturbance
+from paxoskv.verification.testbed.links.link_faults import CLIENTS, HEALTHY, Disturbance
 from paxoskv.verification.testbed.links.network import Direction
+from paxoskv.verification.verifier.cluster_under_test import ClusterUnderTest
 from paxoskv.verification.verifier.faults.base import Lane, Need, fault, in_background
-from paxoskv.verification.verifier.faults.shim import page_of
-from paxoskv.verification.verifier.stage import ClusterUnderTest
+from paxoskv.verification.verifier.faults.disks_and_clocks import page_of
 
 FLAP_S = 0.1
 LAG_S = 0.5

@@ -12,9 +12,9 @@ from random import Random
 
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.runtime.exits import NOT_YET, OK
+from paxoskv.verification.verifier.cluster_under_test import ANSWER_TIMEOUT_S, ClusterUnderTest
 from paxoskv.verification.verifier.faults.base import Lane, fault, in_background
-from paxoskv.verification.verifier.faults.hostile import throw_garbage
-from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, ClusterUnderTest
+from paxoskv.verification.verifier.faults.malformed_input import throw_garbage
 
 RESTART_PAUSE_S = (0.05, 0.6)
 STARVE_CYCLE_S = 0.1

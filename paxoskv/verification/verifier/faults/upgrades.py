@@ -8,10 +8,10 @@ from random import Random
 
 from paxoskv import PaxoskvError, connect
 from paxoskv.launcher.process import Build
-from paxoskv.verification.testbed.builds import NEXT, tally
+from paxoskv.verification.testbed.node_versions import NEXT, tally
+from paxoskv.verification.verifier.cluster_under_test import ANSWER_TIMEOUT_S, ClusterUnderTest
 from paxoskv.verification.verifier.faults.base import Lane, fault
 from paxoskv.verification.verifier.faults.processes import stop_in_order
-from paxoskv.verification.verifier.stage import ANSWER_TIMEOUT_S, ClusterUnderTest
 
 KEY = b"tallies"
 TRY_TIMEOUT_S = 1.0

@@ -14,7 +14,7 @@ from paxoskv.errors import PermissionDenied, Refused, TooLarge
 from paxoskv.kv import operations as raw
 from paxoskv.kv.replies import Result
 from paxoskv.kv.schema import OPERATIONS
-from paxoskv.verification.simulator.checks.judge import Judge, PendingOperation
+from paxoskv.verification.simulator.checks.client_replies import Judge, PendingOperation
 from paxoskv.verification.simulator.reference.model_history import Record
 
 T = TypeVar("T")

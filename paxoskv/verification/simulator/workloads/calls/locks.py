@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from paxoskv.client.transport.answers import reply_to
+from paxoskv.client.transport.reply_validation import reply_to
 from paxoskv.errors import BadRequest, Unavailable
 from paxoskv.kv import commands, operations as raw
 from paxoskv.kv.replies import Reply

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.client.transport.answers import write_answer
+from paxoskv.client.transport.reply_validation import write_answer
 from paxoskv.kv import commands, operations as raw, replies
 from paxoskv.verification.simulator.workloads.calls.context import Call, CallContext
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from paxoskv.client.ops import ORDERS
 from paxoskv.client.results import Continuation, RangeResult
 from paxoskv.errors import Compacted, FutureRevision
-from paxoskv.verification.simulator.checks.judge import PendingOperation
+from paxoskv.verification.simulator.checks.client_replies import PendingOperation
 from paxoskv.verification.simulator.reference.model_history import EVERYTHING, Interval, Question, Record
 from paxoskv.verification.simulator.workloads.calls.context import (
     ANY,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from paxoskv.client.transport.answers import write_answer
+from paxoskv.client.transport.reply_validation import write_answer
 from paxoskv.kv import commands, operations as raw, replies
 from paxoskv.kv.replies import Result
 from paxoskv.verification.simulator.workloads.calls.context import (

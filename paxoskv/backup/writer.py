@@ -1,0 +1,313 @@
+"""Writes a backup. The file gets its final name only when it is complete, verified and synced."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime
+from errno import EEXIST, EINTR, EIO, EISDIR, ENOSPC
+from pathlib import Path
+
+from paxoskv.backup import schema, users_and_roles
+from paxoskv.backup.reader import Backup, check_contents
+from paxoskv.backup.schema import (
+    APPLICATION_ID,
+    FORMAT,
+    NEWER_FORMAT,
+    STATEMENTS,
+    BackupDamaged,
+    BackupMetadata,
+    is_text,
+    seal,
+)
+from paxoskv.kv.limits import COUNT_MAX, Caps
+from paxoskv.kv.permissions import Permissions
+from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
+from paxoskv.kv.snapshots.snapshot import (
+    HEAD,
+    LEASES,
+    MEMBERS,
+    RECORDS,
+    RIGHTS,
+    BadSnapshot,
+    NewerSnapshot,
+    SnapshotReader,
+    translated,
+)
+from paxoskv.kv.validation import FEATURES
+from paxoskv.storage.async_files import FLUSH_BYTES
+from paxoskv.storage.checkpoint_framing import PiecesDamaged, Unframer
+from paxoskv.storage.data_directory import FILE_MODE, create_marker, has_room, sync, write_through
+from paxoskv.storage.identity import software
+from paxoskv.storage.lockfile import try_lock
+
+SUFFIX = ".part"
+LOCK_SUFFIX = ".part.lock"
+"""The lock has its own file. On NFS, SMB and macOS, an flock on the draft would keep SQLite out of it."""
+
+LARGE_BYTES_MAX = 1 << 30
+"""Size limit for a piece from an older node, which sends all of a client's cached replies in one piece."""
+
+_BEGIN = (
+    "PRAGMA locking_mode = EXCLUSIVE",
+    "PRAGMA journal_mode = OFF",  # an unfinished draft is discarded anyway
+    "PRAGMA synchronous = OFF",  # it is flushed at the end
+    f"PRAGMA application_id = {APPLICATION_ID}",
+    f"PRAGMA user_version = {FORMAT}",
+    *STATEMENTS,
+    "BEGIN",
+)
+
+
+class StateDamaged(Exception):
+    """The state that a node has sent is incomplete or invalid. The message gives the reason."""
+
+
+class StateTooNew(StateDamaged):
+    """The state cannot be read, and a newer version wrote it."""
+
+
+class BackupWriter:
+    """A backup that is being written to `path` plus SUFFIX. overwrite: whether `path` may be replaced.
+
+    Make all calls from one thread, `begin` first and `discard` last.
+    """
+
+    def __init__(self, path: Path, overwrite: bool) -> None:
+        self._path = path
+        self._overwrite = overwrite
+        self._draft = path.with_name(path.name + SUFFIX)
+        self._held = ExitStack()
+        self._row = Unframer(takes_large=True, takes_crc=True)
+        self._reading = SnapshotReader()
+        self._leases = 0
+        self._is_newer = False
+        self._shared: list[int] = []
+        self._member_changes: list[int] = []
+        self._rights = Permissions()
+        self._is_given_up = False
+        self._connection: sqlite3.Connection | None = None
+
+    def begin(self) -> None:
+        """Create the file, replacing any draft that a killed process left.
+
+        Raises: FileExistsError, also if another process is writing it; OSError.
+        """
+        self._check_name()
+        self._held.enter_context(_reserved(self._path))
+        create_marker(self._draft)
+
+    def give_up(self) -> None:
+        """Ask the running call to stop soon. This may be called from any thread."""
+        self._is_given_up = True
+
+    def take(self, data: bytes) -> None:
+        """Take the next bytes of a checkpoint. Raises: StateDamaged, OSError."""
+        if self._row.at // FLUSH_BYTES < (self._row.at + len(data)) // FLUSH_BYTES:
+            sync(self._draft)
+        with self._understood():
+            for piece in self._pieces(data):
+                kind, items = self._reading.open(piece)
+                if kind == HEAD:
+                    self._create_tables()
+                elif kind == RECORDS:
+                    self._add_keys(items)
+                elif kind == LEASES:
+                    now_ms = self._reading.head["now_ms"]
+                    self._leases += len(items)
+                    self._shared += [lease for lease, _, _, *is_shared in items if is_shared]
+                    self._is_newer |= any(lease > self._reading.head["granted"] for lease, *_ in items)
+                    self._add("leases", [(schema.signed(one), ttl, end_ms - now_ms) for one, ttl, end_ms, *_ in items])
+                elif kind == RIGHTS:
+                    self._rights.take(items)
+                elif kind == MEMBERS:
+                    self._member_changes += [change[0] for change in items]
+
+    def _pieces(self, data: bytes) -> list[bytes]:
+        """Return the pieces that are complete now. Raises: PiecesDamaged."""
+        pieces = self._row.feed(data)
+        while (large := self._row.large) is not None:
+            if large.length > LARGE_BYTES_MAX:
+                raise PiecesDamaged(f"has a piece of {large.length} bytes")
+            self._row.accept()
+            pieces += self._row.feed(b"")
+        return pieces
+
+    def finish(self, cluster: str, node: int, padding_bytes: int = 0) -> Backup:
+        """Verify the file on disk, and rename it. It is durable when this returns.
+
+        cluster, node: the source of the state. padding_bytes: zeros between the database and its checksum.
+        Raises: StateDamaged, BackupDamaged, FileExistsError, OSError.
+        """
+        with self._understood():
+            self._reading.end()
+            self._add("facts", self._facts(cluster, node).rows())
+            if self._rights.changes:
+                self._add("facts", [(schema.RIGHTS, users_and_roles.packed(self._rights), schema.RIGHTS_MEANING)])
+        with self._writing() as connection:
+            if self._is_newer or self._shared or users_and_roles.features(self._rights):
+                connection.execute(f"PRAGMA user_version = {NEWER_FORMAT}")
+            connection.execute("COMMIT")
+            self._close()
+        os.truncate(self._draft, self._draft.stat().st_size + padding_bytes)
+        write_through(self._draft)
+        seal(self._draft, self._check_running)
+        try:
+            backup = check_contents(self._draft, self._check_running)  # `seal` has just read all bytes from the disk
+        except BackupDamaged:
+            self._check_version()
+            raise
+        self._check_name()
+        self._draft.rename(self._path)
+        backup.path = self._path
+        sync(self._path.parent)
+        return backup
+
+    def discard(self) -> None:
+        """Close the draft, and delete it unless it was finished."""
+        self._close()
+        self._held.close()
+
+    @contextmanager
+    def _understood(self) -> Iterator[None]:
+        """Translate decoding errors into StateDamaged."""
+        try:
+            with translated():
+                yield
+        except NewerSnapshot as error:
+            raise StateTooNew(str(error)) from error
+        except BadSnapshot as error:
+            self._check_version()
+            raise StateDamaged(str(error)) from error
+        except PiecesDamaged as error:
+            raise StateDamaged(str(error)) from error
+
+    def _check_version(self) -> None:
+        """After a failure, raise StateTooNew if the state has unknown features. Most of those do not change backups."""
+        head = self._reading.head
+        features = head.get("features") if isinstance(head, dict) else None
+        if isinstance(features, tuple) and not FEATURES.issuperset(map(str, features)):
+            raise StateTooNew("it has features that this version does not know")
+
+    def _check_running(self) -> None:
+        """Raises: InterruptedError after `give_up`."""
+        if self._is_given_up:
+            raise InterruptedError(EINTR, "given up", str(self._draft))
+
+    def _check_name(self) -> None:
+        """Raises: OSError if `path` must not be written."""
+        if self._path.is_dir():
+            raise IsADirectoryError(EISDIR, "it is a directory: give a file name", str(self._path))
+        if self._path.exists() and not (self._overwrite and self._path.is_file()):
+            raise FileExistsError(EEXIST, "the file already exists", str(self._path))
+
+    def _create_tables(self) -> None:
+        page_bytes = schema.page_bytes(self._reading.head.get("sizes", ()))  # older nodes send none
+        with self._writing() as connection:
+            for statement in (f"PRAGMA page_size = {page_bytes}", *_BEGIN):
+                connection.execute(statement)
+
+    def _add_keys(self, records: Sequence[bytes]) -> None:
+        """Insert keys, each followed by its record. sqlite3 looks for an adapter for bytes and bool, so use neither."""
+        rows = []
+        for name, packed in zip(records[::2], records[1::2], strict=True):
+            _, created, modified, version, lease = header(packed)
+            key, value = bytearray(memoryview(name)), bytearray(memoryview(packed)[HEADER_BYTES:])
+            if lease:
+                self._is_newer |= is_deadline(lease)
+                lease = schema.signed(lease)
+            rows.append((key, value, created, modified, version, lease, int(is_text(key)), int(is_text(value))))
+        self._add("keys", rows)
+
+    def _add(self, table: str, rows: Sequence[Sequence[object]]) -> None:
+        with self._writing() as connection:
+            if rows:
+                connection.executemany(f"INSERT INTO {table} VALUES ({', '.join('?' * len(rows[0]))})", rows)
+
+    @contextmanager
+    def _writing(self) -> Iterator[sqlite3.Connection]:
+        """Yield the connection. Raises: StateDamaged for a violated constraint; OSError for other errors of SQLite."""
+        try:
+            if self._connection is None:
+                uri = f"{self._draft.absolute().as_uri()}?nolock=1"
+                self._connection = sqlite3.connect(uri, isolation_level=None, uri=True)
+            yield self._connection
+        except sqlite3.IntegrityError as error:
+            raise StateDamaged(f"its contents are invalid ({error})") from error
+        except sqlite3.Error as error:
+            is_full = getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_FULL
+            code = ENOSPC if is_full or not has_room(self._path.parent) else EIO  # to SQLite, a quota is an I/O error
+            raise OSError(code, f"{os.strerror(code)} (SQLite: {error})", str(self._draft)) from error
+
+    def _close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def _facts(self, cluster: str, node: int) -> BackupMetadata:
+        head, row = self._reading.head, self._row.head
+        assert row is not None, "pieces came before the head"
+        caps = Caps(*head.get("caps", (COUNT_MAX, COUNT_MAX)))
+        return BackupMetadata(
+            written_by=software(),
+            taken_at=datetime.now(UTC).isoformat(timespec="seconds"),
+            cluster=cluster,
+            node=node,
+            revision=head["revision"],
+            slot=row.slot,
+            ballot_round=row.promised.round,
+            log_time_ms=head["now_ms"],
+            keys=self._reading.records,
+            leases=self._leases,
+            leases_granted=head["granted"],
+            sessions_opened=head["opened"],
+            member_changes=" ".join(map(str, self._member_changes)),
+            log_digest=f"{head.get('beginning', head['history']):016x}",
+            digest=head["digest"],
+            users=len(self._rights.users),
+            shared_leases=" ".join(map(str, self._shared)),
+            leases_max=0 if caps.leases_max == COUNT_MAX else caps.leases_max,
+            sessions_max=0 if caps.sessions_max == COUNT_MAX else caps.sessions_max,
+            quota_bytes=head.get("quota", 0),
+        )
+
+
+def remove_abandoned(path: Path) -> None:
+    """Delete what a killed process has left of the backup `path`. Raises: FileExistsError if it lives; OSError."""
+    if any(path.with_name(path.name + suffix).exists() for suffix in (SUFFIX, LOCK_SUFFIX)):
+        with _reserved(path):
+            pass
+
+
+@contextmanager
+def _reserved(path: Path) -> Iterator[None]:
+    """Let only this block write the draft of `path`. None exists before or after. Raises: FileExistsError, OSError."""
+    draft, lock = path.with_name(path.name + SUFFIX), path.with_name(path.name + LOCK_SUFFIX)
+    fd = _locked(lock, draft)
+    try:
+        draft.unlink(missing_ok=True)
+        yield
+    finally:
+        for file in (draft, lock):
+            with suppress(OSError):
+                file.unlink()
+        os.close(fd)
+
+
+def _locked(lock: Path, draft: Path) -> int:
+    """Open and lock the file `lock`, and return its descriptor. Raises: FileExistsError, OSError."""
+    while True:
+        fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
+        try:
+            if not try_lock(fd, fcntl.LOCK_EX):
+                raise FileExistsError(EEXIST, "another process is writing it", str(draft))
+            with suppress(FileNotFoundError):  # its last holder may have just deleted it
+                if os.path.samestat(os.fstat(fd), lock.stat()):
+                    return fd
+        except BaseException:
+            os.close(fd)
+            raise
+        os.close(fd)

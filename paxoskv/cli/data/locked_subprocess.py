@@ -1,0 +1,184 @@
+"""Runs a command while a lock is held, and stops it when the lock is lost or a signal arrives.
+
+The command runs under `subprocess_supervisor.py`, which stops it even if this process is killed or paused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import re
+import shutil
+import signal
+import socket
+import struct
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from paxoskv.cli.common.async_runner import take_signals_for_interrupt
+from paxoskv.cli.common.failures import Failure
+from paxoskv.cli.common.signals import stop_signals
+from paxoskv.cli.data import subprocess_supervisor
+from paxoskv.client.recipes.locks import Holding
+from paxoskv.errors import LeaseLost
+
+NOT_EXECUTABLE = 126
+NOT_FOUND = 127
+
+_PAUSE_S_MIN = 0.01
+"""Minimum interval between updates to the supervisor, when the lock is about to expire."""
+
+
+def check_command(name: str) -> None:
+    """Check that a command exists, before waiting for the lock. Raises: Failure."""
+    is_there = os.path.exists(name) if os.sep in name else shutil.which(name, os.F_OK)
+    if not is_there:
+        raise _not_found(name)
+
+
+async def run_child(
+    command: Sequence[str], holding: Holding, variables: Mapping[str, str], on_signal: Callable[[], None]
+) -> int:
+    """Run `command` and return its exit code, or 128 + N if signal N ended it.
+
+    Call this within `run_loop`, with `shares_streams`.
+    variables: added to its environment. If `holding` is lost, the command and its descendants get SIGTERM, and SIGKILL
+    10 s later. The same happens if this process gets SIGHUP, or dies. SIGTERM is only forwarded. The command handles
+    Ctrl-C itself: it gets SIGINT from the terminal, or from this process if there is no terminal.
+    on_signal: called for each such signal.
+    Raises: Failure if it cannot be started; LeaseLost if the supervisor has stopped it, or not started it, for lack of
+    the lock.
+    """
+    ours, theirs = socket.socketpair()
+    with ours:
+        ours.setblocking(False)
+
+        def order(number: int = 0) -> None:
+            with suppress(OSError):  # the supervisor has exited or is stopped
+                ours.send(subprocess_supervisor.ORDER.pack(number, subprocess_supervisor.now_s() + holding.left_s))
+
+        order()
+        with theirs:
+            process = await _start(theirs, command, {**os.environ, **variables})
+        try:
+            with _signals(order, on_signal):
+                await _ended(process, holding, order)
+        finally:
+            if process.returncode is None:
+                order(subprocess_supervisor.END)
+                await process.wait()
+        assert process.returncode is not None, "it was waited for"
+        return _exit_code(process.returncode, ours, command[0], holding)
+
+
+async def _start(
+    channel: socket.socket, command: Sequence[str], environment: Mapping[str, str]
+) -> asyncio.subprocess.Process:
+    """Start the supervisor with the command."""
+    has_terminal = _has_terminal()
+    descriptors = [channel.fileno(), *named_descriptors(command)]
+    return await asyncio.create_subprocess_exec(
+        *(sys.executable, "-I", "-S", str(Path(subprocess_supervisor.__file__))),
+        *(",".join(map(str, descriptors)), "terminal" if has_terminal else "session"),
+        *command,
+        env=environment,
+        pass_fds=descriptors,
+        start_new_session=not has_terminal,
+    )
+
+
+def named_descriptors(command: Sequence[str]) -> set[int]:
+    """Return the inherited descriptors that a command's arguments name, as a shell's `<(...)` does."""
+    found = set()
+    for number in map(int, re.findall(r"/(?:dev|proc/self)/fd/([0-9]{1,9})\b", " ".join(command))):
+        with suppress(OSError):  # It is not open.
+            if os.get_inheritable(number):  # Those that this process has opened are not.
+                found.add(number)
+    return found
+
+
+async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: Callable[[int], None]) -> None:
+    """Wait until the supervisor exits. Meanwhile send it the lock's deadline, and `END` if the lock is lost."""
+    ended = asyncio.create_task(process.wait())
+    lost = asyncio.create_task(holding.lost.wait())
+    try:
+        while not ended.done() and not lost.done():
+            order(0)
+            pause_s = max(holding.left_s / 4, _PAUSE_S_MIN)
+            await asyncio.wait([ended, lost], timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
+        if lost.done():
+            order(subprocess_supervisor.END)
+        await ended
+    finally:
+        ended.cancel()
+        lost.cancel()
+
+
+def _exit_code(code: int, channel: socket.socket, command: str, holding: Holding) -> int:
+    """Return the exit code of the command. Kill the command if its supervisor was killed.
+
+    Raises: as `run_child`.
+    """
+    try:
+        report = channel.recv(subprocess_supervisor.REPORT.size + len(subprocess_supervisor.OVERDUE))
+        error, pid = subprocess_supervisor.REPORT.unpack_from(report)
+    except (BlockingIOError, ConnectionResetError, struct.error):  # the supervisor ended before it could start anything
+        return 128 - code if code < 0 else code
+    if error == subprocess_supervisor.TOO_LATE:
+        holding.check()
+        raise LeaseLost(f"{command!r} was not started: the lock counted as lost while this process paused. Raise --ttl")
+    if error == errno.ENOENT:
+        raise _not_found(command)
+    if error:
+        raise Failure(NOT_EXECUTABLE, "command_not_executable", f"{command!r} cannot be run: {os.strerror(error)}")
+    if code < 0:
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(pid, signal.SIGKILL)
+        return 128 - code
+    if report[subprocess_supervisor.REPORT.size :] == subprocess_supervisor.OVERDUE:
+        holding.check()  # its error names the lock and the TTL
+        raise LeaseLost(f"{command!r} was stopped: the lock counted as lost while this process paused. Raise --ttl")
+    return code
+
+
+def _not_found(command: str) -> Failure:
+    return Failure(NOT_FOUND, "command_not_found", f"there is no command {command!r}")
+
+
+@contextmanager
+def _signals(order: Callable[[int], None], on_signal: Callable[[], None]) -> Iterator[None]:
+    """Forward stop signals to the command. Forward SIGINT too, unless the terminal has already sent it."""
+    loop = asyncio.get_running_loop()
+    before = signal.getsignal(signal.SIGINT)
+
+    def on_stop(number: int) -> None:
+        on_signal()
+        order(
+            number if number == signal.SIGTERM else subprocess_supervisor.END
+        )  # after a hangup, nobody is left to kill it
+
+    def on_interrupt() -> None:
+        on_signal()
+        if not _has_terminal():
+            order(signal.SIGINT)
+
+    for number in stop_signals():
+        loop.add_signal_handler(number, on_stop, number)
+    loop.add_signal_handler(signal.SIGINT, on_interrupt)
+    try:
+        yield
+    finally:
+        loop.remove_signal_handler(signal.SIGINT)
+        signal.signal(signal.SIGINT, before)
+        take_signals_for_interrupt()
+
+
+def _has_terminal() -> bool:
+    """Whether this process is in the foreground of a terminal, which sends Ctrl-C to the command too."""
+    try:
+        return os.tcgetpgrp(0) == os.getpgrp()
+    except OSError:
+        return False

@@ -1,0 +1,87 @@
+"""What recipes need from a client beyond its public calls. These are functions, so that users do not see them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, TypeVar
+
+from paxoskv.client.calls.base import Calls
+from paxoskv.client.transport.cluster_features import Features
+from paxoskv.client.transport.request import Parse
+
+T = TypeVar("T")
+
+
+def check_loop(kv: Calls) -> None:
+    """Raises: WrongLoop in another event loop than the client's; RuntimeError if the client is not entered."""
+    kv._state.now_s()
+
+
+def refuse_fork(kv: Calls) -> None:
+    """Raises: RuntimeError in a forked child, where leases and caches are no longer updated."""
+    kv._state.refuse_fork()
+
+
+def why_closed(kv: Calls) -> str:
+    """Return why the client is closed or closing, or "" if it is open or new."""
+    state = kv._state
+    return (state.channel.closed_because or "the client was closed") if state.loop and state.keeper.is_closed else ""
+
+
+def is_exiting(kv: Calls) -> bool:
+    """Whether the exit of the process has told the client's holders to stop. The client is still connected then."""
+    return kv._state.keeper.is_exiting
+
+
+def is_down(kv: Calls) -> bool:
+    """Whether an outage has outlasted a failover."""
+    now_s = kv._state.now_s()
+    return kv._state.channel.outage.is_lasting(now_s)
+
+
+def mark_down(kv: Calls) -> None:
+    """Count the cluster as down until a majority answers."""
+    kv._state.channel.outage.on_lasting(asyncio.get_running_loop().time())
+
+
+def timeout_s(kv: Calls) -> float:
+    """Return the time limit of each call."""
+    return kv._timeout_s
+
+
+def lease_clock_s(kv: Calls) -> float:
+    """Return the time by which the client judges its leases. It includes time spent suspended."""
+    return kv._state.keeper.clock()
+
+
+def begin_cleanup(kv: Calls, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+    """Start work that the caller's cancellation does not reach. Closing the client waits briefly for it."""
+    return kv._state.cleanups.begin(work)
+
+
+def identity(kv: Calls) -> object:
+    """Return an object that all views of one client share, as the key of a weak mapping."""
+    return kv._state
+
+
+def features(kv: Calls) -> Features:
+    """Return what the cluster supports."""
+    return kv._state.channel.features
+
+
+def prefix(kv: Calls) -> bytes:
+    """Return what a view adds to every key."""
+    return kv._prefix
+
+
+def read(kv: Calls, parse: Parse, kind: int, *fields: object) -> Awaitable[Any]:
+    """Send a read of `paxoskv.net.protocol` that has no public call."""
+    return kv._read(parse, kind, *fields)
+
+
+def stop_before_closing(kv: Calls, task: asyncio.Task[None], stop: Callable[[], Awaitable[None]]) -> None:
+    """While a task runs, let the client's `close` await `stop` first."""
+    stops = kv._state.stops
+    stops.append(stop)
+    task.add_done_callback(lambda _: stops.remove(stop))

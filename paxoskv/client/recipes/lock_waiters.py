@@ -1,0 +1,96 @@
+"""Reads who holds or awaits a name: the waiters of one recipe, and those of etcd's clients. See `kv.wait_queues`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import NamedTuple
+from weakref import WeakSet
+
+from paxoskv.client import recipe_support
+from paxoskv.client.arguments import Interval, interval
+from paxoskv.client.calls.watches import read_all
+from paxoskv.client.logs import Log
+from paxoskv.client.results import Entry
+from paxoskv.client.steps import range_options
+from paxoskv.client.store import Store
+from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport.cluster_features import LINE_READS, TOKENS
+from paxoskv.errors import BadRequest, Compacted, PermissionDenied
+from paxoskv.kv import wait_queues
+from paxoskv.kv.wait_queues import split
+from paxoskv.net import protocol
+
+log = Log("paxoskv.client.recipes.waiters")  # Users filter logs by this name.
+
+_NO_LIMIT = 0
+_ANY_REVISION = (0, 0)
+_WARNED: WeakSet[object] = WeakSet()
+
+
+class Waiters(NamedTuple):
+    """The holders and waiters at a revision, in order of arrival. where: the interval in which further ones appear."""
+
+    entries: list[Entry]
+    revision: int
+    where: Interval
+
+
+async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True, token: int = 0) -> Waiters:
+    """Read the waiters in a directory and those of etcd's clients, if the user may read the keys of the latter.
+
+    token: that of a waiter. Later ones may then be left out, and earlier ones that are neither near nor block it.
+    """
+    where = Interval(*wait_queues.interval_of(split(directory)[0]))
+    try:
+        entries, revision = await _of_both_kinds(kv, directory, range_options(False, keys_only), token)
+    except PermissionDenied:
+        where = interval(directory, None, None)
+        entries, revision = await read_all(kv, where, keys_only)
+        if recipe_support.identity(kv) not in _WARNED:
+            _WARNED.add(recipe_support.identity(kv))
+            prefix = kv.whole_key(split(directory)[0] + b"/").decode(errors="backslashreplace")
+            log.warning("locks do not wait for etcd's clients unless the user may read all keys under %.80r", prefix)
+    return Waiters(sorted(entries, key=lambda entry: entry.created), revision, where)
+
+
+async def _of_both_kinds(kv: Store, directory: bytes, options: int, token: int) -> tuple[list[Entry], int]:
+    """Let the node leave out as much as it can. An old one even sends the data in the interval."""
+    recipe_support.check_loop(kv)
+    only_line = options | (wait_queues.KINDS.index(split(directory)[1]) + 1) << protocol.LINE_SHIFT
+    choices = [(TOKENS, only_line | protocol.BLOCKERS)] if token else []
+    while True:
+        with suppress(Compacted):  # between two pages
+            for feature, narrow in (*choices, (LINE_READS, only_line)):
+                if recipe_support.features(kv).supports(feature):
+                    with suppress(BadRequest):
+                        return await _read(kv, directory, narrow, token)
+                    recipe_support.features(kv).on_refused(feature)
+            return await _read(kv, directory, options, token)
+
+
+async def _read(kv: Store, directory: bytes, options: int, token: int) -> tuple[list[Entry], int]:
+    """Return the entries of the waiters in key order, and the revision."""
+    name, _ = split(directory)
+    skips = options >> protocol.LINE_SHIFT
+    rest = interval(None, *wait_queues.interval_of(name), recipe_support.prefix(kv))
+    created = (0, token)
+    mode, revision = protocol.LINEARIZABLE, 0
+    found: list[Entry] = []
+    while True:
+        fields = (mode, *rest, _NO_LIMIT, options, revision, revision, *_ANY_REVISION, *created)
+        page: reply_validation.RangeAnswer = await recipe_support.read(
+            kv, reply_validation.range_answer, protocol.RANGE, *fields
+        )
+        found += [
+            entry
+            for entry in reply_validation.entries(page.found, recipe_support.prefix(kv))
+            if entry.key.startswith(directory)
+            or (
+                wait_queues.etcd_lock_name(entry.key, entry.lease) == name
+                and (skips or wait_queues.is_random(entry.lease))
+            )
+        ]
+        if page.resume is None:
+            return found, page.revision
+        rest = Interval(page.resume, rest.end)
+        mode, revision = protocol.AT_LEAST, page.revision

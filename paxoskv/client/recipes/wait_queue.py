@@ -1,0 +1,209 @@
+"""The waiting line on which locks, semaphores and elections are built. Each waiter has a key under its own lease."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import NamedTuple, TypeVar
+
+from paxoskv.client.arguments import Interval, interval, to_key
+from paxoskv.client.caller_identity import BLOCKED, Holder
+from paxoskv.client.calls.base import Text
+from paxoskv.client.calls.watches import read_all
+from paxoskv.client.key_loss_detection import may_watch
+from paxoskv.client.leased_key import LeasedKey
+from paxoskv.client.recipes.lock_waiters import waiters_now
+from paxoskv.client.recipes.retry import is_over, through_outages
+from paxoskv.client.results import Entry
+from paxoskv.client.store import Store
+from paxoskv.client.transport.lease_keepalive import LeaseOwner
+from paxoskv.errors import (
+    BadRequest,
+    Compacted,
+    LeaseLost,
+    LeaseNotFound,
+)
+from paxoskv.internal.untrusted_input import shown
+from paxoskv.kv import wait_queues
+from paxoskv.kv.wait_queues import NEAR_MAX
+
+
+def to_store(given: object) -> Store:
+    """Check and return the client for a recipe. Raises: TypeError, also for a blocking client."""
+    if not isinstance(given, Store):
+        raise TypeError(
+            f"a recipe needs a client from `paxoskv.connect`, or a view of one, not {type(given)}. For a blocking"
+            " client, use the recipe of the same name in `paxoskv.sync`"
+        )
+    return given
+
+
+def directory(name: Text, kind: str) -> bytes:
+    """Return the prefix of all keys of a recipe: `NAME/.KIND/`.
+
+    No such prefix is a prefix of another, because no part of a name may begin with a dot. Raises: BadRequest.
+    """
+    prefix = to_key(name)
+    if b"/." in prefix or prefix.startswith(b"."):
+        raise BadRequest(
+            f"the name {shown(name)} has a part that begins with a dot, which is reserved for the keys of recipes"
+        )
+    return prefix + f"/.{kind}/".encode()
+
+
+def described(directory: bytes) -> str:
+    """Return the name of a directory's recipe for messages, such as `the lock 'jobs'`."""
+    name, kind = wait_queues.split(directory)
+    return f"the {kind.decode()} {name.decode(errors='backslashreplace')!r:.80}"
+
+
+T = TypeVar("T")
+
+
+class QueuePosition(LeasedKey):
+    """A place in a waiting line: a key under its own lease. The key's creation revision gives its position.
+
+    directory: the line's key prefix. suffix: follows the lease number in the key. what: the recipe's name in messages.
+    holder: the owning task or thread. has_turn: the wait is over. is_in_block: a `with` block will release it.
+    has_left: it was given up. is_used: its holder has looked at it, and so has not merely acquired it for other code.
+    number: counts the places of one recipe object. call: in which its holder asked for it.
+    """
+
+    def __init__(
+        self,
+        kv: Store,
+        directory: bytes,
+        ttl_s: float,
+        what: str,
+        holder: Holder,
+        value: bytes = b"",
+        suffix: bytes = b"",
+    ) -> None:
+        super().__init__(kv, ttl_s, LeaseOwner(self, what, BLOCKED.get()))
+        self.holder = holder
+        self.has_turn = self.is_in_block = self.has_left = self.is_used = False
+        self.number = 0
+        self.call = holder.call
+        self._directory = directory
+        self.what = what
+        self._value = value
+        self._suffix = suffix
+        self._ahead: list[bytes] | None = None  # The earlier keys at the revision `seen`, if they are known.
+
+    @property
+    def line(self) -> bytes:
+        """The line's whole key prefix, which is the same through every view."""
+        return self._kv.whole_key(self._directory)
+
+    async def enter(self) -> None:
+        """Join the end of the line. If this is cancelled, nothing outlasts the lease."""
+        line = self._directory if wait_queues.split(self._directory)[1] in wait_queues.KINDS else b""
+        try:
+            self._ahead = await self.put(self._key_of, self._value, line)
+        except LeaseNotFound:
+            raise LeaseLost(f"{self.what}: lease {self.lease.id} expired before it was used") from None
+
+    async def leave(self, timeout_s: float | None = None) -> bool:
+        """Give up the place, and return whether it was still held. timeout_s: as in `Lease.end`."""
+        self.has_left = True
+        return await self.release(timeout_s)
+
+    async def wait_for_turn(self, until_s: float | None) -> Sequence[bytes]:
+        """Wait until no waiter blocks this one, or until the loop time `until_s`. Return the remaining blockers.
+
+        Raises: PaxoskvError, as `persist`.
+        """
+        if self._ahead == [] and not self.lease.is_lost:
+            return ()
+        return await self.persist(lambda: self._wait(until_s), until_s)
+
+    async def persist(self, work: Callable[[], Awaitable[T]], until_s: float | None) -> T:
+        """Run `work`, which needs the place, and return its result. After an outage, rejoin the line and run it again.
+
+        Raises: as `through_outages`; LeaseLost if `leave` was called meanwhile.
+        """
+
+        async def in_line() -> T:
+            if not await self.resume():
+                await self.enter()
+            return await work()
+
+        return await through_outages(self._kv, in_line, until_s, lambda: self.has_left)
+
+    def find(self, line: Sequence[Entry]) -> int:
+        """Return the number of waiters ahead of this one. Raises: LeaseLost if it is not in the line."""
+        self.lease.check()
+        for at, entry in enumerate(line):
+            if entry.key == self.key:
+                return at
+        self.mark_deleted()
+        raise LeaseLost(f"{self.what}: lease {self.lease.id} expired while waiting")
+
+    def _key_of(self, lease: int) -> bytes:
+        return b"%b%016x%b" % (self._directory, lease, self._suffix)
+
+    async def _wait(self, until_s: float | None) -> Sequence[bytes]:
+        while True:
+            ahead = await self._read_ahead() if self._ahead is None else self._ahead
+            self._ahead = None
+            self.lease.check()
+            blockers = wait_queues.blockers(self._directory, ahead, self.key)
+            if not blockers or is_over(until_s):
+                return blockers
+            is_near = len(ahead) <= NEAR_MAX and all(key.startswith(self._directory) for key in ahead)
+            waiting = self._move_up(ahead) if is_near else self._outwait_one(blockers)
+            del ahead  # A long line would stay in memory for the whole wait.
+            with suppress(Compacted, TimeoutError):  # then read again, for the last time after a timeout
+                async with asyncio.timeout_at(until_s):
+                    await waiting
+
+    async def _read_ahead(self) -> list[bytes]:
+        line = await waiters_now(self._kv, self._directory, token=self.created)
+        self.seen = line.revision
+        return [entry.key for entry in line.entries[: self.find(line.entries)]]
+
+    async def _move_up(self, ahead: list[bytes]) -> None:
+        """Wait for the turn, or until the place's own key is deleted.
+
+        Nobody can join ahead of this place, so the deletions tell all, and the turn begins without another read.
+        """
+
+        def is_enough(deleted: set[bytes], revision: int) -> bool:
+            if self.key not in deleted:
+                ahead[:] = [key for key in ahead if key not in deleted]
+                if wait_queues.blockers(self._directory, ahead, self.key):
+                    return False
+                self._ahead = ahead
+                self.seen = revision
+            return True
+
+        await self.wait_for_deletions([Interval(self._directory, wait_queues.end_of(self._directory))], is_enough)
+
+    async def _outwait_one(self, keys: Sequence[bytes]) -> None:
+        """Wait until one of these keys is deleted."""
+        if len(keys) == 1 or (len(keys) <= NEAR_MAX and may_watch(self._kv)):
+            where = [Interval(key, key + b"\0") for key in keys]
+        else:  # Every release wakes such a waiter, but the node sends one message for all identical watches.
+            where = [Interval(self._directory, wait_queues.end_of(self._directory))]
+        await self.wait_for_deletions(where, lambda deleted, _: not deleted.isdisjoint(keys))
+
+
+class WaitQueue(NamedTuple):
+    """The waiters of a line at a revision, in order of arrival."""
+
+    entries: list[Entry]
+    revision: int
+
+
+async def line_now(kv: Store, directory: bytes, *, keys_only: bool = True) -> WaitQueue:
+    """Read a line."""
+    entries, revision = await read_all(kv, interval(directory, None, None), keys_only)
+    return WaitQueue(sorted(entries, key=lambda entry: entry.created), revision)
+
+
+async def next_change(kv: Store, directory: bytes, revision: int) -> None:
+    """Wait for a change in a directory after `revision`. Also return if that was compacted: the caller reads again."""
+    with suppress(Compacted):
+        async with kv.watch(directory, revision=revision + 1) as events:
+            await events.next()

@@ -1,0 +1,389 @@
+"""Renews a client's leases, many per command, and decides by the client's own clock whether they are alive."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import threading
+import time
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from enum import Enum, auto
+from functools import partial
+
+from paxoskv.client.caller_identity import has_exited
+from paxoskv.client.logs import Log, printing_errors
+from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport.background_tasks import FOREVER_S, BackgroundTasks, Cleanups
+from paxoskv.client.transport.session import Writer
+from paxoskv.errors import LeaseNotFound, OutcomeUnknown, PaxoskvError
+from paxoskv.kv import commands
+
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
+boot_s: Callable[[], float] = partial(time.clock_gettime, _CLOCK)
+"""Return seconds that are unaffected by clock jumps (P30) and include time spent suspended (P24)."""
+
+RENEWALS_PER_TTL = 3
+"""A lease is renewed after a third of its TTL. The renewal is retried until it succeeds or the lease expires.
+
+The next renewal does not wait for its answer. So a lease survives writes that take up to two thirds of its TTL.
+"""
+
+_EARLY = 0.1
+"""A renewal also includes the leases that are due within this fraction of their TTL."""
+_RETRY = 0.05
+_AGAIN_S = 0.2
+_BATCH_MAX = 1024
+_DELETED_KEYS = 3
+"""The position in the reply to a revocation."""
+
+log = Log("paxoskv.client.keeper")  # the manual names it
+
+
+class LeaseOwner:
+    """The object for which a lease is kept alive.
+
+    what: its name in the log. thread: the thread that acquired it through the blocking client, if any.
+    """
+
+    __slots__ = ("_owner", "_thread", "_warned", "_what")
+
+    def __init__(self, owner: object, what: str, thread: threading.Thread | None) -> None:
+        self._owner = weakref.ref(owner)
+        self._what = what
+        self._thread = thread
+        self._warned = ""
+
+    def is_gone(self) -> bool:
+        """Whether the lease can never be released: the owner is garbage-collected and the acquiring thread has ended.
+
+        If only one of these is true, the program may still rely on the lease, so this only logs a warning.
+        """
+        is_forgotten = self._owner() is None
+        has_ended = self._thread is not None and has_exited(self._thread)
+        if is_forgotten and has_ended:
+            self._warn_once("is no longer renewed: the thread that acquired it exited without releasing it")
+        elif is_forgotten:
+            self._warn_once("is kept until the client is closed, although nothing refers to it any more")
+        elif has_ended:
+            self._warn_once("is kept until it is released, although the thread that acquired it has exited")
+        return is_forgotten and has_ended
+
+    def _warn_once(self, warning: str) -> None:
+        if warning != self._warned:
+            self._warned = warning
+            log.warning("%s %s", self._what, warning)
+
+
+class LeaseStage(Enum):
+    """How far a lease has come. At any stage, it can also be lost by the clock."""
+
+    ASKED = auto()  # ACQUIRE has had no answer, and may still be under way.
+    GRANTED = auto()
+    HAS_KEY = auto()  # Its owner holds something only while the lease has a key.
+    LOST_KEY = auto()  # That key was deleted.
+    RELEASED = auto()  # RELEASE has ended it, and it does not count as lost.
+
+
+class KeptLease:
+    """A lease that is kept alive.
+
+    expires_s: the lease is certainly alive until this time of our clock. It counts from just before the last successful
+    renewal was sent (P24, P26). renew_s: when the next renewal is due.
+    awaited_s: what `expires_s` will be if the unanswered renewals succeed.
+    lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
+    on_end: called when it is no longer kept. founding: the keeper's count of foundings when it was granted.
+    """
+
+    def __init__(
+        self, id: int, ttl_s: float, sent_s: float, clock: Callable[[], float], lease_owner: LeaseOwner
+    ) -> None:
+        self.id = id
+        self.ttl_s = ttl_s
+        self.lease_owner = lease_owner
+        self.lost = asyncio.Event()
+        self.stage = LeaseStage.GRANTED
+        self.founding = 0
+        self.was_lost_by_closing = False
+        self.expires_s = self.awaited_s = self.renew_s = -math.inf
+        self.on_end: Callable[[], None] = _nothing
+        self._clock = clock
+        self.renew(sent_s)
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether it may have ended. This reads the clock, so it is accurate right after a pause."""
+        return self.lost.is_set() or self._clock() >= self.expires_s
+
+    @property
+    def left_s(self) -> float:
+        """Seconds for which it is certain to live without another renewal. 0 once it is lost."""
+        return 0.0 if self.is_lost else max(self.expires_s - self._clock(), 0.0)
+
+    def renew(self, sent_s: float) -> None:
+        """Record a successful grant or renewal that was sent at `sent_s`."""
+        self.problem = ""
+        self.expires_s = max(self.expires_s, sent_s + self.ttl_s)
+        self.on_sent(sent_s)
+
+    def on_sent(self, sent_s: float) -> None:
+        """Record that a grant or renewal was sent at `sent_s`."""
+        self.awaited_s = max(self.awaited_s, sent_s + self.ttl_s)
+        self.renew_s = max(self.renew_s, sent_s + self.ttl_s / RENEWALS_PER_TTL)
+
+
+def _nothing() -> None:
+    """The default of `KeptLease.on_end`."""
+
+
+class LeaseKeepalive:
+    """Renews all leases of a client, in one task that runs while there are any.
+
+    clock: monotonic seconds, including suspended time. is_closed: whether it accepts no more leases.
+    client: returns the object whose garbage collection closes the client. The keeper refers to it while it has leases.
+    """
+
+    def __init__(
+        self, writer: Writer, clock: Callable[[], float], background: BackgroundTasks, cleanups: Cleanups
+    ) -> None:
+        self.clock = clock
+        self.background = background
+        self._cleanups = cleanups
+        self._writer = writer
+        self._loop = asyncio.get_running_loop()
+        self._kept: dict[KeptLease, None] = {}
+        self._ending: dict[KeptLease, None] = {}
+        self._renewals: dict[asyncio.Task[None], list[KeptLease]] = {}
+        self._wake = asyncio.Event()
+        self._wakes_s = math.inf
+        self._founding = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._task: asyncio.Task[None] | None = None
+        self.is_closed = False
+        self.is_exiting = False
+        self.client: Callable[[], object] = lambda: None
+        self._client: object = None
+
+    def keep(self, id: int, ttl_s: float, sent_s: float, lease_owner: LeaseOwner) -> KeptLease:
+        """Keep a lease alive that was granted by a request sent at `sent_s`."""
+        kept = KeptLease(id, ttl_s, sent_s, self.clock, lease_owner)
+        kept.founding = self._founding
+        self._kept[kept] = None
+        self._client = self.client()
+        self.schedule(kept)
+        return kept
+
+    def schedule(self, kept: KeptLease) -> None:
+        """Wake up for a lease's next renewal. The task starts only then, because most locks are held briefly."""
+        if kept.renew_s >= self._wakes_s:  # otherwise every new lease would cause a scan of all
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        self._wakes_s = kept.renew_s
+        self._timer = self._loop.call_later(kept.renew_s - self.clock(), self._look)
+
+    def _look(self) -> None:
+        """Renew what is due, and mark what has expired."""
+        self._wakes_s = math.inf
+        self._wake.set()
+        if self._kept and self._task is None:
+            self._task = self.background.begin(self._run(), "lease keeper")
+
+    def on_revoked(self, kept: KeptLease) -> None:
+        """Stop renewing a lease that has ended together with the work that it protected."""
+        self.drop(kept)
+        kept.stage = LeaseStage.RELEASED
+        kept.expires_s = math.inf
+
+    def drop(self, kept: KeptLease) -> None:
+        """Stop renewing a lease."""
+        if kept in self._kept:
+            self._remove(kept)
+        if not self._kept:
+            self._wake.set()
+
+    def lose_key(self, kept: KeptLease) -> None:
+        """Mark a lease as lost, because a key that its owner relies on was deleted."""
+        if not kept.is_lost:  # otherwise the key went with the lease
+            kept.stage = LeaseStage.LOST_KEY
+        self._lose(kept)
+
+    def close(self) -> None:
+        """Stop renewing, and mark all remaining leases as lost."""
+        self.is_closed = True
+        if self._timer is not None:
+            self._timer.cancel()
+        for kept in self._kept:
+            kept.was_lost_by_closing = not kept.is_lost
+        self._lose_all()
+
+    def on_founded_again(self) -> None:
+        """Mark all leases as lost, and never revoke them, because their numbers may now be other clients'."""
+        self._founding += 1
+        self._lose_all()
+
+    def _lose_all(self) -> None:
+        for kept in list(self._kept):
+            self._lose(kept)
+
+    def begin_exit(self) -> None:
+        """Close, and leave the remaining leases for `revoke_all`. Their holders can stop in between."""
+        self.is_exiting = True
+        self._ending = self._kept | self._ending
+        self.close()
+
+    def revoke_all(self) -> None:
+        """Close, and revoke the remaining leases, so that other clients need not wait for them to expire."""
+        left, self._ending = self._kept | self._ending, {}
+        self.close()  # first, because holders must stop before their successors start
+        for kept in left:
+            self.revoke(kept.id, kept)
+
+    def revoke(self, lease: int, kept: KeptLease | None = None) -> asyncio.Task[bool]:
+        """Start revoking a lease, with retries until that succeeds or the lease has ended.
+
+        The task returns whether the lease still existed, as far as known. If not, others may have taken over.
+        kept: learns whether the lease had the key that it needs.
+        """
+        return self._cleanups.begin(partial(self._revoke, lease, kept))
+
+    async def revoke_in_caller(self, kept: KeptLease, timeout_s: float) -> bool:
+        """Revoke a lease like `revoke`, but start a task only if the first attempt fails or is cancelled.
+
+        That saves three turns of the event loop, for which the next holder of a lock would wait.
+        """
+        deadline_s = self._loop.time() + timeout_s
+        self._ending[kept] = None
+        try:
+            await self._write_revoke(kept.id, kept, deadline_s)
+        except LeaseNotFound:
+            return self.is_closed  # Closing may have revoked it first.
+        except PaxoskvError:
+            await asyncio.wait([self.revoke(kept.id, kept)], timeout=deadline_s - self._loop.time())
+        except asyncio.CancelledError:
+            self.revoke(kept.id, kept)
+            raise
+        finally:
+            self._ending.pop(kept, None)
+        return True
+
+    async def _revoke(self, lease: int, kept: KeptLease | None) -> bool:
+        if kept is not None and kept.stage is LeaseStage.ASKED:
+            await self._outwait_grant()
+        was_tried = False
+        while not self._writer.is_closed:
+            try:
+                await self._write_revoke(lease, kept, self._loop.time() + FOREVER_S)
+                break
+            except LeaseNotFound:
+                return was_tried
+            except OutcomeUnknown:
+                was_tried = True
+                await asyncio.sleep(_AGAIN_S)
+            except PaxoskvError:  # not permitted, so the lease has to expire
+                break
+        return True
+
+    async def _write_revoke(self, lease: int, kept: KeptLease | None, deadline_s: float) -> None:
+        if kept is not None and kept.founding != self._founding:
+            raise LeaseNotFound(f"lease {lease} has ended with the cluster that granted it")
+        _, reply = await self._writer.write(
+            deadline_s, reply_validation.reply_to(commands.REVOKE), commands.revoke, (lease,)
+        )
+        if kept is not None and kept.stage is LeaseStage.HAS_KEY and not reply[_DELETED_KEYS]:
+            kept.stage = LeaseStage.LOST_KEY
+
+    async def _outwait_grant(self) -> None:
+        """Make an empty write. It acknowledges the abandoned grant, so no late copy of that follows the revocation."""
+        if not self._writer.is_closed:
+            with suppress(PaxoskvError):  # the revocation has the same trouble, and handles it
+                await self._writer.settle(self._loop.time() + FOREVER_S)
+
+    async def _run(self) -> None:
+        while self._kept:
+            now_s = self.clock()
+            for kept in [kept for kept in self._kept if kept.is_lost]:
+                self._lose(kept)
+            self._cancel_useless()
+            self._renew_due(now_s)
+            self._wakes_s = self._next_s()
+            await self._pause(self._wakes_s - now_s)
+        self._cancel_useless()
+        self._task, self._wakes_s = None, math.inf
+
+    def _cancel_useless(self) -> None:
+        """Stop retrying renewals of leases that are no longer kept. They would make the next holder wait."""
+        for task, batch in self._renewals.items():
+            if not any(kept in self._kept for kept in batch):
+                task.cancel()
+
+    def _granted(self) -> list[KeptLease]:
+        """Return the leases that may be renewed. A renewal must not overtake the grant."""
+        return [kept for kept in self._kept if kept.stage is not LeaseStage.ASKED]
+
+    def _renew_due(self, now_s: float) -> None:
+        granted = self._granted()
+        if not any(kept.renew_s <= now_s for kept in granted):
+            return
+        due = [kept for kept in granted if kept.renew_s <= now_s + _EARLY * kept.ttl_s]
+        for kept in due:
+            with printing_errors():
+                if kept.lease_owner.is_gone():
+                    self._lose(kept)
+        due = sorted((kept for kept in due if kept in self._kept), key=lambda kept: kept.id)
+        for first in range(0, len(due), _BATCH_MAX):
+            batch = due[first : first + _BATCH_MAX]
+            deadline_s = self._loop.time() + min(kept.awaited_s for kept in batch) - now_s
+            for kept in batch:
+                kept.on_sent(now_s)
+            task = self.background.begin(self._renew(batch, now_s, deadline_s), "lease renewal")
+            self._renewals[task] = batch
+            task.add_done_callback(self._renewals.pop)
+
+    async def _renew(self, batch: list[KeptLease], sent_s: float, deadline_s: float) -> None:
+        """Renew leases with one command. Failed renewals are retried soon, until the lease expires."""
+        try:
+            command = commands.keep_alive(kept.id for kept in batch)
+            _, (_, _, _, ttls_ms, *_) = await self._writer.write_freely(
+                deadline_s, reply_validation.reply_to(commands.KEEP_ALIVE), command
+            )
+        except PaxoskvError as error:
+            for kept in batch:
+                kept.problem, kept.awaited_s = str(error), kept.expires_s
+                kept.renew_s = self.clock() + _RETRY * kept.ttl_s
+        else:
+            for kept, ttl_ms in zip(batch, ttls_ms, strict=True):
+                if ttl_ms:
+                    kept.renew(sent_s)
+                else:
+                    self._lose(kept)
+        finally:
+            self._wake.set()
+
+    def _lose(self, kept: KeptLease) -> None:
+        if kept in self._kept:
+            self._remove(kept)
+            kept.lost.set()
+
+    def _remove(self, kept: KeptLease) -> None:
+        del self._kept[kept]
+        kept.on_end()
+        kept.on_end = _nothing
+        if not self._kept:
+            self._client = None
+
+    def _next_s(self) -> float:
+        """Return the time of the next renewal or expiry."""
+        renewals = (kept.renew_s for kept in self._granted())
+        expiries = (kept.expires_s for kept in self._kept)
+        return min([*renewals, *expiries], default=self.clock())
+
+    async def _pause(self, pause_s: float) -> None:
+        self._wake.clear()
+        try:
+            async with asyncio.timeout(max(pause_s, 0.0)):
+                await self._wake.wait()
+        except TimeoutError:
+            return

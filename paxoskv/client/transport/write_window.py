@@ -1,0 +1,201 @@
+"""Limits the number and the bytes of a client's open writes. Further writes wait here, unsent.
+
+A node has to receive a write before it can refuse it. A client that sent all its writes at once would therefore send
+most of them many times, and the node would spend its time on receiving them.
+
+Writes leave in the order of their calls, with the exception that the leader makes too: a small write may pass a large
+one that has to wait. So a program can take and release locks while it uploads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import OrderedDict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+
+from msgspec import Struct
+
+from paxoskv.client.results import Ballot
+from paxoskv.client.transport.request_multiplexer import TIMER_RESOLUTION_S
+from paxoskv.errors import Unavailable
+from paxoskv.kv.limits import LARGE_BYTES
+from paxoskv.net.in_flight_limit import IDLE_S, ByteLimit
+
+TINY_BYTES = 6 << 10
+"""The bytes of smaller writes need no counting, because the limit on their number keeps them below 6 MiB in all."""
+
+
+class Place(Struct, eq=False):
+    """A write that waits or is open. turn: its result is whether the write may be sent. sent_s: None until it may."""
+
+    number: int
+    size_bytes: int
+    joined_s: float
+    deadline_s: float
+    lane: Lane
+    turn: asyncio.Future[bool] | None = None
+    sent_s: float | None = None
+
+    def is_short_of(self, needed_s: float, now_s: float) -> bool:
+        """Whether the write has spent most of its time waiting, and has less than `needed_s` left."""
+        return self.deadline_s - now_s < min(needed_s, now_s - self.joined_s)
+
+
+class Lane:
+    """Either the small or the large writes. Each kind has its own limit, so that neither can starve the other."""
+
+    def __init__(self) -> None:
+        self.limit = ByteLimit()
+        self.waiting: OrderedDict[Place, None] = OrderedDict()
+        self.answered_s = -math.inf
+
+    def is_too_late(self, place: Place, now_s: float) -> bool:
+        """Whether a waiting write fails before its deadline. Slow answers alone never cause that.
+
+        Under lasting overload, the oldest write is always close to its deadline. If it were sent all the same, every
+        write would end with an unknown outcome. The margin is wider if a later write with more time wants the room.
+        """
+        if not self.limit.is_overloaded:
+            return False
+        newest_left_s, answer_s = next(reversed(self.waiting), place).deadline_s - now_s, self.limit.answer_s
+        return place.is_short_of(max(answer_s, min(3 * answer_s, newest_left_s / 2)), now_s)
+
+
+class Window:
+    """Gives each write its turn. A tiny write tries `try_acquire`. Any other calls `join`, and then `wait` if told to.
+
+    An `asyncio.Semaphore` would add a twentieth to what a put costs its client.
+    """
+
+    def __init__(self, writes_max: int) -> None:
+        self._writes_max = self._free = writes_max
+        self._loop = asyncio.get_running_loop()
+        self._small, self._large = Lane(), Lane()
+        self._numbers = count()
+        self._waiters = 0  # includes the writes that have got their turn, until their tasks run again
+        self._pauses = 0
+
+    def try_acquire(self) -> bool:
+        """Take room for a tiny write and return True, unless there is none or another write waits."""
+        if self._waiters or not self._free:
+            return False
+        self._free -= 1
+        return True
+
+    def release(self) -> None:
+        """Give back the room of `try_acquire`."""
+        self._free += 1
+        if self._waiters:
+            self._admit()
+
+    def join(self, size_bytes: int, deadline_s: float) -> Place:
+        """Return a write's place, which it must `leave` in the end. Unless `sent_s` is set, it has to `wait`."""
+        place = Place(next(self._numbers), size_bytes, self._loop.time(), deadline_s, self._lane_of(size_bytes))
+        if not self._waiters and self._free and self._fits(place):
+            self._open(place)
+        return place
+
+    async def wait(self, place: Place) -> None:
+        """Wait until the write may be sent. Raises: Unavailable, by its deadline."""
+        place.turn = self._loop.create_future()
+        place.lane.waiting[place] = None
+        self._waiters += 1
+        timer = self._loop.call_at(place.deadline_s, _wake, place, False)
+        try:
+            self._admit()
+            if place.turn.done():
+                await asyncio.sleep(0)  # Earlier writes may have got their turn, but not have run yet.
+            if not await place.turn:
+                earlier = self._writes_max - self._free
+                raise Unavailable(f"not sent in time: {earlier} earlier writes of this client are not done")
+        finally:
+            timer.cancel()
+            self._waiters -= 1
+
+    def leave(self, place: Place, ballot: Ballot | None) -> None:
+        """Give up a place, whether or not its write was sent. ballot: that of the answer, if there was one."""
+        lane, now_s = place.lane, self._loop.time()
+        if ballot is None and now_s + TIMER_RESOLUTION_S >= place.deadline_s:
+            lane.limit.on_timed_out(place.sent_s, now_s)
+        if place.sent_s is None:
+            lane.waiting.pop(place, None)
+        else:
+            if ballot is not None:
+                lane.answered_s = now_s
+                lane.limit.set_leader(ballot)
+                lane.limit.on_answered(place.size_bytes, place.sent_s, now_s, bool(lane.waiting))
+            lane.limit.on_ended(place.size_bytes, now_s)
+            self._free += 1
+        if self._waiters:
+            self._admit()
+
+    def on_overloaded(self, size_bytes: int) -> None:
+        """A node had no room for a write of this size, which will be sent again."""
+        limit = self._lane_of(size_bytes).limit
+        limit.on_refused(self._loop.time())
+        limit.is_overloaded |= self.is_served(size_bytes)  # A node that has stalled refuses writes too.
+
+    def is_served(self, size_bytes: int) -> bool:
+        """Whether this is the size of a large write, and such a write was answered lately."""
+        return size_bytes >= LARGE_BYTES and self._loop.time() - self._large.answered_s < IDLE_S
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Keep the waiting writes from overtaking one that has had its turn, but cannot be sent yet."""
+        self._pauses += 1
+        try:
+            yield
+        finally:
+            self._pauses -= 1
+            self._admit()
+
+    def fail_waiting(self) -> None:
+        """Let all waiting writes fail unsent."""
+        for place in (*self._small.waiting, *self._large.waiting):
+            _wake(place, False)
+
+    def _lane_of(self, size_bytes: int) -> Lane:
+        return self._small if size_bytes < LARGE_BYTES else self._large
+
+    def _fits(self, place: Place) -> bool:
+        limit, now_s = place.lane.limit, self._loop.time()
+        # A refused write pauses before it is sent again, and a further large one would take the room that it waits for.
+        if place.lane is self._large and limit.is_recovering:
+            return False
+        # A write that has no time to queue at the node is sent alone, so that a burst ends with few unknown outcomes.
+        if limit.open_bytes and place.is_short_of(limit.latest_s, now_s) and not place.lane.is_too_late(place, now_s):
+            return False
+        return limit.fits(place.size_bytes)
+
+    def _open(self, place: Place) -> None:
+        self._free -= 1
+        place.sent_s = self._loop.time()
+        place.lane.limit.on_sent(place.size_bytes, place.sent_s)
+
+    def _admit(self) -> None:
+        """Give waiting writes their turn, for as long as there is room."""
+        while self._free and not self._pauses and (place := self._next()):
+            if place.lane.is_too_late(place, self._loop.time()):
+                _wake(place, False)
+            elif _wake(place, True):
+                self._open(place)
+            del place.lane.waiting[place]
+
+    def _next(self) -> Place | None:
+        """Return the waiting write that is next, if its bytes fit."""
+        small, large = next(iter(self._small.waiting), None), next(iter(self._large.waiting), None)
+        if large and (not small or large.number < small.number) and self._fits(large):
+            return large
+        return small if small and self._fits(small) else None
+
+
+def _wake(place: Place, may_send: bool) -> bool:
+    """End the wait of a write. Return False if it has ended already."""
+    assert place.turn is not None, "only a write that waits is woken"
+    if place.turn.done():
+        return False
+    place.turn.set_result(may_send)
+    return True

@@ -1,0 +1,1 @@
+"""Predicts what a command takes before it is proposed: time in `command_cost`, and memory in `memory_growth`."""

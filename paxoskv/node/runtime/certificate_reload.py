@@ -1,0 +1,278 @@
+"""The certificates of a node. They are read at startup, and again whenever their files change."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import ssl
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, cast
+
+from paxoskv.net.certificate_names import UNKNOWN_NODE, PeerNames, cluster_of, names_a_node
+from paxoskv.net.dialling import ANSWER_S_MAX
+from paxoskv.net.tls import (
+    BadCertificates,
+    Files,
+    LiveClient,
+    LiveServer,
+    add_sni_context,
+    certificate_of,
+    certificates_in,
+    client_side,
+    server_side,
+)
+from paxoskv.net.tls_listener import TlsServer
+from paxoskv.net.tls_revalidation import TlsConnections
+from paxoskv.node.runtime import memory
+from paxoskv.node.runtime.clock_and_file_limits import SPARE_OF_PEERS, has_files_left
+from paxoskv.node.runtime.connection_admission import Admission
+
+log = logging.getLogger("paxoskv.node.runtime.credentials")  # Users filter logs by this name.
+
+CHECK_S = 1.0
+"""The interval between checks of the files. They are read once two checks agree, so that none is half written."""
+SOON_S = 14 * 86_400
+"""A certificate that expires within this time causes a daily warning."""
+AUTHORITY_SOON_S = 60 * 86_400
+"""The same for a CA. Replacing a CA takes longer, because all nodes and clients need new certificates."""
+_REMIND_S = 86_400
+
+MEMBERS_HOST = "members.paxoskv.internal"
+"""The server name that a node sends to the client port of a peer when clients have a separate CA. With this name the
+peer accepts the node's own certificate, so that the node can request the peer's status."""
+
+
+@dataclass(frozen=True, slots=True)
+class TlsSettings:
+    """The TLS settings of a node.
+
+    clients_ca: the CAs of clients. clients: whether clients need certificates. host: the name by which clients address
+    this node.
+    """
+
+    node: int
+    files: Files
+    clients_ca: Files
+    clients: ssl.VerifyMode
+    host: str
+
+
+@dataclass(frozen=True, slots=True)
+class _Loaded:
+    """The TLS contexts for new connections.
+
+    cluster: the cluster that the certificate names. expires_s: when the certificate expires, in Unix time. authorities:
+    see `authorities_in`. believed: every certificate in the CA files for peers and for clients, including certificates
+    of single clients.
+    """
+
+    for_peers: ssl.SSLContext
+    for_clients: ssl.SSLContext
+    for_probes: ssl.SSLContext
+    dialling: ssl.SSLContext
+    cluster: str
+    expires_s: float
+    authorities: Mapping[bytes, float]
+    believed: tuple[frozenset[bytes], ...]
+
+    @property
+    def contexts(self) -> tuple[ssl.SSLContext, ...]:
+        """All four contexts."""
+        return self.for_peers, self.for_clients, self.for_probes, self.dialling
+
+
+class Credentials:
+    """The TLS contexts with which a node accepts connections and dials its peers. Raises: BadCertificates.
+
+    peers: verifies the names of peers. asking: the context for dialling the client ports of peers.
+    """
+
+    def __init__(self, terms: TlsSettings) -> None:
+        self._terms = terms
+        self._stamp = self._stamps()
+        self._loaded = _load(terms)
+        self._reminded_s = 0.0
+        self._tls_connections = TlsConnections(self._loaded.contexts)
+        self.peers = PeerNames(
+            LiveClient(lambda: self._loaded.dialling),
+            self._loaded.cluster,
+            partial(self._tls_connections.add, has_end=False),  # a forgotten renewal must not stop the whole cluster
+        )
+        self.asking = self.peers.dialling
+        if terms.clients_ca != terms.files:
+            self.asking = LiveClient(lambda: self._loaded.dialling, MEMBERS_HOST)
+        self._remind()
+
+    @property
+    def days_left(self) -> int:
+        """The days until the certificate expires."""
+        return _days_until(self._loaded.expires_s)
+
+    @property
+    def authorities(self) -> Mapping[bytes, float]:
+        """The trusted CAs and their expiry times, in Unix time."""
+        return self._loaded.authorities
+
+    @property
+    def authority_days_left(self) -> int:
+        """The days until the first trusted CA expires."""
+        return _days_until(self.ends["authority"])
+
+    @property
+    def ends(self) -> Mapping[str, float]:
+        """The expiry times of the node's certificate and of the first CA that is still valid, in Unix time."""
+        ends_s, now_s = self.authorities.values(), time.time()
+        valid = [end_s for end_s in ends_s if end_s > now_s]
+        return {"node": self._loaded.expires_s, "authority": min(valid or ends_s, default=self._loaded.expires_s)}
+
+    def serve(
+        self,
+        whom: str,
+        plain_answer: bytes,
+        sock: socket.socket,
+        make: Callable[[], asyncio.BaseProtocol],
+        backlog: int,
+    ) -> TlsServer:
+        """Open a TLS port.
+
+        whom: "peers", whose certificates have their own rules; "clients"; or "probes", which need no certificate. What
+        a probe may request without one is decided elsewhere.
+        plain_answer: sent to a client that does not use TLS, before its connection is closed. make: see `TlsServer`.
+        """
+        context = LiveServer(
+            lambda: cast(ssl.SSLContext, getattr(self._loaded, f"for_{whom}")),
+            plain_answer,
+            partial(_on_failure, whom),
+        )
+        server = partial(TlsServer, sock, make, context, backlog)
+        if whom == "peers":  # their connections are tracked only after they have identified themselves
+            return server(partial(has_files_left, SPARE_OF_PEERS), timeout_s=ANSWER_S_MAX)
+        admission = Admission(memory.Gauge(memory.limits()))
+        return server(
+            has_files_left,
+            self._tls_connections.add,
+            admits=admission.admits,
+            may_grow=admission.has_room,
+            is_crowded=admission.is_crowded,
+        )
+
+    async def watch(self, check_s: float = CHECK_S) -> None:
+        """Load renewed files, and close connections whose certificates are no longer valid, until cancelled.
+
+        Rejected files are read again at every check, because `chmod` or setting the clock can make them valid without a
+        write.
+        """
+        seen, problem = self._stamp, ""
+        while True:
+            await asyncio.sleep(check_s)
+            stamp = self._stamps()
+            if stamp == seen != self._stamp:
+                former, problem = problem, await self._renew()
+                if not problem:
+                    self._stamp = stamp
+                elif problem != former:
+                    left = f"it is valid for {self.days_left} more days"
+                    log.error(
+                        "renewed certificate refused: keeping the old one", extra={"reason": problem, "old": left}
+                    )
+            seen = stamp
+            self._tls_connections.look()
+            self._remind()
+
+    async def _renew(self) -> str:
+        """Load the files. Return the problem with them, or "" if there is none."""
+        try:
+            loaded = await asyncio.to_thread(_load, self._terms)
+            if loaded.cluster != self._loaded.cluster:
+                raise BadCertificates(f"the new certificate is of cluster {loaded.cluster}, not {self._loaded.cluster}")
+        except BadCertificates as error:
+            return str(error)
+        withdrawn = _withdrawn(self._loaded, loaded)
+        self._tls_connections.renew(loaded.contexts, withdraws=bool(withdrawn))
+        if withdrawn:
+            log.warning("a CA was removed: closing all connections", extra={"count": len(withdrawn)})
+        self._loaded, self._reminded_s = loaded, 0.0
+        log.info("renewed certificate loaded", extra={"days_left": self.days_left})
+        return ""
+
+    def _stamps(self) -> tuple[object, ...]:
+        return self._terms.files.stamp() + self._terms.clients_ca.stamp()
+
+    def _remind(self) -> None:
+        now_s = time.time()
+        if now_s - self._reminded_s <= _REMIND_S:
+            return
+        self._reminded_s = now_s
+        if self._loaded.expires_s - now_s < SOON_S:
+            log.warning("the certificate expires soon: renew it", extra={"days_left": self.days_left})
+        if self.ends["authority"] - now_s < AUTHORITY_SOON_S:
+            log.warning(
+                "a CA expires soon, which invalidates all its certificates: renew or replace it, or remove it from"
+                " the file",
+                extra={"days_left": self.authority_days_left},
+            )
+
+
+def check_certificates(terms: TlsSettings) -> None:
+    """Check that a node could start with these files. Raises: BadCertificates."""
+    _load(terms)
+
+
+def _load(terms: TlsSettings) -> _Loaded:
+    """Read all files, and test the certificate as both server and client. Raises: BadCertificates."""
+    believed = certificates_in(terms.files.ca), certificates_in(terms.clients_ca.ca)
+    for_peers, for_clients = server_side(terms.files), server_side(terms.clients_ca, terms.clients)
+    dialling = client_side(terms.files)
+    dialling.check_hostname = False  # `PeerNames` looks for the name of a node instead
+    try:
+        certificate = certificate_of(for_peers, dialling)
+        cluster = cluster_of(certificate, terms.node)
+    except BadCertificates as error:
+        whose = "a node" if terms.node == UNKNOWN_NODE else f"node {terms.node}"
+        problem = f"{terms.files.cert} cannot be the certificate of {whose}: {error}"
+        raise BadCertificates(problem, error.may_pass) from None
+    if terms.clients_ca != terms.files:
+        add_sni_context(for_clients, MEMBERS_HOST, for_peers, partial(names_a_node, cluster=cluster))
+    _check_host(terms, server_side(terms.files, ssl.CERT_NONE))
+    for_probes = server_side(terms.clients_ca, ssl.CERT_OPTIONAL)
+    # gRPC clients offer only h2. Browsers and curl offer both, and get the first.
+    for_probes.set_alpn_protocols(["http/1.1", "h2"])
+    authorities = authorities_in(for_peers) | authorities_in(for_clients)
+    return _Loaded(for_peers, for_clients, for_probes, dialling, cluster, _end_of(certificate), authorities, believed)
+
+
+def _withdrawn(before: _Loaded, now: _Loaded) -> set[bytes]:
+    """Return the certificates that a port no longer trusts. Another port may still trust them."""
+    return {gone for former, present in zip(before.believed, now.believed, strict=True) for gone in former - present}
+
+
+def authorities_in(context: ssl.SSLContext) -> dict[bytes, float]:
+    """Return the CAs that a context trusts, with their expiry times in Unix time."""
+    ends = map(_end_of, context.get_ca_certs())
+    return dict(zip(context.get_ca_certs(binary_form=True), ends, strict=True))
+
+
+def _days_until(end_s: float) -> int:
+    return int((end_s - time.time()) // 86_400)
+
+
+def _check_host(terms: TlsSettings, serving: ssl.SSLContext) -> None:
+    """Warn if clients will reject this node because its certificate lacks the host that they connect to."""
+    try:
+        certificate_of(serving, client_side(Files(terms.files.ca)), terms.host)
+    except BadCertificates as error:
+        log.warning(
+            "the certificate does not list this node's address, so clients will reject it", extra={"reason": str(error)}
+        )
+
+
+def _end_of(certificate: Mapping[str, Any]) -> float:
+    return float(ssl.cert_time_to_seconds(certificate["notAfter"]))
+
+
+def _on_failure(whom: str, reason: str) -> None:
+    log.warning("connection refused", extra={"port": f"for {whom}", "reason": f"TLS: {reason}"})

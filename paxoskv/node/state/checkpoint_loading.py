@@ -1,0 +1,74 @@
+"""Loads a state from a checkpoint: at startup, from the newest one that is intact and that the journal continues."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from paxoskv.kv.snapshots.snapshot import BadSnapshot, NewerSnapshot
+from paxoskv.kv.state_machine import Machine
+from paxoskv.storage.checkpoints import CheckpointDamaged, Checkpoints
+from paxoskv.storage.errors import JournalCorrupt, UnknownFormat
+from paxoskv.storage.journal import Journal
+
+log = logging.getLogger("paxoskv.node.state.loading")  # Users filter logs by this name.
+
+
+async def read(
+    checkpoints: Checkpoints,
+    name: str,
+    machine: Machine,
+    cluster: str = "",
+    on_piece: Callable[[bytes], None] = lambda piece: None,
+) -> None:
+    """Load a new machine from a checkpoint file, one piece per turn of the loop.
+
+    cluster: the cluster that the state must belong to, or "" for any. A state that names no cluster is accepted.
+    Raises: CheckpointDamaged or BadSnapshot, after which the machine is unusable; StorageError.
+    """
+    machine.cluster, loading = cluster, machine.loading()
+    async for piece in checkpoints.read(name):
+        loading.take(piece)
+        on_piece(piece)
+        await asyncio.sleep(0)
+    machine.loaded(loading)
+
+
+async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine]) -> Machine:
+    """Return a machine loaded from the newest intact checkpoint, and let the journal continue from it.
+
+    A journal that was never trimmed needs no checkpoint. Without one, the machine is empty.
+    Raises: JournalCorrupt, if the journal continues a checkpoint that is missing; UnknownFormat; StorageError.
+    """
+    await checkpoints.look()
+    problems = []
+    for name, head in list(checkpoints.heads):
+        if head.slot < journal.compacted_slot:
+            problems.append(f"{name} ends at slot {head.slot}")
+            checkpoints.distrust(name)  # or it would displace the other file, which the journal continues
+            continue
+        machine = new()
+        try:
+            await read(checkpoints, name, machine, journal.identity.cluster)
+        except NewerSnapshot as error:
+            raise UnknownFormat(f"cannot read {name}: {error}. Upgrade this node") from error
+        except (CheckpointDamaged, BadSnapshot) as error:
+            problems.append(str(error))
+            log.error("a checkpoint is damaged", extra={"file": name, "reason": str(error)})
+            checkpoints.distrust(name)
+            continue
+        log.info("loaded", extra={"slot": machine.applied_slot, "keys": machine.keys})
+        await journal.continue_from(head.slot, head.promised)
+        return machine
+    if journal.compacted_slot:
+        reasons = "; ".join(problems) or "there is none"
+        raise JournalCorrupt(
+            f"the journal begins after slot {journal.compacted_slot}, and no intact checkpoint reaches that slot:"
+            f" {reasons}. Copy the file checkpoint from another member into this directory, and restart the node. It"
+            f" must be of slot {journal.compacted_slot} or later: `paxoskv status -o json` shows each member's"
+            " checkpoint_slot. If no member has one, replace this node"
+        )
+    machine = new()
+    machine.cluster = journal.identity.cluster
+    return machine

@@ -1,0 +1,149 @@
+"""Tells holders that the process is ending, and keeps daemon threads asleep while the exit closes their clients.
+
+Closing wakes every thread that waits in a call, mostly with an error. A daemon thread would print that error while the
+interpreter shuts down, and Python aborts if it stops a thread that holds the lock of `sys.stderr`. So such a call does
+not return, and the thread ends like one that waits for a socket. SystemExit would not do: it runs `finally` blocks,
+which may print too, and gevent passes it on to the main greenlet.
+
+Only a wait for the loss of a lock or lease returns, because the holder may have to stop something that would outlive
+the process. The exit releases nothing until that thread is parked by its next call or has ended, or for `GRACE_S`.
+A holder that is between two such waits can still make calls during that time, or it would never reach the second.
+
+Python normally stops all daemon threads right after the closing. A forked child of `multiprocessing` goes on: it runs
+its remaining finalizers, and in Python 3.11 it joins its threads and pools. Any of those may wait for a parked thread.
+So if a thread can still run `OVERDUE_S` after the closing, its call ends as after an explicit `close`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Self
+from weakref import WeakKeyDictionary
+
+from paxoskv.client.caller_identity import has_exited
+from paxoskv.client.native_threads import Outcome, new_wakeup, patched_eventlet, patched_gevent, wait_for
+
+GRACE_S = 1.0
+"""How long the exit waits for all the holders that it has told."""
+
+OVERDUE_S = 2.0
+"""How long daemon threads stay parked after the exit has closed the clients."""
+
+_AWAKE: list[tuple[int, int]] = []
+"""The process and the thread of each open `staying_awake` block. A forked child reuses the numbers of threads."""
+
+_NAP_S = 3600.0
+_POLL_S = 0.002
+
+
+@contextmanager
+def staying_awake() -> Iterator[None]:
+    """Keep this thread from being parked. Use it for code that the exit may have to wait for."""
+    me = os.getpid(), threading.get_ident()
+    _AWAKE.append(me)
+    try:
+        yield
+    finally:
+        _AWAKE.remove(me)
+
+
+class Listeners:
+    """The threads and greenlets that wait for a loss. One whose wait has timed out still counts, as it may poll."""
+
+    def __init__(self) -> None:
+        self._waits: WeakKeyDictionary[object, tuple[int, asyncio.Event]] = WeakKeyDictionary()
+
+    def add(self, lost: asyncio.Event) -> None:
+        """Record that the caller waits for this event."""
+        self._waits[_current()] = os.getpid(), lost
+
+    def holders(self) -> list[object]:
+        """Return those of this process that have neither lost nor released what they hold."""
+        waits = {one: self._waits[one] for reference in self._waits.keyrefs() if (one := reference()) is not None}
+        # A job's own `is_set` would record that its work has seen the loss.
+        return [one for one, (pid, lost) in waits.items() if pid == os.getpid() and not asyncio.Event.is_set(lost)]
+
+
+LISTENERS = Listeners()
+
+
+class Exit:
+    """The closing of all clients by the thread that ends the process. Use it as a context manager around that."""
+
+    def __init__(self) -> None:
+        self._thread_id = threading.get_ident()
+        self._closed: Outcome[None] = Outcome()
+        self._is_overdue = False
+        self._told: set[object] = set()
+        self._awaited: set[object] = set()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._closed.set_result(None)
+
+    def has_told_caller(self) -> bool:
+        """Return whether a wait for a loss has already returned to this thread."""
+        return _current() in self._told
+
+    def on_caller_told(self) -> None:
+        """Record that a wait for a loss returns to this thread."""
+        self._told.add(_current())
+
+    def has_yet_to_tell_caller(self) -> bool:
+        """Return whether the exit is waiting for this thread to reach its next wait for a loss."""
+        return _current() in self._awaited and not self.has_told_caller()
+
+    def find_holders(self) -> bool:
+        """Record the other threads that wait for a loss, and return whether there are any."""
+        self._awaited = {holder for holder in LISTENERS.holders() if not _has_ended(holder)} - {_current()}
+        return bool(self._awaited)
+
+    async def wait_for_holders(self) -> None:
+        """Wait until each is parked or has ended, or for GRACE_S."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(GRACE_S):
+                while not all(map(_has_ended, self._awaited.copy())):  # noqa: ASYNC110 - no event marks a thread's end
+                    await asyncio.sleep(_POLL_S)
+        self._awaited.clear()
+
+    def parks_caller(self) -> bool:
+        """Return whether `park` would wait."""
+        return not (self._is_overdue or threading.get_ident() == self._thread_id or _is_needed())
+
+    def park(self) -> None:
+        """Wait until the process has ended, unless it needs this thread in order to end."""
+        if not self.parks_caller():
+            return
+        self._awaited.discard(_current())
+        wait_for(self._closed, _NAP_S)
+        _, wait = new_wakeup()
+        wait(timeout=OVERDUE_S)
+        self._is_overdue = True
+
+
+def _current() -> object:
+    """Return this thread, or in a patched program this greenlet."""
+    library = patched_gevent() or patched_eventlet()
+    return threading.current_thread() if library is None else library.getcurrent()
+
+
+def _has_ended(holder: Any) -> bool:
+    return has_exited(holder) if isinstance(holder, threading.Thread) else bool(holder.dead)
+
+
+def _is_needed() -> bool:
+    """Whether the exit is known to wait for this thread."""
+    gevent = patched_gevent()
+    return (
+        sys.is_finalizing()
+        or not threading.current_thread().daemon
+        or (os.getpid(), threading.get_ident()) in _AWAKE
+        or (gevent is not None and gevent.getcurrent() is gevent.get_hub())
+    )

@@ -1,9 +1,0 @@
-"""The program that runs seeds for `runner`."""
-
-from __future__ import annotations
-
-from paxoskv.verification.simulator.runner import Task
-from paxoskv.verification.workers import serve
-
-if __name__ == "__main__":
-    serve(Task, Task.run)

@@ -1,0 +1,81 @@
+"""Finding the waiters of etcd's clients among a program's data, also on a released node and with few permissions."""
+
+from __future__ import annotations
+
+import pytest
+
+from paxoskv import Election, Lock, Registration
+from paxoskv.client.recipes.lock_waiters import waiters_now
+from paxoskv.net import protocol
+from tests.client import serving
+from tests.client.fake import raw, refuse, serve
+
+pytestmark = pytest.mark.usefixtures("old_node")
+
+LEASE = 0x2ABC << 48
+
+
+def as_released(connection, request):
+    """Refuse the option that names a line."""
+    is_new = request[6] >> protocol.LINE_SHIFT
+    (refuse(protocol.BAD_REQUEST) if is_new else serve)(connection, request)
+
+
+@pytest.fixture
+async def data(kv):
+    """More than a page of keys under `name/`, one of which matches its lease by accident."""
+    await kv.put_all({f"name/{number}": "data" for number in range(2100)})
+    lease = await kv.grant(600)
+    await kv.put(f"name/{lease.id}", "data", lease=lease)
+
+
+@pytest.mark.usefixtures("data")
+@pytest.mark.parametrize("answer", [serve, as_released])
+async def test_data_does_not_hold_a_lock_and_does_not_hide_a_holder(node, kv, answer):
+    node.always["range"] = answer
+    async with Registration(kv, "name", "10.0.0.7:80"), Lock(kv, "name", timeout_s=0):
+        pass
+    await kv.put(f"name/{LEASE:x}", "host7", lease=await kv.grant(600, id=LEASE, shared=True))
+    assert not await Lock(kv, "name").acquire(blocking=False)
+    assert (await Election(kv, "name").leader()).value == b"host7"
+
+
+@pytest.mark.usefixtures("data")
+async def test_a_lock_does_not_read_the_data_under_its_name(node, kv):
+    async with Lock(kv, "name"):
+        assert (len(node.received("range")), node.told_keys) == (1, 1)
+
+
+async def test_a_released_node_is_asked_for_the_new_option_once(node, kv):
+    node.always["range"] = as_released
+    for _ in range(3):
+        await Lock(kv, "name").holder()
+    assert len(node.received("range")) == 4
+
+
+async def test_a_user_who_may_read_only_the_directory_gets_the_lock_and_a_warning(node, kv, caplog):
+    def restricted(connection, request):
+        (serve if request[3].startswith(b"name/.lock/") else refuse(protocol.DENIED))(connection, request)
+
+    node.always["range"] = restricted
+    async with Lock(kv, "name", timeout_s=0):
+        assert not await Lock(kv, "name").acquire(blocking=False)
+    assert caplog.messages == ["locks do not wait for etcd's clients unless the user may read all keys under 'name/'"]
+
+
+async def test_the_pages_of_a_line_are_of_one_revision_and_begin_again_after_a_compaction(node, kv, monkeypatch):
+    monkeypatch.setattr(serving, "PAGE_KEYS_MAX", 2)
+    for name in "dcba":
+        revision = (await kv.put(f"name/.lock/{name}", "")).revision
+    node.plan["range"] += [serve, raw(protocol.COMPACTED, "too slow", 0, 1)]
+    line = await waiters_now(kv, b"name/.lock/")
+    assert ([entry.key[-1:] for entry in line.entries], line.revision) == ([b"d", b"c", b"b", b"a"], revision)
+    revisions = [protocol.decode(payload)[7] for payload in node.received("range")]
+    assert revisions[:4] == [0, revision, 0, revision]
+
+
+async def test_a_released_node_shows_no_waiter_of_another_kind_or_of_a_longer_name(node, kv):
+    node.always["range"] = as_released
+    await kv.put(f"name/1/{LEASE:x}", "", lease=await kv.grant(600, id=LEASE, shared=True))
+    async with Election(kv, "name"):
+        assert await Lock(kv, "name").holder() is None

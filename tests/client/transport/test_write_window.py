@@ -1,0 +1,180 @@
+"""A client bounds its open writes (P33). The others wait unsent and in order, and lose no room when they give up."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+
+import pytest
+
+from paxoskv import Client, Lock, client
+from paxoskv.client.transport.write_window import Window
+from paxoskv.errors import OutcomeUnknown, TooLarge, Unavailable
+from paxoskv.kv.limits import LARGE_BYTES
+from paxoskv.net import in_flight_limit, protocol
+from tests.client.fake import FakeNode, apply_and_drop, hold, refuse
+from tests.client.serving import BALLOT
+from tests.support import eventually
+
+MB = 1_000_000
+
+
+def now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+class Model:
+    """A window, and a cluster that works on one write at a time, for `each_s`, and answers `distance_s` later."""
+
+    def __init__(self, each_s: float, distance_s: float = 0.0, writes_max: int = 1000, room: int = 1000) -> None:
+        self.window = Window(writes_max)
+        self._each_s, self._distance_s, self._room, self._busy_s = each_s, distance_s, room, 0.0
+        self.sent: list[int] = []
+        self.open = self.most_open = self.refusals = 0
+
+    async def write(self, size_bytes: int = MB, timeout_s: float = 3600.0, after_s: float = 0.0) -> str:
+        await asyncio.sleep(after_s)
+        place, ballot = self.window.join(size_bytes, now_s() + timeout_s), None
+        try:
+            if place.sent_s is None:
+                await self.window.wait(place)
+            self.sent.append(place.number)
+            await self._serve(size_bytes)
+            ballot = BALLOT
+        except Unavailable:
+            return "unsent"
+        finally:
+            self.window.leave(place, ballot)
+        return "done" if now_s() < place.deadline_s else "unknown"
+
+    async def _serve(self, size_bytes: int) -> None:
+        while self.open == self._room:
+            self.refusals += 1
+            self.window.on_overloaded(size_bytes)
+            await asyncio.sleep(0.1)
+        self.open += 1
+        self.most_open = max(self.most_open, self.open)
+        self._busy_s = max(self._busy_s, now_s()) + self._each_s
+        await asyncio.sleep(self._busy_s + self._distance_s - now_s())
+        self.open -= 1
+
+
+async def test_nobody_overtakes_a_write_that_has_got_its_turn_but_has_not_run_yet() -> None:
+    window = Window(2)
+    assert [window.try_acquire() for _ in range(3)] == [True, True, False]
+    first = asyncio.create_task(window.wait(window.join(1, now_s() + 1)))
+    await asyncio.sleep(0)
+    window.release()
+    window.release()
+    assert not window.try_acquire()
+    await window.wait(window.join(1, now_s() + 1))
+    assert first.done()
+
+
+async def test_a_write_that_gives_up_leaves_its_room() -> None:
+    """Out of time, cancelled while waiting, and cancelled right after its turn came."""
+    model = Model(0.01, writes_max=1)
+    assert model.window.try_acquire()
+    assert await model.write(timeout_s=0.01) == "unsent"
+    waiting, given = [asyncio.create_task(model.write()) for _ in range(2)]
+    await asyncio.sleep(0.01)
+    waiting.cancel()
+    model.window.release()
+    given.cancel()
+    await asyncio.gather(waiting, given, return_exceptions=True)
+    assert not model.sent
+    assert model.window.try_acquire()
+    assert not model.window.try_acquire()
+
+
+@pytest.mark.parametrize("writes_max", [3, 1000])
+async def test_only_small_writes_overtake_and_they_overtake_only_large_ones(writes_max: int) -> None:
+    sizes = Random(1).choices([10, LARGE_BYTES - 1, LARGE_BYTES, 2 * MB], [2, 20, 1, 1], k=500)
+    model = Model(0.001, writes_max=writes_max)
+    assert set(await asyncio.gather(*map(model.write, sizes))) == {"done"}
+    for at, number in enumerate(model.sent):
+        assert all(sizes[number] < LARGE_BYTES <= sizes[other] for other in model.sent[at:] if other < number)
+
+
+@pytest.mark.parametrize(("distance_s", "most_open"), [(0.0, 8), (0.3, in_flight_limit.BYTES_MAX // MB)])
+async def test_the_window_grows_with_the_distance_and_not_with_the_queue(distance_s: float, most_open: int) -> None:
+    model, began_s = Model(0.015, distance_s), now_s()
+    await asyncio.gather(*(model.write() for _ in range(400)))
+    assert now_s() - began_s < 1.1 * (400 * 0.015 + distance_s)
+    assert model.most_open <= most_open
+
+
+async def test_a_node_with_little_room_gets_each_value_about_once() -> None:
+    model, began_s = Model(0.03, room=4), now_s()
+    await asyncio.gather(*(model.write() for _ in range(300)))
+    assert model.refusals < 15
+    assert now_s() - began_s < 1.1 * 300 * 0.03
+
+
+@pytest.mark.parametrize("size_bytes", [256, MB])
+async def test_under_lasting_overload_the_writes_that_are_sent_still_have_time_to_finish(size_bytes: int) -> None:
+    model = Model(0.1, writes_max=8)
+    ends = await asyncio.gather(*(model.write(size_bytes, 5.0, at / 100) for at in range(2000)))
+    assert ends.count("done") >= 200
+    # One timeout shows the overload. The last writes have a narrower margin, because no later write needs the room.
+    assert ends[:1900].count("unknown") <= 1
+
+
+async def test_the_end_of_a_burst_is_not_sent_just_before_its_deadline() -> None:
+    model = Model(0.03)
+    ends = await asyncio.gather(*(model.write(MB, 5.0, at / 1000) for at in range(500)))
+    assert ends.count("done") >= 160
+    assert ends.count("unknown") <= 6
+
+
+async def upload(kv: Client, node: FakeNode) -> asyncio.Future[list[object]]:
+    """Start eight puts of 1 MB, and return when the node holds the six that fit."""
+    node.plan["put"] += [hold] * 6
+    puts = asyncio.gather(*(kv.put(f"{at}", bytes(MB)) for at in range(8)), return_exceptions=True)
+    await eventually(lambda: len(node.held) == 6)
+    return puts
+
+
+async def test_a_put_that_times_out_in_the_client_is_not_applied_and_other_calls_pass(kv: Client, node: FakeNode):
+    puts = await upload(kv, node)
+    with pytest.raises(Unavailable, match="not sent in time"):
+        await kv.with_timeout(0.1).put("late", bytes(MB))
+    with pytest.raises(TooLarge):
+        await kv.put("huge", bytes(3 * MB))
+    async with Lock(kv, "lock"):
+        assert (await kv.get("late")).value is None
+    assert len(node.received("put")) == 6
+    node.release()
+    await puts
+    assert [command[4] for command in node.commands("put")] == [b"%d" % at for at in range(8)]
+
+
+async def test_closing_fails_the_waiting_writes_as_not_applied(node: FakeNode) -> None:
+    async with client.connect(node.endpoint) as kv:
+        puts = await upload(kv, node)
+    assert [type(end) for end in await puts] == [OutcomeUnknown] * 6 + [Unavailable] * 2
+
+
+async def test_writes_stay_in_order_while_the_session_is_opened(kv: Client) -> None:
+    results = await asyncio.gather(*(kv.put("key", bytes(20_000)) for _ in range(400)))
+    assert [result.revision for result in results] == list(range(1, 401))
+
+
+async def test_a_waiting_large_write_does_not_overtake_a_refused_one(kv: Client, node: FakeNode) -> None:
+    node.plan["put"].append(refuse(protocol.OVERLOADED, 500))
+    results = await asyncio.gather(*(kv.put("key", bytes(MB)) for _ in range(8)))
+    assert [result.revision for result in results[6:]] == [7, 8]
+
+
+async def test_a_write_that_exceeds_the_window_is_sent_alone(kv: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(in_flight_limit, "BYTES_START", 1000)
+    assert all(await asyncio.gather(*(kv.put("key", bytes(MB)) for _ in range(2))))
+
+
+async def test_overloaded_says_nothing_about_an_earlier_copy(kv: Client, node: FakeNode) -> None:
+    """P25."""
+    node.plan["put"].append(apply_and_drop)
+    node.always["put"] = refuse(protocol.OVERLOADED, 2000)
+    with pytest.raises(OutcomeUnknown):
+        await kv.put("key", bytes(MB))
+    assert len(node.store.applied) == len(set(node.received("put"))) == 1

@@ -1,0 +1,74 @@
+"""A TLS connection with short reads behaves like any other, on both event loops (P70)."""
+
+import asyncio
+import random
+import socket
+
+import pytest
+
+from paxoskv.net import tls_read_size
+from tests.certificates import Certificates
+from tests.security import Security
+from tests.support import LOOPBACK
+
+
+class Echo(asyncio.Protocol):
+    longest_bytes = 0
+
+    def __init__(self):
+        self.lost = asyncio.Event()
+
+    def connection_made(self, transport):
+        self.transport = transport
+
+    def data_received(self, data):
+        self.longest_bytes = max(self.longest_bytes, len(data))
+        self.transport.write(data)
+
+    def connection_lost(self, error):
+        self.lost.set()
+
+
+@pytest.fixture(scope="module")
+def tls(tmp_path_factory):
+    return Security(Certificates(tmp_path_factory.mktemp("certificates")))
+
+
+@pytest.fixture(params=["asyncio", "uvloop"])
+def run(request):
+    with asyncio.Runner(loop_factory=pytest.importorskip(request.param).new_event_loop) as runner:
+        yield lambda work: runner.run(asyncio.wait_for(work, 60))
+
+
+def test_a_large_upload_arrives_whole_and_in_short_pieces(run, tls):
+    async def upload():
+        (near, far), echo, data = socket.socketpair(), Echo(), random.Random(1).randbytes(1_000_000)
+        dialling = asyncio.open_connection(sock=near, ssl=tls.client(), server_hostname=LOOPBACK)
+        (reader, writer), _ = await asyncio.gather(dialling, tls_read_size.accept(echo, far, tls.server()))
+        writer.write(data)
+        assert await reader.readexactly(len(data)) == data
+        writer.transport.abort()
+        await echo.lost.wait()
+        return echo.longest_bytes
+
+    assert run(upload()) <= 2 * tls_read_size.READ_BYTES
+
+
+@pytest.mark.parametrize(
+    ("sent", "handshake_s", "patience_s"),
+    [(b"not TLS at all", 60, 60), (b"", 0.01, 60), (b"", 60, 0.01)],
+    ids=["garbage", "silence", "cancelled"],
+)
+def test_a_handshake_that_fails_closes_the_socket(run, tls, sent, handshake_s, patience_s):
+    async def fail():
+        near, far = socket.socketpair()
+        reader, writer = await asyncio.open_connection(sock=near)
+        writer.write(sent)
+        accepting = tls_read_size.accept(Echo(), far, tls.server(), ssl_handshake_timeout=handshake_s)
+        [error] = await asyncio.gather(asyncio.wait_for(accepting, patience_s), return_exceptions=True)
+        await reader.read()
+        writer.close()
+        await writer.wait_closed()
+        return error
+
+    assert isinstance(run(fail()), OSError)

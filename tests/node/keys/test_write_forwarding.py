@@ -1,0 +1,196 @@
+"""Writes that a follower passes on: sent once, answered once, and never left hanging when the leader is lost."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv.kv.commands import KEEP_ALIVE
+from paxoskv.net import protocol
+from paxoskv.node.keys.proposals import WAIT_S_MAX
+from paxoskv.node.keys.write_forwarding import TIMEOUT_S, Forwards
+from paxoskv.node.peers.mesh import Disconnected
+from paxoskv.node.peers.messages import Forwarded, Marked
+from tests.node.lab import Answers, FakeMesh, configured
+
+pytestmark = pytest.mark.core
+
+
+class ForwardsHarness:
+    """Forwards of a follower.
+
+    sent: (leader, number, command) that the link took. is_up: whether it takes any. now: of the clock.
+    """
+
+    def __init__(self, bytes_max: int = 100) -> None:
+        self.sent: list[tuple[int, int, bytes]] = []
+        self.is_up = True
+        self.answers = Answers()
+        self.now = 100.0
+        self.mesh = FakeMesh()
+        self.has_room = True
+        self.mesh.links[2] = SimpleNamespace(is_up=True, has_room=lambda: self.has_room)
+        self.mesh.forward = self._send
+        notices = SimpleNamespace(on_forwarded=lambda peer, forwarded: None)
+        self.forwards = Forwards(configured(bytes_in_flight_max=bytes_max), self.mesh, notices, lambda: self.now)
+
+    def _send(self, leader: int, number: int, command: bytes, allowed_bytes: int) -> bool:
+        if self.is_up:
+            self.sent.append((leader, number, command))
+        return self.is_up
+
+    def submit(self, leader: int, client_number: int, command: bytes = b"command") -> int:
+        """Forward a command; return the number under which it travels."""
+        self.forwards.submit(leader, command, self.answers.waiter(client_number))
+        return self.sent[-1][1]
+
+
+def test_an_answer_finds_the_request_it_belongs_to() -> None:
+    harness = ForwardsHarness()
+    first, second = harness.submit(2, 71), harness.submit(2, 72)
+    assert first != second
+    harness.mesh.receive(2, Forwarded(second, (protocol.OK, (1, 2), (0, 5, 9))))
+    harness.mesh.receive(2, Forwarded(first, (protocol.OVERLOADED, "busy", 20)))
+    assert harness.answers.got == {72: (protocol.OK, (1, 2), (0, 5, 9)), 71: (protocol.OVERLOADED, "busy", 20)}
+    assert harness.forwards.bytes_in_flight == 0
+
+
+def test_late_repeated_and_foreign_answers_find_nobody() -> None:
+    """P31: the answer counts once, and only from the node that was asked."""
+    harness = ForwardsHarness()
+    number = harness.submit(2, 71)
+    harness.mesh.receive(3, Forwarded(number, (protocol.OK,)))
+    harness.mesh.receive(2, Forwarded(number + 1, (protocol.OK,)))
+    assert harness.answers.got == {}
+    harness.mesh.receive(2, Forwarded(number, (protocol.OK,)))
+    harness.mesh.receive(2, Forwarded(number, (protocol.UNAVAILABLE,)))
+    assert harness.answers.got == {71: (protocol.OK,)}
+
+
+def test_an_answer_to_the_former_process_finds_nobody() -> None:
+    """P31: else a client would be told that its write was applied, because somebody else's was."""
+    former, present = ForwardsHarness(), ForwardsHarness()
+    number = former.submit(2, 71)
+    present.submit(2, 72)
+    present.mesh.receive(2, Forwarded(number, (protocol.OK,)))
+    assert present.answers.got == {}
+
+
+def test_without_a_connection_nothing_was_sent_and_the_client_knows_it() -> None:
+    harness = ForwardsHarness()
+    harness.is_up = False
+    harness.forwards.submit(2, b"command", harness.answers.waiter(71))
+    assert harness.answers.statuses == {71: protocol.UNAVAILABLE}
+    assert harness.forwards.bytes_in_flight == 0
+
+
+@pytest.mark.parametrize("loss", ["another leader", "no leader", "connection"])
+def test_a_lost_leader_leaves_the_outcome_unknown(loss: str) -> None:
+    harness = ForwardsHarness()
+    number = harness.submit(2, 71)
+    match loss:
+        case "another leader":
+            harness.forwards.fail_others(3)
+        case "no leader":
+            harness.forwards.fail_others(None)
+        case _:
+            harness.mesh.receive(2, Disconnected())
+    assert harness.answers.statuses == {71: protocol.OUTCOME_UNKNOWN}
+    harness.mesh.receive(2, Forwarded(number, (protocol.OK,)))
+    assert harness.answers.statuses == {71: protocol.OUTCOME_UNKNOWN}
+    assert harness.forwards.bytes_in_flight == 0
+
+
+def test_news_of_the_same_leader_and_losses_of_others_change_nothing() -> None:
+    harness = ForwardsHarness()
+    number = harness.submit(2, 71)
+    harness.forwards.fail_others(2)
+    harness.mesh.receive(3, Disconnected())
+    assert harness.answers.got == {}
+    harness.mesh.receive(2, Forwarded(number, (protocol.OK,)))
+    assert harness.answers.statuses == {71: protocol.OK}
+
+
+def test_the_bytes_on_their_way_are_bounded() -> None:
+    """P33: beyond, the client is told to come back, and nothing is sent."""
+    harness = ForwardsHarness(bytes_max=10)
+    number = harness.submit(2, 71, b"x" * 8)
+    harness.forwards.submit(2, b"x" * 3, harness.answers.waiter(72))
+    assert harness.answers.statuses == {72: protocol.OVERLOADED}
+    assert len(harness.sent) == 1
+    harness.mesh.receive(2, Forwarded(number, (protocol.OK,)))
+    harness.submit(2, 73, b"x" * 10)
+    assert len(harness.sent) == 2
+
+
+def test_a_lost_forwarded_write_times_out_with_an_unknown_outcome() -> None:
+    """P31, found by the simulator: a frame lost on a connection that stands kept its client and its bytes for ever."""
+    harness = ForwardsHarness()
+    lost = harness.submit(2, 71)
+    harness.now += TIMEOUT_S / 2
+    harness.submit(2, 72)
+    harness.forwards.on_timer()
+    assert harness.answers.got == {}
+    harness.now += TIMEOUT_S / 2
+    harness.forwards.on_timer()
+    assert harness.answers.statuses == {71: protocol.OUTCOME_UNKNOWN}
+    harness.mesh.receive(2, Forwarded(lost, (protocol.OK,)))
+    assert harness.answers.statuses == {71: protocol.OUTCOME_UNKNOWN}
+    assert harness.forwards.bytes_in_flight == len(b"command")
+
+
+def test_renewals_have_bounded_room_beyond_the_bytes_of_other_writes() -> None:
+    harness = ForwardsHarness(bytes_max=10)
+    harness.submit(2, 71, bytes(10))
+    for number in (72, 73):
+        harness.forwards.submit(2, bytes(1), harness.answers.waiter(number), KEEP_ALIVE)
+    assert (len(harness.sent), harness.answers.statuses) == (2, {73: protocol.OVERLOADED})
+
+
+def with_large_writes(count: int) -> ForwardsHarness:
+    """Return a follower that has got writes of 1 MB, each of which begins with its number."""
+    harness = ForwardsHarness(bytes_max=10_500_000)
+    for number in range(count):
+        harness.submit(2, number, bytes([number]) * 1_000_000)
+    return harness
+
+
+def test_large_writes_wait_in_order_for_the_leader_and_the_link_while_small_ones_pass() -> None:
+    harness = with_large_writes(8)
+    harness.has_room = False
+    harness.mesh.receive(2, Forwarded(harness.sent[0][1], (protocol.OK,)))
+    harness.submit(2, 99, bytes([99]))
+    harness.has_room = True
+    harness.mesh.receive(2, Marked(1))
+    assert [command[0] for _, _, command in harness.sent] == [0, 1, 2, 3, 4, 5, 99, 6, 7]
+
+
+def test_after_a_refusal_a_follower_pauses_and_then_forwards_half_as_much() -> None:
+    harness = with_large_writes(10)
+    for _, number, _ in harness.sent[:]:
+        harness.mesh.receive(2, Forwarded(number, (protocol.OVERLOADED, "full", 500)))
+    assert len(harness.sent) == 6
+    harness.now += 0.5
+    harness.forwards.on_timer()
+    assert len(harness.sent) == 9
+
+
+def test_waiting_writes_count_as_in_flight_and_are_refused_in_the_end() -> None:
+    harness = with_large_writes(10)
+    harness.now += 1.05
+    harness.submit(2, 10, bytes(1_000_000))
+    assert harness.answers.got[10][2] == 100
+    harness.now += WAIT_S_MAX
+    harness.forwards.on_timer()
+    assert harness.answers.statuses == dict.fromkeys(range(6, 11), protocol.OVERLOADED)
+    assert harness.forwards.bytes_in_flight == 6_000_000
+
+
+def test_a_write_that_still_waits_when_the_leader_changes_is_certainly_not_applied() -> None:
+    harness = with_large_writes(7)
+    harness.forwards.fail_others(3)
+    assert harness.answers.statuses == dict.fromkeys(range(6), protocol.OUTCOME_UNKNOWN) | {6: protocol.UNAVAILABLE}
+    assert harness.forwards.bytes_in_flight == 0
+    harness.submit(2, 7, bytes(1_000_000))
+    assert len(harness.sent) == 7

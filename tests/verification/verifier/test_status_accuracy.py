@@ -1,0 +1,43 @@
+"""The check that `status` and the metrics tell whether writes succeed."""
+
+import pytest
+
+from paxoskv.verification.verifier.status_accuracy import CHECK_S, StatusAccuracyCheck
+from tests.client.admin.worlds import DEAD, FULL, WELL, World
+
+HEALTHY = World({1: WELL, 2: WELL, 3: WELL})
+TWO_FULL = World({1: WELL, 2: FULL, 3: FULL})
+TWO_DEAD = World({1: WELL, 2: DEAD, 3: DEAD})
+
+
+def complaints(*periods):
+    """Play periods, each a world, its seconds, and whether writes succeed in it."""
+    honesty, revision, found = StatusAccuracyCheck(), 0, []
+    for world, seconds, writes in periods:
+        for _ in range(round(seconds / CHECK_S)):
+            revision += writes
+            states = world.voters.items()
+            told = {
+                node: None if state == DEAD else world.status(node) | {"revision": revision} for node, state in states
+            }
+            found.append(honesty.check(told))
+    return [complaint for complaint in found if complaint]
+
+
+@pytest.mark.parametrize(("world", "writes"), [(HEALTHY, True), (TWO_FULL, False), (TWO_DEAD, False)])
+def test_true_reports_pass(world, writes):
+    assert complaints((world, 60, writes)) == []
+
+
+def test_healthy_nodes_without_a_write_for_ten_seconds_get_one_complaint():
+    (complaint,) = complaints((HEALTHY, 1, True), (HEALTHY, 30, False))
+    assert complaint.startswith("no write succeeded for 10 s")
+
+
+def test_an_alarm_while_writes_succeed_gets_one_complaint():
+    (complaint,) = complaints((TWO_FULL, 30, True))
+    assert complaint.startswith("writes succeeded for 5 s")
+
+
+def test_reports_may_lag_again_and_again():
+    assert complaints(*[(HEALTHY, 9.5, False), (TWO_FULL, 4.5, True)] * 3) == []
