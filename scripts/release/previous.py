@@ -5,6 +5,7 @@ The names in `tests/released` show that nothing was removed. These tests show th
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import tempfile
@@ -23,6 +24,11 @@ from scripts.upgrade import PREVIOUS_RELEASE
 ROOT = Path(__file__).parents[2]
 LISTED = Path(__file__).with_suffix(".toml")
 
+_REFERENCE = re.compile(
+    r"from paxoskv\.(?P<module>[\w.]+) import (?P<names>\([^)]*\)|[\w, ]*\w)"
+    r"|(?P<keyword>import )?\bpaxoskv\.(?P<dotted>[\w.]*\w)"
+)
+
 
 class Failure(msgspec.Struct, forbid_unknown_fields=True):
     """Tests that fail although no program breaks. The reason of a corrected result quotes the changelog."""
@@ -37,6 +43,7 @@ class Listed(msgspec.Struct, forbid_unknown_fields=True):
 
     public: list[str]
     renamed: dict[str, str]
+    moved: dict[str, str]
     failure: list[Failure] = []
 
 
@@ -45,15 +52,36 @@ def listed() -> Listed:
     return msgspec.toml.decode(LISTED.read_bytes(), type=Listed)
 
 
-def check_out(directory: Path, renamed: dict[str, str]) -> None:
+def follow_moves(source: str, moved: dict[str, str]) -> str:
+    """Return a program whose imports and dotted names lead to where the modules and classes are today."""
+
+    def today(name: str) -> str:
+        owner, _, attribute = name.rpartition(".")
+        return moved.get(name) or (f"{today(owner)}.{attribute}" if owner else name)
+
+    def rewrite(match: re.Match[str]) -> str:
+        if dotted := match["dotted"]:
+            # Outside an import, the bare name of a module means its logger, which has kept that name.
+            is_logger = dotted in moved and dotted.islower() and not match["keyword"]
+            return match[0] if is_logger else match[0].removesuffix(dotted) + today(dotted)
+        imports = []
+        for name, alias in re.findall(r"(\w+)(?: as (\w+))?", match["names"]):
+            module, _, new_name = today(f"{match['module']}.{name}").rpartition(".")
+            imports.append(f"from paxoskv.{module} import {new_name} as {alias or name}")
+        return "; ".join(imports)
+
+    return _REFERENCE.sub(rewrite, source)
+
+
+def check_out(directory: Path, known: Listed) -> None:
     """Extract the previous release, with today's package in the place of its own."""
     archive = subprocess.check_output(["git", "archive", PREVIOUS_RELEASE, ".", ":!paxoskv"], cwd=ROOT)
     subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
     for path in directory.rglob("*.py"):
         text = path.read_text(encoding="utf-8")
-        for old, new in renamed.items():
+        for old, new in known.renamed.items():
             text = text.replace(old, new)
-        path.write_text(text, encoding="utf-8")
+        path.write_text(follow_moves(text, known.moved), encoding="utf-8")
     (directory / "paxoskv").symlink_to(ROOT / "paxoskv")
 
 
@@ -88,7 +116,7 @@ def main(arguments: tuple[str, ...], jobs: int) -> None:
     """
     known = listed()
     with tempfile.TemporaryDirectory(prefix="paxoskv-previous-") as directory:
-        check_out(Path(directory), known.renamed)
+        check_out(Path(directory), known)
         report = Path(directory, "report.xml")
         pytest = sys.executable, "-m", "pytest", "-q", "--tb=short", f"-n{jobs}", "--dist=worksteal"
         options = "--continue-on-collection-errors", f"--junit-xml={report}"

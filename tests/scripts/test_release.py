@@ -214,3 +214,17 @@ def test_mutants_are_generated_for_the_lines_that_have_changed():
     assert lines == {2, 7, 8, 9}
     spared = spare_other_lines("a = (\n  1,\n  '''b\n  c''',\n)\n", lines).splitlines()
     assert [line.endswith("# pragma: no mutate") for line in spared] == [True, False, False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("from paxoskv.kv import a, c", "from paxoskv.kv.sub import b as a; from paxoskv.kv import c as c"),
+        ("from paxoskv.kv.a import (\n    Old as Mine,\n)", "from paxoskv.kv.sub.b import New as Mine"),
+        ("import paxoskv.kv.a as module", "import paxoskv.kv.sub.b as module"),
+        ("setattr('paxoskv.kv.a.LIMIT', 1)", "setattr('paxoskv.kv.sub.b.LIMIT', 1)"),
+        ("getLogger('paxoskv.kv.a')", "getLogger('paxoskv.kv.a')"),
+    ],
+)
+def test_the_tests_of_the_previous_release_follow_moved_modules_but_keep_their_loggers(before, after):
+    assert previous.follow_moves(before, {"kv.a": "kv.sub.b", "kv.a.Old": "kv.sub.b.New"}) == after
