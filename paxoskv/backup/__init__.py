@@ -11,7 +11,7 @@ A `lease` of 0 means none. A key with its own TTL has 2^62 plus its time of expi
 `writer` writes a backup from the pieces that a node sends, and names the file only when it is complete, verified and
 durable. `reader` reads and validates one. `schema` defines the tables and the checksum line. `restore` creates
 a new cluster from a backup. `convert` writes one on a node, for clients of etcd. `rotation` keeps a folder of
-daily backups.
+daily backups. `users_and_roles` converts the fact `rights`.
 
 Client sessions are not included, because a restored cluster cannot know the outcome of later writes.
 """

@@ -140,7 +140,7 @@ class Machine(MachineState):
         self._applied_digest = digest.mix(self._applied_digest, _checksum(value, replies))
         if slot % MARK_SLOTS == 0:
             self.mark()
-            # `marks` holds only recent digests. `past_digests` keeps a few for longer, for a node that is far behind.
+            # `marks` holds only recent digests. `milestones` keeps a few for longer, for a node that is far behind.
             past_digests.add(self.milestones, slot, self.marks[slot], MARK_SLOTS)
         elif self.now_ms // MARK_MS != before_ms // MARK_MS:
             self.mark()

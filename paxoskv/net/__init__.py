@@ -9,8 +9,8 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
   others parse).
 - Validation: `field_validation`, `fast_decoding` (a fast path for common messages).
 - Connections: `stream` (either side), `peer_link` (outgoing, to one peer), `one_shot_request` (one question),
-  `dialling`, `addresses`, `flow_control` (flow control for large values), `read_ahead` (keeps a long link busy),
+  `dialling`, `addresses`, `flow_control` (for large values), `read_ahead` (keeps a long link busy),
   `in_flight_limit` (of open writes).
-- Security: `tls`, `tls_listener`, `certificate_names` (names in certificates), `tls_revalidation` (certificate expiry),
+- Security: `tls`, `tls_listener`, `certificate_names`, `tls_revalidation` (certificate expiry),
   `tls_transport` (writing and closing), `tls_read_size`, `passwords`.
 """

@@ -70,8 +70,7 @@ Each line imports only lines below it:
 - `peers`: the connections between nodes.
 - `config`: loads and checks the settings, which `config_fields` lists.
 - `runtime`: tasks, timers, logs, ports and certificates.
-- `settings` (how a setting is parsed), `features` (what a version supports) and `callers_and_replies` (callers and
-  refusals).
+- `settings` (how a setting is parsed), `features` (what a version supports) and `callers_and_replies`.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Commands on nodes and members: `node`, `cluster`, `member`, `transfer`, `limit` and `upgrade`."""
+"""Commands on nodes and members: `node`, `cluster`, `member`, `transfer_leadership`, `limit` and `upgrade`."""

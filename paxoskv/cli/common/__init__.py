@@ -1,6 +1,6 @@
 """What all commands share. Nothing here imports a command.
 
-- Input: `options`, `envfiles`, `typo_suggestions` (suggestions after a typo).
+- Input: `options`, `envfiles`, `typo_suggestions`.
 - Running: `async_runner`, `signals`, `member_changes` (waits for a change of members).
 - Output: `output`, `progress`, `atomic_files`, `failures` (errors and exit codes).
 """

@@ -1,6 +1,6 @@
 """Runs a command while a lock is held, and stops it when the lock is lost or a signal arrives.
 
-The command runs under `subprocess_supervisor.py`, which stops it even if this process is killed or paused.
+The command runs under `supervise.py`, which stops it even if this process is killed or paused.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from pathlib import Path
 from paxoskv.cli.common.async_runner import take_signals_for_interrupt
 from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.common.signals import stop_signals
-from paxoskv.cli.data import subprocess_supervisor
+from paxoskv.cli.data import supervise
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.errors import LeaseLost
 
@@ -58,7 +58,7 @@ async def run_child(
 
         def order(number: int = 0) -> None:
             with suppress(OSError):  # the supervisor has exited or is stopped
-                ours.send(subprocess_supervisor.ORDER.pack(number, subprocess_supervisor.now_s() + holding.left_s))
+                ours.send(supervise.ORDER.pack(number, supervise.now_s() + holding.left_s))
 
         order()
         with theirs:
@@ -68,7 +68,7 @@ async def run_child(
                 await _ended(process, holding, order)
         finally:
             if process.returncode is None:
-                order(subprocess_supervisor.END)
+                order(supervise.END)
                 await process.wait()
         assert process.returncode is not None, "it was waited for"
         return _exit_code(process.returncode, ours, command[0], holding)
@@ -81,7 +81,7 @@ async def _start(
     has_terminal = _has_terminal()
     descriptors = [channel.fileno(), *named_descriptors(command)]
     return await asyncio.create_subprocess_exec(
-        *(sys.executable, "-I", "-S", str(Path(subprocess_supervisor.__file__))),
+        *(sys.executable, "-I", "-S", str(Path(supervise.__file__))),
         *(",".join(map(str, descriptors)), "terminal" if has_terminal else "session"),
         *command,
         env=environment,
@@ -110,7 +110,7 @@ async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: C
             pause_s = max(holding.left_s / 4, _PAUSE_S_MIN)
             await asyncio.wait([ended, lost], timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
         if lost.done():
-            order(subprocess_supervisor.END)
+            order(supervise.END)
         await ended
     finally:
         ended.cancel()
@@ -123,11 +123,11 @@ def _exit_code(code: int, channel: socket.socket, command: str, holding: Holding
     Raises: as `run_child`.
     """
     try:
-        report = channel.recv(subprocess_supervisor.REPORT.size + len(subprocess_supervisor.OVERDUE))
-        error, pid = subprocess_supervisor.REPORT.unpack_from(report)
+        report = channel.recv(supervise.REPORT.size + len(supervise.OVERDUE))
+        error, pid = supervise.REPORT.unpack_from(report)
     except (BlockingIOError, ConnectionResetError, struct.error):  # the supervisor ended before it could start anything
         return 128 - code if code < 0 else code
-    if error == subprocess_supervisor.TOO_LATE:
+    if error == supervise.TOO_LATE:
         holding.check()
         raise LeaseLost(f"{command!r} was not started: the lock counted as lost while this process paused. Raise --ttl")
     if error == errno.ENOENT:
@@ -138,7 +138,7 @@ def _exit_code(code: int, channel: socket.socket, command: str, holding: Holding
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(pid, signal.SIGKILL)
         return 128 - code
-    if report[subprocess_supervisor.REPORT.size :] == subprocess_supervisor.OVERDUE:
+    if report[supervise.REPORT.size :] == supervise.OVERDUE:
         holding.check()  # its error names the lock and the TTL
         raise LeaseLost(f"{command!r} was stopped: the lock counted as lost while this process paused. Raise --ttl")
     return code
@@ -156,9 +156,7 @@ def _signals(order: Callable[[int], None], on_signal: Callable[[], None]) -> Ite
 
     def on_stop(number: int) -> None:
         on_signal()
-        order(
-            number if number == signal.SIGTERM else subprocess_supervisor.END
-        )  # after a hangup, nobody is left to kill it
+        order(number if number == signal.SIGTERM else supervise.END)  # after a hangup, nobody is left to kill it
 
     def on_interrupt() -> None:
         on_signal()

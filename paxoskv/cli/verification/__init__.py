@@ -1,1 +1,4 @@
-"""Commands that measure and test: `bench` (with `bench_worker`, `bench_operations`), `simulate`, `verify`, `check`."""
+"""Commands that measure and test: `bench`, `simulate`, `verify` and `check_history`.
+
+`bench` runs its `bench_operations` in each `bench_worker`.
+"""

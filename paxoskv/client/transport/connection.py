@@ -149,8 +149,8 @@ class Connection(FrameStream):
         """Decode one frame from the node, and pass its answers to the listener, which is usually the `Channel`.
 
         The first frame is the welcome, in which the node introduces itself. Most later frames hold only successful
-        answers of one kind. For speed, `shapes` has a decoder for each common kind. Its `read` validates and returns
-        the answers, or returns an empty tuple if the frame holds anything else.
+        answers of one kind. For speed, `fast_decoding` has a decoder for each common kind. Its `read` validates and
+        returns the answers, or returns an empty tuple if the frame holds anything else.
         """
         if not self._welcomed:
             self._on_welcome(protocol.decode(payload))

@@ -86,8 +86,8 @@ class ClientStream(FrameStream):
         """Decode one frame from the client, and return the action that carries out its requests.
 
         The first frame is the client's hello. A later one holds one request, or a bundle of several. Most frames hold
-        only gets or only writes. For speed, `shapes` has a decoder for each of these two cases, which returns nothing
-        if the frame holds anything else. All other frames go through `protocol.decode`. The result is the same.
+        only gets or only writes. For speed, `fast_decoding` has a decoder for each of these two cases, which returns
+        nothing if the frame holds anything else. All other frames go through `protocol.decode`. The result is the same.
 
         None is returned if nothing remains to be done, as after the hello or a request that was refused.
         """

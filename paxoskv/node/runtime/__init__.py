@@ -1,6 +1,6 @@
 """What a node needs from the event loop and the operating system.
 
 - The event loop: `supervisor` (tasks), `loop_lag` (stalls).
-- The host: `clock_and_file_limits` (clock and descriptors), `memory` and `cgroups` (its limits), `ports`,
+- The host: `clock_and_file_limits`, `memory` and `cgroups` (its limits), `ports`,
   `connection_admission` (memory for connections), `certificate_reload`, `logs`, `exits` (exit codes).
 """

@@ -9,7 +9,7 @@ import { formatted, isJson } from "./json.js";
 import { go, model } from "./model.js";
 
 const PLAIN = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
-const EDITABLE_BYTES = 64 << 10; // VALUE_BYTES_SHOWN in entries.py
+const EDITABLE_BYTES = 64 << 10; // VALUE_BYTES_SHOWN in entry_encoding.py
 const MOVED = "This key has changed since you began to edit. Save will show you that change first.";
 
 // entry: what the key holds now, where it is known.

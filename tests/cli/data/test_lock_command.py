@@ -14,7 +14,7 @@ import pytest
 
 import paxoskv.testing
 from paxoskv.cli.common import failures
-from paxoskv.cli.data import locked_subprocess, subprocess_supervisor
+from paxoskv.cli.data import locked_subprocess, supervise
 from paxoskv.cli.data.parent_processes import is_ancestor
 from paxoskv.kv.schema import Origin
 from tests.cli.conftest import PATIENCE_S, ending
@@ -38,7 +38,7 @@ input("stopping\\n")
 """
 WITHOUT_GRACE = """
 import sys
-from paxoskv.cli.data import subprocess_supervisor as supervise
+from paxoskv.cli.data import supervise
 supervise.GRACE_S = 0
 sys.exit(supervise.main(int(sys.argv[1]), "session", sys.argv[2:]))
 """
@@ -88,19 +88,19 @@ def test_a_number_alone_does_not_make_a_process_the_holder(monkeypatch):
 @pytest.mark.parametrize("then", ["it finishes", "the time passes", "it is ended", "the keeper dies"])
 def test_after_sigterm_a_command_is_killed_only_without_the_lock(then):
     ours, theirs = socket.socketpair()
-    held_until_s = subprocess_supervisor.now_s() + 3600
-    ours.send(subprocess_supervisor.ORDER.pack(0, held_until_s))
+    held_until_s = supervise.now_s() + 3600
+    ours.send(supervise.ORDER.pack(0, held_until_s))
     words = [sys.executable, "-c", WITHOUT_GRACE, str(theirs.fileno()), sys.executable, "-c", SLOW_TO_STOP]
     with theirs, subprocess.Popen(words, pass_fds=[theirs.fileno()], **PIPES) as process, ours:
         assert process.stdout.readline() == "started\n"
-        ours.send(subprocess_supervisor.ORDER.pack(signal.SIGTERM, held_until_s))
+        ours.send(supervise.ORDER.pack(signal.SIGTERM, held_until_s))
         assert process.stdout.readline() == "stopping\n"
         if then == "it finishes":
             process.communicate("\n")
         elif then == "the time passes":
-            ours.send(subprocess_supervisor.ORDER.pack(0, subprocess_supervisor.now_s()))
+            ours.send(supervise.ORDER.pack(0, supervise.now_s()))
         elif then == "it is ended":
-            ours.send(subprocess_supervisor.ORDER.pack(subprocess_supervisor.END, held_until_s))
+            ours.send(supervise.ORDER.pack(supervise.END, held_until_s))
         else:
             ours.close()
         assert process.wait(PATIENCE_S) == (0 if then == "it finishes" else 128 + signal.SIGKILL)

@@ -19,7 +19,7 @@ import pytest
 import paxoskv
 from paxoskv.cli.common import failures
 from paxoskv.cli.common.signals import stop_signals
-from paxoskv.cli.data import subprocess_supervisor
+from paxoskv.cli.data import supervise
 from paxoskv.cli.data.locked_subprocess import NOT_EXECUTABLE, NOT_FOUND, _exit_code
 from paxoskv.errors import LeaseLost
 from paxoskv.net import protocol
@@ -190,18 +190,18 @@ def supervised(orders: list[tuple[int, float]], *command: str) -> tuple[int, byt
     ours, theirs = socket.socketpair()
     with ours:
         for number, left_s in orders:
-            ours.send(subprocess_supervisor.ORDER.pack(number, subprocess_supervisor.now_s() + left_s))
+            ours.send(supervise.ORDER.pack(number, supervise.now_s() + left_s))
         with theirs:
             arguments = [
                 sys.executable,
                 "-I",
-                subprocess_supervisor.__file__,
+                supervise.__file__,
                 str(theirs.fileno()),
                 "session",
                 *command,
             ]
             code = subprocess.call(arguments, pass_fds=[theirs.fileno()], timeout=PATIENCE_S)
-        return code, ours.recv(100)[subprocess_supervisor.REPORT.size :]
+        return code, ours.recv(100)[supervise.REPORT.size :]
 
 
 def test_a_supervisor_that_was_paused_goes_by_the_latest_renewal() -> None:
@@ -213,12 +213,12 @@ def supervisor(left_s: float, *command: str):
     """Start a supervisor with one order, and yield it with the keeper's end of its socket."""
     ours, theirs = socket.socketpair()
     with ours:
-        ours.send(subprocess_supervisor.ORDER.pack(0, subprocess_supervisor.now_s() + left_s))
+        ours.send(supervise.ORDER.pack(0, supervise.now_s() + left_s))
         with theirs:
             arguments = [
                 sys.executable,
                 "-I",
-                subprocess_supervisor.__file__,
+                supervise.__file__,
                 str(theirs.fileno()),
                 "session",
                 *command,
@@ -230,9 +230,9 @@ def supervisor(left_s: float, *command: str):
 
 def test_a_command_that_is_told_to_end_without_the_lock_has_not_finished() -> None:
     with supervisor(3600, "sleep", "1000") as (process, channel):
-        channel.recv(subprocess_supervisor.REPORT.size)
-        channel.send(subprocess_supervisor.ORDER.pack(signal.SIGTERM, subprocess_supervisor.now_s()))
-        assert (process.wait(PATIENCE_S), channel.recv(100)) == (128 + signal.SIGTERM, subprocess_supervisor.OVERDUE)
+        channel.recv(supervise.REPORT.size)
+        channel.send(supervise.ORDER.pack(signal.SIGTERM, supervise.now_s()))
+        assert (process.wait(PATIENCE_S), channel.recv(100)) == (128 + signal.SIGTERM, supervise.OVERDUE)
 
 
 def test_a_command_does_not_start_once_the_time_has_passed() -> None:
@@ -259,7 +259,7 @@ def test_a_supervisor_that_is_interrupted_while_it_starts_is_no_bug() -> None:
     ours, theirs = socket.socketpair()
     with ours:
         with theirs:
-            ours.send(subprocess_supervisor.ORDER.pack(0, 0))
+            ours.send(supervise.ORDER.pack(0, 0))
         assert _exit_code(-signal.SIGINT, ours, "true", Mock()) == 128 + signal.SIGINT
 
 

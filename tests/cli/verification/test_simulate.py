@@ -93,7 +93,7 @@ async def test_a_signal_ends_all_processes_in_silence(
 ) -> None:
     def workers() -> list[str]:
         found = processes_with("SIMULATE_TEST_MARK", str(tmp_path)).values()
-        return [command for command in found if "simulator.worker" in command]
+        return [command for command in found if "simulator.seed_worker" in command]
 
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "paxoskv", "simulate", "--seeds", "10000", "--jobs", "2"),

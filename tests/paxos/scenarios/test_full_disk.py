@@ -267,7 +267,7 @@ def test_a_full_follower_asks_for_no_value_that_it_could_not_keep() -> None:
     cluster.settle()
 
     # For a second, the leader repeats the proposal without the value (AcceptAgain). Node 3 never asks for the value
-    # (Lacks), so it is never sent again (Accept).
+    # (ValueNeeded), so it is never sent again (Accept).
     repetitions = 0
     for _ in range(100):
         cluster.now += 0.01

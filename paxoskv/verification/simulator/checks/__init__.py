@@ -1,6 +1,6 @@
 """The checks that decide whether a run has passed.
 
-Where to start reading: `safety_invariants` (votes, disks and state machines), `client_replies` (replies to clients),
+Where to start reading: `safety_invariants` (votes, disks and state machines), `client_replies`,
 `final_liveness` (progress after healing).
 
 - Leases: `clock_drift` (how early one may end), `expiry` (how late).

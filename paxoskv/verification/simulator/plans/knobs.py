@@ -91,6 +91,7 @@ _MOVED = {
     ("node", "forwards"): "paxoskv.node.keys.write_forwarding",
     ("node", "queues"): "paxoskv.node.keys.proposal_queues",
     ("node", "read_gates"): "paxoskv.node.keys.read_barriers",
+    ("node", "resizing"): "paxoskv.node.members.resize_rules",
     ("node", "disk_room"): "paxoskv.node.state.disk_space",
     ("node", "receivers"): "paxoskv.node.state.checkpoint_receivers",
     ("node", "schedule"): "paxoskv.node.state.checkpoint_schedule",

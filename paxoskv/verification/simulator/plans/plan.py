@@ -23,7 +23,7 @@ class Plan:
 
     settings: of `NodeConfig`, the same for every node; `forced` ones go beyond what it allows, to make bounds tiny.
     limits: of the state machine, those that a configuration does not name.
-    knobs: constants of `plans.knobs`. mood: of every link, fields of `network.LinkFaults`.
+    knobs: constants of `plans.knobs`. mood: of every link, fields of `links.LinkFaults`.
     programs: how many client processes. habits: of each, fields of `client.WorkloadMix`.
     users: whether permissions are enforced after a while.
     sessionless: whether there are callers whose requests the nodes repeat, as for etcd's clients.

@@ -1,4 +1,4 @@
-"""Runs a command that must not outlive its lock: `python subprocess_supervisor.py SOCKET[,PASSED...] PLACE COMMAND...`.
+"""Runs a command that must not outlive its lock: `python supervise.py SOCKET[,PASSED...] PLACE COMMAND...`.
 
 This process stands between the lock's keeper (`locked_subprocess.py`) and the command, because the keeper may be killed
 or paused. It imports only the standard library, and starts quickly. The command inherits the descriptors PASSED.
