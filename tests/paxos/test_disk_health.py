@@ -119,7 +119,7 @@ def test_slowness_is_lasting_only_after_two_recent_syncs_or_while_one_hangs():
     disk.on_written(ticket, now=12.0)
     assert (disk.sync_s(now=12.0), disk.lasting_sync_s(now=12.0)) == (2.0, 0.0)
 
-    # A second sync takes 3 s. The shorter of the two counts for sixty seconds, until time 76.
+    # A second sync takes 3 s. The shorter of the two counts until time 76, a minute after the second has ended.
     ticket = disk.issue(now=13.0)
     disk.on_written(ticket, now=16.0)
     assert (disk.lasting_sync_s(now=75.0), disk.lasting_sync_s(now=77.0)) == (2.0, 0.0)

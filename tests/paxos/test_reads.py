@@ -375,7 +375,7 @@ def test_requests_overlap_on_a_long_link_and_a_reply_serves_no_later_request():
 
 
 def test_a_quorum_confirms_a_read_up_to_the_last_slot_that_it_decides() -> None:
-    """P17: `open_to` is the last slot of the current members. Later slots may already have another leader."""
+    """P17: the members change after slot `open_to`. The next members may already have elected another leader."""
     reads = leader_reads()
     reads.add(token=1)
     reads.on_round(number=7, commit_slot=9, now=10.0)

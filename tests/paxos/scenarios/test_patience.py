@@ -91,6 +91,7 @@ def test_a_leader_with_slow_links_does_not_resign_for_a_node_that_cannot_lead(ob
 
 
 def test_a_leader_with_slow_links_stays_if_no_node_has_fast_links_to_a_phase_2_quorum():
+    """A leader with slow links resigns only if another node could get values chosen faster."""
     cluster = SlowCluster(nodes=5, phase2=4)
 
     # Only the link between nodes 2 and 3 stays fast. Two nodes can elect a leader, but a value needs four.

@@ -259,13 +259,13 @@ def test_a_candidate_stops_waiting_for_a_hung_disk_once_another_node_is_able():
     """A campaign blocks the nodes that have promised, so it must not last while another node could lead."""
     cluster = SlowCluster(nodes=5)
 
-    # Only nodes 1, 2 and 3 run, and the disk of node 2 hangs.
+    # The working links form the chain 2-1-3-4-5. Only nodes 1, 2 and 3 run, and the disk of node 2 hangs.
     cluster.keep_links((1, 2), (1, 3), (3, 4), (4, 5))
     cluster.crash(4)
     cluster.crash(5)
     cluster.hold_disk(2)
 
-    # Node 1 campaigns again. It has the promise of node 3, and keeps waiting for that of node 2.
+    # Node 1 resigns, and campaigns again. It has the promise of node 3, and keeps waiting for that of node 2.
     cluster.step_down(1)
     cluster.tick(Timing().hung_s + 2)
     assert cluster.replica(1).role is Role.CANDIDATE
