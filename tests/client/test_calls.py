@@ -172,14 +172,18 @@ async def test_wrong_arguments_of_a_range(node: FakeNode) -> None:
             await kv.get("k", consistency=unknown)
 
 
-async def test_value_that_no_frame_can_hold_is_too_large(node: FakeNode) -> None:
-    """A frame beyond the cap would cost the connection (P32); its number must not block the session's `acked`."""
+@pytest.mark.parametrize(("size", "numbers"), [(2 << 20, (1, 0)), ((2 << 20) - 14, (2, 1))])
+async def test_value_that_no_frame_can_hold_is_too_large(node: FakeNode, size, numbers) -> None:
+    """A frame beyond the cap would cost the connection (P32); its number must not block the session's `acked`.
+
+    The first write is refused before it gets a number. The second is too large only with the header of its request.
+    """
     async with client.connect(node.endpoint) as kv:
         with pytest.raises(TooLarge, match="at most 1572864 are allowed in a value, 4096 in a key") as told:
-            await kv.put("k", bytes(2 << 20))
+            await kv.put("k", bytes(size))
         assert "2097152" not in str(told.value), "a value of the size of a frame is refused, too"
         await kv.put("k", "v")
-    assert [(seq, acked) for _, _, seq, acked, *_ in node.commands("put")] == [(2, 1)]
+    assert [(seq, acked) for _, _, seq, acked, *_ in node.commands("put")] == [numbers]
 
 
 @pytest.mark.parametrize(("status", "error"), [(protocol.BAD_REQUEST, BadRequest), (protocol.TOO_LARGE, TooLarge)])
