@@ -8,11 +8,11 @@ acceptor's answer, and the default slot is 1. Only `ballot` and `votes` of a Pro
 fields serve long or damaged logs. `safe_vote` picks the value to propose, from one {slot: vote} for each acceptor.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `tick_until` fails unless one of the given nodes leads in time. `chosen`
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `expect_leader` fails unless one of the given nodes leads in time. `chosen`
 holds what a quorum has voted for, and `commit_slots` how far each node knows that.
 
-Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
 `propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A node promises its own ballot,
 and votes for its own proposal, at once. The cluster's `oracle` fails the test at any step that breaks a safety rule.
 """
@@ -70,7 +70,7 @@ def test_any_node_can_crash_and_restart() -> None:
     # Restart each node in turn, and write a value after each restart.
     for node in (3, 2, 1):
         cluster.restart(node)
-        cluster.tick_until("a leader", leader_in=[1, 2, 3])
+        cluster.expect_leader(among=[1, 2, 3])
         cluster.write(cluster.leaders()[0], b"after %d" % node)
     assert {b"after 1", b"after 2", b"after 3"} <= set(cluster.chosen.values())
 
@@ -97,13 +97,13 @@ def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
             if fate < 0.2:
                 continue
             if fate < 0.5:
-                cluster.put([packet])  # It comes up again in the next step.
+                cluster.inject([packet])  # It comes up again in the next step.
             if fate > 0.3:
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
     assert len(cluster.chosen) > 10, "values are chosen in spite of the faults"
 
     # Once the network is reliable, all nodes catch up.
-    cluster.tick(3.0)
+    cluster.run_for(seconds=3.0)
     assert len(set(cluster.commit_slots().values())) == 1
 
 
@@ -149,9 +149,9 @@ def new_leader_after_v_is_chosen() -> Cluster:
 
     # The leader dies, and node 3 is elected.
     cluster.crash(1)
-    cluster.wire.clear()
-    cluster.campaign(3)
-    cluster.settle()
+    cluster.drop_all()
+    cluster.start_phase1(3)
+    cluster.deliver_all()
     assert cluster.leaders() == [3]
     return cluster
 
@@ -181,20 +181,20 @@ def test_p2b_later_leaders_propose_the_chosen_value() -> None:
     # Nodes 1 and 2 choose "v" in slot 2. The leader restarts before any node has learned that.
     cluster.propose(1, b"v")
     cluster.deliver(Accept, to=2)
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.restart(1)
 
     # Record all Accepts during four elections, with a restart after each.
     issued = []
     for leader, restarted in ((2, 3), (3, 1), (1, 2), (3, 1)):
-        cluster.campaign(leader)
+        cluster.start_phase1(leader)
         while cluster.wire:
             packet = cluster.wire.pop(0)
             if isinstance(packet.message, Accept):
                 issued.append(packet.message)
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
         cluster.restart(restarted)
-        cluster.tick(0.5)
+        cluster.run_for(seconds=0.5)
 
     # That slot was proposed again, and never with another value.
     assert {message.value for message in issued if message.slot == 2} == {b"v"}
@@ -243,7 +243,7 @@ def test_a_promise_reports_the_latest_vote() -> None:
 def test_a_candidate_proposes_only_with_a_quorum_of_promises() -> None:
     """Phase 2a: a candidate sends no Accept until a quorum has promised its ballot."""
     cluster = Cluster(nodes=5)
-    cluster.campaign(1)
+    cluster.start_phase1(1)
 
     # Two promises of five, counting the candidate's own, are too few.
     cluster.deliver(Prepare, to=2)
@@ -261,7 +261,7 @@ def test_a_free_slot_takes_the_value_of_a_client() -> None:
     cluster = Cluster()
     cluster.elect(1)
     slot = cluster.propose(1, b"the client's")
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.chosen[slot] == b"the client's"
 
 
@@ -298,10 +298,10 @@ def test_an_acceptor_remembers_its_votes_and_its_promise_across_a_restart() -> N
     # Node 2 votes for "v".
     slot = cluster.propose(1, b"v")
     cluster.deliver(Accept, to=2)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # It then promises node 3 a higher ballot.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     promised = cluster.replica(2).promised
     assert promised == cluster.replica(3).promised
@@ -315,7 +315,7 @@ def test_an_acceptor_remembers_its_votes_and_its_promise_across_a_restart() -> N
 def test_phase_1a_a_candidate_sends_its_ballot_to_all() -> None:
     """Phase 1a: a candidate picks a ballot of its own, and asks every node for a promise."""
     cluster = Cluster(nodes=5)
-    cluster.campaign(4)
+    cluster.start_phase1(4)
     [ballot] = {packet.message.ballot for packet in cluster.on_wire(Prepare) if isinstance(packet.message, Prepare)}
     assert ballot.node == 4
     assert {packet.to for packet in cluster.on_wire(Prepare)} == {1, 2, 3, 5}
@@ -338,8 +338,8 @@ def test_phase_2a_the_leader_proposes_the_highest_vote() -> None:
     # Both proposers die, so the quorum of node 5 includes both voters.
     cluster.crash(1)
     cluster.crash(3)
-    cluster.campaign(5)
-    cluster.settle()
+    cluster.start_phase1(5)
+    cluster.deliver_all()
     assert cluster.chosen[1] == b"high"
 
 
@@ -349,7 +349,7 @@ def plant_vote(cluster: Cluster, node: NodeId, value: bytes, voter: NodeId) -> N
     message = Accept(ballot=ballot, slot=1, value=value, commit_slot=0)
     cluster.oracle.on_sent(cluster.nodes[node], message)
     cluster.carry_out(cluster.nodes[voter], cluster.replica(voter).on_message(node, message, cluster.now))
-    cluster.wire.clear()
+    cluster.drop_all()
     for one in cluster.nodes:
         cluster.carry_out(
             cluster.nodes[one],
@@ -357,7 +357,7 @@ def plant_vote(cluster: Cluster, node: NodeId, value: bytes, voter: NodeId) -> N
                 node, Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=1, connected=False), cluster.now
             ),
         )
-    cluster.wire.clear()
+    cluster.drop_all()
 
 
 def test_phase_2b_a_higher_promise_ends_the_votes_of_a_ballot() -> None:
@@ -375,7 +375,7 @@ def test_a_refused_leader_steps_down() -> None:
     cluster.elect(1)
 
     # Node 2 promises node 3 a higher ballot, unknown to the leader.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     assert cluster.leaders() == [1]
 
@@ -406,7 +406,7 @@ def test_the_leader_tells_the_learners() -> None:
     assert cluster.commit_slots() == {1: slot, 2: slot - 1, 3: slot - 1}
 
     # Its next heartbeat tells the followers.
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
     assert set(cluster.commit_slots().values()) == {slot}
 
 
@@ -436,10 +436,10 @@ def test_two_proposers_may_outbid_each_other_and_choose_nothing() -> None:
     # Nodes 1 and 3 take turns getting a promise from node 2, and neither reaches phase 2.
     promised = []
     for node in (1, 3, 1, 3):
-        cluster.campaign(node)
+        cluster.start_phase1(node)
         cluster.deliver(Prepare, to=2)
         promised.append(cluster.replica(2).promised)
-        cluster.wire.clear()
+        cluster.drop_all()
     assert promised == sorted(promised)
     assert cluster.chosen == {}
 
@@ -448,8 +448,8 @@ def test_two_proposers_may_outbid_each_other_and_choose_nothing() -> None:
 def test_a_single_leader_makes_progress(seed: int) -> None:
     """Progress comes from a single leader, which runs phase 1 once for all its writes."""
     cluster = Cluster(nodes=5, seed=seed)
-    cluster.tick_until("one leads", leader_in=list(cluster.nodes))
-    cluster.tick(1.0)
+    cluster.expect_leader(among=list(cluster.nodes))
+    cluster.run_for(seconds=1.0)
 
     # Fifty writes need no further ballot. They follow the leader's no-op in slot 1.
     ballots = cluster.oracle.ballots_used
@@ -469,7 +469,7 @@ def test_no_ballot_is_used_twice() -> None:
     candidates = [1, 2, 3, 1, 1, 2]
     used = []
     for node in candidates:
-        cluster.campaign(node)
+        cluster.start_phase1(node)
         used.append(cluster.replica(node).promised)
         cluster.drop(Prepare)
         cluster.restart(node)
@@ -502,7 +502,7 @@ def test_the_leader_sends_its_own_vote_to_itself_after_the_sync() -> None:
     A step returns the messages that leave at once in `send_now`, and those that wait for the disk in `send_synced`.
     """
     cluster = Cluster(nodes=1)
-    cluster.tick_until("the only node leads", leader=1)
+    cluster.expect_leader(among=[1])
     _, out = cluster.replica(1).propose(b"x", cluster.now)
     assert out.send_now == []
     assert out.send_synced == [Envelope(to=1, message=Accepted(ballot=Ballot(round=1, node=1), slot=2))]

@@ -4,10 +4,10 @@ Phase 1 reads the votes of a quorum, and phase 2 writes a value to a quorum. As 
 if another leader has read in between.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `tick_until` fails unless one of the given nodes leads in time.
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `expect_leader` fails unless one of the given nodes leads in time.
 
-Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
 `propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A leader votes for its own
 proposal at once. `chosen` maps each slot to the value that a quorum has voted for. The cluster's `oracle` fails the
 test at any step that breaks a safety rule.
@@ -73,7 +73,7 @@ def test_any_minority_may_fail(down: tuple[int, ...]) -> None:
     cluster = Cluster(nodes=5)
     for node in down:
         cluster.crash(node)
-    cluster.tick_until("a leader", leader_in=list(cluster.nodes))
+    cluster.expect_leader(among=list(cluster.nodes))
     cluster.write(cluster.leaders()[0], b"x")
     assert b"x" in cluster.chosen.values()
 
@@ -87,12 +87,12 @@ def test_losing_the_majority_stops_the_cluster_but_loses_no_value() -> None:
     # Two of three nodes die.
     cluster.crash(2)
     cluster.crash(3)
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert cluster.leaders() == []
 
     # One of them returns.
     cluster.start(2)
-    cluster.tick_until("a majority is back", leader_in=[1, 2])
+    cluster.expect_leader(among=[1, 2])
     cluster.write(cluster.leaders()[0], b"after")
     assert [value for value in cluster.chosen.values() if value] == [b"before", b"after"]  # No-ops are empty.
 
@@ -103,7 +103,7 @@ def test_p1a_an_acceptor_refuses_a_replaced_leader() -> None:
     cluster.elect(1)
 
     # Node 2 promises node 3 a higher ballot.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
 
     # The old leader's next proposal gets a rejection instead of a vote.
@@ -122,7 +122,7 @@ def test_p2b_a_later_ballot_proposes_the_chosen_value() -> None:
     slot = cluster.propose(1, b"X")
     for node in (2, 3):
         cluster.deliver(Accept, to=node)
-    cluster.wire.clear()
+    cluster.drop_all()
     assert cluster.chosen[slot] == b"X"
 
     # Three leaders follow, each elected while another node is down. Each ends up with "X" on its own disk.
@@ -130,7 +130,7 @@ def test_p2b_a_later_ballot_proposes_the_chosen_value() -> None:
         cluster.crash(absent)
         cluster.elect(leader)
         cluster.start(absent)
-        cluster.tick(0.2)
+        cluster.run_for(seconds=0.2)
         vote = cluster.nodes[leader].journal.votes[slot]
         assert vote.value == b"X"
     assert cluster.chosen[slot] == b"X"
@@ -144,11 +144,11 @@ def test_a_new_leader_reads_a_vote_and_writes_its_value_back() -> None:
     # Node 2 votes for a value, and the leader dies.
     slot = cluster.propose(1, b"potential")
     cluster.deliver(Accept, to=2)
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.crash(1)
 
     # Read: node 2 reports the vote in its Promise to node 3.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     [read] = cluster.on_wire(Promise, to=3)
     assert isinstance(read.message, Promise)
@@ -165,22 +165,22 @@ def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
     cluster = Cluster()
 
     # Node 1 finishes its read (phase 1), but its write (an Accept) is delayed.
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     cluster.deliver(Prepare, to=2)
     cluster.deliver(Promise, to=1)
     assert cluster.replica(1).role is Role.LEADER
     old_ballot = cluster.replica(1).ballot
-    first_write = cluster.take(Accept, to=2)
-    cluster.wire.clear()
+    first_write = cluster.intercept(Accept, to=2)
+    cluster.drop_all()
 
     # Node 3 reads from node 2 in between.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     cluster.deliver(Promise, to=3)
     assert cluster.replica(3).role is Role.LEADER
 
     # The delayed write arrives, and is rejected.
-    cluster.put(first_write)
+    cluster.inject(first_write)
     cluster.deliver(Accept, to=2, frm=1)
     assert not cluster.on_wire(Accepted, to=1)
     new_ballot = cluster.replica(3).ballot
@@ -189,7 +189,7 @@ def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
     ]
 
     # Both leaders have proposed their no-op in slot 1. It is chosen under the ballot of node 3.
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.chosen == {1: NOOP}
     assert cluster.oracle.chosen_in[1] == new_ballot
 
@@ -202,11 +202,11 @@ def test_a_write_before_the_phase_1_of_another_proposer_is_adopted() -> None:
     # The write of node 1 reaches node 2.
     slot = cluster.propose(1, b"v0")
     cluster.deliver(Accept, to=2)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # Only then does node 3 run phase 1. If it proposed anything else in that slot, the oracle would fail the test.
-    cluster.campaign(3)
-    cluster.settle()
+    cluster.start_phase1(3)
+    cluster.deliver_all()
     assert cluster.chosen[slot] == b"v0"
 
 
@@ -214,7 +214,7 @@ def test_an_acceptor_promises_and_reports_under_the_ballot_of_the_prepare() -> N
     """The ballot that asks for the votes in phase 1 is also the promise against which phase 2 is checked."""
     cluster = Cluster()
     cluster.elect(1)
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     ballot = cluster.replica(3).promised  # A candidate has promised its own ballot.
     assert cluster.replica(2).promised == ballot
@@ -229,11 +229,11 @@ def test_a_ballot_may_end_without_a_vote() -> None:
 
     # Each node campaigns once, and its Prepares are lost.
     for node in (1, 2, 3):
-        cluster.campaign(node)
+        cluster.start_phase1(node)
         cluster.drop(Prepare)
 
     # The lost campaigns have used up round 1. So the ballot that chooses slot 1, `chosen_in[1]`, is of a later round.
-    cluster.tick_until("a leader is elected", leader_in=[1, 2, 3])
+    cluster.expect_leader(among=[1, 2, 3])
     assert cluster.chosen == {1: NOOP}
     assert cluster.oracle.chosen_in[1].round > 1
 
@@ -265,11 +265,11 @@ def test_two_proposers_do_not_contend_for_ever(seed: int) -> None:
     cluster = Cluster(nodes=5, seed=seed)
 
     # The groups are {1, 2} and {4, 5}. Each is a majority only together with node 3.
-    cluster.keep_links((1, 2), (1, 3), (2, 3), (3, 4), (3, 5), (4, 5))
-    cluster.tick_until("one of them wins", leader_in=list(cluster.nodes), within_s=4.0)
+    cluster.cut_all_links_except((1, 2), (1, 3), (2, 3), (3, 4), (3, 5), (4, 5))
+    cluster.expect_leader(among=list(cluster.nodes), within_s=4.0)
 
     # The election took few ballots, and nobody challenges the winner.
     ballots = cluster.oracle.ballots_used
     assert ballots <= 6
-    cluster.tick(5.0)
+    cluster.run_for(seconds=5.0)
     assert cluster.oracle.ballots_used == ballots

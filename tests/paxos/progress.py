@@ -82,7 +82,7 @@ class Run:
 
     def _spoil(self):
         c = self.cluster
-        for disk, spoil in (FULL, c.fill_disk), (HUNG, c.hold_disk), (DEAD, c.crash):
+        for disk, spoil in (FULL, c.fill_disk), (HUNG, c.pause_syncs), (DEAD, c.crash):
             for node in sorted(self.case.having(disk)):
                 spoil(node)
 
@@ -93,7 +93,7 @@ class Run:
             for leader in c.leaders():
                 if c.replica(leader).can_propose():
                     c.propose(leader, b"write at %f" % c.now)
-            c.tick(STEP_S)
+            c.run_for(seconds=STEP_S)
             if any(c.chosen[slot + 1].startswith(b"write") for slot in range(before, c.oracle.acknowledged_slot)):
                 self.written_s = c.now
 

@@ -22,12 +22,12 @@ class SlowCluster(Cluster):
         links = [link for link in permutations(self.nodes, 2) if only in (None, *link) and {*link} not in spared]
         for step in range(1, 11):
             self._delays_s |= dict.fromkeys(links, trip_s / 2 * step / 10)
-            self.tick(0.1)
+            self.run_for(seconds=0.1)
 
     def speed_up(self):
         self._delays_s.clear()
 
-    def settle(self):
+    def deliver_all(self):
         while True:
             self._travelling += [(self.now + self._delays_s.get((one.frm, one.to), 0), one) for one in self.wire]
             self.wire = []
@@ -36,7 +36,7 @@ class SlowCluster(Cluster):
                 return
             self._travelling = [entry for entry in self._travelling if entry[0] > self.now]
             for packet in due:
-                self.hand(packet)
+                self.deliver_packet(packet)
 
     def carry_out(self, node, out):
         self.resignations += [note.about for note in out.notes if note.reason == RESIGNED]

@@ -221,7 +221,7 @@ def test_a_follower_is_connected_if_it_could_be_elected_and_choose_values(phase1
 def test_a_majority_does_not_elect_where_two_votes_choose() -> None:
     """P11, P2c: a majority need not intersect a phase-2 quorum of two.
 
-    `campaign` stops when the Prepares are sent, and `settle` delivers all remaining messages.
+    `start_phase1` stops when the Prepares are sent, and `deliver_all` delivers all remaining messages.
     """
     cluster = Cluster(nodes=5, phase2=2)
     cluster.elect(1)
@@ -233,14 +233,14 @@ def test_a_majority_does_not_elect_where_two_votes_choose() -> None:
     assert cluster.chosen[slot] == b"x"
 
     # The other Accepts are lost, so nodes 3, 4 and 5 never see "x". Their three promises do not elect node 3.
-    cluster.wire.clear()
-    cluster.campaign(3)
+    cluster.drop_all()
+    cluster.start_phase1(3)
     for node in (4, 5):
         cluster.deliver(Prepare, to=node)
     cluster.deliver(Promise)
     assert cluster.replica(3).role is Role.CANDIDATE
 
     # A fourth promise does, and reports "x".
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [3]
     assert cluster.chosen[slot] == b"x"

@@ -14,7 +14,7 @@ read is identified by a token. `sleep_s` is the time until a node needs its next
 
 A pre-vote asks the peers for consent before a ballot is raised. A PreVoteReply grants it, and silence refuses it. The
 `round` of a heartbeat is its serial number. In a `Log`, `commit_slot` ends the readable chosen slots, `known_slot` ends
-all chosen slots, and `faulty` lists damaged records. The last tests use a whole `Cluster`, whose `settle` delivers all
+all chosen slots, and `faulty` lists damaged records. The last tests use a whole `Cluster`, whose `deliver_all` delivers all
 messages (see `tests.paxos.world`).
 """
 
@@ -925,7 +925,7 @@ def idle_cluster_led_by_node_1(lease: LeaseTerms = NO_LEASES) -> Cluster:
     cluster.elect(1)
     cluster.now += 2 * Timing().heartbeat_s
     cluster.run_timers()
-    cluster.settle()
+    cluster.deliver_all()
     return cluster
 
 
@@ -946,7 +946,7 @@ def test_a_leader_remembers_that_it_was_out_of_touch_even_if_an_answer_precedes_
     # Time passes without any timer tick. Then the heartbeats of a read restore contact with a quorum.
     cluster.now += timeouts * TIMEOUT_S
     cluster.read(1)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.replica(1).is_in_touch(cluster.now)
 
     # `alone_s` records the gap only if it was longer than an election timeout.
@@ -972,12 +972,12 @@ def test_a_follower_read_succeeds_on_very_slow_links() -> None:
     # The round trip rises in two steps to three election timeouts.
     cluster.slow_down(trip_s=TIMEOUT_S)
     cluster.slow_down(trip_s=trip_s)
-    cluster.tick(seconds=8)  # The nodes forget their earlier, shorter measurements.
+    cluster.run_for(seconds=seconds=8)  # The nodes forget their earlier, shorter measurements.
 
     # The read needs two round trips: from the follower to the leader, and from the leader to a quorum.
     token = cluster.read(node=2)
-    cluster.tick(2 * trip_s + margin_s)
-    assert cluster.reads_done[token] == "ready"
+    cluster.run_for(seconds=2 * trip_s + margin_s)
+    assert cluster.read_results[token] == "ready"
 
 
 @pytest.mark.parametrize(("trip_s", "overlaps"), [(0.02, False), (0.16, True)])
@@ -1014,7 +1014,7 @@ def test_a_node_does_not_sleep_while_a_read_or_a_sync_is_open(node: int) -> None
     assert sleep_s(cluster, node) == 0
 
     # `write` delivers all messages, which completes the read. But now the node's vote waits for its stopped disk.
-    cluster.hold_disk(node)
+    cluster.pause_syncs(node)
     cluster.write(1, b"v")
     assert sleep_s(cluster, node) == 0
 
@@ -1026,7 +1026,7 @@ def test_a_leader_does_not_sleep_during_a_write_or_a_transfer() -> None:
     assert sleep_s(cluster, node=1) == 0
 
     # The write completes, and the leader begins to transfer its leadership to node 2.
-    cluster.settle()
+    cluster.deliver_all()
     cluster.replica(1).hand_over(successor=2, now=cluster.now)
     assert sleep_s(cluster, node=1) == 0
 
@@ -1037,7 +1037,7 @@ def test_a_leader_does_not_sleep_while_members_change() -> None:
 
     # The removal of node 3 is chosen, but is not in effect yet.
     cluster.propose(1, change(members=(1, 2)))
-    cluster.settle()
+    cluster.deliver_all()
     assert (cluster.replica(1).members, sleep_s(cluster, node=1)) == ((1, 2, 3), 0)
 
 

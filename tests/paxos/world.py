@@ -1,14 +1,14 @@
 """A cluster of real Paxos replicas with a fake network, fake disks and a fake clock.
 
 Nothing happens by itself. A message stays on the `wire` until the test delivers it. A disk syncs at once, unless the
-test has called `hold_disk`. These are the usual steps of a scenario:
+test has called `pause_syncs`. These are the usual steps of a scenario:
 
 - `elect(n)` makes node n the leader. Each new leader proposes a no-op, so the first value of a test goes into slot 2.
-- `campaign(n)` only makes node n a candidate, and leaves its Prepares on the wire.
+- `start_phase1(n)` only makes node n a candidate, and leaves its Prepares on the wire.
 - `propose` leaves the Accepts of a value on the wire. `write` also delivers everything, so that the value is chosen.
 - `deliver` and `drop` pick messages by type, sender (`frm`) and receiver (`to`).
-- `take` holds messages back. `put` returns them to the wire, and `hand` delivers one directly.
-- `settle` delivers messages until none is left. `tick` does the same while time passes and timers run.
+- `intercept` holds messages back. `inject` returns them to the wire, and `deliver_packet` delivers one directly.
+- `deliver_all` delivers messages until none is left. `run_for` does the same while time passes and timers run.
 
 The `Oracle` sees all nodes, and fails the test at any step that breaks a safety rule of Paxos. A node's commit slot is
 the slot up to which it knows all chosen values. Codes such as P64 name rules in `docs/rules.md`.
@@ -137,8 +137,8 @@ class Cluster:
         self.now = 1000.0
         self.wire: list[Packet] = []
         self.nodes = {node: Node(node) for node in everybody}
-        self.reads_done: dict[int, str] = {}
-        self.behind: dict[NodeId, NodeId] = {}
+        self.read_results: dict[int, str] = {}
+        self.needs_snapshot_from: dict[NodeId, NodeId] = {}
         self._cut: set[tuple[NodeId, NodeId]] = set()
         self._window = window
         self._lease = lease
@@ -185,38 +185,41 @@ class Cluster:
 
     # The wire
 
-    def take(self, *kinds: type[Message], to: NodeId | None = None, frm: NodeId | None = None) -> list[Packet]:
-        """Remove matching packets from the wire, to be `put` back late; at least one has to be there."""
+    def intercept(self, *kinds: type[Message], to: NodeId | None = None, frm: NodeId | None = None) -> list[Packet]:
+        """Remove matching packets from the wire, so that the test can `inject` them late; at least one has to be there."""
         taken = self.on_wire(*kinds, to=to, frm=frm)
         assert taken, f"no {[kind.__name__ for kind in kinds]} from {frm} to {to} on the wire: {self.wire}"
         for packet in taken:
             self.wire.remove(packet)
         return taken
 
-    drop = take
+    drop = intercept
 
-    def put(self, packets: list[Packet]) -> None:
+    def drop_all(self) -> None:
+        self.wire.clear()
+
+    def inject(self, packets: list[Packet]) -> None:
         """Return packets to the wire, so that they arrive late or twice."""
         self.wire += packets
 
     def duplicate(self, *kinds: type[Message], to: NodeId | None = None, frm: NodeId | None = None) -> None:
-        self.put(self.on_wire(*kinds, to=to, frm=frm))
+        self.inject(self.on_wire(*kinds, to=to, frm=frm))
 
     def deliver(self, *kinds: type[Message], to: NodeId | None = None, frm: NodeId | None = None) -> None:
         """Deliver what matches now; the answers stay on the wire."""
-        for packet in self.take(*kinds, to=to, frm=frm):
-            self.hand(packet)
+        for packet in self.intercept(*kinds, to=to, frm=frm):
+            self.deliver_packet(packet)
 
-    def hand(self, packet: Packet) -> None:
+    def deliver_packet(self, packet: Packet) -> None:
         """Give a packet to its addressee, unless that is down or paused."""
         node = self.nodes[packet.to]
         if node.up and not node.paused:
             self.carry_out(node, node.replica.on_message(packet.frm, packet.message, self.local_s(node.id)))
 
-    def settle(self) -> None:
+    def deliver_all(self) -> None:
         """Deliver everything until the wire is empty; no time passes."""
         while self.wire:
-            self.hand(self.wire.pop(0))
+            self.deliver_packet(self.wire.pop(0))
 
     def cut(self, a: NodeId, b: NodeId) -> None:
         """Let nothing more pass between two nodes; what is on the wire already may still arrive."""
@@ -229,7 +232,7 @@ class Cluster:
         for other in self.nodes:
             self.cut(node, other)
 
-    def keep_links(self, *links: tuple[NodeId, NodeId]) -> None:
+    def cut_all_links_except(self, *links: tuple[NodeId, NodeId]) -> None:
         """Cut every link but these."""
         both_ways = {*links, *((b, a) for a, b in links)}
         self._cut = {(a, b) for a in self.nodes for b in self.nodes if a != b and (a, b) not in both_ways}
@@ -239,12 +242,12 @@ class Cluster:
 
     # Time
 
-    def tick(self, seconds: float) -> None:
+    def run_for(self, seconds: float) -> None:
         """Let time pass in small steps: timers run, everything is delivered."""
         for _ in range(round(seconds / TICK_S)):
             self.now += TICK_S
             self.run_timers()
-            self.settle()
+            self.deliver_all()
 
     def run_timers(self, late: Collection[NodeId] = ()) -> None:
         """Run the timers of all nodes except those in `late`."""
@@ -252,18 +255,12 @@ class Cluster:
             if node.up and not node.paused and node.id not in late:
                 self.carry_out(node, node.replica.on_timer(self.local_s(node.id)))
 
-    def tick_until(self, what: str, *, within_s: float = 4 * TIMEOUT_S, **wanted: object) -> None:
-        """Tick until `leader=N` leads, or one of `leader_in=(...)`; fail after `within_s`."""
+    def expect_leader(self, *, among: Collection[NodeId], within_s: float = 4 * TIMEOUT_S) -> None:
+        """Let time pass until one of these nodes leads and can propose. Fail the test after `within_s`."""
         deadline_s = self.now + within_s
-        while not self._holds(wanted):
-            assert self.now < deadline_s, f"not within {within_s} s: {what}; leaders {self.leaders()}"
-            self.tick(TICK_S)
-
-    def _holds(self, wanted: dict[str, object]) -> bool:
-        leaders = self.leaders()
-        among = wanted.get("leader_in", [wanted.get("leader")])
-        assert isinstance(among, list), f"leader_in is a list of nodes, not {among!r}"
-        return any(leader in among and self.replica(leader).can_propose() for leader in leaders)
+        while not any(leader in among and self.replica(leader).can_propose() for leader in self.leaders()):
+            assert self.now < deadline_s, f"none of {among} leads after {within_s} s; leaders {self.leaders()}"
+            self.run_for(seconds=TICK_S)
 
     # Leadership
 
@@ -280,10 +277,10 @@ class Cluster:
             while self.wire:
                 packet = self.wire.pop(0)
                 if packet.frm == node or not isinstance(packet.message, PreVote):
-                    self.hand(packet)
-        self.tick(0.1)
+                    self.deliver_packet(packet)
+        self.run_for(seconds=0.1)
 
-    def campaign(self, node: NodeId) -> None:
+    def start_phase1(self, node: NodeId) -> None:
         """Let `node` win a pre-vote, and leave its Prepares on the wire.
 
         A current leader still believes that it leads: its heartbeats get answers, but never reach the followers.
@@ -309,11 +306,11 @@ class Cluster:
             if isinstance(message, Heartbeat) and packet.frm in self.leaders():
                 ack = HeartbeatAck(ballot=message.ballot, round=message.round, promised=to.replica.promised)
                 if to.up:
-                    self.hand(Packet(packet.to, packet.frm, ack))
+                    self.deliver_packet(Packet(packet.to, packet.frm, ack))
             elif isinstance(message, Heartbeat | HeartbeatAck | PreVoteReply) or (
                 isinstance(message, PreVote) and packet.frm == node
             ):
-                self.hand(packet)
+                self.deliver_packet(packet)
             elif not isinstance(message, PreVote):
                 left.append(packet)
         return left
@@ -337,14 +334,14 @@ class Cluster:
         return slot
 
     def write(self, node: NodeId, *values: Value) -> None:
-        """Propose at a leader, and settle until all nodes that can be reached know."""
+        """Propose at a leader, and run until all nodes that can be reached know."""
         for value in values:
             self.propose(node, value)
-            self.settle()
-        self.tick(0.1)
+            self.deliver_all()
+        self.run_for(seconds=0.1)
 
     def read(self, node: NodeId) -> int:
-        """Begin a linearizable read, and return its token. `reads_done` later maps that to "ready" or "failed"."""
+        """Begin a linearizable read, and return its token. `read_results` later maps that to "ready" or "failed"."""
         self._next_token += 1
         token = self._next_token
         self.nodes[node].read_floors[token] = self.oracle.acknowledged_slot
@@ -365,11 +362,11 @@ class Cluster:
         """Tell `node` that the port of `peer` refuses connections, so that it need not wait for a timeout."""
         self.carry_out(self.nodes[node], self.replica(node).on_peer_down(peer, self.local_s(node)))
 
-    def hold_disk(self, node: NodeId) -> None:
-        """From now on nothing of this node becomes durable, until `release_disk` or `sync`."""
+    def pause_syncs(self, node: NodeId) -> None:
+        """From now on nothing of this node becomes durable, until `resume_syncs` or `sync`."""
         self.nodes[node].disk_held = True
 
-    def release_disk(self, node: NodeId) -> None:
+    def resume_syncs(self, node: NodeId) -> None:
         self.nodes[node].disk_held = False
         self.sync(node)
 
@@ -423,10 +420,10 @@ class Cluster:
         self.nodes[node].journal.compact(slot)
         self.replica(node).log.compacted_slot = slot
 
-    def take_over(self, node: NodeId, peer: NodeId, slot: Slot = 0) -> Slot:
+    def install_snapshot(self, node: NodeId, peer: NodeId, slot: Slot = 0) -> Slot:
         """Install the newest snapshot of `peer`, or that at `slot`, on the lagging `node`. Return its slot."""
         one, log = self.nodes[node], self.replica(peer).log
-        assert self.behind.pop(node) == peer, f"node {node} does not need the state of node {peer}"
+        assert self.needs_snapshot_from.pop(node) == peer, f"node {node} does not need the state of node {peer}"
         slot, promised = slot or log.commit_slot, max(self.replica(peer).promised, log.chosen_ballot)
         one.state = slot, promised  # durable before the core hears of it
         self.carry_out(one, one.replica.on_state(slot, promised, self.local_s(node)))
@@ -477,7 +474,7 @@ class Cluster:
         for load in out.load:
             self._answer_load(node, load)
         if out.behind is not None:
-            self.behind.setdefault(node.id, out.behind)  # a node copies one state at a time
+            self.needs_snapshot_from.setdefault(node.id, out.behind)  # a node copies one state at a time
         for offset, (slot, value) in enumerate(out.chosen, 1):
             assert slot == before + offset, f"node {node.id}: slot {slot} handed out after {before + offset - 1}"
             self.oracle.check_chosen(slot, value, f"node {node.id} applied")
@@ -547,7 +544,7 @@ class Cluster:
         for token in out.reads_ready:
             floor, commit_slot = node.read_floors.pop(token), node.replica.log.commit_slot
             assert commit_slot >= floor, f"stale read at node {node.id}: slot {floor} was acknowledged, {commit_slot}"
-            self.reads_done[token] = "ready"
+            self.read_results[token] = "ready"
         for token in out.reads_failed:
             node.read_floors.pop(token)
-            self.reads_done[token] = "failed"
+            self.read_results[token] = "failed"

@@ -22,11 +22,11 @@ def cluster_with(fault, *nodes, phase2=None):
     cluster = Cluster(4, members=(1, 2, 3), phase2=phase2)
     cluster.elect(1)
     for node in nodes:
-        (cluster.fill_disk if fault == "is full" else cluster.hold_disk)(node)
+        (cluster.fill_disk if fault == "is full" else cluster.pause_syncs)(node)
     if fault == "hangs":
         cluster.write(1, b"a")
-        cluster.tick(Timing().election_timeout_s + Timing().hung_s)
-    cluster.tick(0.05)
+        cluster.run_for(seconds=Timing().election_timeout_s + Timing().hung_s)
+    cluster.run_for(seconds=0.05)
     assert cluster.leaders() == [1]
     return cluster
 
@@ -70,11 +70,11 @@ def test_elections_must_not_come_to_depend_on_a_disk_that_hangs():
 def test_a_learner_is_promoted_only_when_its_disk_works_again(fault):
     cluster = cluster_with(fault, 4)
     for _ in range(20):
-        cluster.tick(0.1)
+        cluster.run_for(seconds=0.1)
         assert f"the disk of node 4 {fault}" in refusal(cluster, ChangeRequest(PROMOTE, 4))
     cluster.fill_disk(4, is_full=False)
-    cluster.release_disk(4)
-    cluster.tick(2.0)
+    cluster.resume_syncs(4)
+    cluster.run_for(seconds=2.0)
     assert refusal(cluster, ChangeRequest(PROMOTE, 4)) == ""
 
 

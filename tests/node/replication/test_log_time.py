@@ -60,12 +60,12 @@ def test_a_cut_stops_log_time_within_the_timeout_even_on_links_that_are_always_s
     clock = LogClock(engine, lambda: c.now, session_idle_ms=600_000, silence_s=TIMEOUT_S)
     clock.advance()
     for _ in range(round(slow_s / TICK_S)):
-        c.tick(TICK_S)
+        c.run_for(seconds=TICK_S)
         before_ms = clock.elapsed_ms()
     assert before_ms / 1000 >= slow_s - ALLOWANCE_S - ALLOWANCE_SHARE * slow_s
     c.isolate(1)
     for _ in range(round(4 * TIMEOUT_S / TICK_S)):
-        c.tick(TICK_S)
+        c.run_for(seconds=TICK_S)
         after_ms = clock.elapsed_ms()
     assert 1 in c.leaders()
     assert (after_ms - before_ms) / 1000 <= trip_s / 2 + TIMEOUT_S + TICK_S, "answers that are under way still arrive"

@@ -8,12 +8,12 @@ damage left, and that all running nodes have the same commit slot. A CatchUp req
 them.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `hold_disk` stops a node's syncs.
-`tick_until` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `pause_syncs` stops a node's syncs.
+`expect_leader` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
 `commit_slots` how far each node knows that.
 
-Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
 `propose(node, value)` leaves its Accepts there, while `write` also delivers everything. `journal.damaged` holds the bad
 records on a disk, and `damaged_slots` those that the node knows of. The cluster's `oracle` fails the test at any step
 that breaks a safety rule.
@@ -73,7 +73,7 @@ def test_a_damaged_chosen_record_is_fetched_and_the_rest_read_from_the_journal()
             packet = cluster.wire.pop(0)
             if isinstance(packet.message, CatchUp) and packet.frm == 3:
                 asked.append((packet.message.from_slot, packet.message.to_slot))
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
 
     # It fetches slots 4 and 5, but not the intact slots 6 and 7. It may ask for later slots, because its journal does
     # not say that they are chosen.
@@ -92,19 +92,19 @@ def test_a_node_fails_reads_while_it_repairs_its_journal() -> None:
     restart_with_damaged_slots(cluster, node=3, slots=[4])
     cluster.now += 0.05
     cluster.run_timers()
-    for packet in cluster.take(Heartbeat, frm=1, to=3):
-        cluster.hand(packet)
+    for packet in cluster.intercept(Heartbeat, frm=1, to=3):
+        cluster.deliver_packet(packet)
 
     # Node 3 knows the leader, but still fails a read at once.
     token = cluster.read(3)
     assert cluster.replica(3).leader == 1
-    assert cluster.reads_done == {token: "failed"}
+    assert cluster.read_results == {token: "failed"}
 
     # After the repair, it serves reads again.
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     token = cluster.read(3)
-    cluster.tick(0.1)
-    assert cluster.reads_done[token] == "ready"
+    cluster.run_for(seconds=0.1)
+    assert cluster.read_results[token] == "ready"
 
 
 def test_a_node_recovers_when_all_its_chosen_records_are_damaged() -> None:
@@ -113,7 +113,7 @@ def test_a_node_recovers_when_all_its_chosen_records_are_damaged() -> None:
 
     # Node 3 finds slots 1 to 8 damaged, and fetches them from its peers.
     restart_with_damaged_slots(cluster, node=3, slots=range(1, 9))
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert_repaired(cluster, node=3)
 
 
@@ -132,7 +132,7 @@ def test_a_repairing_node_votes_in_new_slots_meanwhile() -> None:
         while cluster.wire:
             packet = cluster.wire.pop(0)
             if not isinstance(packet.message, CatchUp):
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
 
     # Its vote still gets a new value chosen, while its own commit slot stays before the damage.
     slot = cluster.propose(1, b"new")
@@ -142,7 +142,7 @@ def test_a_repairing_node_votes_in_new_slots_meanwhile() -> None:
     assert cluster.commit_slots()[2] == 3
 
     # The repair finishes once its requests get through.
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert_repaired(cluster, node=2)
 
 
@@ -163,13 +163,13 @@ def test_a_damaged_chosen_slot_is_never_empty() -> None:
 
     # Nodes 1 and 2 choose slots 2 to 5 without node 3. Then node 1 dies, and node 2 finds slot 2 damaged.
     damage_the_only_live_copy_of_slot_2(cluster)
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert cluster.leaders() == [], "nodes 2 and 3 together cannot know slot 2"
 
     # Node 1 returns with an intact copy.
     cluster.start(1)
-    cluster.tick_until("a leader is elected", leader_in=[1, 2, 3])
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[1, 2, 3])
+    cluster.run_for(seconds=0.5)
     assert cluster.chosen[2] == b"chosen"
     assert_repaired(cluster, node=2)
 
@@ -183,10 +183,10 @@ def test_slots_above_a_damaged_one_are_not_empty_either(candidate: int) -> None:
     damage_the_only_live_copy_of_slot_2(cluster)
 
     # Both live nodes promise. The candidate must have all chosen values before it leads, and nobody can supply slot 2.
-    cluster.campaign(candidate)
+    cluster.start_phase1(candidate)
     cluster.deliver(Prepare)
     [packet] = cluster.on_wire(Promise)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.replica(candidate).role is Role.CANDIDATE
 
     # If node 3 campaigns, the Promise on the wire is that of node 2. It says: readable up to slot 1, chosen up to slot
@@ -213,14 +213,14 @@ def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_f
     cluster.heal()
 
     # Node 2 says that slot 3 is chosen, but supplies no value beyond its damage. So node 3 cannot lead yet.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
     assert cluster.replica(3).role is Role.CANDIDATE
 
     # Node 2 repairs slot 2 from node 3, and can then supply slot 3.
-    cluster.tick_until("a leader is elected", leader_in=[2, 3], within_s=4.0)
-    cluster.tick(0.3)
+    cluster.expect_leader(among=[2, 3], within_s=4.0)
+    cluster.run_for(seconds=0.3)
     assert cluster.chosen[3] == b"a"
     assert_repaired(cluster, node=2)
 
@@ -235,7 +235,7 @@ def test_no_leader_is_elected_if_every_copy_of_a_chosen_slot_is_damaged() -> Non
     # Node 1 returns, but its copy of slot 2 is damaged too.
     cluster.start(1)
     restart_with_damaged_slots(cluster, node=1, slots=[2])
-    cluster.tick(5.0)
+    cluster.run_for(seconds=5.0)
     assert cluster.leaders() == []
     assert cluster.chosen[2] == b"chosen"
 
@@ -258,8 +258,8 @@ def test_two_damaged_journals_complete_each_other() -> None:
     cluster.heal()
     for node in cluster.nodes:
         cluster.start(node)
-    cluster.tick_until("a leader is elected", leader_in=[1, 2, 3], within_s=8.0)
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[1, 2, 3], within_s=8.0)
+    cluster.run_for(seconds=0.5)
     for node in cluster.nodes:
         assert_repaired(cluster, node)
 
@@ -273,12 +273,12 @@ def test_a_node_votes_again_in_its_damaged_slot_if_the_quorum_needs_it() -> None
     cluster.elect(2)
 
     # The four followers choose slot 2, while the disk of the leader stores nothing.
-    cluster.hold_disk(2)
+    cluster.pause_syncs(2)
     cluster.write(2, b"chosen")
 
     # A vote in slot 3 also records that slot 2 is chosen. Only nodes 1 and 5 sync that vote before all nodes crash.
     for node in (2, 3, 4):
-        cluster.hold_disk(node)
+        cluster.pause_syncs(node)
     cluster.write(2, b"more")
     for node in cluster.nodes:
         cluster.crash(node)
@@ -290,7 +290,7 @@ def test_a_node_votes_again_in_its_damaged_slot_if_the_quorum_needs_it() -> None
         cluster.start(node)
 
     # The cluster recovers slot 2, and accepts new writes.
-    cluster.tick_until("nodes 1 to 4 elect", leader_in=[1, 2, 3, 4], within_s=8.0)
+    cluster.expect_leader(among=[1, 2, 3, 4], within_s=8.0)
     cluster.write(cluster.leaders()[0], b"on")
     assert cluster.chosen[2] == b"chosen"
     assert list(cluster.chosen.values())[-1] == b"on"
@@ -304,13 +304,13 @@ def test_a_repair_survives_a_crash_at_any_point(synced: int) -> None:
 
     # Node 3 repairs four slots, but only the first `synced` disk writes become durable.
     restart_with_damaged_slots(cluster, node=3, slots=[2, 4, 5, 7])
-    cluster.hold_disk(3)
-    cluster.tick(0.4)
+    cluster.pause_syncs(3)
+    cluster.run_for(seconds=0.4)
     cluster.sync(3, synced)
 
     # After a crash, it repairs the rest.
     cluster.restart(3)
-    cluster.tick(0.6)
+    cluster.run_for(seconds=0.6)
     assert_repaired(cluster, node=3)
 
 
@@ -325,19 +325,19 @@ def test_a_repair_survives_a_change_of_leader() -> None:
         cluster.run_timers()
         for packet in [packet for packet in cluster.wire if not isinstance(packet.message, CatchUp)]:
             cluster.wire.remove(packet)
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
 
     # The answer is delayed, and the leader is replaced meanwhile.
     cluster.deliver(CatchUp, frm=3)
-    late = cluster.take(Learn, to=3)
-    cluster.wire.clear()
+    late = cluster.intercept(Learn, to=3)
+    cluster.drop_all()
     cluster.crash(1)
     cluster.elect(2)
     cluster.write(2, b"x")
 
     # The old answer arrives twice, and does no harm: slot 4 holds its original value.
-    cluster.put(late + late)
-    cluster.settle()
+    cluster.inject(late + late)
+    cluster.deliver_all()
     assert_repaired(cluster, node=3)
     assert cluster.nodes[3].journal.votes[4].value == b"v2"
 
@@ -349,8 +349,8 @@ def test_a_late_accept_does_not_replace_a_damaged_chosen_value() -> None:
 
     # The Accepts of node 1 are delayed, and its successor gets a no-op chosen in that slot.
     slot = cluster.propose(1, b"late")
-    late = cluster.take(Accept)
-    cluster.wire.clear()
+    late = cluster.intercept(Accept)
+    cluster.drop_all()
     cluster.crash(1)
     cluster.elect(3)
     cluster.write(3, b"a", b"b", b"c")
@@ -359,14 +359,14 @@ def test_a_late_accept_does_not_replace_a_damaged_chosen_value() -> None:
     # The record of node 2 is damaged when the old Accept arrives. Node 2 does not vote for it.
     cluster.crash(3)
     restart_with_damaged_slots(cluster, node=2, slots=[slot])
-    cluster.put(late)
-    cluster.settle()
+    cluster.inject(late)
+    cluster.deliver_all()
     assert slot in cluster.replica(2).damaged_slots
 
     # Node 3 returns, and supplies the chosen value.
     cluster.start(3)
-    cluster.tick_until("somebody leads", leader_in=[2, 3])
-    cluster.tick(0.3)
+    cluster.expect_leader(among=[2, 3])
+    cluster.run_for(seconds=0.3)
     assert cluster.nodes[2].journal.votes[slot].value == NOOP
 
 
@@ -378,19 +378,19 @@ def test_phase_1_needs_a_majority_of_intact_records_for_an_open_slot() -> None:
     slot = cluster.propose(1, b"x")
     cluster.deliver(Accept, to=2)
     cluster.deliver(Accept, to=3)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # Nodes 2, 3 and 4 remain. They are a majority, but the vote of node 2 is damaged.
     cluster.crash(1)
     restart_with_damaged_slots(cluster, node=2, slots=[slot])
     cluster.crash(5)
-    cluster.tick(1.0)
+    cluster.run_for(seconds=1.0)
     assert cluster.leaders() == [], "only nodes 3 and 4 can report on the slot"
 
     # Node 5 gives the third report. The new leader proposes "x" again, which replaces the damaged vote.
     cluster.start(5)
-    cluster.tick_until("a leader is elected", leader_in=[2, 3, 4, 5])
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[2, 3, 4, 5])
+    cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == b"x"
     assert cluster.replica(2).damaged_slots == []
 
@@ -403,9 +403,9 @@ def test_damage_found_later_is_repaired_from_memory() -> None:
     elect_node_1_and_write(cluster)
 
     # Node 2 has the chosen slots 1 to 9 in memory. It votes in slot 10, and has not yet heard the result.
-    cluster.hold_disk(2)
+    cluster.pause_syncs(2)
     cluster.propose(1, b"open")
-    cluster.settle()
+    cluster.deliver_all()
 
     # It rewrites the damaged records, whether chosen or open, and asks no peer. Each carries the commit slot, 9.
     out = cluster.replica(2).on_damaged(slots=[5, 9, 10], now=cluster.now)
@@ -427,7 +427,7 @@ def test_damage_found_later_is_repaired_by_peers(monkeypatch: pytest.MonkeyPatch
     # Its first request is lost and its link to the leader is cut, so it has to get all three from node 2.
     cluster.drop(CatchUp, frm=3)
     cluster.cut(1, 3)
-    cluster.tick(1.0)
+    cluster.run_for(seconds=1.0)
     assert_repaired(cluster, node=3)
     assert cluster.replica(3).log.repaired == 3
 
@@ -440,7 +440,7 @@ def test_a_leader_repairs_its_journal_without_resigning(monkeypatch: pytest.Monk
     # The leader finds slot 3 damaged, and has to fetch it from a follower.
     cluster.nodes[1].journal.damaged = {3}
     cluster.notice_damage(1, slots=[3])
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert cluster.leaders() == [1]
     assert_repaired(cluster, node=1)
 
@@ -457,7 +457,7 @@ def test_a_leader_that_finds_damage_while_serving_a_catch_up_repairs_it(monkeypa
 
     # Node 3 asks for that slot. The leader notices the damage, and gets the value from node 2.
     cluster.heal()
-    cluster.tick(1.0)
+    cluster.run_for(seconds=1.0)
     assert_repaired(cluster, node=1)
     assert_repaired(cluster, node=3)
 
@@ -468,16 +468,16 @@ def test_a_repair_lost_in_a_crash_is_done_again(monkeypatch: pytest.MonkeyPatch)
     elect_node_1_and_write(cluster)
 
     # Node 3 repairs slot 3, but the new record is never synced.
-    cluster.hold_disk(3)
+    cluster.pause_syncs(3)
     cluster.nodes[3].journal.damaged = {3}
     cluster.notice_damage(3, slots=[3])
-    cluster.tick(0.2)
+    cluster.run_for(seconds=0.2)
     assert cluster.replica(3).damaged_slots == []
 
     # After a crash, it finds the same damage, and repairs it again.
     cluster.restart(3)
     assert cluster.replica(3).damaged_slots == [3]
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert_repaired(cluster, node=3)
 
 
@@ -489,7 +489,7 @@ def test_a_repair_handles_further_damage_found_while_reading_the_journal() -> No
     # has repaired slot 4 and reads on.
     restart_with_damaged_slots(cluster, node=3, slots=[4])
     cluster.nodes[3].journal.damaged.add(6)
-    cluster.tick(1.0)
+    cluster.run_for(seconds=1.0)
     assert_repaired(cluster, node=3)
 
 
@@ -507,7 +507,7 @@ def crash_all_and_damage_last_vote(cluster: Cluster, damaged: int, leader: int =
     cluster.deliver(Accept)
     for node in cluster.nodes:
         cluster.crash(node)
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.nodes[damaged].journal.damaged = {slot}
     return slot
 
@@ -521,8 +521,8 @@ def test_a_cluster_of_two_goes_on_after_one_lost_its_last_vote(damaged: int) -> 
     slot = crash_all_and_damage_last_vote(cluster, damaged)
     for node in cluster.nodes:
         cluster.start(node)
-    cluster.tick_until("a leader is elected", leader_in=[1, 2])
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[1, 2])
+    cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == b"last"
     assert_repaired(cluster, damaged)
 
@@ -538,8 +538,8 @@ def test_a_cluster_of_four_goes_on_with_one_dead_and_one_that_lost_its_last_vote
     # Node `gone`, the old leader or a follower, stays dead. That leaves two intact records.
     for node in {1, 2, 3, 4} - {gone}:
         cluster.start(node)
-    cluster.tick_until("a leader is elected", leader_in=[1, 2, 3, 4])
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[1, 2, 3, 4])
+    cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == b"last"
     assert_repaired(cluster, node=2)
 
@@ -557,7 +557,7 @@ def test_a_value_that_two_of_four_lost_is_not_taken_for_a_gap() -> None:
     assert cluster.chosen[slot] == b"chosen"
 
     # All nodes crash, and the votes of nodes 1 and 2 are damaged.
-    cluster.wire.clear()
+    cluster.drop_all()
     for node in cluster.nodes:
         cluster.crash(node)
     for node in (1, 2):
@@ -566,13 +566,13 @@ def test_a_value_that_two_of_four_lost_is_not_taken_for_a_gap() -> None:
     # Without node 3, the only intact report is the "no vote" of node 4. That is too little to lead.
     for node in (1, 2, 4):
         cluster.start(node)
-    cluster.tick(4.0)
+    cluster.run_for(seconds=4.0)
     assert cluster.leaders() == []
 
     # Node 3 returns with the value.
     cluster.start(3)
-    cluster.tick_until("a leader is elected", leader_in=[1, 2, 3, 4], within_s=4.0)
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[1, 2, 3, 4], within_s=4.0)
+    cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == b"chosen"
 
 
@@ -582,7 +582,7 @@ def test_a_slot_known_to_be_chosen_and_lost_does_not_stop_a_cluster_of_two() -> 
     cluster.elect(1)
 
     # The vote of node 2 for "x" also records that slot 1 is chosen. Node 1 never syncs that fact.
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     cluster.write(1, b"x")
 
     # Both crash, and node 2 loses its vote in the chosen slot.
@@ -594,8 +594,8 @@ def test_a_slot_known_to_be_chosen_and_lost_does_not_stop_a_cluster_of_two() -> 
     # A value needs both votes, so the vote of node 1 is enough to recover it.
     for node in cluster.nodes:
         cluster.start(node)
-    cluster.tick_until("a leader is elected", leader_in=[1, 2])
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[1, 2])
+    cluster.run_for(seconds=0.5)
     assert_repaired(cluster, node=2)
 
 
@@ -610,13 +610,13 @@ def test_five_nodes_need_a_full_phase_1_quorum_of_undamaged_reports(phase2: int,
     # Nodes 1 to `needed` - 1 start, and so does node 5. They are a phase-1 quorum, but one report is damaged.
     for node in [*range(1, needed), 5]:
         cluster.start(node)
-    cluster.tick(3.0)
+    cluster.run_for(seconds=3.0)
     assert cluster.leaders() == [], f"{needed - 1} intact reports could miss all {phase2} voters"
 
     # One more intact node is enough.
     cluster.start(node=needed)
-    cluster.tick_until("a leader is elected", leader_in=[1, 2, 3, 4, 5], within_s=4.0)
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[1, 2, 3, 4, 5], within_s=4.0)
+    cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == b"last"
 
 
@@ -629,7 +629,7 @@ def choose_value_known_only_to_node_1(cluster: Cluster, voters: Iterable[int]) -
     cluster.deliver(Accepted, to=1)
     assert cluster.chosen[slot] == b"x"
     cluster.propose(1, b"its record tells the journal that x is chosen")
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.restart(1)
     return slot
 
@@ -651,7 +651,7 @@ def test_a_leader_recovers_a_damaged_chosen_value_from_the_votes_of_its_peers(
 
     # The peers request that slot, so node 1 notices the damage. It asks for their votes, and repairs the record.
     ballots = cluster.oracle.ballots_used
-    cluster.tick(1.5)
+    cluster.run_for(seconds=1.5)
     assert_repaired(cluster, node=1)
     assert cluster.leaders() == [1]
     assert cluster.oracle.ballots_used == ballots, "the repair needs no election"
@@ -671,13 +671,13 @@ def test_a_damaged_chosen_value_is_not_guessed_from_too_few_votes() -> None:
     # Node 1 gets new values chosen. It cannot repair the slot from node 2, which never voted there.
     cluster.elect(1)
     cluster.write(1, b"later")
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert list(cluster.chosen.values())[-1] == b"later"
     assert cluster.replica(1).damaged_slots == [slot]
 
     # Node 3 returns with its vote.
     cluster.start(3)
-    cluster.tick(1.5)
+    cluster.run_for(seconds=1.5)
     assert_repaired(cluster, node=1)
 
 
@@ -687,11 +687,11 @@ def test_a_late_accept_does_not_replace_a_learned_value_whose_record_is_damaged(
     cluster.elect(1)
 
     # Node 1 proposes two values, and loses them in a crash. Its Accepts to node 3 are delayed.
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     slot = cluster.propose(1, b"lost with node 1")
     cluster.propose(1, b"also lost")
-    first_accept, second_accept = cluster.take(Accept, to=3)
-    cluster.wire.clear()
+    first_accept, second_accept = cluster.intercept(Accept, to=3)
+    cluster.drop_all()
     cluster.restart(1)
 
     # Node 2 is elected without node 3, and gets a no-op chosen in the first of those slots.
@@ -709,13 +709,13 @@ def test_a_late_accept_does_not_replace_a_learned_value_whose_record_is_damaged(
 
     # So it still votes for the second old Accept, and that vote records on disk that `slot` is chosen. Then it
     # restarts, and finds the no-op's record damaged.
-    cluster.hand(second_accept)
+    cluster.deliver_packet(second_accept)
     restart_with_damaged_slots(cluster, node=3, slots=[slot])
     assert cluster.replica(3).log.known_slot == slot
 
     # The first old Accept would fill the hole with the wrong value. The restart has raised the promise of node 3 to the
     # ballot of the no-op, so it refuses, and later fetches the no-op again.
-    cluster.hand(first_accept)
+    cluster.deliver_packet(first_accept)
     assert cluster.commit_slots()[3] < slot
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert_repaired(cluster, node=3)

@@ -4,12 +4,12 @@ The "oracle" watches all nodes, and raises AssertionError at any step that break
 cluster, a restart erases the node's disk.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `hold_disk` stops a node's syncs.
-`tick_until` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `pause_syncs` stops a node's syncs.
+`expect_leader` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
 `commit_slots` how far each node knows that.
 
-Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
+Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
 `propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A candidate promises its own
 ballot, so `promised` shows which one it has picked.
 """
@@ -32,7 +32,7 @@ def promise_then_restart(cluster: Cluster) -> None:
 
     # Node 3 is elected by node 2, while an Accept of node 1 is still on the wire.
     cluster.propose(1, b"late")
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     cluster.deliver(Promise)
     assert cluster.leaders() == [1, 3]
@@ -40,7 +40,7 @@ def promise_then_restart(cluster: Cluster) -> None:
     # That Accept reaches node 2 after a restart.
     cluster.restart(2)
     cluster.deliver(Accept, to=2, frm=1)
-    cluster.settle()
+    cluster.deliver_all()
 
 
 def test_a_promise_survives_a_restart() -> None:
@@ -101,14 +101,14 @@ def test_an_acceptor_sends_accepted_only_after_its_vote_is_synced() -> None:
 
     # The quorum needs node 2, whose disk does not sync.
     cluster.crash(3)
-    cluster.hold_disk(2)
+    cluster.pause_syncs(2)
     slot = cluster.propose(1, b"x")
-    cluster.settle()
+    cluster.deliver_all()
     assert slot not in cluster.chosen
 
     # The sync releases its answer.
-    cluster.release_disk(2)
-    cluster.settle()
+    cluster.resume_syncs(2)
+    cluster.deliver_all()
     assert cluster.chosen[slot] == b"x"
 
 
@@ -119,13 +119,13 @@ def test_the_leaders_own_vote_counts_only_when_durable() -> None:
 
     # Node 2 votes, but the quorum also needs the leader, whose disk does not sync.
     cluster.crash(3)
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     slot = cluster.propose(1, b"x")
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.commit_slots()[1] == slot - 1
 
     # The sync completes the quorum.
-    cluster.release_disk(1)
+    cluster.resume_syncs(1)
     assert cluster.commit_slots()[1] == slot
 
 
@@ -134,9 +134,9 @@ def test_a_leader_may_commit_without_its_own_disk_and_recovers_what_it_lost() ->
     cluster.elect(1)
 
     # The two followers are a quorum, so "x" is chosen before the leader has synced it.
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     slot = cluster.propose(1, b"x")
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.commit_slots()[1] == slot
 
     # The leader crashes, and loses its record of the slot.
@@ -152,11 +152,11 @@ def test_a_leader_may_commit_without_its_own_disk_and_recovers_what_it_lost() ->
 def test_no_prepare_leaves_before_its_ballot_is_durable() -> None:
     """P65: a ballot lost in a crash may be used again, because nobody has ever heard of it."""
     cluster = Cluster()
-    cluster.tick(0.02)  # The nodes exchange heartbeats, but none campaigns yet.
+    cluster.run_for(seconds=0.02)  # The nodes exchange heartbeats, but none campaigns yet.
 
     # Node 3 picks a ballot but cannot sync it, so it sends no Prepare.
-    cluster.hold_disk(3)
-    cluster.campaign(3)
+    cluster.pause_syncs(3)
+    cluster.start_phase1(3)
     assert not cluster.on_wire(Prepare)
     assert cluster.replica(3).promised.round == 1
 
@@ -172,18 +172,18 @@ def test_a_ballot_whose_prepare_left_is_never_used_again() -> None:
     cluster = Cluster()
 
     # Node 3 campaigns, and the Promises are delayed.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     first = cluster.replica(3).promised
     cluster.deliver(Prepare)
-    late = cluster.take(Promise)
+    late = cluster.intercept(Promise)
 
     # After a restart, it picks a higher ballot.
     cluster.restart(3)
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     assert cluster.replica(3).promised > first
 
     # The old Promises do not elect it.
-    cluster.put(late)
+    cluster.inject(late)
     cluster.deliver(Promise)
     assert cluster.replica(3).role is Role.CANDIDATE
 
@@ -193,19 +193,19 @@ def test_a_ballot_that_no_peer_has_seen_yet_is_not_reused_after_a_restart() -> N
     cluster = Cluster()
 
     # Node 3 campaigns, and its Prepares are delayed.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     first = cluster.replica(3).promised
-    late = cluster.take(Prepare, frm=3)
+    late = cluster.intercept(Prepare, frm=3)
 
     # After a restart, it picks a higher ballot.
     cluster.restart(3)
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     assert cluster.replica(3).promised > first
 
     # Only the old Prepares arrive.
     cluster.drop(Prepare)
-    cluster.put(late)
-    cluster.settle()
+    cluster.inject(late)
+    cluster.deliver_all()
     assert cluster.replica(3).role is not Role.LEADER, "promises for the old ballot do not count"
 
 
@@ -214,7 +214,7 @@ def test_every_campaign_uses_a_higher_ballot() -> None:
     cluster = Cluster()
     ballots = []
     for _ in range(3):
-        cluster.campaign(3)
+        cluster.start_phase1(3)
         cluster.drop(Prepare)
         ballots.append(cluster.replica(3).promised)
     assert ballots == sorted(set(ballots)), "the ballots rise, and none is repeated"
@@ -228,12 +228,12 @@ def test_no_chosen_value_is_lost_in_a_crash_between_any_two_syncs(victim: int, s
     cluster.elect(1)
 
     # Three values are chosen, but the victim syncs only its first `synced` votes.
-    cluster.hold_disk(victim)
+    cluster.pause_syncs(victim)
     for value in (b"a", b"b", b"c"):
         cluster.propose(1, value)
-        cluster.settle()
+        cluster.deliver_all()
     cluster.sync(victim, synced)
-    cluster.settle()
+    cluster.deliver_all()
     acknowledged = dict(cluster.chosen)
 
     # The victim crashes. The next leader keeps all chosen values, and all nodes catch up.
@@ -258,7 +258,7 @@ def test_values_survive_a_crash_of_all_nodes() -> None:
         cluster.crash(node)
     for node in cluster.nodes:
         cluster.start(node)
-    cluster.tick_until("somebody leads", leader_in=[1, 2, 3])
+    cluster.expect_leader(among=[1, 2, 3])
     assert [cluster.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", b"open"]
 
 
@@ -284,13 +284,13 @@ def test_a_damaged_vote_is_not_an_absent_one() -> None:
     # Node 1 dies, and the vote of node 2 is damaged.
     cluster.crash(1)
     restart_with_damaged_vote(cluster, node=2, slot=slot)
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert cluster.leaders() == [], "nodes 2 and 3 together cannot know the slot"
 
     # Node 1 returns with an intact vote, and node 2 is repaired.
     cluster.start(1)
-    cluster.tick_until("a leader is elected", leader_in=[1, 2, 3])
-    cluster.tick(0.3)
+    cluster.expect_leader(among=[1, 2, 3])
+    cluster.run_for(seconds=0.3)
     assert cluster.chosen[slot] == b"x"
     assert cluster.replica(2).log.faulty == [], "no damaged vote is left"
 
@@ -302,21 +302,21 @@ def test_the_promise_implied_by_a_vote_survives_damage_to_that_vote() -> None:
 
     # An Accept of node 1 is delayed.
     slot = cluster.propose(1, b"late")
-    late = cluster.take(Accept, to=2)
-    cluster.wire.clear()
+    late = cluster.intercept(Accept, to=2)
+    cluster.drop_all()
 
     # Node 1 restarts and elects node 3. Node 2 misses the Prepare, but votes for the new proposal in the same slot.
     cluster.crash(1)
     cluster.start(1)
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.drop(Prepare, to=2)
-    cluster.settle()
+    cluster.deliver_all()
     voted_in = cluster.replica(3).ballot
     assert cluster.nodes[2].journal.votes[slot].ballot == voted_in
 
     # That vote is damaged. Node 2 still refuses the old Accept.
     restart_with_damaged_vote(cluster, node=2, slot=slot)
-    cluster.put(late)
+    cluster.inject(late)
     cluster.deliver(Accept, to=2, frm=1)
     assert cluster.replica(2).promised == voted_in
     assert slot not in cluster.replica(2).log.votes

@@ -4,13 +4,13 @@ As in Raft, a node must win a pre-vote before it raises its ballot, and a peer t
 `ballots_used` counts the campaigns of all nodes.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `pause_syncs` stops a node's syncs. `expect_leader` fails unless one of the
 given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows that.
 
-Messages wait on the `wire` until `deliver` picks them by type, or `hand` delivers one. `wire.clear()` loses them all.
-`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. `keep_links` cuts all links
-except the given ones, and `heal` restores them. `tick_until` allows four election timeouts by default.
+Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
+`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. `cut_all_links_except` cuts all links
+except the given ones, and `heal` restores them. `expect_leader` allows four election timeouts by default.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ SEEDS = range(1, 9)
 def test_a_fresh_cluster_finds_a_leader_and_keeps_it(nodes: int, seed: int) -> None:
     """P19: all nodes start at the same time, and still need only a few ballots."""
     cluster = Cluster(nodes, seed=seed)
-    cluster.tick_until("a first leader", leader_in=list(cluster.nodes))
+    cluster.expect_leader(among=list(cluster.nodes))
     leaders, ballots = cluster.leaders(), cluster.oracle.ballots_used
     assert ballots <= 3
 
     # No further election follows.
-    cluster.tick(5.0)
+    cluster.run_for(seconds=5.0)
     assert cluster.leaders() == leaders
     assert cluster.oracle.ballots_used == ballots
 
@@ -50,7 +50,7 @@ def test_a_dead_leader_is_replaced(seed: int) -> None:
     cluster = Cluster(seed=seed)
     cluster.elect(1)
     cluster.crash(1)
-    cluster.tick_until("a successor", leader_in=[2, 3])
+    cluster.expect_leader(among=[2, 3])
     assert cluster.oracle.ballots_used <= 4
 
 
@@ -59,16 +59,16 @@ def test_one_of_two_duelling_candidates_wins() -> None:
     cluster = Cluster()
 
     # Nodes 1 and 3 both campaign, and both Prepares reach node 2.
-    cluster.campaign(1)
-    first = cluster.take(Prepare, frm=1)
-    cluster.campaign(3)
-    cluster.put(first)
+    cluster.start_phase1(1)
+    first = cluster.intercept(Prepare, frm=1)
+    cluster.start_phase1(3)
+    cluster.inject(first)
     cluster.deliver(Prepare, to=2)
 
     # A leader emerges, and no further ballot is used.
-    cluster.tick_until("one of them leads", leader_in=[1, 2, 3])
+    cluster.expect_leader(among=[1, 2, 3])
     ballots = cluster.oracle.ballots_used
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert len(cluster.leaders()) == 1
     assert cluster.oracle.ballots_used == ballots
 
@@ -79,13 +79,13 @@ def test_without_a_quorum_nobody_raises_a_ballot() -> None:
     cluster.elect(1)
 
     # Nodes 4 and 5 are cut off for five seconds.
-    cluster.keep_links((1, 2), (1, 3), (2, 3), (4, 5))
+    cluster.cut_all_links_except((1, 2), (1, 3), (2, 3), (4, 5))
     ballots = cluster.oracle.ballots_used
-    cluster.tick(5.0)
+    cluster.run_for(seconds=5.0)
 
     # Their return causes no election.
     cluster.heal()
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert cluster.leaders() == [1]
     assert cluster.oracle.ballots_used == ballots
 
@@ -97,8 +97,8 @@ def test_the_only_node_that_reaches_a_quorum_replaces_a_cut_off_leader() -> None
     cluster.write(3, b"before")
 
     # Only the links of node 1 remain. It reaches everybody, while the leader, node 3, reaches only node 1.
-    cluster.keep_links((1, 2), (1, 3), (1, 4), (1, 5))
-    cluster.tick_until("node 1 leads", leader=1)
+    cluster.cut_all_links_except((1, 2), (1, 3), (1, 4), (1, 5))
+    cluster.expect_leader(among=[1])
     cluster.write(1, b"after")
     assert cluster.leaders() == [1]
     assert list(cluster.chosen.values())[-1] == b"after"
@@ -114,8 +114,8 @@ def test_a_lagging_node_is_elected_if_it_alone_reaches_a_quorum() -> None:
     cluster.write(3, *(f"v{n}".encode() for n in range(20)))
 
     # Then it is the only node that reaches a majority. It fetches the values, and leads.
-    cluster.keep_links((1, 2), (1, 4), (1, 5))
-    cluster.tick_until("node 1 leads", leader=1, within_s=4 * TIMEOUT_S + 0.1)
+    cluster.cut_all_links_except((1, 2), (1, 4), (1, 5))
+    cluster.expect_leader(among=[1], within_s=4 * TIMEOUT_S + 0.1)
     assert cluster.commit_slots()[1] >= 21, "it has the first no-op and the twenty values"
 
 
@@ -125,7 +125,7 @@ def test_the_leader_stays_when_one_link_of_three_nodes_is_cut() -> None:
     cluster.elect(2)
     ballots = cluster.oracle.ballots_used
     cluster.cut(2, 3)
-    cluster.tick(10.0)
+    cluster.run_for(seconds=10.0)
     assert cluster.leaders() == [2]
     assert cluster.oracle.ballots_used == ballots
 
@@ -137,7 +137,7 @@ def test_writes_go_on_with_one_link_cut_whichever_node_leads(leader: int) -> Non
 
     # The nodes now form a chain: 2 - 1 - 3. Each still has a neighbor, and so a majority.
     cluster.cut(2, 3)
-    cluster.tick(4 * TIMEOUT_S)
+    cluster.run_for(seconds=4 * TIMEOUT_S)
     [leader_now] = cluster.leaders()
     cluster.write(leader_now, b"x")
     assert b"x" in cluster.chosen.values()
@@ -150,7 +150,7 @@ def test_one_link_that_works_one_way_deposes_nobody(frm: int, to: int) -> None:
     cluster.elect(1)
     ballots = cluster.oracle.ballots_used
     cluster.cut_one_way(frm, to)
-    cluster.tick(10.0)
+    cluster.run_for(seconds=10.0)
     assert cluster.leaders() == [1]
     assert cluster.oracle.ballots_used == ballots
     cluster.write(1, b"x")
@@ -168,7 +168,7 @@ def test_a_node_that_only_sends_or_only_hears_deposes_nobody(deaf: bool) -> None
             cluster.cut_one_way(frm=other, to=3)
         else:
             cluster.cut_one_way(frm=3, to=other)
-    cluster.tick(10.0)
+    cluster.run_for(seconds=10.0)
     assert cluster.leaders() == [1]
     assert cluster.oracle.ballots_used == ballots
 
@@ -183,7 +183,7 @@ def test_a_leader_that_only_sends_or_only_hears_is_replaced(deaf: bool) -> None:
             cluster.cut_one_way(frm=other, to=1)
         else:
             cluster.cut_one_way(frm=1, to=other)
-    cluster.tick_until("a successor", leader_in=[2, 3])
+    cluster.expect_leader(among=[2, 3])
     assert 1 not in cluster.leaders()
 
 
@@ -194,16 +194,16 @@ def test_a_node_without_a_phase_2_quorum_does_not_campaign() -> None:
     # Node 5 reaches only node 4, so one of the others must lead.
     for other in (1, 2, 3):
         cluster.cut(other, 5)
-    cluster.tick_until("a leader of four", leader_in=[1, 2, 3, 4], within_s=4.0)
+    cluster.expect_leader(among=[1, 2, 3, 4], within_s=4.0)
 
     # Without node 4, no node reaches a phase-2 quorum.
     cluster.crash(4)
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert cluster.leaders() == [], "three nodes cannot choose a value"
 
     # Nobody uses up ballots in vain.
     used = cluster.oracle.ballots_used
-    cluster.tick(5.0)
+    cluster.run_for(seconds=5.0)
     assert cluster.oracle.ballots_used == used
 
 
@@ -216,17 +216,17 @@ def test_a_leader_with_a_stuck_disk_gives_up() -> None:
     cluster.elect(1)
 
     # The leader's disk stops syncing. Another node takes over, and the value is not lost.
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     cluster.propose(1, b"x")
-    cluster.tick_until("a leader with a disk", within_s=25 * TIMEOUT_S, leader_in=[2, 3])
+    cluster.expect_leader(within_s=25 * TIMEOUT_S, among=[2, 3])
     assert 1 not in cluster.leaders()
     assert b"x" in cluster.chosen.values()
 
     # The disk recovers, and node 1 catches up as a follower.
-    cluster.tick(3.0)
+    cluster.run_for(seconds=3.0)
     ballots = cluster.oracle.ballots_used
-    cluster.release_disk(1)
-    cluster.tick(2.0)
+    cluster.resume_syncs(1)
+    cluster.run_for(seconds=2.0)
     assert cluster.oracle.ballots_used == ballots, "its return causes no election"
     cluster.write(cluster.leaders()[0], b"y")
     assert len(set(cluster.commit_slots().values())) == 1
@@ -236,9 +236,9 @@ def test_a_follower_with_a_stuck_disk_hinders_nobody() -> None:
     """Nodes 1 and 3 are a quorum without node 2."""
     cluster = Cluster()
     cluster.elect(1)
-    cluster.hold_disk(2)
+    cluster.pause_syncs(2)
     cluster.write(1, b"x")
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert cluster.leaders() == [1]
     assert cluster.chosen[2] == b"x"
 
@@ -250,7 +250,7 @@ def test_a_paused_leader_wakes_up_deposed() -> None:
 
     # Another node is elected while the leader is paused.
     cluster.pause(1)
-    cluster.tick_until("a successor", leader_in=[2, 3])
+    cluster.expect_leader(among=[2, 3])
     [successor] = [leader for leader in cluster.leaders() if leader != 1]
     cluster.write(successor, b"new")
 
@@ -261,10 +261,10 @@ def test_a_paused_leader_wakes_up_deposed() -> None:
     slot = cluster.propose(1, b"old")
 
     # The successor has already filled that slot. The proposal is rejected, and node 1 steps down.
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.chosen[slot] != b"old"
     assert cluster.replica(1).role is Role.FOLLOWER
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert len(cluster.leaders()) == 1
     assert b"old" not in cluster.chosen.values()
 
@@ -274,7 +274,7 @@ def test_a_leader_that_steps_down_is_replaced_within_an_election_timeout() -> No
     cluster = Cluster()
     cluster.elect(1)
     cluster.step_down(1)
-    cluster.tick_until("a successor", leader_in=[1, 2, 3], within_s=TIMEOUT_S)
+    cluster.expect_leader(among=[1, 2, 3], within_s=TIMEOUT_S)
 
 
 def test_a_leader_known_to_be_dead_is_replaced_within_an_election_timeout() -> None:
@@ -285,12 +285,12 @@ def test_a_leader_known_to_be_dead_is_replaced_within_an_election_timeout() -> N
     # The followers find that its port refuses connections.
     for node in (2, 3):
         cluster.notice_dead_peer(node, peer=1)
-    cluster.tick_until("a successor", leader_in=[2, 3], within_s=TIMEOUT_S)
+    cluster.expect_leader(among=[2, 3], within_s=TIMEOUT_S)
 
 
 def test_a_lost_pre_vote_is_repeated() -> None:
     cluster = Cluster()
-    cluster.tick(0.04)  # The nodes exchange heartbeats, but none starts a pre-vote yet.
+    cluster.run_for(seconds=0.04)  # The nodes exchange heartbeats, but none starts a pre-vote yet.
 
     # Drop six PreVotes, which is three attempts to two peers each. Deliver everything else.
     lost = 0
@@ -302,20 +302,20 @@ def test_a_lost_pre_vote_is_repeated() -> None:
             if isinstance(packet.message, PreVote):
                 lost += 1
             else:
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
 
     # A later attempt succeeds.
-    cluster.tick_until("a leader", leader_in=[1, 2, 3])
+    cluster.expect_leader(among=[1, 2, 3])
 
 
 @pytest.mark.parametrize("kind", [Prepare, Promise])
 def test_an_election_is_repeated_if_its_prepares_or_promises_are_lost(kind: type[Prepare] | type[Promise]) -> None:
     cluster = Cluster()
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     if kind is Promise:
         cluster.deliver(Prepare)
     cluster.drop(kind)
-    cluster.tick_until("a leader", leader_in=[1, 2, 3])
+    cluster.expect_leader(among=[1, 2, 3])
 
 
 def test_a_failed_candidate_with_a_high_promise_follows_the_leader_again() -> None:
@@ -324,12 +324,12 @@ def test_a_failed_candidate_with_a_high_promise_follows_the_leader_again() -> No
     cluster.elect(1)
 
     # Node 3 promises its own ballot, and its Prepares are lost.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.drop(Prepare)
 
     # Node 3 answers heartbeats with that promise, which deposes node 1. The writes of the next leader reach all nodes.
-    cluster.tick_until("a leader above node 3's ballot", leader_in=[1, 2, 3])
-    cluster.tick(1.0)
+    cluster.expect_leader(among=[1, 2, 3])
+    cluster.run_for(seconds=1.0)
     [leader] = cluster.leaders()
     cluster.write(leader, b"x")
     assert len(set(cluster.commit_slots().values())) == 1
@@ -350,13 +350,13 @@ def test_flexible_quorums_go_on_with_two_and_elect_with_four() -> None:
     cluster.crash(1)
     cluster.start(3)
     cluster.start(4)
-    cluster.tick(3.0)
+    cluster.run_for(seconds=3.0)
     assert cluster.leaders() == [], "three might miss what two have chosen"
 
     # Four nodes elect a leader, which finds the value.
     cluster.start(5)
-    cluster.tick_until("four elect", leader_in=[2, 3, 4, 5], within_s=3.0)
-    cluster.tick(0.5)
+    cluster.expect_leader(among=[2, 3, 4, 5], within_s=3.0)
+    cluster.run_for(seconds=0.5)
     assert cluster.chosen[2] == b"by two"
     assert cluster.commit_slots()[5] >= 2
 
@@ -376,7 +376,7 @@ def test_an_implausibly_high_ballot_is_refused_and_elections_still_work(message:
 
     # Node 2 sends a huge ballot or, in the last case, one that belongs to another node.
     with pytest.raises(Implausible):
-        cluster.hand(Packet(frm=2, to=3, message=message))
+        cluster.deliver_packet(Packet(frm=2, to=3, message=message))
 
     # The receiver is unharmed, and can even lead.
     cluster.elect(3)
@@ -392,10 +392,10 @@ def test_an_accept_for_a_slot_far_ahead_gets_no_vote(slot: int) -> None:
     """
     cluster = Cluster()
     cluster.elect(1)
-    cluster.hand(
+    cluster.deliver_packet(
         Packet(frm=1, to=2, message=Accept(ballot=cluster.replica(1).ballot, slot=slot, value=b"x", commit_slot=1))
     )
-    cluster.settle()
+    cluster.deliver_all()
 
     # The receiver becomes the leader, and finds no far vote. Only slots 1 and 2 are used, by the two opening no-ops.
     cluster.elect(2)

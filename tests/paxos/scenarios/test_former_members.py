@@ -10,7 +10,7 @@ second leader's ballot, and `settle_within_each_group` keeps nodes 2 and 3 apart
 A heartbeat is `connected` if its sender reaches a quorum. Its `round` is a serial number, and is arbitrary here.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass. `chosen`
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass. `chosen`
 holds what a quorum has voted for, and `commit_slots` how far each node knows that.
 """
 
@@ -46,13 +46,13 @@ def cluster_after_unnoticed_change(members: tuple[int, ...] = (1, 4, 5), lease: 
         packet = cluster.wire.pop(0)
         if packet.to in FORMER and isinstance(packet.message, Accept):
             packet = Packet(frm=1, to=packet.to, message=replace(packet.message, commit_slot=0))
-        cluster.hand(packet)
+        cluster.deliver_packet(packet)
 
     # Then they lose their links to the leader.
     cluster.wire = [packet for packet in cluster.wire if packet.to not in FORMER]
     for node in FORMER:
         cluster.cut(1, node)
-    cluster.settle()
+    cluster.deliver_all()
     return cluster
 
 
@@ -73,7 +73,7 @@ def settle_within_each_group(cluster: Cluster) -> None:
         packet = cluster.wire.pop(0)
         is_lost = packet.frm in FORMER and isinstance(packet.message, Accept)
         if (packet.frm in FORMER) == (packet.to in FORMER) and not is_lost:
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
 
 
 def test_the_current_leader_is_not_deposed_by_a_leader_of_former_members() -> None:
@@ -91,7 +91,7 @@ def test_the_current_leader_is_not_deposed_by_a_leader_of_former_members() -> No
     assert cluster.leaders() == [1, 2]
 
     # Node 2 learns of the change, and all nodes follow node 1, whose ballot has not changed.
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
     assert cluster.leaders() == [1]
     assert cluster.replica(1).ballot == ballot
     assert {cluster.replica(node).leader for node in cluster.nodes} == {1}
@@ -105,7 +105,7 @@ def test_promises_of_removed_nodes_do_not_depose_the_leader() -> None:
 
     # They report that promise to node 1, which ignores it, because they no longer vote.
     cluster.heal()
-    cluster.tick(TIMEOUT_S)
+    cluster.run_for(seconds=TIMEOUT_S)
     cluster.write(1, b"x")
     assert cluster.leaders() == [1]
     assert cluster.replica(1).ballot == ballot
@@ -114,8 +114,8 @@ def test_promises_of_removed_nodes_do_not_depose_the_leader() -> None:
     assert cluster.replica(3).promised > ballot
     assert cluster.replica(3).leader == 1
     token = cluster.read(3)
-    cluster.tick(0.1)
-    assert cluster.reads_done[token] == "ready"
+    cluster.run_for(seconds=0.1)
+    assert cluster.read_results[token] == "ready"
     assert len(set(cluster.commit_slots().values())) == 1
 
 
@@ -139,21 +139,21 @@ def test_a_member_that_has_followed_the_leader_of_former_members_comes_back(comm
     cluster.isolate(5)
     rival_ballot = elect_node_2_by_former_members(cluster)
     heartbeat = Heartbeat(ballot=rival_ballot, commit_slot=commit_slot, round=7, connected=True)
-    cluster.hand(Packet(frm=2, to=5, message=heartbeat))
+    cluster.deliver_packet(Packet(frm=2, to=5, message=heartbeat))
     assert cluster.replica(5).leader == 2
 
     # The former members die. Node 5 returns to node 1, although that has the lower ballot.
     cluster.crash(2)
     cluster.crash(3)
     cluster.heal()
-    cluster.tick(2 * TIMEOUT_S if commit_slot == 5 else 0.1)
+    cluster.run_for(seconds=2 * TIMEOUT_S if commit_slot == 5 else 0.1)
     assert cluster.replica(5).leader == 1
 
     # It learns new values from node 1 again.
     slot = cluster.propose(1, b"x")
-    cluster.settle()
+    cluster.deliver_all()
     cluster.run_timers()
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
     assert cluster.commit_slots()[5] == slot
 
 
@@ -173,14 +173,14 @@ def test_former_members_confirm_no_read_of_slots_that_others_decide() -> None:
     # Node 4 sends node 3 the chosen values up to slot 6. An answer to the read would now miss "x".
     votes = cluster.replica(4).log.chosen_from(from_slot=2, to_slot=6, bytes_max=1 << 20)
     assert votes is not None
-    cluster.hand(Packet(frm=4, to=3, message=Learn(commit_slot=6, compacted_slot=0, votes=votes)))
+    cluster.deliver_packet(Packet(frm=4, to=3, message=Learn(commit_slot=6, compacted_slot=0, votes=votes)))
     assert cluster.commit_slots()[1] > cluster.commit_slots()[3] == 6
-    assert token not in cluster.reads_done
+    assert token not in cluster.read_results
 
     # The read ends once the network heals.
     cluster.heal()
-    cluster.tick(2 * TIMEOUT_S)
-    assert token in cluster.reads_done
+    cluster.run_for(seconds=2 * TIMEOUT_S)
+    assert token in cluster.read_results
 
 
 def test_a_follower_honors_the_lease_of_each_of_two_leaders() -> None:
@@ -191,26 +191,28 @@ def test_a_follower_honors_the_lease_of_each_of_two_leaders() -> None:
     # Node 1 leads the new members, and node 2 the former ones. Node 4 acknowledges a heartbeat of node 2.
     cluster = cluster_after_unnoticed_change(members=(1, 2, 4), lease=LEASE)
     rival_ballot = elect_node_2_by_former_members(cluster)
-    cluster.hand(Packet(frm=2, to=4, message=Heartbeat(ballot=rival_ballot, commit_slot=1, round=7, connected=True)))
+    cluster.deliver_packet(
+        Packet(frm=2, to=4, message=Heartbeat(ballot=rival_ballot, commit_slot=1, round=7, connected=True))
+    )
 
     # Half a lease later, node 4 acknowledges node 1, which renews that node's lease.
     cluster.now += LEASE.length_s / 2
     cluster.run_timers()
     cluster.deliver(Heartbeat, frm=1, to=4)
     cluster.deliver(HeartbeatAck, frm=4, to=1)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # The lease of node 2 runs out. That of node 1 still lasts, so node 4 does not answer a Prepare of node 2.
     cluster.now += LEASE.length_s / 2 + 0.01
     assert cluster.has_lease(1)
     prepare = Packet(frm=2, to=4, message=Prepare(ballot=rival_ballot, from_slot=6))
-    cluster.hand(prepare)
+    cluster.deliver_packet(prepare)
     assert cluster.on_wire(Promise) == []
 
     # It answers once the lease of node 1 has ended too.
     cluster.now += LEASE.length_s / 2
     assert not cluster.has_lease(1)
-    cluster.hand(prepare)
+    cluster.deliver_packet(prepare)
     assert len(cluster.on_wire(Promise, to=2)) == 1
 
 
@@ -220,6 +222,8 @@ def test_a_timeout_now_from_a_leader_of_former_members_is_ignored() -> None:
     rival_ballot = elect_node_2_by_former_members(cluster)
 
     # Node 2 tells node 4 to campaign at once, but node 4 keeps following node 1.
-    cluster.hand(Packet(frm=2, to=4, message=TimeoutNow(ballot=rival_ballot, round=7, commit_slot=1, successor=4)))
+    cluster.deliver_packet(
+        Packet(frm=2, to=4, message=TimeoutNow(ballot=rival_ballot, round=7, commit_slot=1, successor=4))
+    )
     assert cluster.replica(4).role is Role.FOLLOWER
     assert cluster.replica(4).leader == 1

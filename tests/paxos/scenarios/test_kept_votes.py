@@ -34,7 +34,7 @@ def disturb(cluster, random):
         for _ in range(random.randrange(4)):
             if cluster.replica(leader).can_propose():
                 cluster.propose(leader, random.randbytes(8))
-    cluster.tick(random.choice((0.1, 2)) * TIMEOUT_S)
+    cluster.run_for(seconds=random.choice((0.1, 2)) * TIMEOUT_S)
 
 
 def test_a_start_from_a_checkpoint_never_takes_a_losing_vote_for_chosen():

@@ -6,9 +6,9 @@ acceptor that does not have the value answers ValueNeeded.
 In `propose_large_value_and_crash`, leader 1 and `voters` vote for LARGE, and node 1 dies.
 `settle_and_list_large_values` delivers all messages, and returns each large value that they have carried.
 
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
-all messages, and `tick` also lets seconds pass. `campaign` stops when the Prepares are sent. `take` holds messages
-back until `put`. `tick_until` fails unless one of the given nodes leads in time.
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
+all messages, and `run_for` also lets seconds pass. `start_phase1` stops when the Prepares are sent. `intercept` holds messages
+back until `inject`. `expect_leader` fails unless one of the given nodes leads in time.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def settle_and_list_large_values(cluster: Cluster) -> list[bytes]:
             values.append(message.value)
         if isinstance(message, Promise):
             values += [vote.value for _, vote in message.votes if len(vote.value) >= NAMED_BYTES_MIN]
-        cluster.hand(packet)
+        cluster.deliver_packet(packet)
     return values
 
 
@@ -48,7 +48,7 @@ def propose_large_value_and_crash(cluster: Cluster, voters: Iterable[int]) -> in
     slot = cluster.propose(1, LARGE)
     for node in voters:
         cluster.deliver(Accept, to=node)
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.crash(1)
     return slot
 
@@ -61,7 +61,7 @@ def test_a_candidate_recovers_its_own_large_value_without_receiving_it() -> None
     slot = propose_large_value_and_crash(cluster, voters=[2])
 
     # The Prepares of node 2 to both peers list that vote by its slot and ballot.
-    cluster.campaign(2)
+    cluster.start_phase1(2)
     own_vote = (slot, cluster.nodes[2].journal.votes[slot].ballot)
     held = [packet.message.held for packet in cluster.on_wire(Prepare)]
     assert held == [(own_vote,), (own_vote,)]
@@ -79,7 +79,7 @@ def test_a_value_that_both_survivors_hold_does_not_travel_at_all() -> None:
     slot = propose_large_value_and_crash(cluster, voters=[2, 3])
 
     # Node 3 recovers the slot, and no message carries the value.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     assert settle_and_list_large_values(cluster) == []
     assert cluster.leaders() == [3]
     assert cluster.chosen[slot] == LARGE
@@ -92,7 +92,7 @@ def test_a_promise_carries_a_large_value_that_the_candidate_lacks() -> None:
     slot = propose_large_value_and_crash(cluster, voters=[2])
 
     # Node 3 gets the value in the Promise of node 2, and does not send it back.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     assert settle_and_list_large_values(cluster) == [LARGE]
     assert cluster.chosen[slot] == LARGE
 
@@ -106,7 +106,7 @@ def test_a_promise_reports_a_large_vote_of_a_higher_ballot_than_the_candidate_ho
     cluster.propose(1, b"a")
     slot = cluster.propose(1, LARGE)
     cluster.deliver(Accept, to=2)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # Nodes 3, 4 and 5 choose OTHER in the same slot. Only their leader learns that.
     cluster.crash(1)
@@ -121,8 +121,8 @@ def test_a_promise_reports_a_large_vote_of_a_higher_ballot_than_the_candidate_ho
     # That leader dies. Node 2 campaigns, and lists its vote for LARGE. The Promises still carry OTHER, which it adopts.
     cluster.crash(3)
     cluster.heal()
-    cluster.wire.clear()
-    cluster.campaign(2)
+    cluster.drop_all()
+    cluster.start_phase1(2)
     assert OTHER in settle_and_list_large_values(cluster)
     assert cluster.leaders() == [2]
     assert cluster.nodes[2].journal.votes[slot].value == OTHER
@@ -149,7 +149,7 @@ def test_a_large_value_is_chosen_despite_a_lost_message(lost: type) -> None:
             if isinstance(packet.message, lost) and not dropped:
                 dropped += 1
             else:
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
     assert dropped == 1
     assert cluster.chosen[slot] == LARGE
     assert cluster.replica(1).role is Role.LEADER
@@ -161,8 +161,8 @@ def deliver_slowly(cluster: Cluster, parts: list[Packet], pause_s: float) -> Non
         for _ in range(round(pause_s / 0.01)):
             cluster.now += 0.01
             cluster.run_timers()
-            cluster.settle()
-        cluster.hand(part)
+            cluster.deliver_all()
+        cluster.deliver_packet(part)
 
 
 def test_a_slow_phase_1_is_not_interrupted_while_parts_of_promises_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -175,20 +175,20 @@ def test_a_slow_phase_1_is_not_interrupted_while_parts_of_promises_arrive(monkey
         cluster.propose(1, LARGE)
     for node in (3, 4):
         cluster.deliver(Accept, to=node)
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.crash(1)
     cluster.crash(5)
 
     # Node 2 campaigns, and needs both Promises, of three parts each.
-    cluster.campaign(2)
+    cluster.start_phase1(2)
     cluster.deliver(Prepare)
     ballots = cluster.oracle.ballots_used
-    parts = cluster.take(Promise, to=2, frm=3) + cluster.take(Promise, to=2, frm=4)
+    parts = cluster.intercept(Promise, to=2, frm=3) + cluster.intercept(Promise, to=2, frm=4)
     assert len(parts) == 6
 
     # Each part arrives within an election timeout of the last, but all six take four. Nobody starts another ballot.
     deliver_slowly(cluster, parts, pause_s=0.7 * TIMEOUT_S)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [2]
     assert cluster.oracle.ballots_used == ballots
 
@@ -198,28 +198,28 @@ def test_a_value_that_arrives_in_pieces_keeps_phase_1_alive() -> None:
 
     # Node 2 campaigns. The Promise of node 3 carries a large value, and is delayed.
     propose_large_value_and_crash(cluster, voters=[3])
-    cluster.campaign(2)
+    cluster.start_phase1(2)
     cluster.deliver(Prepare)
-    promise = cluster.take(Promise, to=2, frm=3)
+    promise = cluster.intercept(Promise, to=2, frm=3)
 
     # For three seconds, the transport reports that bytes from node 3 are arriving. The candidate waits.
     for _ in range(300):
         cluster.now += 0.01
         cluster.run_timers()
         cluster.replica(2).on_arriving(3, cluster.now)
-        cluster.settle()
+        cluster.deliver_all()
     assert cluster.replica(2).role is Role.CANDIDATE
 
     # The bytes stop, and it gives up.
     for _ in range(round(1.5 * TIMEOUT_S / 0.01)):
         cluster.now += 0.01
         cluster.run_timers()
-        cluster.wire.clear()
+        cluster.drop_all()
     assert cluster.replica(2).role is Role.FOLLOWER
 
     # The Promise arrives too late.
-    cluster.put(promise)
-    cluster.settle()
+    cluster.inject(promise)
+    cluster.deliver_all()
     assert cluster.leaders() == [], "a promise of a ballot that was given up counts for nothing"
 
 
@@ -229,12 +229,12 @@ def test_a_candidate_that_died_is_not_waited_for() -> None:
     propose_large_value_and_crash(cluster, voters=[3])
 
     # Node 3 promises node 2, and waits for it to finish phase 1. The Promise is lost.
-    cluster.campaign(2)
+    cluster.start_phase1(2)
     cluster.deliver(Prepare)
     cluster.drop(Promise, to=2, frm=3)
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
 
     # Node 2 dies instead. Node 1 returns, and the two live nodes elect a leader.
     cluster.crash(2)
     cluster.restart(1)
-    cluster.tick_until("a successor", leader_in=[1, 3])
+    cluster.expect_leader(among=[1, 3])

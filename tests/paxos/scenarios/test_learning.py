@@ -4,8 +4,8 @@ A lagging node requests chosen values with a CatchUp, and gets them in a Learn. 
 repeated after 0.2 s.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass. `take`
-holds messages back until `put`. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass. `intercept`
+holds messages back until `inject`. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
 that.
 """
 
@@ -26,7 +26,7 @@ def leave_node_2_with_a_losing_vote(cluster: Cluster) -> int:
     cluster.elect(1)
     slot = cluster.propose(1, b"stale")
     cluster.deliver(Accept, to=2)
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.crash(1)
     cluster.isolate(2)
     cluster.elect(3)
@@ -43,7 +43,7 @@ def test_a_commit_notice_does_not_commit_a_stale_vote() -> None:
 
     # Node 2 hears that the slot is chosen. It fetches the chosen no-op instead of applying its own vote.
     cluster.heal()
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == NOOP
     assert cluster.commit_slots()[2] == cluster.commit_slots()[3]
     assert cluster.nodes[2].journal.votes[slot].value == NOOP
@@ -64,11 +64,11 @@ def test_a_node_with_a_stale_vote_commits_only_after_it_has_fetched_the_value() 
         while cluster.wire:
             packet = cluster.wire.pop(0)
             if not isinstance(packet.message, CatchUp):
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
     assert cluster.commit_slots()[2] == slot - 1
 
     # Once a request gets through, it catches up.
-    cluster.tick(0.3)
+    cluster.run_for(seconds=0.3)
     assert cluster.commit_slots()[2] == cluster.commit_slots()[3] >= slot
 
 
@@ -82,7 +82,7 @@ def test_a_laggard_catches_up_from_memory() -> None:
 
     # It returns, and fetches them.
     cluster.heal()
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert cluster.commit_slots() == {1: 31, 2: 31, 3: 31}
 
 
@@ -100,7 +100,7 @@ def test_a_laggard_catches_up_from_the_journal_in_pieces(monkeypatch: pytest.Mon
 
     # It returns, and gets all of them from disk. With the leader's no-op, that makes 31 slots.
     cluster.heal()
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert cluster.commit_slots() == {1: 31, 2: 31, 3: 31}
 
 
@@ -115,8 +115,8 @@ def test_a_laggard_catches_up_from_a_follower_when_there_is_no_leader() -> None:
     # The leader dies, and only the link between nodes 2 and 3 works. Two of five nodes can elect nobody, but node 3
     # still fetches both slots from node 2.
     cluster.crash(1)
-    cluster.keep_links((2, 3))
-    cluster.tick(1.0)
+    cluster.cut_all_links_except((2, 3))
+    cluster.run_for(seconds=1.0)
     assert cluster.leaders() == []
     assert cluster.commit_slots()[3] == 3
 
@@ -140,7 +140,7 @@ def test_a_catch_up_is_repeated_if_its_answer_is_lost() -> None:
             if isinstance(packet.message, Learn) and lost < 2:
                 lost += 1
             else:
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
     assert lost == 2
     assert cluster.commit_slots()[3] == 2
 
@@ -153,27 +153,27 @@ def test_late_accepts_change_no_slot_that_is_known_to_be_chosen(monkeypatch: pyt
 
     # An Accept to node 5 is delayed, all other messages are lost, and the leader dies.
     slot = cluster.propose(1, b"late")
-    late = cluster.take(Accept, to=5)
-    cluster.wire.clear()
+    late = cluster.intercept(Accept, to=5)
+    cluster.drop_all()
     cluster.crash(1)
 
     # Node 3 gets a no-op chosen in that slot. Node 5 learns it from node 4, and never promises the new ballot.
-    cluster.keep_links((2, 3), (2, 4), (3, 4), (4, 5))
+    cluster.cut_all_links_except((2, 3), (2, 4), (3, 4), (4, 5))
     cluster.elect(3)
     cluster.write(3, *(f"v{n}".encode() for n in range(8)))
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert cluster.commit_slots()[5] == cluster.commit_slots()[3]
     assert cluster.replica(5).promised < cluster.replica(3).ballot
 
     # The old Accept arrives after the slot has left the memory of node 5. The no-op stays on its disk.
-    cluster.put(late)
+    cluster.inject(late)
     cluster.deliver(Accept, to=5)
     assert cluster.nodes[5].journal.votes[slot].value == NOOP
 
     # Node 1 catches up from node 5 alone. `Cluster` fails the test if it applies a value that was not chosen.
     cluster.start(1)
-    cluster.keep_links((1, 5))
-    cluster.tick(0.5)
+    cluster.cut_all_links_except((1, 5))
+    cluster.run_for(seconds=0.5)
     assert cluster.commit_slots()[1] == cluster.commit_slots()[5]
 
 
@@ -186,8 +186,8 @@ def test_writes_go_on_after_electing_a_node_that_forgot_that_a_slot_is_chosen() 
     slot = cluster.propose(2, b"x")
     cluster.deliver(Accept)
     cluster.deliver(Accepted)
-    cluster.settle()
-    cluster.tick(0.1)
+    cluster.deliver_all()
+    cluster.run_for(seconds=0.1)
 
     # Node 1 restarts, and forgets that the slot is chosen.
     cluster.restart(1)
@@ -200,8 +200,8 @@ def test_writes_go_on_after_electing_a_node_that_forgot_that_a_slot_is_chosen() 
     # Node 3 then takes the place of node 2 in the quorum, and writes go on.
     cluster.crash(2)
     cluster.start(3)
-    cluster.tick(0.5)
-    cluster.tick_until("nodes 1 and 3 go on", leader_in=[1, 3])
+    cluster.run_for(seconds=0.5)
+    cluster.expect_leader(among=[1, 3])
     cluster.write(cluster.leaders()[0], b"y")
     assert list(cluster.chosen.values())[-1] == b"y"
 
@@ -218,7 +218,7 @@ def test_a_full_window_waits_and_lost_accepts_are_repeated() -> None:
     assert not cluster.replica(1).can_propose()
 
     # The leader repeats them, which frees the window.
-    cluster.tick(0.3)
+    cluster.run_for(seconds=0.3)
     assert (cluster.chosen[2], cluster.chosen[3]) == (b"a", b"b")
     assert cluster.replica(1).can_propose()
 
@@ -231,7 +231,7 @@ def test_lost_votes_are_asked_for_again() -> None:
     cluster.drop(Accepted)
 
     # The leader repeats its Accept, and the followers answer again.
-    cluster.tick(0.3)
+    cluster.run_for(seconds=0.3)
     assert cluster.commit_slots() == {1: slot, 2: slot, 3: slot}
 
 
@@ -242,10 +242,10 @@ def test_accepts_out_of_order_are_chosen_in_order() -> None:
         cluster.propose(1, value)
 
     # The followers get the Accepts for slots 4, 3 and 2, in that order. Each value still keeps its slot.
-    accepts = cluster.take(Accept)
-    cluster.put(accepts[::-1])
-    cluster.settle()
-    cluster.tick(0.1)
+    accepts = cluster.intercept(Accept)
+    cluster.inject(accepts[::-1])
+    cluster.deliver_all()
+    cluster.run_for(seconds=0.1)
     assert [cluster.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", b"c"]
     assert set(cluster.commit_slots().values()) == {4}
 
@@ -266,12 +266,12 @@ def test_a_peer_that_lost_unsynced_slots_does_not_hold_up_a_laggard() -> None:
     cluster.heal()
     cluster.cut_one_way(frm=1, to=3)
     cluster.cut_one_way(frm=3, to=2)
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
 
     # Node 2 restarts with a lower commit slot. All nodes still catch up.
     reported_slot = cluster.commit_slots()[2]
     cluster.restart(2)
     assert cluster.commit_slots()[2] < reported_slot
     cluster.heal()
-    cluster.tick(0.6)
+    cluster.run_for(seconds=0.6)
     assert len(set(cluster.commit_slots().values())) == 1

@@ -9,9 +9,9 @@ node 1, and waits until its hold has ended. `rates` gives the speed of each node
 `campaign_without_pre_vote` makes a node a candidate at once, and leaves only its Prepares on the wire. `drift_max` is
 the fraction by which a clock may run fast or slow.
 
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
-all messages, and `tick` also lets seconds pass. `take` holds messages back until `put`. `run_timers` skips the nodes in
-`late`. `tick_until` fails unless one of the given nodes leads in time.
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
+all messages, and `run_for` also lets seconds pass. `intercept` holds messages back until `inject`. `run_timers` skips the nodes in
+`late`. `expect_leader` fails unless one of the given nodes leads in time.
 """
 
 from __future__ import annotations
@@ -44,12 +44,12 @@ def cluster_with_lease_at_node_1(lease: LeaseTerms = LEASE, **more: object) -> C
 def cut_from_leader_for_one_lease(cluster: Cluster, node: int) -> None:
     """Cut the link between `node` and the leader, and wait until `node` is free to promise again."""
     cluster.cut(1, node)
-    cluster.tick(LEASE.length_s + 0.02)
+    cluster.run_for(seconds=LEASE.length_s + 0.02)
 
 
 def campaign_without_pre_vote(cluster: Cluster, node: int) -> None:
     """Make `node` a candidate at once. Only its Prepares are on the wire afterwards."""
-    cluster.wire.clear()
+    cluster.drop_all()
     now, replica, out = cluster.local_s(node), cluster.replica(node), Effects()
     assert not replica._hold.is_on(now), f"node {node} is still bound by a lease"
     replica._become_candidate(now, out)
@@ -58,12 +58,12 @@ def campaign_without_pre_vote(cluster: Cluster, node: int) -> None:
 
 def test_a_lease_lasts_as_long_as_heartbeats_come_back_and_no_longer() -> None:
     cluster = cluster_with_lease_at_node_1()
-    cluster.tick(5.0)
+    cluster.run_for(seconds=5.0)
     assert cluster.has_lease(1)
 
     # Without acknowledgements, the lease runs out.
     cluster.isolate(1)
-    cluster.tick(LEASE.length_s + 0.01)
+    cluster.run_for(seconds=LEASE.length_s + 0.01)
     assert not cluster.has_lease(1)
 
 
@@ -75,18 +75,18 @@ def test_a_lease_counts_from_when_its_round_was_sent_however_late_the_answer() -
     cluster.now += 0.06
     cluster.run_timers(late={2, 3})
     cluster.deliver(Heartbeat, frm=1)
-    acks = cluster.take(HeartbeatAck, to=1)
-    cluster.wire.clear()
+    acks = cluster.intercept(HeartbeatAck, to=1)
+    cluster.drop_all()
 
     # The first arrives just before a lease has passed since the heartbeat.
     cluster.now += LEASE.length_s - 0.01
     late, later = acks
-    cluster.hand(late)
+    cluster.deliver_packet(late)
     assert cluster.has_lease(1), "0.01 s of the lease are left"
 
     # The second arrives just after that, and extends nothing.
     cluster.now += 0.02
-    cluster.hand(later)
+    cluster.deliver_packet(later)
     assert not cluster.has_lease(1)
 
 
@@ -105,7 +105,7 @@ def test_a_follower_promises_no_other_candidate_until_the_leader_lease_ends() ->
 
     # After the lease, the same Prepare elects node 3.
     cluster.now += LEASE.length_s + 0.01
-    cluster.put(same_prepare)
+    cluster.inject(same_prepare)
     cluster.deliver(Prepare, to=2)
     cluster.deliver(Promise, to=3)
     assert cluster.replica(3).role is Role.LEADER
@@ -119,21 +119,21 @@ def test_a_repeated_prepare_is_answered_again_but_waits_for_the_lease_after_a_re
     cluster.now += LEASE.length_s + 0.01
     campaign_without_pre_vote(cluster, node=3)
     cluster.duplicate(Prepare, to=2)
-    first, second = cluster.take(Prepare, to=2)
-    cluster.hand(first)
-    assert len(cluster.take(Promise, to=3)) == 1
-    cluster.hand(second)
-    assert len(cluster.take(Promise, to=3)) == 1
+    first, second = cluster.intercept(Prepare, to=2)
+    cluster.deliver_packet(first)
+    assert len(cluster.intercept(Promise, to=3)) == 1
+    cluster.deliver_packet(second)
+    assert len(cluster.intercept(Promise, to=3)) == 1
 
     # After a restart, it cannot know whether it has granted a lease, so it stays silent.
     cluster.restart(2)
-    cluster.hand(second)
+    cluster.deliver_packet(second)
     assert cluster.on_wire(Promise) == []
 
     # One lease later, it answers again.
     cluster.now += LEASE.length_s + 0.01
-    cluster.hand(second)
-    assert len(cluster.take(Promise, to=3)) == 1
+    cluster.deliver_packet(second)
+    assert len(cluster.intercept(Promise, to=3)) == 1
 
 
 def test_a_promise_from_a_state_transfer_does_not_end_a_lease_hold(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -150,20 +150,20 @@ def test_a_promise_from_a_state_transfer_does_not_end_a_lease_hold(monkeypatch: 
     # Node 2 loses the leader and campaigns. The lease now rests on node 3 alone.
     cluster.heal()
     cluster.cut(1, 2)
-    cluster.tick(LEASE.length_s + 0.02)
+    cluster.run_for(seconds=LEASE.length_s + 0.02)
     campaign_without_pre_vote(cluster, node=2)
-    late = cluster.take(Prepare, to=3)
+    late = cluster.intercept(Prepare, to=3)
 
     # Node 3 installs a snapshot of node 2, which carries the new ballot as its promise.
-    cluster.behind[3] = 2  # Node 3 asks node 2 for a snapshot.
-    cluster.take_over(node=3, peer=2)
+    cluster.needs_snapshot_from[3] = 2  # Node 3 asks node 2 for a snapshot.
+    cluster.install_snapshot(node=3, peer=2)
 
     # The Prepare for that ballot arrives, and looks like a repetition of one that node 3 has already promised. Node 3
     # still does not answer, so node 2 is not elected.
     cluster.isolate(1)
-    cluster.wire.clear()
-    cluster.put(late)
-    cluster.settle()
+    cluster.drop_all()
+    cluster.inject(late)
+    cluster.deliver_all()
     assert cluster.has_lease(1)
     assert cluster.leaders() == [1]
 
@@ -186,7 +186,7 @@ def test_a_restarted_node_promises_nothing_for_the_length_of_a_lease() -> None:
 
     # One lease later, it answers.
     cluster.now += LEASE.length_s + 0.01
-    cluster.put(same_prepare)
+    cluster.inject(same_prepare)
     cluster.deliver(Prepare, to=2)
     assert len(cluster.on_wire(Promise, to=3)) == 1
 
@@ -201,14 +201,14 @@ def test_followers_neither_consent_nor_campaign_during_the_leader_lease() -> Non
         cluster.notice_dead_peer(node, peer=1)
 
     # During the lease, they do not campaign, and do not answer a PreVote.
-    cluster.tick(LEASE.length_s - 0.1)
+    cluster.run_for(seconds=LEASE.length_s - 0.1)
     assert cluster.leaders() == [1]
     assert cluster.replica(2).role is cluster.replica(3).role is Role.FOLLOWER
-    cluster.hand(Packet(frm=3, to=2, message=PreVote(attempt=1)))
+    cluster.deliver_packet(Packet(frm=3, to=2, message=PreVote(attempt=1)))
     assert cluster.on_wire(PreVoteReply) == []
 
     # They elect a leader as soon as the lease is over.
-    cluster.tick_until("a successor", within_s=0.3, leader_in=[2, 3])
+    cluster.expect_leader(within_s=0.3, among=[2, 3])
 
 
 def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grants() -> None:
@@ -229,12 +229,14 @@ def test_a_node_that_acknowledges_a_heartbeat_does_not_campaign_on_earlier_grant
         for packet in list(cluster.wire):
             if packet.to in (2, 3) and isinstance(packet.message, Heartbeat | HeartbeatAck | PreVote):
                 cluster.wire.remove(packet)
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
 
     # A heartbeat of the old leader reaches node 3 just before that grant, which would otherwise make it a candidate.
-    cluster.hand(Packet(frm=1, to=3, message=Heartbeat(ballot=ballot, commit_slot=0, round=99, connected=False)))
+    cluster.deliver_packet(
+        Packet(frm=1, to=3, message=Heartbeat(ballot=ballot, commit_slot=0, round=99, connected=False))
+    )
     for grant in grants:
-        cluster.hand(grant)
+        cluster.deliver_packet(grant)
     assert cluster.replica(3).role is Role.FOLLOWER
 
 
@@ -251,9 +253,9 @@ def test_the_lease_ends_with_the_leadership(how: str) -> None:
         cluster.deliver(Prepare, to=1)
     else:
         cluster.isolate(1)
-        cluster.tick_until("another leader", leader_in=[2, 3])
+        cluster.expect_leader(among=[2, 3])
         cluster.heal()
-        cluster.tick(0.2)
+        cluster.run_for(seconds=0.2)
     assert not cluster.has_lease(1)
 
 
@@ -294,7 +296,7 @@ def test_no_lease_before_the_new_leader_has_finished_what_it_recovered() -> None
     assert not cluster.has_lease(2)
 
     # The lease begins when that slot is chosen again.
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.has_lease(2)
 
 
@@ -306,12 +308,12 @@ def test_flexible_quorums_lose_a_lease_when_too_few_acknowledge(phase2: int) -> 
     for node in cluster.nodes:
         if node > phase2:
             cluster.cut(1, node)
-    cluster.tick(LEASE.length_s)
+    cluster.run_for(seconds=LEASE.length_s)
     assert cluster.has_lease(1), f"{phase2} of 5 nodes, counting the leader, are enough"
 
     # One more cut ends the lease.
     cluster.cut(1, 2)
-    cluster.tick(LEASE.length_s + 0.01)
+    cluster.run_for(seconds=LEASE.length_s + 0.01)
     assert not cluster.has_lease(1)
 
 
@@ -326,7 +328,7 @@ def test_a_lease_is_safe_at_the_largest_allowed_clock_drift(rates: dict[int, flo
         cluster.notice_dead_peer(node, peer=1)
 
     # `Cluster` fails the test if one of them leads while node 1 has its lease.
-    cluster.tick_until("another leader", leader_in=[2, 3])
+    cluster.expect_leader(among=[2, 3])
 
 
 def test_the_lease_check_catches_clocks_that_drift_more_than_allowed() -> None:
@@ -338,7 +340,7 @@ def test_the_lease_check_catches_clocks_that_drift_more_than_allowed() -> None:
     for node in (2, 3):
         cluster.notice_dead_peer(node, peer=1)
     with pytest.raises(AssertionError, match="leads while node 1 has a lease"):
-        cluster.tick_until("another leader", leader_in=[2, 3])
+        cluster.expect_leader(among=[2, 3])
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -348,7 +350,7 @@ def test_a_lease_does_not_delay_the_replacement_of_a_dead_leader(seed: int) -> N
     cluster = cluster_with_lease_at_node_1(LeaseTerms(timing.election_timeout_s, drift_max=0.01), seed=seed)
     cluster.crash(1)
     within_s = timing.election_timeout_s + timing.election_jitter_s + timing.heartbeat_s
-    cluster.tick_until("a successor within the usual time", within_s=within_s, leader_in=[2, 3])
+    cluster.expect_leader(within_s=within_s, among=[2, 3])
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -382,7 +384,7 @@ def test_no_node_leads_during_the_lease_of_another_under_random_faults(seed: int
                     cluster.notice_dead_peer(other, peer=node)
             case _:
                 cluster.heal()
-        cluster.tick(rng.uniform(0.0, 0.5))
+        cluster.run_for(seconds=rng.uniform(0.0, 0.5))
         steps_with_lease += any(cluster.has_lease(one) for one in cluster.nodes)
 
     # The run proves something only if there often was a lease.

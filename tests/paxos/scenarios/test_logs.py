@@ -6,8 +6,8 @@ It sets `log_conflict` instead, and stops taking part. A Learn carries chosen va
 with a CatchUp. A journal records that a slot is chosen only with a later vote.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `chosen` holds what a quorum has voted for, and `commit_slots` how far each
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `chosen` holds what a quorum has voted for, and `commit_slots` how far each
 node knows that.
 """
 
@@ -58,7 +58,7 @@ def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
     assert "slot 2" in (cluster.replica(3).log_conflict or "")
 
     # From then on, node 3 follows nobody, sends nothing, and fails reads. With node 2 down, node 1 has no quorum.
-    cluster.tick(4 * TIMEOUT_S)
+    cluster.run_for(seconds=4 * TIMEOUT_S)
     assert cluster.leaders() == []
     assert cluster.replica(3).leader is None
     cluster.now += TIMEOUT_S
@@ -66,11 +66,11 @@ def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
     assert cluster.on_wire(frm=1) != [], "a healthy node sends heartbeats even without a leader"
     assert cluster.on_wire(frm=3) == []
     token = cluster.read(3)
-    assert cluster.reads_done[token] == "failed"
+    assert cluster.read_results[token] == "failed"
 
     # The other two go on without it.
     cluster.start(2)
-    cluster.tick_until("they go on without it", leader_in=[1, 2])
+    cluster.expect_leader(among=[1, 2])
     cluster.write(cluster.leaders()[0], b"more")
     assert b"more" in cluster.chosen.values()
 
@@ -88,7 +88,7 @@ def test_a_learn_message_from_a_conflicting_log_is_refused() -> None:
     for node in (1, 2):
         before = cluster.commit_slots()[node]
         with pytest.raises(Implausible, match="do not share a log"):
-            cluster.hand(Packet(frm=3, to=node, message=conflicting))
+            cluster.deliver_packet(Packet(frm=3, to=node, message=conflicting))
         assert cluster.commit_slots()[node] == before
     assert cluster.leaders() == [1]
 
@@ -107,8 +107,8 @@ def test_a_leader_gets_past_slots_that_its_only_follower_knows_to_be_chosen() ->
 
     # Node 1 dies. Node 2 is elected, and proposes both values again.
     cluster.crash(1)
-    cluster.wire.clear()
-    cluster.campaign(2)
+    cluster.drop_all()
+    cluster.start_phase1(2)
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
     assert cluster.replica(2).role is Role.LEADER
@@ -122,7 +122,7 @@ def test_a_leader_gets_past_slots_that_its_only_follower_knows_to_be_chosen() ->
     cluster.deliver(Accept, to=1)
     cluster.deliver(Accepted, to=2)
     assert cluster.commit_slots()[2] == chosen_slot + 1
-    cluster.tick(TIMEOUT_S)
+    cluster.run_for(seconds=TIMEOUT_S)
     assert cluster.leaders() == [2]
     assert cluster.commit_slots()[1] == cluster.commit_slots()[2] > chosen_slot
 
@@ -137,7 +137,7 @@ def test_a_conflict_is_detected_for_a_chosen_value_that_is_only_on_disk() -> Non
 
     # A higher ballot proposes another value there. Node 3 reads its journal, and reports a conflict instead of voting.
     ballot = Ballot(round=9, node=2)
-    cluster.hand(Packet(frm=2, to=3, message=Accept(ballot=ballot, slot=2, value=b"other", commit_slot=1)))
+    cluster.deliver_packet(Packet(frm=2, to=3, message=Accept(ballot=ballot, slot=2, value=b"other", commit_slot=1)))
     assert "slot 2" in (cluster.replica(3).log_conflict or "")
     assert cluster.on_wire(Accepted, frm=3) == []
 
@@ -151,23 +151,23 @@ def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
     cluster = Cluster(nodes=5)
     cluster.elect(4)
     slot = cluster.propose(4, b"only node 4 has voted for it")
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # Low ballot: node 1 campaigns without node 4, and is paused before the Promises arrive.
     cluster.isolate(4)
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     cluster.deliver(Prepare, frm=1)
-    promises = cluster.take(Promise, to=1)
-    cluster.wire.clear()
+    promises = cluster.intercept(Promise, to=1)
+    cluster.drop_all()
     cluster.pause(1)
 
     # Middle ballot: node 4 proposes its value again, and dies. Its Accept to node 1 is delayed.
     cluster.heal()
-    cluster.campaign(4)
+    cluster.start_phase1(4)
     cluster.deliver(Prepare, frm=4)
     cluster.deliver(Promise, to=4)
-    late = [packet for packet in cluster.take(Accept, to=1) if packet.message.slot == slot]
-    cluster.wire.clear()
+    late = [packet for packet in cluster.intercept(Accept, to=1) if packet.message.slot == slot]
+    cluster.drop_all()
     cluster.crash(4)
 
     # High ballot: node 3 gets a no-op chosen in the slot.
@@ -179,16 +179,18 @@ def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
     cluster.resume(1)
     for node in (2, 5):
         cluster.now += TIMEOUT_S / 2
-        cluster.hand(Packet(node, to=1, message=Heartbeat(ballot=NO_BALLOT, commit_slot=slot, round=1, connected=True)))
+        cluster.deliver_packet(
+            Packet(node, to=1, message=Heartbeat(ballot=NO_BALLOT, commit_slot=slot, round=1, connected=True))
+        )
         cluster.deliver(CatchUp, frm=1)
-    learns = cluster.take(Learn, to=1)
+    learns = cluster.intercept(Learn, to=1)
 
     # The old Promises make it a leader under the low ballot, and it proposes a no-op in the slot. The two Learns and
     # its own vote would look like a quorum for that. Then the Accept of node 4 arrives with the other value.
     for packet in [*promises, *learns, *late]:
-        cluster.hand(packet)
+        cluster.deliver_packet(packet)
     assert cluster.replica(1).log_conflict is None
-    cluster.tick(4 * TIMEOUT_S)
+    cluster.run_for(seconds=4 * TIMEOUT_S)
     assert cluster.commit_slots()[1] == cluster.commit_slots()[3] > slot
 
 
@@ -201,9 +203,9 @@ def test_a_learn_message_from_a_non_voter_does_not_count_as_a_vote() -> None:
     # Node 4 claims that the value is chosen, which the leader ignores.
     vote = Vote(cluster.replica(1).ballot, b"x")
     learn = Learn(commit_slot=slot, compacted_slot=0, votes=((slot, vote),))
-    cluster.hand(Packet(frm=4, to=1, message=learn))
+    cluster.deliver_packet(Packet(frm=4, to=1, message=learn))
     assert cluster.commit_slots()[1] < slot
 
     # The votes of the members do count.
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.commit_slots()[1] == slot

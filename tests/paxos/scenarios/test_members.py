@@ -9,8 +9,8 @@ by default, and ALPHA is 4. A replica's `members` are those in effect. `read_dur
 leader 1, changes the members to (1, 2, 4), and stops while the leader is renewing.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `tick_until` fails unless one of
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `expect_leader` fails unless one of
 the given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
 that.
 """
@@ -42,7 +42,7 @@ def test_a_member_is_replaced_without_a_change_of_leader() -> None:
 
     # Nodes 1 and 4 are now a quorum.
     cluster.isolate(2)
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
     cluster.write(1, b"after")
     assert b"after" in cluster.chosen.values(), "node 4 votes"
     commit_slots = cluster.commit_slots()
@@ -53,7 +53,7 @@ def test_a_member_is_replaced_without_a_change_of_leader() -> None:
     cluster.isolate(4)
     cluster.isolate(2)
     cluster.propose(1, b"never")
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
     assert b"never" not in cluster.chosen.values(), "node 3 no longer votes"
 
 
@@ -62,7 +62,7 @@ def test_all_members_are_replaced_at_once() -> None:
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
     cluster.elect(1)
     cluster.write(1, b"before", change(members=(4, 5, 6), listeners=(1, 2, 3)))
-    cluster.tick_until("a new member", leader_in=[4, 5, 6])
+    cluster.expect_leader(among=[4, 5, 6])
 
     # The new members choose values without the old ones.
     for former in (1, 2, 3):
@@ -72,7 +72,7 @@ def test_all_members_are_replaced_at_once() -> None:
 
     # They also survive the loss of their own leader.
     cluster.crash(cluster.leaders()[0])
-    cluster.tick_until("another one", leader_in=[4, 5, 6])
+    cluster.expect_leader(among=[4, 5, 6])
 
 
 def test_a_change_of_quorum_sizes_needs_new_promises_from_the_same_members() -> None:
@@ -87,7 +87,7 @@ def test_a_change_of_quorum_sizes_needs_new_promises_from_the_same_members() -> 
 
     # A fourth node returns, and completes the phase-1 quorum.
     cluster.restart(4)
-    cluster.tick_until("a leader", leader_in=[1, 2, 3, 4])
+    cluster.expect_leader(among=[1, 2, 3, 4])
 
 
 def test_the_leader_goes_on_under_its_ballot_while_members_change() -> None:
@@ -99,14 +99,14 @@ def test_the_leader_goes_on_under_its_ballot_while_members_change() -> None:
     # Node 1 leads at every moment of the change.
     cluster.propose(1, change(members=(1, 4, 5), listeners=(2, 3)))
     for _ in range(200):
-        cluster.tick(0.01)
+        cluster.run_for(seconds=0.01)
         assert cluster.leaders() == [1]
     assert cluster.replica(1).members == (1, 4, 5)
     assert cluster.replica(1).ballot == ballot
 
     # The new members choose its next value.
     slot = cluster.propose(1, b"x")
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.chosen[slot] == b"x"
 
 
@@ -123,15 +123,15 @@ def choose_x_after_unnoticed_change(cluster: Cluster) -> int:
         packet = cluster.wire.pop(0)
         if packet.to in (2, 3) and isinstance(packet.message, Accept):
             packet = Packet(frm=1, to=packet.to, message=replace(packet.message, commit_slot=0))
-        cluster.hand(packet)
+        cluster.deliver_packet(packet)
 
     # The new members choose "x" without them.
     cluster.wire = [packet for packet in cluster.wire if packet.to not in (2, 3)]
     cluster.cut(1, 2)
     cluster.cut(1, 3)
-    cluster.settle()
+    cluster.deliver_all()
     slot = cluster.propose(1, b"x")
-    cluster.settle()
+    cluster.deliver_all()
     cluster.crash(1)
     cluster.heal()
     assert cluster.chosen[slot] == b"x"
@@ -159,8 +159,8 @@ def test_promises_requested_before_a_change_takes_effect_report_the_new_members_
     slot = choose_x_after_unnoticed_change(cluster)
 
     # Nodes 2 and 3 do not know that the change is chosen, and elect node 2.
-    cluster.keep_links((2, 3))
-    cluster.campaign(2)
+    cluster.cut_all_links_except((2, 3))
+    cluster.start_phase1(2)
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
     ballot = cluster.replica(2).ballot
@@ -168,16 +168,16 @@ def test_promises_requested_before_a_change_takes_effect_report_the_new_members_
     # It proposes the open slots again, but only the first, the change, reaches node 3 and is chosen. Node 2 then
     # collects the promises of the new members, while the old ones are still in effect.
     cluster.heal()
-    accept_of_change, *later_accepts = cluster.take(Accept, to=3)
-    cluster.hand(accept_of_change)
+    accept_of_change, *later_accepts = cluster.intercept(Accept, to=3)
+    cluster.deliver_packet(accept_of_change)
     cluster.deliver(Accepted, to=2)
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
     assert cluster.replica(2).members == (1, 2, 3)
 
     # It finishes the slots of the old members, keeps its ballot, and recovers "x".
-    cluster.put(later_accepts)
-    cluster.settle()
+    cluster.inject(later_accepts)
+    cluster.deliver_all()
     assert cluster.leaders() == [2]
     assert cluster.replica(2).ballot == ballot
     assert cluster.replica(2).members == (1, 2, 4, 5, 6)
@@ -198,13 +198,13 @@ def test_late_parts_of_an_earlier_promise_do_not_end_the_leadership_at_a_change(
         cluster.propose(3, value)
     cluster.deliver(Accept)
     cluster.crash(3)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # Node 1 is elected with the promise of node 2. Listener 4 answers too, but only its first part arrives.
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     cluster.deliver(Prepare)
-    first, *others = cluster.take(Promise, frm=4, to=1)
-    cluster.hand(first)
+    first, *others = cluster.intercept(Promise, frm=4, to=1)
+    cluster.deliver_packet(first)
     cluster.deliver(Promise, frm=2)
     ballot = cluster.replica(1).ballot
 
@@ -212,11 +212,11 @@ def test_late_parts_of_an_earlier_promise_do_not_end_the_leadership_at_a_change(
     cluster.deliver(Accept, to=2)
     cluster.deliver(Accepted, frm=2, to=1)
     for part in others:
-        cluster.hand(part)
+        cluster.deliver_packet(part)
 
     # Node 1 leads throughout the change, under the same ballot.
     while cluster.replica(1).members != (1, 4):
-        cluster.tick(TICK_S)
+        cluster.run_for(seconds=TICK_S)
         assert cluster.leaders() == [1]
     assert cluster.replica(1).ballot == ballot
 
@@ -229,8 +229,8 @@ def test_a_repeated_prepare_finds_the_values_that_the_new_members_chose() -> Non
     slot = choose_x_after_unnoticed_change(cluster)
 
     # Nodes 2 and 3 do not know that the change is chosen, and elect node 2.
-    cluster.keep_links((2, 3))
-    cluster.campaign(2)
+    cluster.cut_all_links_except((2, 3))
+    cluster.start_phase1(2)
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
 
@@ -238,17 +238,17 @@ def test_a_repeated_prepare_finds_the_values_that_the_new_members_chose() -> Non
     # Neither has been delivered by then, so each round is one half of the Prepares on the wire.
     cluster.heal()
     while cluster.replica(2).members == (1, 2, 3):
-        cluster.hand(cluster.wire.pop(0))
-    asked = cluster.take(Prepare, frm=2)
+        cluster.deliver_packet(cluster.wire.pop(0))
+    asked = cluster.intercept(Prepare, frm=2)
     half = len(asked) // 2
     early, again = asked[:half], asked[half:]
     assert {packet.to for packet in early} == {packet.to for packet in again}
 
     # Only the second round arrives, and it is enough to recover "x".
-    cluster.put(again)
+    cluster.inject(again)
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
     assert cluster.leaders() == [2]
     assert cluster.commit_slots()[2] > slot
     assert cluster.chosen[slot] == b"x"
@@ -261,14 +261,14 @@ def test_the_next_members_are_asked_once_for_their_promises() -> None:
 
     # The change is chosen, and the leader asks the next members for their promises.
     cluster.propose(1, change(members=(1, 2, 4)))
-    cluster.settle()
+    cluster.deliver_all()
 
     # It sends no further Prepare while the change is pending.
     for _ in range(5):
         cluster.now += TICK_S
         cluster.run_timers()
         assert cluster.on_wire(Prepare) == []
-        cluster.settle()
+        cluster.deliver_all()
     assert cluster.replica(1).members == (1, 2, 3)
 
 
@@ -279,7 +279,7 @@ def test_promises_for_the_next_members_end_with_the_leadership_that_asked_for_th
 
     # The next members promise the ballot of node 1 in advance.
     cluster.propose(1, change(members=(1, 2, 4), listeners=(3,)))
-    cluster.settle()
+    cluster.deliver_all()
     ballot = cluster.replica(1).ballot
 
     # Node 2 takes over before the change takes effect.
@@ -288,7 +288,7 @@ def test_promises_for_the_next_members_end_with_the_leadership_that_asked_for_th
 
     # Node 1 leads again, and completes the change. Had it used the old promises, it would be back at their ballot.
     cluster.elect(1)
-    cluster.tick(1.0)
+    cluster.run_for(seconds=1.0)
     assert cluster.leaders() == [1]
     assert cluster.replica(1).members == (1, 2, 4)
     assert cluster.replica(1).ballot > ballot
@@ -304,12 +304,12 @@ def test_a_leader_that_is_removed_steps_down_and_fails_its_reads_at_once() -> No
     while cluster.replica(1).members == (1, 2, 3):
         packet = cluster.wire.pop(0)
         if not isinstance(packet.message, HeartbeatAck):  # the former members would confirm the read
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
 
     # It fails the read, and does not ask the new members for promises.
     assert cluster.replica(1).role is Role.FOLLOWER
     assert not cluster.replica(1).is_renewing
-    assert cluster.reads_done[token] == "failed"
+    assert cluster.read_results[token] == "failed"
     assert cluster.on_wire(Prepare, frm=1) == []
 
 
@@ -321,16 +321,16 @@ def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members(
 
     # The new members elect a leader. Node 3 learns of the change, and node 2 does not.
     cluster.isolate(2)
-    cluster.tick_until("a new member", leader_in=[4, 5, 6])
-    cluster.tick(0.1)
+    cluster.expect_leader(among=[4, 5, 6])
+    cluster.run_for(seconds=0.1)
 
     # They choose "y" without either node.
     cluster.isolate(3)
     cluster.write(cluster.leaders()[0], b"y")
 
     # Node 2 campaigns among the former members, and gets the promise of node 3.
-    cluster.keep_links((2, 3), (4, 5), (5, 6), (4, 6))
-    cluster.campaign(2)
+    cluster.cut_all_links_except((2, 3), (4, 5), (5, 6), (4, 6))
+    cluster.start_phase1(2)
     assert cluster.commit_slots()[2] < cluster.commit_slots()[3]
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
@@ -344,7 +344,7 @@ def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members(
 
     # The current members have a leader once the network heals.
     cluster.heal()
-    cluster.tick_until("a leader", leader_in=[2, 4, 5, 6])
+    cluster.expect_leader(among=[2, 4, 5, 6])
 
 
 def test_a_leader_does_not_propose_in_a_slot_whose_members_are_unknown() -> None:
@@ -357,7 +357,7 @@ def test_a_leader_does_not_propose_in_a_slot_whose_members_are_unknown() -> None
     assert not cluster.replica(1).can_propose()
 
     # It goes on once those are chosen and applied.
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.commit_slots()[1] == slots[-1]
     assert cluster.replica(1).can_propose()
 
@@ -385,7 +385,7 @@ def read_during_change_of_members(cluster: Cluster) -> int:
     while cluster.leaders():
         packet = cluster.wire.pop(0)
         if not isinstance(packet.message, HeartbeatAck):  # the former members would confirm it
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
     assert cluster.replica(1).is_renewing
     return token
 
@@ -395,7 +395,7 @@ def settle_without_heartbeat_acks(cluster: Cluster) -> None:
     while cluster.wire:
         packet = cluster.wire.pop(0)
         if not isinstance(packet.message, HeartbeatAck):
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
 
 
 def test_reads_wait_while_new_members_promise_the_ballot_of_the_leader() -> None:
@@ -404,13 +404,13 @@ def test_reads_wait_while_new_members_promise_the_ballot_of_the_leader() -> None
 
     # One read begins before the change, and one while the leader waits for the new promises.
     tokens = [read_during_change_of_members(cluster), cluster.read(1)]
-    assert not cluster.reads_done
+    assert not cluster.read_results
 
     # The promises arrive, and both reads succeed.
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [1]
     assert not cluster.replica(1).is_renewing
-    assert [cluster.reads_done[token] for token in tokens] == ["ready"] * 2
+    assert [cluster.read_results[token] for token in tokens] == ["ready"] * 2
 
 
 def test_a_pending_follower_read_survives_a_change_of_members() -> None:
@@ -418,7 +418,7 @@ def test_a_pending_follower_read_survives_a_change_of_members() -> None:
     cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=64)
     cluster.elect(1)
     cluster.propose(1, change(members=(1, 2, 4)))
-    cluster.settle()
+    cluster.deliver_all()
 
     # Node 2 begins a read. The answers to heartbeats would confirm it, but are dropped until the change takes effect.
     token = cluster.read(2)
@@ -426,11 +426,11 @@ def test_a_pending_follower_read_survives_a_change_of_members() -> None:
         cluster.now += TICK_S
         cluster.run_timers()
         settle_without_heartbeat_acks(cluster)
-    assert token not in cluster.reads_done
+    assert token not in cluster.read_results
 
     # The new members confirm it.
-    cluster.tick(0.1)
-    assert cluster.reads_done[token] == "ready"
+    cluster.run_for(seconds=0.1)
+    assert cluster.read_results[token] == "ready"
 
 
 def test_a_follower_read_succeeds_while_new_members_promise_the_ballot_of_the_leader() -> None:
@@ -441,9 +441,9 @@ def test_a_follower_read_succeeds_while_new_members_promise_the_ballot_of_the_le
     # The request of node 2 reaches the leader while that waits for the new members' promises.
     token = cluster.read(2)
     cluster.deliver(ReadIndex, to=1)
-    cluster.settle()
-    cluster.tick(0.1)
-    assert cluster.reads_done[token] == "ready"
+    cluster.deliver_all()
+    cluster.run_for(seconds=0.1)
+    assert cluster.read_results[token] == "ready"
 
 
 def test_a_pending_read_needs_no_ack_once_the_leader_is_the_only_member() -> None:
@@ -454,7 +454,7 @@ def test_a_pending_read_needs_no_ack_once_the_leader_is_the_only_member() -> Non
     token = cluster.read(1)
     settle_without_heartbeat_acks(cluster)
     assert cluster.replica(1).members == (1,)
-    assert cluster.reads_done[token] == "ready"
+    assert cluster.read_results[token] == "ready"
 
 
 def test_reads_fail_where_the_new_members_promise_nothing() -> None:
@@ -465,9 +465,9 @@ def test_reads_fail_where_the_new_members_promise_nothing() -> None:
 
     # It is cut off, gives up, and fails both.
     cluster.isolate(1)
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
     assert not cluster.replica(1).is_renewing
-    assert [cluster.reads_done[token] for token in tokens] == ["failed"] * 2
+    assert [cluster.read_results[token] for token in tokens] == ["failed"] * 2
 
 
 def test_writes_go_on_while_no_ops_carry_the_log_to_the_new_members() -> None:
@@ -476,17 +476,17 @@ def test_writes_go_on_while_no_ops_carry_the_log_to_the_new_members() -> None:
 
     # A change is chosen, and will take effect 64 slots later.
     cluster.propose(1, change(members=(1, 2, 4)))
-    cluster.settle()
+    cluster.deliver_all()
 
     # The old members choose a write meanwhile. The leader adds a few no-ops after it, to use up the 64 slots sooner.
     slot = cluster.propose(1, b"between")
     assert cluster.replica(1).next_slot > slot + 1, "no-ops take the slots after the write"
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.chosen[slot] == b"between"
     assert cluster.replica(1).members == (1, 2, 3)
 
     # Further no-ops complete the change.
-    cluster.tick(0.3)
+    cluster.run_for(seconds=0.3)
     assert cluster.replica(1).members == (1, 2, 4)
 
 
@@ -497,7 +497,7 @@ def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
 
     # A change is chosen. The timer proposes no-ops towards the slot where it takes effect, but their Accepts are lost.
     cluster.propose(1, change(members=(1, 2, 4)))
-    cluster.settle()
+    cluster.deliver_all()
     cluster.run_timers()
     cluster.drop(Accept)
 
@@ -517,7 +517,7 @@ def test_no_ops_leave_half_of_the_window_to_writes() -> None:
 
     # A change is chosen, and takes effect 64 slots later. The leader does not fill all of them at once.
     slot = cluster.propose(1, change(members=(1, 2, 4)))
-    cluster.settle()
+    cluster.deliver_all()
     no_op_slots = range(slot + 1, cluster.replica(1).next_slot)
     assert len(no_op_slots) <= window
 
@@ -553,12 +553,12 @@ def test_listeners_confirm_no_read_and_keep_no_leader() -> None:
     cluster.crash(2)
     cluster.crash(3)
     token = cluster.read(1)
-    cluster.settle()
-    assert token not in cluster.reads_done
+    cluster.deliver_all()
+    assert token not in cluster.read_results
 
     # It steps down, and the read fails.
-    cluster.tick(2 * TIMEOUT_S)
-    assert cluster.reads_done[token] == "failed"
+    cluster.run_for(seconds=2 * TIMEOUT_S)
+    assert cluster.read_results[token] == "failed"
     assert cluster.leaders() == []
 
 
@@ -571,13 +571,13 @@ def test_listeners_grant_no_lease() -> None:
     # For longer than a lease, only the listeners 4 and 5 answer.
     cluster.cut(1, 2)
     cluster.cut(1, 3)
-    cluster.tick(0.25)
+    cluster.run_for(seconds=0.25)
     assert not cluster.has_lease(1)
 
 
 def test_promises_of_listeners_elect_nobody() -> None:
     cluster = Cluster(nodes=5, members=(1, 2, 3))
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     cluster.deliver(Prepare)
 
     # The listeners 4 and 5 answer first.
@@ -598,7 +598,7 @@ def test_a_listener_never_campaigns() -> None:
     for member in (1, 2):
         cluster.crash(member)
     ballots_before = cluster.oracle.ballots_used
-    cluster.tick(4 * TIMEOUT_S)
+    cluster.run_for(seconds=4 * TIMEOUT_S)
     assert cluster.oracle.ballots_used == ballots_before
 
 
@@ -610,11 +610,11 @@ def test_a_member_that_missed_its_removal_catches_up_and_follows() -> None:
     cluster.isolate(3)
     cluster.write(1, change(members=(1, 4, 5), listeners=(2, 3)))
     cluster.write(1, b"x")
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
 
     # It returns, and learns the slots that it has missed.
     cluster.heal()
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
     assert len(set(cluster.commit_slots().values())) == 1
     assert cluster.replica(3).role is Role.FOLLOWER
     assert len(cluster.leaders()) == 1

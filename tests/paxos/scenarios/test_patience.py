@@ -7,8 +7,8 @@ The patience is five round trips, but between one and eight election timeouts (P
 `slow_down` sets the round trip of all links, or `only` of one node's, except the `spared` ones. `resignations` collects
 the reasons of leaders that have resigned. FAILOVER_S is the usual time to replace a silent leader.
 
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
-all messages, and `tick` also lets seconds pass. `run_timers` skips the nodes in `late`. `tick_until` fails unless one
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
+all messages, and `run_for` also lets seconds pass. `run_timers` skips the nodes in `late`. `expect_leader` fails unless one
 of the given nodes leads in time.
 """
 
@@ -32,12 +32,12 @@ def test_the_leader_stays_and_all_nodes_serve_when_every_answer_comes_after_the_
 
     # Every round trip takes longer than the election timeout.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
-    cluster.tick(5)
+    cluster.run_for(seconds=5)
 
     # A write and a follower's read still succeed, without any election.
     slot, token = cluster.propose(1, b"v"), cluster.read(2)
-    cluster.tick(4 * TIMEOUT_S)
-    assert (cluster.chosen[slot], cluster.reads_done[token], cluster.resignations) == (b"v", "ready", [])
+    cluster.run_for(seconds=4 * TIMEOUT_S)
+    assert (cluster.chosen[slot], cluster.read_results[token], cluster.resignations) == (b"v", "ready", [])
     assert {cluster.replica(node).leader for node in cluster.nodes} == {1}
 
 
@@ -45,7 +45,7 @@ def test_a_leader_is_elected_although_round_trips_exceed_the_election_timeout():
     cluster = SlowCluster()
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
     cluster.crash(1)
-    cluster.tick_until("a successor", within_s=3 * PATIENCE_S_MAX, leader_in=[2, 3])
+    cluster.expect_leader(within_s=3 * PATIENCE_S_MAX, among=[2, 3])
 
 
 def test_a_stall_on_the_only_link_that_is_left_causes_no_election():
@@ -54,20 +54,20 @@ def test_a_stall_on_the_only_link_that_is_left_causes_no_election():
     # The leader depends on its link to node 2. Round trips of 0.15 s raise the patience on that link to 0.75 s.
     cluster.slow_down(trip_s=0.15)
     cluster.crash(3)
-    cluster.tick(2)
+    cluster.run_for(seconds=2)
 
     # The link carries nothing for a normal election timeout.
     cluster.cut(1, 2)
-    cluster.tick(TIMEOUT_S)
+    cluster.run_for(seconds=TIMEOUT_S)
     cluster.heal()
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
     assert (cluster.replica(2).leader, cluster.resignations) == (1, [])
 
 
 def test_a_leader_makes_way_if_only_its_own_links_are_slow():
     cluster = SlowCluster()
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
-    cluster.tick(3)
+    cluster.run_for(seconds=3)
     assert cluster.leaders() in ([2], [3])
     assert cluster.resignations == ["this node's links are slow, and those of node 2 are not"]
 
@@ -80,13 +80,13 @@ def test_a_leader_with_slow_links_does_not_resign_for_a_node_that_cannot_lead(ob
     if obstacle == "state":
         cluster.bar_from_leading(2)
     else:
-        cluster.hold_disk(2)
+        cluster.pause_syncs(2)
     cluster.propose(1, b"v")
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
 
     # Node 2 then becomes the only node with fast links to a majority. If it could lead, node 1 would resign for it.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S, spared=[{2, 3}, {2, 4}])
-    cluster.tick(3)
+    cluster.run_for(seconds=3)
     assert (cluster.leaders(), cluster.resignations) == ([1], [])
 
 
@@ -96,7 +96,7 @@ def test_a_leader_with_slow_links_stays_if_no_node_has_fast_links_to_a_phase_2_q
 
     # Only the link between nodes 2 and 3 stays fast. Two nodes can elect a leader, but a value needs four.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S, spared=[{2, 3}])
-    cluster.tick(3)
+    cluster.run_for(seconds=3)
     assert (cluster.leaders(), cluster.resignations) == ([1], [])
 
 
@@ -108,16 +108,16 @@ def test_a_leader_that_has_made_way_lets_the_others_campaign_first():
     cluster.cut_one_way(frm=2, to=1)
     cluster.cut_one_way(frm=3, to=1)
     while not cluster.resignations:
-        cluster.tick(TICK_S)
+        cluster.run_for(seconds=TICK_S)
 
     # Its links recover. It does not win again, although only its own timer runs for a while.
     cluster.heal()
     for _ in range(round(TIMEOUT_S / 2 / TICK_S)):
         cluster.now += TICK_S
         cluster.run_timers(late=(2, 3))
-        cluster.settle()
+        cluster.deliver_all()
     assert cluster.leaders() == []
-    cluster.tick_until("a successor", leader_in=[2, 3])
+    cluster.expect_leader(among=[2, 3])
 
 
 def test_the_slow_links_of_one_follower_delay_no_resignation():
@@ -128,7 +128,7 @@ def test_the_slow_links_of_one_follower_delay_no_resignation():
 
     # When it is cut off, it resigns after the normal timeout.
     cluster.isolate(1)
-    cluster.tick(TIMEOUT_S + 2 * TICK_S)
+    cluster.run_for(seconds=TIMEOUT_S + 2 * TICK_S)
     assert cluster.leaders() == []
 
 
@@ -138,11 +138,11 @@ def test_a_cut_off_leader_resigns_within_a_fixed_limit_however_slow_its_links_we
     # The links slow down in two steps, so that the patience keeps up. Five round trips then exceed PATIENCE_S_MAX.
     cluster.slow_down(trip_s=TIMEOUT_S)
     cluster.slow_down(trip_s=3 * TIMEOUT_S)
-    cluster.tick(2)
+    cluster.run_for(seconds=2)
 
     # The leader is cut off, and waits no longer than that limit.
     cluster.isolate(1)
-    cluster.tick(PATIENCE_S_MAX + TICK_S)
+    cluster.run_for(seconds=PATIENCE_S_MAX + TICK_S)
     assert cluster.resignations == ["0 of the other members answer, and a quorum needs 1"]
 
 
@@ -152,9 +152,9 @@ def test_patience_shrinks_when_the_links_are_quick_again(is_deaf):
 
     # Slow links raise the patience to 3 s. In 14 s of fast links it halves three times, back to the election timeout.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
     cluster.speed_up()
-    cluster.tick(14)
+    cluster.run_for(seconds=14)
 
     # The leader stops hearing its peers, or stops altogether. It is replaced in the normal time.
     if is_deaf:
@@ -162,7 +162,7 @@ def test_patience_shrinks_when_the_links_are_quick_again(is_deaf):
         cluster.cut_one_way(frm=3, to=1)
     else:
         cluster.pause(1)
-    cluster.tick_until("a successor", within_s=FAILOVER_S, leader_in=[2, 3])
+    cluster.expect_leader(within_s=FAILOVER_S, among=[2, 3])
 
 
 def test_late_answers_give_no_lease_and_prove_no_fresh_state():
@@ -175,7 +175,7 @@ def test_late_answers_give_no_lease_and_prove_no_fresh_state():
 
     # Every heartbeat is answered only after the lease that it would grant has ended.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S)
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
 
     # The leader stays, but never has a lease, and never claims recent contact with a quorum.
     leader, connected_flags = cluster.replica(1), []
@@ -183,7 +183,7 @@ def test_late_answers_give_no_lease_and_prove_no_fresh_state():
         cluster.now += TICK_S
         cluster.run_timers()
         connected_flags += [packet.message.connected for packet in cluster.on_wire(Heartbeat, frm=1)]
-        cluster.settle()
+        cluster.deliver_all()
         assert not cluster.has_lease(1)
         assert not leader.is_in_touch(cluster.now)
         last_contact_s = leader.reached_s(leader.log.commit_slot, cluster.now)
@@ -197,7 +197,7 @@ def test_a_leader_says_why_it_has_resigned():
 
     # Node 1 hands the leadership to node 2.
     cluster.hand_over(1, successor=2)
-    cluster.tick(0.2)
+    cluster.run_for(seconds=0.2)
 
     # Node 2 steps down, as it does before a clean shutdown.
     cluster.step_down(2)

@@ -3,8 +3,8 @@
 A Promise with more than PART_VOTES_MAX votes is sent in several parts.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `tick_until` fails unless one of
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `expect_leader` fails unless one of
 the given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
 that.
 """
@@ -27,17 +27,17 @@ def test_a_stale_promise_elects_nobody() -> None:
     cluster = Cluster()
 
     # The first campaign of node 3 times out, because the Promise of node 2 is delayed.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
-    late = cluster.take(Promise, frm=2)
+    late = cluster.intercept(Promise, frm=2)
     cluster.drop(Prepare)
     cluster.isolate(3)
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
 
     # That Promise arrives during its second campaign. If it counted, node 3 would have a quorum and lead.
     cluster.heal()
-    cluster.campaign(3)
-    cluster.put(late)
+    cluster.start_phase1(3)
+    cluster.inject(late)
     cluster.deliver(Promise, to=3)
     assert cluster.replica(3).role is Role.CANDIDATE
 
@@ -47,13 +47,13 @@ def test_duplicate_promises_and_votes_count_once() -> None:
     cluster = Cluster(nodes=5)
 
     # Phase 1: several copies of the Promise of node 2 do not elect node 1. The other Promises do.
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     cluster.deliver(Prepare, to=2)
     cluster.duplicate(Promise)
     cluster.duplicate(Promise)
     cluster.deliver(Promise)
     assert cluster.replica(1).role is Role.CANDIDATE
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [1]
 
     # Phase 2: several copies of the vote of node 2 do not choose the value.
@@ -86,19 +86,19 @@ def test_a_promise_in_parts_counts_when_the_last_part_is_there(monkeypatch: pyte
     propose_three_values_and_crash(cluster)
 
     # Node 2 reports its three votes to node 3 in three parts.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
-    parts = cluster.take(Promise, to=3)
+    parts = cluster.intercept(Promise, to=3)
     assert len(parts) == 3
 
     # Two different parts and a duplicate are not enough.
-    cluster.put([parts[2], parts[0], parts[0]])
+    cluster.inject([parts[2], parts[0], parts[0]])
     cluster.deliver(Promise)
     assert cluster.replica(3).role is Role.CANDIDATE
 
     # With the last part, node 3 leads and recovers all values.
-    cluster.put([parts[1]])
-    cluster.settle()
+    cluster.inject([parts[1]])
+    cluster.deliver_all()
     assert [cluster.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", b"c"]
 
 
@@ -113,17 +113,17 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
         cluster.propose(1, value)
     cluster.deliver(Accept, to=2)
     cluster.drop(Accept)
-    votes = cluster.take(Accepted)
-    cluster.put([packet for packet in votes if packet.message.slot == 2])
+    votes = cluster.intercept(Accepted)
+    cluster.inject([packet for packet in votes if packet.message.slot == 2])
     cluster.deliver(Accepted)
     assert cluster.commit_slots() == {1: 2, 2: 1, 3: 1}
 
     # Node 2 answers the Prepare of node 3 in two parts: slots (2, 3) and (4, 5).
-    cluster.campaign(3)
-    prepare = cluster.take(Prepare, to=2)
-    cluster.put(prepare)
+    cluster.start_phase1(3)
+    prepare = cluster.intercept(Prepare, to=2)
+    cluster.inject(prepare)
     cluster.deliver(Prepare, to=2)
-    first, _ = cluster.take(Promise, to=3)
+    first, _ = cluster.intercept(Promise, to=3)
 
     # A heartbeat of node 1 tells node 2 that slot 2 is chosen, and node 2 fetches the value.
     cluster.cut(1, 3)
@@ -135,19 +135,19 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
     assert cluster.commit_slots()[2] == 2
 
     # A Promise leaves out chosen slots, so its answer to a duplicate of the Prepare is split into (3, 4) and (5).
-    cluster.put(prepare)
+    cluster.inject(prepare)
     cluster.deliver(Prepare, to=2)
-    _, second = cluster.take(Promise, to=3)
+    _, second = cluster.intercept(Promise, to=3)
 
     # The parts (2, 3) and (5) look like a whole Promise but lack slot 4. They must not elect node 3.
-    cluster.put([first, second])
+    cluster.inject([first, second])
     cluster.deliver(Promise)
     assert cluster.replica(3).role is Role.CANDIDATE
 
     # A later election recovers all four values.
     cluster.crash(1)
     cluster.heal()
-    cluster.tick_until("a leader", leader_in=[2, 3])
+    cluster.expect_leader(among=[2, 3])
     assert [cluster.chosen[slot] for slot in (2, 3, 4, 5)] == [b"a", b"b", b"c", b"d"]
 
 
@@ -159,8 +159,8 @@ def test_a_gap_becomes_a_noop_and_a_vote_beyond_it_is_kept() -> None:
     # The leader proposes in slots 2 to 5. Only the Accepts for slots 3 and 5 arrive, at node 2.
     for value in (b"a", b"b", b"c", b"d"):
         cluster.propose(1, value)
-    accepts = cluster.take(Accept)
-    cluster.put([packet for packet in accepts if packet.to == 2 and packet.message.slot in (3, 5)])
+    accepts = cluster.intercept(Accept)
+    cluster.inject([packet for packet in accepts if packet.to == 2 and packet.message.slot in (3, 5)])
     cluster.deliver(Accept)
 
     # Its successor keeps those two values, and fills the gaps.
@@ -170,7 +170,7 @@ def test_a_gap_becomes_a_noop_and_a_vote_beyond_it_is_kept() -> None:
 
     # The old leader returns, and catches up.
     cluster.start(1)
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert len(set(cluster.commit_slots().values())) == 1
 
 
@@ -201,18 +201,18 @@ def test_a_new_leader_takes_no_write_until_its_recovery_fits_into_the_window() -
     cluster.propose(1, b"a")
     cluster.propose(1, b"b")
     cluster.deliver(Accept, to=2)
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.crash(1)
 
     # Node 3 is elected, and the two recovered values fill its window.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     cluster.deliver(Promise)
     assert cluster.leaders() == [3]
     assert not cluster.replica(3).can_propose(), "the no-op that opens its leadership still waits for room"
 
     # Once they are chosen, the no-op follows, and clients may write.
-    cluster.settle()
+    cluster.deliver_all()
     assert [cluster.chosen[slot] for slot in (2, 3, 4)] == [b"a", b"b", NOOP]
     assert cluster.replica(3).can_propose()
 
@@ -228,8 +228,8 @@ def test_a_candidate_far_behind_fetches_before_it_leads() -> None:
 
     # It is elected all the same, and overwrites none of them.
     cluster.heal()
-    cluster.campaign(3)
-    cluster.tick_until("node 3 leads", leader=3)
+    cluster.start_phase1(3)
+    cluster.expect_leader(among=[3])
     assert cluster.commit_slots()[3] > 51
     assert [cluster.chosen[slot] for slot in (2, 51)] == [b"v0", b"v49"]
 
@@ -249,12 +249,12 @@ def test_compacted_slots_are_never_empty(monkeypatch: pytest.MonkeyPatch) -> Non
     # Node 3 gets their promises, but must not fill those slots with no-ops. It needs a snapshot before it can lead,
     # and this test sends none.
     cluster.heal()
-    cluster.campaign(3)
-    cluster.settle()
+    cluster.start_phase1(3)
+    cluster.deliver_all()
     assert cluster.leaders() != [3]
     assert cluster.commit_slots()[3] == 1
 
     # Its campaign does not block the others.
-    cluster.tick_until("an up-to-date node leads", leader_in=[1, 2], within_s=4.0)
+    cluster.expect_leader(among=[1, 2], within_s=4.0)
     cluster.write(cluster.leaders()[0], b"e")
     assert list(cluster.chosen.values())[-1] == b"e"

@@ -15,8 +15,8 @@ counts messages while it runs the cluster.
 `phase2` is the number of votes that choose a value. An election then needs `nodes - phase2 + 1` promises. `members` are
 the voters, and `change` builds a value that replaces them `alpha` slots later.
 
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
-all messages, and `tick` also lets seconds pass. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
+all messages, and `run_for` also lets seconds pass. `pause_syncs` stops a node's syncs. `expect_leader` fails unless one of the
 given nodes leads in time.
 """
 
@@ -53,7 +53,7 @@ def count_sent(cluster, kind, seconds, frm=None):
         cluster.now += TICK_S
         cluster.run_timers()
         count += len(cluster.on_wire(kind, frm=frm))
-        cluster.settle()
+        cluster.deliver_all()
     return count
 
 
@@ -91,8 +91,8 @@ def test_writes_go_on_under_random_bad_disks_and_cut_links_that_leave_a_quorum()
 
 def assert_node_1_stays_leader_and_serves_reads(cluster):
     token = cluster.read(1)
-    cluster.tick(1)
-    assert (cluster.resignations, cluster.reads_done[token]) == ([], "ready")
+    cluster.run_for(seconds=1)
+    assert (cluster.resignations, cluster.read_results[token]) == ([], "ready")
 
 
 def test_a_full_leader_stays_and_refuses_writes_if_its_followers_do_not_reach_each_other():
@@ -100,9 +100,9 @@ def test_a_full_leader_stays_and_refuses_writes_if_its_followers_do_not_reach_ea
 
     # Neither follower could choose a value without the leader's disk, which then fills up.
     cluster.cut(2, 3)
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
     cluster.fill_disk(1)
-    cluster.tick(TIMEOUT_S)
+    cluster.run_for(seconds=TIMEOUT_S)
     assert cluster.replica(1).starved_by == (), "writes wait for a successor at first"
 
     # No successor appears, so the leader reports that its own disk blocks writes.
@@ -122,9 +122,9 @@ def test_a_leader_stays_if_the_nodes_with_room_could_not_be_elected():
 
     # An election needs four promises here, but node 5 is dead and the disk of node 2 does not sync.
     cluster.crash(5)
-    cluster.hold_disk(2)
+    cluster.pause_syncs(2)
     cluster.write(1, b"a")
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
 
     # Nodes 3 and 4 could choose values, yet resigning would leave the cluster without a leader.
     cluster.fill_disk(1)
@@ -144,7 +144,7 @@ def test_a_leader_stays_if_the_only_able_node_must_not_lead():
     cluster.cut(1, 3)
     cluster.bar_from_leading(2)
     cluster.bar_from_leading(3)
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
 
     # The leader's disk fills up, and nobody can take over.
     cluster.fill_disk(1)
@@ -159,11 +159,11 @@ def test_a_leader_stays_if_a_second_disk_fills_up_a_moment_after_its_own(trip_s)
     """
     cluster = SlowCluster()
     cluster.slow_down(trip_s)
-    cluster.tick(2)
+    cluster.run_for(seconds=2)
     cluster.fill_disk(1)
-    cluster.tick(0.18)
+    cluster.run_for(seconds=0.18)
     cluster.fill_disk(2)
-    cluster.tick(2)
+    cluster.run_for(seconds=2)
     assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
@@ -171,15 +171,15 @@ def test_a_leader_stays_if_a_second_disk_has_begun_to_hang_after_its_own():
     cluster = SlowCluster()
 
     # The leader's disk stops syncing.
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     cluster.write(1, b"a")
-    cluster.tick(Timing().hung_s / 2)
+    cluster.run_for(seconds=Timing().hung_s / 2)
 
     # The disk of node 2 stops too, and is slow by the time that the leader's counts as hung. Node 3 then has the only
     # good disk, so no successor could do better.
-    cluster.hold_disk(2)
+    cluster.pause_syncs(2)
     cluster.write(1, b"b")
-    cluster.tick(Timing().hung_s / 2)
+    cluster.run_for(seconds=Timing().hung_s / 2)
     assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
@@ -188,9 +188,9 @@ def test_a_leader_stays_while_the_follower_that_it_needs_is_only_slow():
 
     # Writes depend on the disk of node 2. It does not sync, but not for long enough to count as hung.
     cluster.cut(1, 3)
-    cluster.hold_disk(2)
+    cluster.pause_syncs(2)
     cluster.write(1, b"a")
-    cluster.tick(Timing().hung_s - 2)
+    cluster.run_for(seconds=Timing().hung_s - 2)
     assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
@@ -198,13 +198,13 @@ def test_a_leader_with_slow_links_stays_if_the_only_fast_quorum_has_full_disks()
     cluster = SlowCluster(nodes=5)
 
     # Nodes 3, 4 and 5 are a majority whose links stay fast, but two of them have full disks and cannot vote.
-    cluster.keep_links((1, 2), (1, 4), (3, 4), (4, 5))
+    cluster.cut_all_links_except((1, 2), (1, 4), (3, 4), (4, 5))
     cluster.fill_disk(3)
     cluster.fill_disk(5)
 
     # The leader's links become slow, and node 4 keeps following it.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
-    cluster.tick(3)
+    cluster.run_for(seconds=3)
     assert (cluster.resignations, cluster.replica(4).leader) == ([], 1)
 
 
@@ -215,12 +215,12 @@ def test_a_leader_does_not_resign_for_a_dead_node_that_a_distant_peer_still_call
     # Node 2 has slow links and a full disk, so writes depend on node 3.
     cluster.slow_down(trip_s=0.3, only=2)
     cluster.fill_disk(2)
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
 
     # Node 3 dies, so the leader is no longer able. Reports also name the able peers of their sender, and node 2 is slow
     # to miss node 3. For a while, it therefore still reports that node 3 could lead.
     cluster.crash(3)
-    cluster.tick(Timing().patience_s_max + 1)
+    cluster.run_for(seconds=Timing().patience_s_max + 1)
     assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
@@ -230,14 +230,14 @@ def test_a_node_with_quick_links_follows_a_leader_with_slow_ones_until_it_is_kno
 
     # While node 4 is down, the leader's links become slow.
     cluster.crash(4)
-    cluster.keep_links((1, 2), (1, 3), (1, 4), (2, 4), (3, 4))
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.cut_all_links_except((1, 2), (1, 3), (1, 4), (2, 4), (3, 4))
+    cluster.run_for(seconds=2 * TIMEOUT_S)
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
-    cluster.tick(TIMEOUT_S)
+    cluster.run_for(seconds=TIMEOUT_S)
 
     # Node 4 starts with fast links to nodes 2 and 3. It does not know yet whether it is able, so it follows node 1.
     cluster.start(4)
-    cluster.tick(TIMEOUT_S)
+    cluster.run_for(seconds=TIMEOUT_S)
     assert cluster.replica(4).leader == 1
 
 
@@ -245,9 +245,9 @@ def test_a_node_that_is_not_able_refuses_a_transfer():
     cluster = SlowCluster(nodes=5)
 
     # Node 2 reaches only nodes 1 and 4, and the disk of node 4 is full. That leaves it two of five votes.
-    cluster.keep_links((1, 2), (1, 3), (1, 4), (2, 4))
+    cluster.cut_all_links_except((1, 2), (1, 3), (1, 4), (2, 4))
     cluster.fill_disk(4)
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
 
     # The leader tries to hand over to node 2, which declines.
     cluster.hand_over(1, successor=2)
@@ -260,20 +260,20 @@ def test_a_candidate_stops_waiting_for_a_hung_disk_once_another_node_is_able():
     cluster = SlowCluster(nodes=5)
 
     # The working links form the chain 2-1-3-4-5. Only nodes 1, 2 and 3 run, and the disk of node 2 hangs.
-    cluster.keep_links((1, 2), (1, 3), (3, 4), (4, 5))
+    cluster.cut_all_links_except((1, 2), (1, 3), (3, 4), (4, 5))
     cluster.crash(4)
     cluster.crash(5)
-    cluster.hold_disk(2)
+    cluster.pause_syncs(2)
 
     # Node 1 resigns, and campaigns again. It has the promise of node 3, and keeps waiting for that of node 2.
     cluster.step_down(1)
-    cluster.tick(Timing().hung_s + 2)
+    cluster.run_for(seconds=Timing().hung_s + 2)
     assert cluster.replica(1).role is Role.CANDIDATE
 
     # Nodes 4 and 5 return, and make a quorum with node 3. Node 1 gives up, which frees node 3 for their election.
     cluster.start(4)
     cluster.start(5)
-    cluster.tick_until("an able node leads", within_s=2, leader_in=[3, 4])
+    cluster.expect_leader(within_s=2, among=[3, 4])
 
 
 def test_a_leader_with_a_full_disk_stays_if_a_successor_would_need_a_dead_node():
@@ -281,7 +281,7 @@ def test_a_leader_with_a_full_disk_stays_if_a_successor_would_need_a_dead_node()
 
     # The leader's disk fills up, so it is about to resign.
     cluster.fill_disk(1)
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
 
     # Node 3 dies just then, and both others notice at once.
     cluster.crash(3)
@@ -298,7 +298,7 @@ def test_a_leader_stays_if_its_disk_is_full_twice_for_a_moment():
     cluster = SlowCluster()
     for is_full in (True, False, True, False):
         cluster.fill_disk(1, is_full)
-        cluster.tick(0.15)
+        cluster.run_for(seconds=0.15)
     assert_node_1_stays_leader_and_serves_reads(cluster)
 
 
@@ -307,11 +307,11 @@ def test_a_full_leader_makes_way_for_a_new_voter():
 
     # Nodes 4 and 5 replace nodes 2 and 3 as voters.
     cluster.write(1, change(members=(1, 4, 5), listeners=(2, 3)))
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
 
     # The leader's disk fills up. The two new voters are a quorum without it, so one of them takes over.
     cluster.fill_disk(1)
-    cluster.tick_until("a successor", leader_in=[4, 5])
+    cluster.expect_leader(among=[4, 5])
 
 
 def test_a_hung_leader_refuses_no_writes_for_a_full_disk_that_it_does_not_need():
@@ -319,19 +319,19 @@ def test_a_hung_leader_refuses_no_writes_for_a_full_disk_that_it_does_not_need()
 
     # The disk of node 3 is full, and the leader's hangs. One vote chooses a value here, so node 2 alone is enough.
     cluster.fill_disk(3)
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     cluster.propose(1, b"a")
-    cluster.tick(Timing().hung_s + 2)
+    cluster.run_for(seconds=Timing().hung_s + 2)
     assert cluster.replica(1).can_propose()
 
 
 def test_a_disk_is_not_blamed_for_the_time_in_which_its_node_stood_still():
     cluster = SlowCluster()
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
 
     # The leader begins a sync that does not end. `on_stall` tells it that its process has not run for two election
     # timeouts, so it allows the disk that much more time.
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     cluster.write(1, b"a")
     cluster.replica(1).on_stall(stall_s=2 * TIMEOUT_S, now=cluster.now)
 
@@ -356,7 +356,7 @@ def test_a_change_of_disk_state_is_reported_at_once_and_repeated_only_at_interva
 
     # An unchanged report goes to each of two peers at most once per interval.
     cluster.fill_disk(3)
-    cluster.tick(TIMEOUT_S)
+    cluster.run_for(seconds=TIMEOUT_S)
     intervals_per_second = 1 / Timing().idle_leader_s
     assert count_sent(cluster, Eligibility, seconds=1, frm=3) <= 2 * intervals_per_second
 
@@ -370,13 +370,13 @@ def test_a_leader_whose_slow_disk_holds_up_writes_finds_a_successor_in_a_quiet_c
     cluster = SlowCluster()
 
     # A healthy cluster sends no Eligibility reports, so those from the election expire.
-    cluster.tick(3 * TIMEOUT_S)
+    cluster.run_for(seconds=3 * TIMEOUT_S)
 
     # Writes queue up behind the leader's disk. It has to restart the reports to learn who can take over.
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     cluster.propose(1, b"a")
     cluster.replica(1).is_backlogged = True
-    cluster.tick_until("a successor", leader_in=[2, 3])
+    cluster.expect_leader(among=[2, 3])
 
 
 def cluster_where_node_1_resigned_for_a_full_disk():
@@ -385,7 +385,7 @@ def cluster_where_node_1_resigned_for_a_full_disk():
     for node in (2, 3):
         cluster.replica(node)._election.may_start_pre_vote = lambda now: False
     cluster.fill_disk(1)
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
     assert cluster.leaders() == []
     return cluster
 
@@ -405,7 +405,7 @@ def test_a_node_that_is_not_able_leads_again_once_no_other_is_able():
 
     # Without node 3, nobody can get writes chosen. Node 1 leads again, so that reads at least work.
     cluster.crash(3)
-    cluster.tick(2)
+    cluster.run_for(seconds=2)
     assert cluster.leaders() == [1]
 
 
@@ -417,13 +417,13 @@ def test_a_node_with_a_full_disk_drops_a_won_pre_vote_when_it_learns_of_an_able_
     cluster.fill_disk(2)
     cluster.replica(3)._election.may_start_pre_vote = lambda now: False  # Node 3 never campaigns.
     while not cluster.on_wire(PreVote, frm=2):
-        cluster.settle()
+        cluster.deliver_all()
         cluster.now += TICK_S
         cluster.run_timers()
 
     # Node 3 grants it, but first reports a good disk and calls itself able. So node 2 does not become a candidate.
     cluster.deliver(PreVote, to=3)
-    cluster.hand(Packet(frm=3, to=2, message=Eligibility(disk=DiskState(), able=(3,))))
+    cluster.deliver_packet(Packet(frm=3, to=2, message=Eligibility(disk=DiskState(), able=(3,))))
     cluster.deliver(PreVoteReply)
     assert cluster.replica(2).role is Role.FOLLOWER
 
@@ -433,9 +433,9 @@ def test_a_candidate_stays_able_while_its_campaign_keeps_a_slow_disk_busy():
 
     # The leader resigns for its full disk. The next election waits for the others' slow syncs.
     cluster.fill_disk(1)
-    cluster.hold_disk(2)
-    cluster.hold_disk(3)
-    cluster.tick(1)
+    cluster.pause_syncs(2)
+    cluster.pause_syncs(3)
+    cluster.run_for(seconds=1)
 
     # The candidate still calls itself able. Otherwise node 1 would conclude that nobody is, and campaign against it.
     assert count_sent(cluster, PreVote, seconds=3, frm=1) == 0
@@ -452,17 +452,17 @@ def test_a_healthy_cluster_sends_no_reports_also_after_a_disk_was_full():
 
     # The reports stop once the disk has space.
     cluster.fill_disk(3, is_full=False)
-    cluster.tick(3 * TIMEOUT_S)
+    cluster.run_for(seconds=3 * TIMEOUT_S)
     assert count_sent(cluster, Eligibility, seconds=1) == 0
 
 
 def test_the_disk_of_a_node_without_a_vote_does_not_matter():
     cluster = SlowCluster(nodes=4, members=(1, 2, 3))
     cluster.fill_disk(4)
-    cluster.tick(3 * TIMEOUT_S)
+    cluster.run_for(seconds=3 * TIMEOUT_S)
 
     # The leader ignores the report of listener 4. For a voter's full disk, it would send reports itself.
-    cluster.hand(Packet(frm=4, to=1, message=Eligibility(disk=DiskState(is_full=True), able=(4,))))
+    cluster.deliver_packet(Packet(frm=4, to=1, message=Eligibility(disk=DiskState(is_full=True), able=(4,))))
     assert count_sent(cluster, Eligibility, seconds=0.5, frm=1) == 0
 
 
@@ -475,7 +475,7 @@ def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_that_it_has_bec
 
     # Once writes need node 3, the leader reports that its disk blocks them.
     cluster.crash(2)
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
     assert cluster.replica(1).starved_by == (3,)
 
 
@@ -489,7 +489,7 @@ def test_a_leader_learns_of_a_full_disk_whose_node_does_not_know_it_as_a_voter()
 
     # Once writes need node 3, the leader reports that its disk blocks them.
     cluster.crash(2)
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
     assert cluster.replica(4).starved_by == (3,)
 
 
@@ -501,13 +501,13 @@ def test_a_node_without_a_leader_fetches_values_over_a_link_that_works():
     cluster.cut_one_way(frm=3, to=1)
     cluster.fill_disk(3)
     cluster.write(1, b"a")
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
 
     # A heartbeat without a ballot says that node 1 no longer leads. It also shows node 3 that it lacks a slot. Node 3
     # has space again, and asks node 2 rather than the sender.
     cluster.fill_disk(3, is_full=False)
     heartbeat = Heartbeat(ballot=NO_BALLOT, commit_slot=cluster.commit_slots()[1], round=1, connected=False)
-    cluster.hand(Packet(frm=1, to=3, message=heartbeat))
+    cluster.deliver_packet(Packet(frm=1, to=3, message=heartbeat))
     assert [packet.to for packet in cluster.on_wire(CatchUp)] == [2]
 
 
@@ -521,14 +521,14 @@ def test_a_leader_with_slow_links_does_not_resign_for_followers_whose_slow_disks
 
     # Nodes 2 and 3 take two election timeouts to sync a vote, twice in a row.
     for value in (b"a", b"b"):
-        cluster.hold_disk(2)
-        cluster.hold_disk(3)
+        cluster.pause_syncs(2)
+        cluster.pause_syncs(3)
         cluster.write(1, value)
-        cluster.tick(2 * TIMEOUT_S)
-        cluster.release_disk(2)
-        cluster.release_disk(3)
+        cluster.run_for(seconds=2 * TIMEOUT_S)
+        cluster.resume_syncs(2)
+        cluster.resume_syncs(3)
 
     # Their disks are idle when the leader's links become slow.
     cluster.slow_down(trip_s=1.5 * TIMEOUT_S, only=1)
-    cluster.tick(2)
+    cluster.run_for(seconds=2)
     assert (cluster.resignations, cluster.replica(2).leader) == ([], 1)

@@ -3,12 +3,12 @@
 A leader confirms a read with a round of heartbeats that begins after the read. A follower asks the leader, with a
 ReadIndex, which slot it has to wait for. `Cluster` fails the test if an answered read is stale.
 
-`read` returns a token, which `reads_done` maps to "ready" or "failed" once the read has ended. Regular heartbeats are
+`read` returns a token, which `read_results` maps to "ready" or "failed" once the read has ended. Regular heartbeats are
 0.05 s apart.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass.
-`campaign` stops when the Prepares are sent. `take` holds messages back until `put`. `chosen` holds what a quorum has
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
+`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `chosen` holds what a quorum has
 voted for, and `commit_slots` how far each node knows that.
 """
 
@@ -51,22 +51,22 @@ def test_no_read_before_the_new_leader_has_finished_what_it_recovered() -> None:
 
     # Node 2 takes over and proposes the value again, but its Accepts are delayed.
     cluster.crash(1)
-    cluster.wire.clear()
-    cluster.campaign(2)
+    cluster.drop_all()
+    cluster.start_phase1(2)
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
-    accepts = cluster.take(Accept)
+    accepts = cluster.intercept(Accept)
 
     # A read waits, although a quorum confirms the leadership.
     read = cluster.read(2)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.commit_slots()[2] < slot
-    assert read not in cluster.reads_done
+    assert read not in cluster.read_results
 
     # It is answered once the slot is chosen again.
-    cluster.put(accepts)
-    cluster.settle()
-    assert cluster.reads_done[read] == "ready"
+    cluster.inject(accepts)
+    cluster.deliver_all()
+    assert cluster.read_results[read] == "ready"
 
 
 def test_a_confirmation_under_way_does_not_serve_reads_that_arrive_later() -> None:
@@ -77,10 +77,10 @@ def test_a_confirmation_under_way_does_not_serve_reads_that_arrive_later() -> No
     # A first read starts a round of heartbeats, whose acknowledgements are delayed.
     early = cluster.read(1)
     cluster.deliver(Heartbeat)
-    acks = cluster.take(HeartbeatAck, to=1)
+    acks = cluster.intercept(HeartbeatAck, to=1)
 
     # Node 3 is elected and writes a value, unknown to node 1.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     cluster.deliver(Promise, to=3)
     cluster.cut(1, 2)
@@ -92,14 +92,14 @@ def test_a_confirmation_under_way_does_not_serve_reads_that_arrive_later() -> No
     # A second read begins at node 1. The old acknowledgements must not confirm it.
     # They may confirm the first read, which began before the write.
     late = cluster.read(1)
-    cluster.put(acks)
+    cluster.inject(acks)
     cluster.deliver(HeartbeatAck, to=1)
-    assert cluster.reads_done.get(early) in (None, "ready")
-    assert late not in cluster.reads_done
+    assert cluster.read_results.get(early) in (None, "ready")
+    assert late not in cluster.read_results
 
     # The second read fails when node 1 misses its quorum and steps down.
-    cluster.tick(1.0)
-    assert cluster.reads_done[late] == "failed"
+    cluster.run_for(seconds=1.0)
+    assert cluster.read_results[late] == "failed"
 
 
 def test_acks_of_an_earlier_round_do_not_confirm_a_later_one() -> None:
@@ -108,23 +108,23 @@ def test_acks_of_an_earlier_round_do_not_confirm_a_later_one() -> None:
     cluster.elect(1)
 
     # Time passes until a regular heartbeat is due. Its acknowledgements are delayed.
-    cluster.tick(0.04)
+    cluster.run_for(seconds=0.04)
     cluster.run_timers()
     cluster.now += 0.05
     cluster.run_timers()
     cluster.deliver(Heartbeat)
-    acks = cluster.take(HeartbeatAck, to=1)
+    acks = cluster.intercept(HeartbeatAck, to=1)
 
     # A read begins. Its own heartbeats are lost, and the old acknowledgements arrive instead.
     read = cluster.read(1)
-    cluster.wire.clear()
-    cluster.put(acks)
+    cluster.drop_all()
+    cluster.inject(acks)
     cluster.deliver(HeartbeatAck)
-    assert read not in cluster.reads_done
+    assert read not in cluster.read_results
 
     # The next regular heartbeat confirms it.
-    cluster.tick(0.1)
-    assert cluster.reads_done[read] == "ready"
+    cluster.run_for(seconds=0.1)
+    assert cluster.read_results[read] == "ready"
 
 
 def test_a_read_dies_with_the_leadership_that_was_to_confirm_it() -> None:
@@ -135,17 +135,17 @@ def test_a_read_dies_with_the_leadership_that_was_to_confirm_it() -> None:
     # The acknowledgements for a read are delayed, and the read fails when node 3 takes over.
     read = cluster.read(1)
     cluster.deliver(Heartbeat)
-    acks = cluster.take(HeartbeatAck, to=1)
+    acks = cluster.intercept(HeartbeatAck, to=1)
     cluster.elect(3)
-    assert cluster.reads_done[read] == "failed"
+    assert cluster.read_results[read] == "failed"
 
     # Node 1 leads again. The heartbeats for a new read are lost, and the old acknowledgements do not confirm it.
     cluster.elect(1)
     again = cluster.read(1)
-    cluster.wire.clear()
-    cluster.put(acks)
+    cluster.drop_all()
+    cluster.inject(acks)
     cluster.deliver(HeartbeatAck)
-    assert again not in cluster.reads_done
+    assert again not in cluster.read_results
 
 
 def test_reads_wait_no_longer_than_a_heartbeat_for_a_follower_that_stands_still() -> None:
@@ -158,17 +158,17 @@ def test_reads_wait_no_longer_than_a_heartbeat_for_a_follower_that_stands_still(
     [beat] = cluster.on_wire(Heartbeat)
     [other_follower] = {2, 3} - {beat.to}
     cluster.pause(beat.to)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # Another read begins. The next regular heartbeat also reaches the other follower, whose answer confirms it.
     reads = [cluster.read(1)]
-    cluster.tick(Timing().heartbeat_s + TICK_S)
+    cluster.run_for(seconds=Timing().heartbeat_s + TICK_S)
 
     # Later reads ask that follower at once.
     reads.append(cluster.read(1))
     assert [packet.to for packet in cluster.on_wire(Heartbeat)] == [other_follower]
-    cluster.settle()
-    assert [cluster.reads_done[read] for read in reads] == ["ready"] * 2
+    cluster.deliver_all()
+    assert [cluster.read_results[read] for read in reads] == ["ready"] * 2
 
 
 def test_a_follower_answers_when_it_has_applied_the_slot() -> None:
@@ -179,7 +179,7 @@ def test_a_follower_answers_when_it_has_applied_the_slot() -> None:
     # Node 3 misses slot 2.
     cluster.cut_one_way(frm=1, to=3)
     cluster.propose(1, b"x")
-    cluster.settle()
+    cluster.deliver_all()
     cluster.heal()
     assert cluster.commit_slots()[3] == 1
 
@@ -189,11 +189,11 @@ def test_a_follower_answers_when_it_has_applied_the_slot() -> None:
     cluster.deliver(Heartbeat)
     cluster.deliver(HeartbeatAck)
     cluster.deliver(ReadIndexReply)
-    assert read not in cluster.reads_done
+    assert read not in cluster.read_results
 
     # Node 3 fetches the slot, and then answers.
-    cluster.tick(0.3)
-    assert cluster.reads_done[read] == "ready"
+    cluster.run_for(seconds=0.3)
+    assert cluster.read_results[read] == "ready"
     assert cluster.commit_slots()[3] == 2
 
 
@@ -205,7 +205,7 @@ def test_a_read_does_not_hang_at_a_follower_that_cannot_catch_up() -> None:
     # Node 3 misses slot 2.
     cluster.cut_one_way(frm=1, to=3)
     cluster.propose(1, b"x")
-    cluster.settle()
+    cluster.deliver_all()
     cluster.heal()
 
     # Its read needs that slot, but for a second every Learn, which would bring the value, is lost.
@@ -216,9 +216,9 @@ def test_a_read_does_not_hang_at_a_follower_that_cannot_catch_up() -> None:
         while cluster.wire:
             packet = cluster.wire.pop(0)
             if not isinstance(packet.message, Learn):
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
     assert cluster.commit_slots() == {1: 2, 2: 2, 3: 1}
-    assert cluster.reads_done[read] == "failed"
+    assert cluster.read_results[read] == "failed"
 
 
 def test_a_deposed_leader_that_knows_nothing_of_it_answers_no_read() -> None:
@@ -227,14 +227,14 @@ def test_a_deposed_leader_that_knows_nothing_of_it_answers_no_read() -> None:
 
     # Node 1 is cut off, and node 3 is elected and writes a value.
     cluster.isolate(1)
-    cluster.campaign(3)
-    cluster.settle()
+    cluster.start_phase1(3)
+    cluster.deliver_all()
     cluster.write(3, b"new")
 
     # No quorum confirms a read at node 1.
     read = cluster.read(1)
-    cluster.tick(1.0)
-    assert cluster.reads_done[read] == "failed"
+    cluster.run_for(seconds=1.0)
+    assert cluster.read_results[read] == "failed"
 
 
 def test_a_leader_that_was_paused_and_replaced_serves_no_stale_read() -> None:
@@ -244,15 +244,15 @@ def test_a_leader_that_was_paused_and_replaced_serves_no_stale_read() -> None:
 
     # While node 1 is paused, another node is elected and writes a value.
     cluster.pause(1)
-    cluster.tick_until("a successor", leader_in=[2, 3])
+    cluster.expect_leader(among=[2, 3])
     [successor] = set(cluster.leaders()) - {1}
     cluster.write(successor, b"new")
 
     # Node 1 still believes that it leads, but the answers to its heartbeats depose it.
     cluster.resume(1)
     read = cluster.read(1)
-    cluster.settle()
-    assert cluster.reads_done[read] == "failed"
+    cluster.deliver_all()
+    assert cluster.read_results[read] == "failed"
 
 
 @pytest.mark.parametrize("reader", [1, 2, 3])
@@ -269,12 +269,12 @@ def test_no_read_hangs_whatever_is_lost(reader: int, lost: type[Message]) -> Non
         while cluster.wire:
             packet = cluster.wire.pop(0)
             if not isinstance(packet.message, lost):
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
         cluster.now += 0.01
 
     # Soon after an election timeout, each read has succeeded or failed.
-    cluster.tick(0.6)
-    assert {cluster.reads_done.get(read, "hangs") for read in reads} <= {"ready", "failed"}
+    cluster.run_for(seconds=0.6)
+    assert {cluster.read_results.get(read, "hangs") for read in reads} <= {"ready", "failed"}
 
 
 def test_two_are_enough_to_confirm_a_read_if_two_are_enough_to_choose() -> None:
@@ -283,11 +283,11 @@ def test_two_are_enough_to_confirm_a_read_if_two_are_enough_to_choose() -> None:
     cluster.elect(1)
     for node in (3, 4, 5):
         cluster.crash(node)
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
     assert cluster.leaders() == [1]
     read = cluster.read(1)
-    cluster.settle()
-    assert cluster.reads_done[read] == "ready"
+    cluster.deliver_all()
+    assert cluster.read_results[read] == "ready"
 
 
 def test_duplicating_every_message_changes_nothing() -> None:
@@ -309,18 +309,18 @@ def test_duplicating_every_message_changes_nothing() -> None:
         while cluster.wire:
             packet = cluster.wire.pop(0)
             again.append(packet)
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
         for packet in again:
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
 
     # No write is chosen twice, one election was enough, and all reads have succeeded.
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     values = list(cluster.chosen.values())
     assert len(values) > 20
     writes = [value for value in values if value != NOOP]
     assert len(writes) == len(set(writes))
     assert cluster.oracle.ballots_used == 1
-    assert all(cluster.reads_done[read] == "ready" for read in reads)
+    assert all(cluster.read_results[read] == "ready" for read in reads)
 
 
 def test_a_read_index_reply_from_before_a_restart_is_ignored() -> None:
@@ -333,20 +333,20 @@ def test_a_read_index_reply_from_before_a_restart_is_ignored() -> None:
     cluster.deliver(ReadIndex)
     cluster.deliver(Heartbeat)
     cluster.deliver(HeartbeatAck, to=1)
-    answers = cluster.take(ReadIndexReply, to=3)
+    answers = cluster.intercept(ReadIndexReply, to=3)
 
     # Node 3 restarts, and so forgets that read. Then a value is written.
     cluster.restart(3)
-    cluster.tick(0.1)
-    assert read not in cluster.reads_done
+    cluster.run_for(seconds=0.1)
+    assert read not in cluster.read_results
     cluster.write(1, b"x")
 
     # The request for a new read is lost, and the old reply arrives instead.
     late = cluster.read(3)
     cluster.drop(ReadIndex)
-    cluster.put(answers)
+    cluster.inject(answers)
     cluster.deliver(ReadIndexReply)
-    assert late not in cluster.reads_done
+    assert late not in cluster.read_results
 
 
 def test_pre_vote_replies_from_before_a_restart_make_no_candidate() -> None:
@@ -363,13 +363,13 @@ def test_pre_vote_replies_from_before_a_restart_make_no_candidate() -> None:
             if isinstance(packet.message, PreVoteReply):
                 grants.append(packet)
             else:
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
 
     # They arrive after that node has restarted.
     [node] = {packet.to for packet in grants}
     cluster.restart(node)
-    cluster.put(grants)
-    cluster.settle()
+    cluster.inject(grants)
+    cluster.deliver_all()
     assert cluster.replica(node).role is Role.FOLLOWER
 
 
@@ -380,7 +380,7 @@ def test_a_heartbeat_ack_from_before_a_restart_proves_no_link() -> None:
     # The answers to the first heartbeat of node 3 are delayed, and it restarts.
     cluster.run_timers()
     cluster.deliver(Heartbeat)
-    late = cluster.take(HeartbeatAck, to=3)
+    late = cluster.intercept(HeartbeatAck, to=3)
     cluster.drop(HeartbeatAck)
     cluster.restart(3)
 
@@ -390,9 +390,9 @@ def test_a_heartbeat_ack_from_before_a_restart_proves_no_link() -> None:
         cluster.now += 0.01
         cluster.run_timers()
         pre_votes += cluster.on_wire(PreVote, frm=3)
-        cluster.wire.clear()
+        cluster.drop_all()
         for packet in late:
-            cluster.hand(packet)
+            cluster.deliver_packet(packet)
     assert pre_votes == []
 
 
@@ -404,21 +404,21 @@ def test_late_votes_for_a_former_leadership_of_the_same_node_do_not_count() -> N
     # The vote of node 2 is delayed.
     slot = cluster.propose(1, b"old")
     cluster.deliver(Accept, to=2)
-    late = cluster.take(Accepted, to=1)
-    cluster.wire.clear()
+    late = cluster.intercept(Accepted, to=1)
+    cluster.drop_all()
 
     # Node 1 restarts, is elected under a new ballot, and proposes the value again.
     cluster.restart(1)
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise)
     assert cluster.leaders() == [1]
 
     # The old vote and the leader's new one would be a quorum, but they do not commit the slot.
-    cluster.put(late)
+    cluster.inject(late)
     cluster.deliver(Accepted, to=1)
     assert cluster.commit_slots()[1] == slot - 1
 
     # Votes in the new ballot do.
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.chosen[slot] == b"old"

@@ -10,7 +10,7 @@ In `just_elected`, node 1 has been elected again, and has recovered `values` fro
 and the nodes in `full` have full disks. `leader_that_recovers` is the same cluster two seconds later. `run_a_while`
 runs for a second, drops the messages of type `lost`, and returns the types of all that were sent.
 
-The cluster (see `tests.paxos.world`) has three nodes. `tick` lets seconds pass, and delivers all messages. `chosen`
+The cluster (see `tests.paxos.world`) has three nodes. `run_for` lets seconds pass, and delivers all messages. `chosen`
 maps each slot to what a quorum has voted for.
 """
 
@@ -30,8 +30,8 @@ WINDOW = 4
 def serves_reads(cluster):
     (leader,) = cluster.leaders()
     token = cluster.read(leader)
-    cluster.settle()
-    return cluster.reads_done.get(token) == "ready"
+    cluster.deliver_all()
+    return cluster.read_results.get(token) == "ready"
 
 
 def run_a_while(cluster, lost=()):
@@ -44,7 +44,7 @@ def run_a_while(cluster, lost=()):
             packet = cluster.wire.pop(0)
             sent.add(type(packet.message))
             if not isinstance(packet.message, lost):
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
     return sent
 
 
@@ -56,22 +56,22 @@ def just_elected(values, full):
     # Node 1 votes for the values, but its proposals are lost.
     for value in values:
         cluster.propose(1, value)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # All nodes restart, and node 1 is elected again.
     for node in cluster.nodes:
         cluster.restart(node)
         cluster.fill_disk(node, is_full=node in full)
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     while not cluster.leaders():
-        cluster.hand(cluster.wire.pop(0))
+        cluster.deliver_packet(cluster.wire.pop(0))
     return cluster
 
 
 def leader_that_recovers(values, full):
     """Return the cluster of `just_elected` after its leader has had time to repeat its proposals."""
     cluster = just_elected(values, full)
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert cluster.leaders() == [1]
     return cluster
 
@@ -88,7 +88,7 @@ def test_reads_go_on_after_many_restarts_with_full_disks(seed):
         for node in cluster.nodes:
             cluster.restart(node)
             cluster.fill_disk(node)
-        cluster.tick(4.0)
+        cluster.run_for(seconds=4.0)
         assert serves_reads(cluster)
 
 
@@ -117,7 +117,7 @@ def test_a_value_that_is_larger_than_the_reserve_is_not_fetched_again_and_again(
 
     # One more disk with room makes a quorum.
     cluster.fill_disk(2, is_full=False)
-    cluster.tick(1.0)
+    cluster.run_for(seconds=1.0)
     assert serves_reads(cluster)
 
 
@@ -126,16 +126,16 @@ def test_a_new_write_gets_none_of_the_reserve_although_it_is_repeated_with_urgen
     cluster.elect(1)
 
     # Node 1 is elected again, and proposes a write right after its no-op. Both proposals are lost.
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     while not cluster.leaders():
-        cluster.hand(cluster.wire.pop(0))
+        cluster.deliver_packet(cluster.wire.pop(0))
     cluster.propose(1, b"new")
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # The disks of its followers fill up before it repeats both. They vote for the no-op, but not for the write.
     cluster.fill_disk(2)
     cluster.fill_disk(3)
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert serves_reads(cluster)
     assert b"new" not in cluster.chosen.values()
 
@@ -149,7 +149,7 @@ def test_a_vote_that_has_taken_most_of_the_reserve_is_confirmed_again():
     assert slot_of_value in cluster.replica(2).log.votes
 
     # They still answer the repeated proposal, because a vote that is already stored needs no more space.
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert serves_reads(cluster)
 
 
@@ -159,9 +159,9 @@ def test_a_new_write_that_is_larger_than_the_reserve_keeps_no_recovered_value_ou
 
     # The proposals of the recovered value and the no-op are lost. Without that no-op, the followers cannot tell that
     # the next proposal is a new write. It does not fit into their reserve.
-    cluster.wire.clear()
+    cluster.drop_all()
     cluster.propose(1, b"b" * FULL_BYTES_MAX)
 
     # The leader repeats the urgent slots. The followers fetch the recovered value and vote for it, so reads work.
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert serves_reads(cluster)

@@ -8,8 +8,8 @@ seconds until another node leads, given the duration of a sync at nodes 2, 3 and
 After UNTIL_KNOWN_SLOW_S, a stopped disk counts as slow, and the nodes have told each other about their disks. The
 server sets `is_backlogged` when so much waits for the disk that new writes have to wait too.
 
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
-all messages, and `tick` also lets seconds pass. `hold_disk` stops a node's syncs. `tick_until` fails unless one of the
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
+all messages, and `run_for` also lets seconds pass. `pause_syncs` stops a node's syncs. `expect_leader` fails unless one of the
 given nodes leads in time.
 """
 
@@ -34,7 +34,7 @@ def cluster_led_by_node_1(nodes=3, seed=1):
 def hold_disks_and_propose(cluster, nodes):
     """Stop the syncs of `nodes`, and let node 1 propose "slow". Return the slot."""
     for node in nodes:
-        cluster.hold_disk(node)
+        cluster.pause_syncs(node)
     return cluster.propose(1, b"slow")
 
 
@@ -44,12 +44,12 @@ def time_to_elect(cluster, syncs_s, within_s):
     while cluster.leaders() in ([], [1]):
         assert cluster.now - began_s < within_s
         for node, sync_s in enumerate(syncs_s, 2):
-            cluster.hold_disk(node)
+            cluster.pause_syncs(node)
             if node in syncing and syncing[node][0] <= cluster.now:
                 cluster.sync(node, syncing.pop(node)[1])
             if node not in syncing and cluster.nodes[node].cache:
                 syncing[node] = cluster.now + sync_s, len(cluster.nodes[node].cache)
-        cluster.tick(TICK_S)
+        cluster.run_for(seconds=TICK_S)
     return cluster.now - began_s
 
 
@@ -59,15 +59,15 @@ def test_a_leader_stays_and_serves_reads_if_no_other_node_would_do_better(slow):
 
     # A majority of the disks hang, including the leader's. Reads need no disk.
     slot, ballot = hold_disks_and_propose(cluster, nodes=slow), cluster.replica(1).ballot
-    cluster.tick(Timing().hung_s + 1)
+    cluster.run_for(seconds=Timing().hung_s + 1)
     token = cluster.read(3)
-    cluster.settle()
-    assert cluster.reads_done[token] == "ready"
+    cluster.deliver_all()
+    assert cluster.read_results[token] == "ready"
 
     # The disks recover, and the write is chosen without an election.
     for node in slow:
-        cluster.release_disk(node)
-    cluster.settle()
+        cluster.resume_syncs(node)
+    cluster.deliver_all()
     assert (cluster.chosen[slot], cluster.replica(1).ballot) == (b"slow", ballot)
 
 
@@ -77,14 +77,14 @@ def test_a_leader_whose_disk_alone_is_slow_serves_without_it_until_it_hangs(node
 
     # The leader's disk stops, but the followers' votes are enough for writes.
     hold_disks_and_propose(cluster, nodes=[1])
-    cluster.tick(Timing().hung_s)
+    cluster.run_for(seconds=Timing().hung_s)
     slot, token = cluster.propose(1, b"still quick"), cluster.read(1)
-    cluster.settle()
-    assert (cluster.chosen[slot], cluster.reads_done[token]) == (b"still quick", "ready")
+    cluster.deliver_all()
+    assert (cluster.chosen[slot], cluster.read_results[token]) == (b"still quick", "ready")
 
     # One election timeout later the disk counts as hung, and the leader resigns. The election gets another 0.15 s.
     followers = list(range(2, nodes + 1))
-    cluster.tick_until("a successor leads", within_s=TIMEOUT_S + 0.15, leader_in=followers)
+    cluster.expect_leader(within_s=TIMEOUT_S + 0.15, among=followers)
 
 
 @pytest.mark.parametrize(("slow", "stays"), [((1,), False), ((1, 2), True), ((1, 2, 3), True)])
@@ -97,7 +97,7 @@ def test_a_leader_whose_backlog_holds_up_writes_makes_way_for_better_disks(slow,
     cluster.replica(1).is_backlogged = True
 
     # It resigns only if the other two disks are fast, and so make a quorum.
-    cluster.tick(UNTIL_KNOWN_SLOW_S)
+    cluster.run_for(seconds=UNTIL_KNOWN_SLOW_S)
     assert (cluster.leaders() == [1]) == stays
 
 
@@ -106,12 +106,12 @@ def test_a_leader_with_a_backlog_stays_if_a_successor_would_need_its_disk():
 
     # Node 3 is dead, so every quorum includes node 1.
     cluster.crash(3)
-    cluster.tick(1)
+    cluster.run_for(seconds=1)
 
     # Writes queue up behind its disk, but resigning would not help.
     hold_disks_and_propose(cluster, nodes=[1])
     cluster.replica(1).is_backlogged = True
-    cluster.tick(UNTIL_KNOWN_SLOW_S)
+    cluster.run_for(seconds=UNTIL_KNOWN_SLOW_S)
     assert cluster.leaders() == [1]
 
 
@@ -121,11 +121,11 @@ def test_a_leader_with_a_hung_disk_makes_way_for_a_quorum_that_it_cannot_see():
     # The leader cannot reach node 3, and its disk stops. It stays while the disk is merely slow.
     cluster.cut(1, 3)
     hold_disks_and_propose(cluster, nodes=[1])
-    cluster.tick(3)
+    cluster.run_for(seconds=3)
     assert cluster.leaders() == [1]
 
     # Once the disk counts as hung, nodes 2 and 3 take over.
-    cluster.tick_until("a successor leads", within_s=Timing().hung_s, leader_in=[2, 3])
+    cluster.expect_leader(within_s=Timing().hung_s, among=[2, 3])
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
@@ -151,7 +151,7 @@ def test_an_election_ends_however_slow_the_disks_are():
 
 def test_a_candidate_asks_again_for_a_promise_that_was_lost():
     cluster = Cluster()
-    cluster.campaign(1)
+    cluster.start_phase1(1)
     ballot = cluster.replica(1).promised
 
     # The peers promise, but their answers are lost.
@@ -159,7 +159,7 @@ def test_a_candidate_asks_again_for_a_promise_that_was_lost():
     cluster.drop(Promise)
 
     # The candidate repeats its Prepare, and wins without a new ballot.
-    cluster.tick_until("it leads", within_s=2 * TIMEOUT_S, leader=1)
+    cluster.expect_leader(within_s=2 * TIMEOUT_S, among=[1])
     assert cluster.replica(1).ballot == ballot
 
 
@@ -178,11 +178,11 @@ def test_a_slow_leader_stays_if_its_successor_does_not_take_over():
 
     # No disk syncs.
     hold_disks_and_propose(cluster, nodes=[1, 2, 3])
-    cluster.tick(2)
+    cluster.run_for(seconds=2)
 
     # Node 1 asks node 2 to take over. Node 2 declines because its disk is slow, and node 1 goes on under its ballot.
     cluster.hand_over(1, successor=2)
-    cluster.tick(2 * TIMEOUT_S)
+    cluster.run_for(seconds=2 * TIMEOUT_S)
     assert cluster.replica(1).can_propose()
     assert [cluster.replica(node).ballot for node in cluster.nodes] == [ballot] * 3
 
@@ -193,7 +193,7 @@ def test_a_proposal_that_has_only_just_been_sent_does_not_make_the_followers_loo
 
     # Only the leader's disk is slow.
     hold_disks_and_propose(cluster, nodes=[1])
-    cluster.tick(UNTIL_KNOWN_SLOW_S)
+    cluster.run_for(seconds=UNTIL_KNOWN_SLOW_S)
 
     # Writes queue up behind it. The leader resigns, although no follower has answered its newest proposal.
     cluster.propose(1, b"more")
@@ -209,8 +209,8 @@ def test_one_slow_sync_raises_the_estimated_sync_time_only_while_slots_are_open(
     # One sync of the leader takes 0.3 s, and all others take no time. The write is chosen, so no slot is open, and the
     # estimate ignores that sync as an outlier.
     hold_disks_and_propose(cluster, nodes=[1])
-    cluster.tick(0.3)
-    cluster.release_disk(1)
+    cluster.run_for(seconds=0.3)
+    cluster.resume_syncs(1)
     assert [cluster.replica(node).sync_s(cluster.now) for node in (1, 2)] == [0, 0]
 
     # With a slot open, the leader expects the next sync to take as long.

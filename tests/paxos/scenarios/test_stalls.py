@@ -6,8 +6,8 @@ expires after REMEMBERED_TIMEOUTS of them, so real failures are still noticed.
 In the fixture `cluster`, node 1 leads with a read lease of 0.2 s. `stall_all` lets time pass in which no node runs, and
 reports that to each with `on_stall`. FAILOVER_S is the usual time to replace a silent leader.
 
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
-all messages, and `tick` also lets seconds pass. `tick_until` fails unless one of the given nodes leads in time.
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
+all messages, and `run_for` also lets seconds pass. `expect_leader` fails unless one of the given nodes leads in time.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def stall_all(cluster, seconds):
 
 
 def test_a_write_that_waits_for_the_disk_survives_a_stall_of_all_nodes(cluster):
-    cluster.hold_disk(1)
+    cluster.pause_syncs(1)
     slot = cluster.propose(1, b"v")
 
     # The stall is longer than the election timeout, but nobody gives up on the leader.
@@ -51,8 +51,8 @@ def test_a_write_that_waits_for_the_disk_survives_a_stall_of_all_nodes(cluster):
     assert [cluster.replica(node).leader for node in cluster.nodes] == [1, 1, 1]
 
     # The write then completes.
-    cluster.release_disk(1)
-    cluster.settle()
+    cluster.resume_syncs(1)
+    cluster.deliver_all()
     assert cluster.chosen[slot] == b"v"
 
 
@@ -60,15 +60,15 @@ def test_followers_that_stall_often_wait_longer_for_the_leader(cluster):
     # Three stalls raise every node's timeout from 0.4 s to 1 s.
     for _ in range(3):
         stall_all(cluster, seconds=0.2)
-        cluster.tick(0.1)
+        cluster.run_for(seconds=0.1)
 
     # The leader falls silent, and is still followed after twice the normal timeout.
     cluster.pause(1)
-    cluster.tick(0.8)
+    cluster.run_for(seconds=0.8)
     assert [cluster.replica(node).leader for node in cluster.nodes] == [1, 1, 1]
 
     # It is replaced in the end.
-    cluster.tick_until("the allowance is used up", within_s=FAILOVER_S, leader_in=[2, 3])
+    cluster.expect_leader(within_s=FAILOVER_S, among=[2, 3])
 
 
 def test_a_stall_extends_no_lease_and_proves_no_quorum(cluster):
@@ -86,27 +86,27 @@ def test_one_punctual_follower_replaces_a_silent_leader_in_the_usual_time(cluste
     # Node 3 has stalled, and would wait longer before it campaigns. It still grants the pre-vote of node 2.
     cluster.replica(3).on_stall(stall_s=1.0, now=cluster.now)
     cluster.pause(1)
-    cluster.tick_until("node 2 leads", within_s=FAILOVER_S, leader=2)
+    cluster.expect_leader(within_s=FAILOVER_S, among=[2])
 
 
 def test_a_recent_stall_does_not_delay_the_replacement_of_a_leader_known_to_be_dead(cluster):
     stall_all(cluster, seconds=1.0)
-    cluster.tick(0.1)
+    cluster.run_for(seconds=0.1)
 
     # The followers find that the leader's port refuses connections, and wait only for its lease.
     cluster.crash(1)
     for node in (2, 3):
         cluster.notice_dead_peer(node, peer=1)
-    cluster.tick_until("a successor", within_s=TIMEOUT_S, leader_in=[2, 3])
+    cluster.expect_leader(within_s=TIMEOUT_S, among=[2, 3])
 
 
 def test_old_stalls_delay_no_failover(cluster):
     stall_all(cluster, seconds=1.0)
-    cluster.tick(REMEMBERED_TIMEOUTS * TIMEOUT_S)
+    cluster.run_for(seconds=REMEMBERED_TIMEOUTS * TIMEOUT_S)
 
     # The stall is forgotten by now, so a silent leader is replaced in the usual time.
     cluster.pause(1)
-    cluster.tick_until("a successor", within_s=FAILOVER_S, leader_in=[2, 3])
+    cluster.expect_leader(within_s=FAILOVER_S, among=[2, 3])
 
 
 def test_a_leader_steps_down_after_a_stall_longer_than_the_largest_allowance(cluster):
@@ -126,7 +126,7 @@ def apply_for(cluster, seconds, busy):
             cluster.carry_out(
                 cluster.nodes[node], Effects(send_now=cluster.replica(node).on_applying(began_s, cluster.now))
             )
-        cluster.tick(0.05)
+        cluster.run_for(seconds=0.05)
     for node in busy:
         cluster.resume(node)
 
@@ -140,12 +140,12 @@ def test_a_slot_that_takes_long_to_apply_causes_no_election(cluster, busy):
     apply_for(cluster, seconds=10 * TIMEOUT_S, busy=busy)
     cluster.run_timers()
     assert [cluster.replica(node).ballot for node in cluster.nodes] == [ballot] * 3
-    cluster.tick(30 * TIMEOUT_S)
+    cluster.run_for(seconds=30 * TIMEOUT_S)
     assert [cluster.replica(node).ballot for node in cluster.nodes] == [ballot] * 3
 
     # The timeouts are back to normal by now, so a silent leader is replaced in the usual time.
     cluster.pause(1)
-    cluster.tick_until("a successor", within_s=FAILOVER_S, leader_in=[2, 3])
+    cluster.expect_leader(within_s=FAILOVER_S, among=[2, 3])
 
 
 def test_a_long_slot_counts_after_a_longer_one_is_forgotten() -> None:

@@ -1,15 +1,15 @@
 """A node that lacks slots which its peers have trimmed installs a snapshot of a peer's state (P15, P16).
 
-`cluster.behind[3] = 2` means that node 3 wants a snapshot from node 2. `cluster.take_over` installs it, and returns its
+`cluster.needs_snapshot_from[3] = 2` means that node 3 wants a snapshot from node 2. `cluster.install_snapshot` installs it, and returns its
 slot. A Learn answers a request for chosen values, and its `compacted_slot` is the last slot that its sender has
 trimmed.
 
 In the fixture `cluster`, node 1 leads, and slots 1 to 7 are chosen. Node 3 has only slot 1, and has just been
 reconnected. Nodes 1 and 2 have trimmed (`compact`) the slots up to 5. A single replica gets a snapshot through
-`on_state`, and asks for one by naming a peer in the `behind` of its effects.
+`on_state`, and asks for one by naming a peer in the `needs_snapshot_from` of its effects.
 
 The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `settle` delivers all messages, and `tick` also lets seconds pass. `chosen`
+proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass. `chosen`
 holds what a quorum has voted for, and `commit_slots` how far each node knows that.
 """
 
@@ -47,14 +47,14 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
 
 def test_a_follower_behind_the_trimmed_log_catches_up_by_state_transfer(cluster: Cluster) -> None:
     # Node 3 cannot fetch the slots that it lacks, because its peers have trimmed them.
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert cluster.commit_slots() == {1: 7, 2: 7, 3: 1}
 
     # It installs the leader's snapshot of slot 7, and follows the log from there.
-    assert cluster.take_over(node=3, peer=1) == 7
+    assert cluster.install_snapshot(node=3, peer=1) == 7
     cluster.write(1, b"later")
     assert cluster.commit_slots() == {1: 8, 2: 8, 3: 8}
-    assert cluster.behind == {}
+    assert cluster.needs_snapshot_from == {}
 
 
 def test_a_node_that_gets_no_state_from_the_leader_asks_the_other_members_in_turn(cluster: Cluster) -> None:
@@ -62,9 +62,9 @@ def test_a_node_that_gets_no_state_from_the_leader_asks_the_other_members_in_tur
     # Record whom node 3 asks for a snapshot, and never deliver one.
     asked = []
     for _ in range(40):
-        cluster.tick(0.05)
-        if cluster.behind:
-            asked.append(cluster.behind.pop(3))
+        cluster.run_for(seconds=0.05)
+        if cluster.needs_snapshot_from:
+            asked.append(cluster.needs_snapshot_from.pop(3))
     assert asked[:5] == [1, 2, 1, 2, 1]
 
 
@@ -74,9 +74,9 @@ def test_slots_that_only_the_leader_has_trimmed_are_learned_from_another_member(
     cluster.compact(1, slot=7)
 
     # Node 3 installs a snapshot of slot 5, so slots 6 and 7 have to come from node 2.
-    cluster.behind[3] = 2
-    cluster.take_over(node=3, peer=2, slot=5)
-    cluster.tick(2)
+    cluster.needs_snapshot_from[3] = 2
+    cluster.install_snapshot(node=3, peer=2, slot=5)
+    cluster.run_for(seconds=2)
     assert cluster.commit_slots() == {1: 10, 2: 10, 3: 10}
 
 
@@ -89,7 +89,7 @@ def test_votes_after_a_snapshot_are_committed_as_soon_as_it_is_installed(cluster
     assert [(slot, vote.value) for slot, vote in open_votes] == [(8, b"x"), (9, b"y")]
 
     # A snapshot of slot 7 closes the gap.
-    cluster.take_over(node=3, peer=1, slot=7)
+    cluster.install_snapshot(node=3, peer=1, slot=7)
     assert cluster.commit_slots()[3] == 9
 
 
@@ -102,7 +102,7 @@ def test_a_losing_vote_below_a_snapshot_is_not_taken_for_chosen_after_a_crash(du
     # Only node 3 votes for its own proposal in slot 2.
     cluster.isolate(3)
     cluster.propose(3, b"heard by nobody")
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # The others choose different values, and trim their logs.
     cluster.elect(1)
@@ -112,26 +112,26 @@ def test_a_losing_vote_below_a_snapshot_is_not_taken_for_chosen_after_a_crash(du
 
     # Node 3 installs a snapshot and votes again, but syncs only its first `durable` writes.
     cluster.heal()
-    cluster.hold_disk(3)
-    cluster.behind[3] = 1
-    cluster.take_over(node=3, peer=1)
+    cluster.pause_syncs(3)
+    cluster.needs_snapshot_from[3] = 1
+    cluster.install_snapshot(node=3, peer=1)
     cluster.write(1, b"later", b"last")
     cluster.sync(3, transactions=durable)
 
     # `Cluster` fails the test if the restarted node takes "heard by nobody" for chosen. Then all nodes catch up.
     cluster.restart(3)
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
     assert len(set(cluster.commit_slots().values())) == 1
 
 
 def test_a_node_that_installs_a_state_promises_the_ballot_of_that_state(cluster: Cluster) -> None:
     """P1a: otherwise it could accept a deposed leader's proposal in a slot that the snapshot covers."""
-    cluster.tick(0.5)
+    cluster.run_for(seconds=0.5)
 
     # An Accept of node 1 to node 3 is delayed.
     slot = cluster.propose(1, b"late")
     cluster.drop(Accept, to=2)
-    accepts = cluster.take(Accept, to=3)
+    accepts = cluster.intercept(Accept, to=3)
 
     # Node 2 is elected without node 3, and that slot is chosen and trimmed.
     cluster.isolate(3)
@@ -142,32 +142,32 @@ def test_a_node_that_installs_a_state_promises_the_ballot_of_that_state(cluster:
         cluster.compact(node, slot)
 
     # Node 3 installs the snapshot of node 2, which raises its promise.
-    cluster.behind[3] = 2
+    cluster.needs_snapshot_from[3] = 2
     assert cluster.replica(3).promised < ballot
-    cluster.take_over(node=3, peer=2)
+    cluster.install_snapshot(node=3, peer=2)
     assert cluster.replica(3).promised == ballot
 
     # It rejects the old Accept, even after a restart.
     cluster.restart(3)
     cluster.heal()
-    cluster.put(accepts)
+    cluster.inject(accepts)
     cluster.deliver(Accept, to=3)
     assert cluster.on_wire(Rejected, frm=3)
 
 
 def test_a_candidate_far_behind_installs_a_snapshot_and_leads(cluster: Cluster) -> None:
     # Node 3 gets all promises, but cannot lead without the slots that its peers have trimmed.
-    cluster.campaign(3)
+    cluster.start_phase1(3)
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.replica(3).role is Role.CANDIDATE
 
     # It leads as soon as it has a peer's snapshot.
-    [peer] = cluster.behind.values()
-    assert cluster.take_over(node=3, peer=peer) == 7
+    [peer] = cluster.needs_snapshot_from.values()
+    assert cluster.install_snapshot(node=3, peer=peer) == 7
     assert cluster.leaders() == [3]
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.commit_slots()[3] > 7
 
 

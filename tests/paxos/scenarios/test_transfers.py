@@ -8,8 +8,8 @@ place of its heartbeats, and abandons the transfer after about `repeat_s`, which
 LEASE lasts 0.3 s. For that long after it has acknowledged a heartbeat, a follower promises no other node.
 `let_transfer_time_out` drops every TimeoutNow until the leader has given up and sends heartbeats again.
 
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `settle` delivers
-all messages, and `tick` also lets seconds pass. `take` holds messages back until `put`. `run_timers` skips the nodes in
+The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
+all messages, and `run_for` also lets seconds pass. `intercept` holds messages back until `inject`. `run_timers` skips the nodes in
 `late`.
 """
 
@@ -45,7 +45,7 @@ def test_the_successor_leads_before_any_time_has_passed(successor: int, lease: L
     """A transfer needs no election timeout and no pre-vote, and does not wait for a lease to end."""
     cluster = cluster_led_by_node_1(lease=lease)
     cluster.hand_over(1, successor)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [successor]
     assert cluster.replica(successor).can_propose()
     cluster.write(successor, b"after")
@@ -61,7 +61,7 @@ def test_a_successor_that_is_slow_is_not_outbid(exits: bool) -> None:
     cluster.hand_over(1, successor=2)
     cluster.deliver(TimeoutNow)
     cluster.deliver(Prepare)
-    promises = cluster.take(Promise)
+    promises = cluster.intercept(Promise)
 
     # The old leader has stepped down, and may also exit.
     if exits:
@@ -71,13 +71,13 @@ def test_a_successor_that_is_slow_is_not_outbid(exits: bool) -> None:
 
     # Nobody else takes over while the successor is paused.
     cluster.pause(2)
-    cluster.tick(TIMING.repeat_s)
+    cluster.run_for(seconds=TIMING.repeat_s)
     assert cluster.leaders() == []
 
     # The Promises arrive, and still elect it.
     cluster.resume(2)
-    cluster.put(promises)
-    cluster.settle()
+    cluster.inject(promises)
+    cluster.deliver_all()
     assert cluster.leaders() == [2]
 
 
@@ -86,7 +86,7 @@ def test_a_former_leader_knows_no_leader_until_it_hears_its_successor() -> None:
 
     # Node 2 takes over from node 1.
     cluster.hand_over(1, successor=2)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.replica(2).leader == 2
 
     # Node 2 hands over to node 3, and promises its ballot. Node 3 does not lead yet, and node 2 must not fall back to
@@ -127,7 +127,7 @@ def test_proposals_in_flight_are_chosen_before_the_transfer() -> None:
     cluster.deliver(Accepted, to=1)
     assert cluster.commit_slots()[1] == slot
     assert cluster.on_wire(TimeoutNow, to=2)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [2]
 
 
@@ -146,7 +146,7 @@ def test_the_successor_recovers_a_proposal_that_is_still_in_flight() -> None:
     cluster.now += TIMING.heartbeat_s + 0.001
     cluster.run_timers(late={2, 3})
     assert cluster.commit_slots()[1] < slot
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [2]
     assert cluster.chosen[slot] == b"still open"
 
@@ -160,13 +160,13 @@ def test_if_nobody_takes_over_the_leader_goes_on_under_its_ballot() -> None:
     cluster.cut(1, 2)
     cluster.cut(2, 3)
     cluster.hand_over(1, successor=2)
-    cluster.tick(TIMING.repeat_s + 0.02)
+    cluster.run_for(seconds=TIMING.repeat_s + 0.02)
     assert cluster.replica(1).successor is None
     assert (cluster.leaders(), cluster.replica(1).ballot) == ([1], ballot)
 
     # Writes go on under the same ballot.
     cluster.write(1, b"after")
-    cluster.tick(2.0)
+    cluster.run_for(seconds=2.0)
     assert cluster.replica(1).ballot == ballot
 
 
@@ -182,7 +182,7 @@ def test_a_successor_that_cannot_lead_does_not_campaign(trouble: str) -> None:
     elif trouble == "no quorum":
         cluster.cut_one_way(frm=2, to=1)
         cluster.cut(2, 3)
-        cluster.tick(TIMING.election_timeout_s + 0.01)
+        cluster.run_for(seconds=TIMING.election_timeout_s + 0.01)
     else:
         cluster.propose(1, b"missed")
         cluster.drop(Accept, to=2)
@@ -210,15 +210,15 @@ def test_a_lagging_successor_catches_up_and_is_asked_again() -> None:
     # Node 2 misses a value.
     cluster.propose(1, b"missed")
     cluster.drop(Accept, to=2)
-    cluster.settle()
+    cluster.deliver_all()
 
     # At the first TimeoutNow, it only fetches that value.
     cluster.hand_over(1, successor=2)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [1]
 
     # At the repeated one, it takes over.
-    cluster.tick(TIMING.heartbeat_s + 0.01)
+    cluster.run_for(seconds=TIMING.heartbeat_s + 0.01)
     assert cluster.leaders() == [2]
 
 
@@ -229,12 +229,12 @@ def test_a_read_during_a_failed_transfer_is_answered_afterwards() -> None:
     cluster.isolate(2)
     cluster.hand_over(1, successor=2)
     token = cluster.read(1)
-    cluster.settle()
-    assert token not in cluster.reads_done
+    cluster.deliver_all()
+    assert token not in cluster.read_results
 
     # The transfer times out, and heartbeats resume.
-    cluster.tick(TIMING.repeat_s + 0.02)
-    assert cluster.reads_done[token] == "ready"
+    cluster.run_for(seconds=TIMING.repeat_s + 0.02)
+    assert cluster.read_results[token] == "ready"
 
 
 def let_transfer_time_out(cluster: Cluster, seconds: float = TIMING.repeat_s + 0.1) -> None:
@@ -243,7 +243,7 @@ def let_transfer_time_out(cluster: Cluster, seconds: float = TIMING.repeat_s + 0
         cluster.now += TICK_S
         cluster.run_timers()
         cluster.wire = [packet for packet in cluster.wire if not isinstance(packet.message, TimeoutNow)]
-        cluster.settle()
+        cluster.deliver_all()
 
 
 def test_a_late_timeout_now_message_is_ignored() -> None:
@@ -253,12 +253,12 @@ def test_a_late_timeout_now_message_is_ignored() -> None:
 
     # The TimeoutNow is delayed until the transfer has failed.
     cluster.hand_over(1, successor=2)
-    late = cluster.take(TimeoutNow)
+    late = cluster.intercept(TimeoutNow)
     let_transfer_time_out(cluster)
 
     # It then causes no election.
-    cluster.put(late)
-    cluster.settle()
+    cluster.inject(late)
+    cluster.deliver_all()
     assert (cluster.leaders(), cluster.replica(1).ballot) == ([1], ballot)
 
 
@@ -282,11 +282,11 @@ def test_acks_from_before_a_transfer_do_not_restore_the_lease() -> None:
     cluster.now += TIMING.heartbeat_s + 0.001
     cluster.run_timers(late={2, 3})
     cluster.deliver(Heartbeat, frm=1)
-    acks = cluster.take(HeartbeatAck, to=1)
+    acks = cluster.intercept(HeartbeatAck, to=1)
 
     # They arrive after the transfer has begun.
     cluster.hand_over(1, successor=2)
-    cluster.put(acks)
+    cluster.inject(acks)
     cluster.deliver(HeartbeatAck, to=1)
     assert not cluster.has_lease(1)
 
@@ -295,7 +295,7 @@ def test_a_leader_sends_no_heartbeat_while_it_waits_for_its_successor() -> None:
     """P24: a heartbeat would start a new lease, during which the followers could not promise the successor."""
     cluster = cluster_led_by_node_1(lease=LEASE)
     cluster.hand_over(1, successor=2)
-    cluster.wire.clear()
+    cluster.drop_all()
 
     # Neither a read nor the timer causes one.
     cluster.read(1)
@@ -310,18 +310,18 @@ def test_a_leader_regains_its_lease_after_a_failed_transfer_despite_a_late_timeo
 
     # The TimeoutNow is delayed, the transfer fails, and new heartbeats renew the lease.
     cluster.hand_over(1, successor=2)
-    late = cluster.take(TimeoutNow)
+    late = cluster.intercept(TimeoutNow)
     let_transfer_time_out(cluster)
     assert cluster.has_lease(1)
 
     # The old TimeoutNow arrives, and changes nothing.
-    cluster.put(late)
-    cluster.settle()
+    cluster.inject(late)
+    cluster.deliver_all()
     assert cluster.has_lease(1)
     assert cluster.leaders() == [1]
 
     # Node 3 still honors the lease, and answers no Prepare.
-    cluster.hand(Packet(frm=2, to=3, message=Prepare(ballot=Ballot(round=99, node=2), from_slot=1)))
+    cluster.deliver_packet(Packet(frm=2, to=3, message=Prepare(ballot=Ballot(round=99, node=2), from_slot=1)))
     assert not cluster.on_wire(Promise)
 
 
@@ -332,13 +332,13 @@ def test_a_restarted_successor_waits_for_a_full_lease() -> None:
     # Just after its restart, node 2 declines a transfer.
     cluster.restart(2)
     cluster.hand_over(1, successor=2)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [1]
 
     # One lease later, it takes over.
-    cluster.tick(LEASE.length_s + 0.01)
+    cluster.run_for(seconds=LEASE.length_s + 0.01)
     cluster.hand_over(1, successor=2)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [2]
 
 
@@ -351,7 +351,7 @@ def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed:
     late: list[Packet] = []
     for _ in range(25):
         # Begin a transfer to a random node, with up to three proposals in flight.
-        cluster.tick_until("somebody leads", leader_in=list(cluster.nodes))
+        cluster.expect_leader(among=list(cluster.nodes))
         leader = next(node for node in cluster.leaders() if cluster.replica(node).can_propose())
         for _ in range(rng.randrange(4)):
             cluster.propose(leader, b"%d" % rng.getrandbits(40))
@@ -364,15 +364,15 @@ def test_transfers_keep_leases_and_chosen_values_safe_under_message_faults(seed:
                 late.append(packet)
             deliveries = rng.choice((0, 1, 1, 1, 1, 2))
             for _ in range(deliveries):
-                cluster.hand(packet)
+                cluster.deliver_packet(packet)
 
         # Let a little time pass, and sometimes deliver the old copies.
         cluster.now += rng.choice((0.0, 0.02, 0.06))
         cluster.run_timers()
         if rng.random() < 0.5:
-            cluster.put(late)
+            cluster.inject(late)
             late = []
-        cluster.settle()
+        cluster.deliver_all()
         transfers_done += leader not in cluster.leaders()
 
     # The run proves something only if several transfers have succeeded.
@@ -385,7 +385,7 @@ def test_a_successor_takes_over_although_it_has_seen_the_leader_exit():
 
     # Node 2 notices that the leader's process is gone before the TimeoutNow arrives.
     cluster.notice_dead_peer(2, peer=1)
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [2]
 
 
@@ -400,5 +400,5 @@ def test_a_stall_of_the_machine_does_not_count_against_the_successor() -> None:
     cluster.replica(1).on_stall(stall_s, cluster.now)
     cluster.run_timers()
     assert cluster.replica(1).successor == 2
-    cluster.settle()
+    cluster.deliver_all()
     assert cluster.leaders() == [2]
