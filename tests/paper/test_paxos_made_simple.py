@@ -3,18 +3,9 @@
 Where the paper speaks of a proposal number, we say ballot. To accept a proposal is to vote, and one instance of the
 algorithm is one slot.
 
-The ballots are LOW < MID < HIGH. `new_acceptor` takes an earlier promise. `send_prepare` and `send_accept` return the
-acceptor's answer, and the default slot is 1. Only `ballot` and `votes` of a Promise are from the paper; its other
-fields serve long or damaged logs. `safe_vote` picks the value to propose, from one {slot: vote} for each acceptor.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
-`start_phase1` stops when the Prepares are sent. `expect_leader` fails unless one of the given nodes leads in time. `chosen`
-holds what a quorum has voted for, and `commit_slots` how far each node knows that.
-
-Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
-`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A node promises its own ballot,
-and votes for its own proposal, at once. The cluster's `oracle` fails the test at any step that breaks a safety rule.
+A `Cluster` has three nodes by default, and its messages wait on the `wire` until the test delivers them. A node answers
+its own Prepare and Accept at once. Each new leader proposes a no-op, so values begin in slot 2. `chosen` holds what a
+quorum has voted for, even if no node knows that yet.
 """
 
 from __future__ import annotations
@@ -30,7 +21,7 @@ from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import Accept, Accepted, Envelope, Heartbeat, Prepare, Promise, Rejected
 from paxoskv.paxos.replica import Role
-from tests.paxos.world import Cluster
+from tests.paxos.world import Cluster, Packet
 
 pytestmark = pytest.mark.core
 
@@ -59,6 +50,14 @@ def new_acceptor(promised: Ballot = NO_BALLOT, votes: dict[int, Vote] | None = N
     return Acceptor(node=1, log=Log(commit_slot=0, open_votes=votes or {}), promised=promised, first_answer=0)
 
 
+def first_promise(ballot: Ballot, votes_by_slot: dict[int, Vote]) -> Promise:
+    """Return an acceptor's first Promise. The fields that are not from the paper serve long or damaged logs."""
+    votes = tuple(votes_by_slot.items())
+    return Promise(
+        ballot=ballot, votes=votes, part=0, parts=1, commit_slot=0, compacted_slot=0, faulty=(), answer=1, known_slot=0
+    )
+
+
 # The model of failures
 
 
@@ -77,7 +76,10 @@ def test_any_node_can_crash_and_restart() -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
-    """The model: the network may hold a message back, drop it, or deliver it twice."""
+    """The model: the network may hold a message back, drop it, or deliver it twice.
+
+    The cluster checks the safety rules at every step, so the assertions here only have to show progress.
+    """
     rng, cluster = random.Random(seed), Cluster(seed=seed)
 
     # For six seconds, whoever leads proposes values.
@@ -88,17 +90,14 @@ def test_messages_can_be_delayed_lost_and_duplicated(seed: int) -> None:
             if cluster.replica(leader).can_propose():
                 cluster.propose(leader, b"%d" % step)
 
-        # The network reorders all messages. A fate below 0.2 loses one, and a fate up to 0.3 delays it. Between 0.3 and
-        # 0.5 it is both kept and delivered, which duplicates it.
+        # The network reorders all messages, and picks a fate for each.
         rng.shuffle(cluster.wire)
         packets, cluster.wire = cluster.wire, []
         for packet in packets:
-            fate = rng.random()
-            if fate < 0.2:
-                continue
-            if fate < 0.5:
+            [fate] = rng.choices(["lost", "delayed", "duplicated", "delivered"], weights=[20, 10, 20, 50])
+            if fate in {"delayed", "duplicated"}:
                 cluster.inject([packet])  # It comes up again in the next step.
-            if fate > 0.3:
+            if fate in {"duplicated", "delivered"}:
                 cluster.deliver_packet(packet)
     assert len(cluster.chosen) > 10, "values are chosen in spite of the faults"
 
@@ -118,21 +117,11 @@ def test_p1_a_new_acceptor_votes_at_once() -> None:
 def test_an_acceptor_votes_again_in_a_higher_ballot() -> None:
     """A split vote must not block a slot, so a vote in a higher ballot replaces the earlier vote."""
     acceptor = new_acceptor()
-    assert send_accept(acceptor, LOW, b"a") == Accepted(ballot=LOW, slot=1)
-    assert send_accept(acceptor, MID, b"b") == Accepted(ballot=MID, slot=1)
+    assert send_accept(acceptor, LOW, b"a", slot=1) == Accepted(ballot=LOW, slot=1)
+    assert send_accept(acceptor, MID, b"b", slot=1) == Accepted(ballot=MID, slot=1)
 
     # The next Promise reports only the later vote.
-    assert send_prepare(acceptor, HIGH) == Promise(
-        ballot=HIGH,
-        part=0,
-        parts=1,
-        commit_slot=0,
-        compacted_slot=0,
-        votes=((1, Vote(MID, b"b")),),
-        faulty=(),
-        answer=1,
-        known_slot=0,
-    )
+    assert send_prepare(acceptor, HIGH) == first_promise(HIGH, votes_by_slot={1: Vote(MID, b"b")})
 
 
 def new_leader_after_v_is_chosen() -> Cluster:
@@ -170,7 +159,18 @@ def test_p2a_later_votes_are_for_the_chosen_value() -> None:
     cluster = new_leader_after_v_is_chosen()
     for node in (2, 3):
         vote = cluster.nodes[node].journal.votes[2]
-        assert (vote.ballot, vote.value) == (cluster.replica(3).ballot, b"v")
+        assert vote.ballot == cluster.replica(3).ballot, "the node has voted in slot 2 under the new leader's ballot"
+        assert vote.value == b"v"
+
+
+def deliver_all_and_collect_accepts(cluster: Cluster) -> list[Accept]:
+    accepts = []
+    while cluster.wire:
+        packet = cluster.wire.pop(0)
+        if isinstance(packet.message, Accept):
+            accepts.append(packet.message)
+        cluster.deliver_packet(packet)
+    return accepts
 
 
 def test_p2b_later_leaders_propose_the_chosen_value() -> None:
@@ -178,27 +178,22 @@ def test_p2b_later_leaders_propose_the_chosen_value() -> None:
     cluster = Cluster()
     cluster.elect(1)
 
-    # Nodes 1 and 2 choose "v" in slot 2. The leader restarts before any node has learned that.
-    cluster.propose(1, b"v")
+    # Nodes 1 and 2 vote for "v", which chooses it. No node learns that, so the next leader must propose the slot again.
+    slot = cluster.propose(1, b"v")
     cluster.deliver(Accept, to=2)
     cluster.drop_all()
     cluster.restart(1)
 
-    # Record all Accepts during four elections, with a restart after each.
-    issued = []
-    for leader, restarted in ((2, 3), (3, 1), (1, 2), (3, 1)):
+    # Four elections follow. After each, a follower restarts, and keeps only what is on its disk.
+    later_accepts = []
+    for leader, follower in ((2, 3), (3, 1), (1, 2), (3, 1)):
         cluster.start_phase1(leader)
-        while cluster.wire:
-            packet = cluster.wire.pop(0)
-            if isinstance(packet.message, Accept):
-                issued.append(packet.message)
-            cluster.deliver_packet(packet)
-        cluster.restart(restarted)
+        later_accepts += deliver_all_and_collect_accepts(cluster)
+        cluster.restart(follower)
         cluster.run_for(seconds=0.5)
 
-    # That slot was proposed again, and never with another value.
-    assert {message.value for message in issued if message.slot == 2} == {b"v"}
-    assert cluster.chosen[2] == b"v"
+    assert {accept.value for accept in later_accepts if accept.slot == slot} == {b"v"}
+    assert cluster.chosen[slot] == b"v"
 
 
 def test_p2c_a_slot_without_a_vote_is_free() -> None:
@@ -209,7 +204,7 @@ def test_p2c_a_slot_without_a_vote_is_free() -> None:
 
 def test_p2c_the_highest_vote_decides() -> None:
     """P2c, second case: the reported vote with the highest ballot decides, in whatever order the reports arrive."""
-    reports = [{1: Vote(LOW, b"low")}, {1: Vote(MID, b"mid")}, {}]
+    reports = [{1: Vote(LOW, b"low")}, {1: Vote(MID, b"mid")}, {}]  # Each of three acceptors reports {slot: vote}.
     assert safe_vote(reports, slot=1).value == b"mid"
     assert safe_vote(list(reversed(reports)), slot=1).value == b"mid"
 
@@ -228,16 +223,13 @@ def test_a_promise_rules_out_lower_ballots() -> None:
 def test_a_promise_reports_the_latest_vote() -> None:
     """Phase 1b: a Promise carries the acceptor's latest vote in each slot, and nothing if it has never voted."""
     acceptor = new_acceptor()
-    send_accept(acceptor, LOW, b"a")
-    send_accept(acceptor, MID, b"b")
+    send_accept(acceptor, LOW, b"a", slot=1)
+    send_accept(acceptor, MID, b"b", slot=1)
     answer = send_prepare(acceptor, HIGH)
     assert isinstance(answer, Promise)
     assert answer.votes == ((1, Vote(MID, b"b")),)
 
-    # A new acceptor reports `votes=()`.
-    assert send_prepare(new_acceptor(), LOW) == Promise(
-        ballot=LOW, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
-    )
+    assert send_prepare(new_acceptor(), LOW) == first_promise(LOW, votes_by_slot={})
 
 
 def test_a_candidate_proposes_only_with_a_quorum_of_promises() -> None:
@@ -273,7 +265,7 @@ def test_p1a_an_acceptor_votes_at_or_above_its_promise(promised: Ballot) -> None
 
 def test_p1a_an_acceptor_refuses_below_its_promise() -> None:
     """P1a: an acceptor votes in no ballot that is lower than its promise."""
-    assert send_accept(new_acceptor(HIGH), MID) == Rejected(ballot=MID, promised=HIGH)
+    assert send_accept(new_acceptor(promised=HIGH), MID) == Rejected(ballot=MID, promised=HIGH)
 
 
 def test_the_loser_of_phase_1_is_told() -> None:
@@ -331,9 +323,9 @@ def test_phase_2a_the_leader_proposes_the_highest_vote() -> None:
     """Phase 2a: if the promises report different votes, the leader proposes the one with the highest ballot."""
     cluster = Cluster(nodes=5)
 
-    # In slot 1, only node 2 votes for "low" from node 1. Only node 4 votes for "high" from node 3, in a higher ballot.
-    plant_vote(cluster, node=1, value=b"low", voter=2)
-    plant_vote(cluster, node=3, value=b"high", voter=4)
+    # Nodes 1 and 3 have each proposed a value, and each has got only one vote.
+    deliver_lone_accept(cluster, Accept(Ballot(round=1, node=1), slot=1, value=b"low", commit_slot=0), to=2)
+    deliver_lone_accept(cluster, Accept(Ballot(round=2, node=3), slot=1, value=b"high", commit_slot=0), to=4)
 
     # Both proposers die, so the quorum of node 5 includes both voters.
     cluster.crash(1)
@@ -343,20 +335,16 @@ def test_phase_2a_the_leader_proposes_the_highest_vote() -> None:
     assert cluster.chosen[1] == b"high"
 
 
-def plant_vote(cluster: Cluster, node: NodeId, value: bytes, voter: NodeId) -> None:
-    """Have `voter` alone vote for `value` in slot 1 under a new ballot of `node`."""
-    ballot = Ballot(max(cluster.replica(one).promised.round for one in cluster.nodes) + 1, node)
-    message = Accept(ballot=ballot, slot=1, value=value, commit_slot=0)
-    cluster.oracle.on_sent(cluster.nodes[node], message)
-    cluster.carry_out(cluster.nodes[voter], cluster.replica(voter).on_message(node, message, cluster.now))
-    cluster.drop_all()
-    for one in cluster.nodes:
-        cluster.carry_out(
-            cluster.nodes[one],
-            cluster.replica(one).on_message(
-                node, Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=1, connected=False), cluster.now
-            ),
-        )
+def deliver_lone_accept(cluster: Cluster, accept: Accept, to: NodeId) -> None:
+    """Give one node an Accept, as if the owner of its ballot had sent it. The answer is lost."""
+    proposer = accept.ballot.node
+    cluster.oracle.on_sent(cluster.nodes[proposer], accept)
+    cluster.deliver_packet(Packet(proposer, to, accept))
+
+    # The proposer says that it no longer leads, so that the next election need not wait for a timeout.
+    stepped_down = Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=1, connected=False)
+    for node in cluster.nodes:
+        cluster.deliver_packet(Packet(proposer, node, stepped_down))
     cluster.drop_all()
 
 
@@ -460,21 +448,28 @@ def test_a_single_leader_makes_progress(seed: int) -> None:
     assert set(cluster.commit_slots().values()) == {51}
 
 
-def test_no_ballot_is_used_twice() -> None:
-    """The node's number tells the ballots of two nodes apart, and its stored promise makes its next one higher."""
+def test_ballots_differ_if_their_nodes_or_their_rounds_do() -> None:
+    """Two candidates may pick the same round, and must still have different ballots."""
     assert len({Ballot(round=1, node=1), Ballot(round=1, node=2), Ballot(round=2, node=1)}) == 3
 
-    # Each candidate restarts before any peer has seen its ballot.
+
+def test_no_ballot_is_used_twice() -> None:
+    """A node that used a ballot again after a restart could propose two values under it.
+
+    So a candidate stores its ballot as its own promise, and picks a higher one next time.
+    """
     cluster = Cluster()
-    candidates = [1, 2, 3, 1, 1, 2]
-    used = []
-    for node in candidates:
+    used_ballots = set()
+    for node in (1, 2, 3, 1, 1, 2):
         cluster.start_phase1(node)
-        used.append(cluster.replica(node).promised)
+        ballot = cluster.replica(node).promised
+        assert ballot.node == node
+        assert ballot not in used_ballots
+        used_ballots.add(ballot)
+
+        # No peer gets the Prepare, so no peer's promise records the ballot.
         cluster.drop(Prepare)
         cluster.restart(node)
-    assert len(set(used)) == len(used)
-    assert [ballot.node for ballot in used] == candidates
 
 
 def test_each_server_applies_the_same_commands_in_the_same_order() -> None:
@@ -497,12 +492,11 @@ def test_clients_send_commands_to_the_leader() -> None:
 
 
 def test_the_leader_sends_its_own_vote_to_itself_after_the_sync() -> None:
-    """The leader is an acceptor too, and sends itself the same messages as the other nodes.
-
-    A step returns the messages that leave at once in `send_now`, and those that wait for the disk in `send_synced`.
-    """
+    """The leader is an acceptor too. If its vote counted before it was on disk, a crash could erase a chosen value."""
     cluster = Cluster(nodes=1)
     cluster.expect_leader(among=[1])
-    _, out = cluster.replica(1).propose(b"x", cluster.now)
-    assert out.send_now == []
-    assert out.send_synced == [Envelope(to=1, message=Accepted(ballot=Ballot(round=1, node=1), slot=2))]
+    _, effects = cluster.replica(1).propose(b"x", cluster.now)
+
+    own_vote = Accepted(ballot=Ballot(round=1, node=1), slot=2)  # Slot 1 holds the leader's opening no-op.
+    assert effects.send_now == [], "nothing is sent before the sync"
+    assert effects.send_synced == [Envelope(to=1, message=own_vote)]

@@ -3,14 +3,8 @@
 Phase 1 reads the votes of a quorum, and phase 2 writes a value to a quorum. As with a compare-and-swap, the write fails
 if another leader has read in between.
 
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
-`start_phase1` stops when the Prepares are sent. `expect_leader` fails unless one of the given nodes leads in time.
-
-Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
-`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A leader votes for its own
-proposal at once. `chosen` maps each slot to the value that a quorum has voted for. The cluster's `oracle` fails the
-test at any step that breaks a safety rule.
+A `Cluster` has three nodes by default, and its messages wait on the `wire` until the test delivers them. A node answers
+its own Prepare and Accept at once. `chosen` holds what a quorum has voted for, even if no node knows that yet.
 """
 
 from __future__ import annotations
@@ -19,7 +13,7 @@ from itertools import pairwise
 
 import pytest
 
-from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot
+from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
 from paxoskv.paxos.messages import Accept, Accepted, Prepare, Promise, Rejected
 from paxoskv.paxos.quorum import QuorumError, Quorums
 from paxoskv.paxos.replica import Role
@@ -157,14 +151,15 @@ def test_a_new_leader_reads_a_vote_and_writes_its_value_back() -> None:
     # Write: node 3 proposes that value under its own ballot.
     cluster.deliver(Promise, to=3)
     written = [packet.message for packet in cluster.on_wire(Accept, to=2)]
-    assert Accept(ballot=cluster.replica(3).ballot, slot=slot, value=b"potential", commit_slot=slot - 1) in written
+    new_ballot, last_known_chosen = cluster.replica(3).ballot, slot - 1
+    assert Accept(ballot=new_ballot, slot=slot, value=b"potential", commit_slot=last_known_chosen) in written
 
 
 def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
     """Two leaders read an empty slot. The second read raises the promise, so the first leader's write fails."""
     cluster = Cluster()
 
-    # Node 1 finishes its read (phase 1), but its write (an Accept) is delayed.
+    # Node 1 finishes its read (phase 1). Like each new leader, it writes a no-op at once, but that Accept is delayed.
     cluster.start_phase1(1)
     cluster.deliver(Prepare, to=2)
     cluster.deliver(Promise, to=1)
@@ -191,7 +186,8 @@ def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
     # Both leaders have proposed their no-op in slot 1. It is chosen under the ballot of node 3.
     cluster.deliver_all()
     assert cluster.chosen == {1: NOOP}
-    assert cluster.oracle.chosen_in[1] == new_ballot
+    ballot_that_chose_slot_1 = cluster.oracle.chosen_in[1]
+    assert ballot_that_chose_slot_1 == new_ballot
 
 
 def test_a_write_before_the_phase_1_of_another_proposer_is_adopted() -> None:
@@ -204,9 +200,10 @@ def test_a_write_before_the_phase_1_of_another_proposer_is_adopted() -> None:
     cluster.deliver(Accept, to=2)
     cluster.drop_all()
 
-    # Only then does node 3 run phase 1. If it proposed anything else in that slot, the oracle would fail the test.
+    # Only then does node 3 run phase 1. It has never seen "v0", and still gets it chosen under its own ballot.
     cluster.start_phase1(3)
     cluster.deliver_all()
+    assert cluster.replica(3).log.votes[slot] == Vote(cluster.replica(3).ballot, b"v0")
     assert cluster.chosen[slot] == b"v0"
 
 
@@ -232,10 +229,11 @@ def test_a_ballot_may_end_without_a_vote() -> None:
         cluster.start_phase1(node)
         cluster.drop(Prepare)
 
-    # The lost campaigns have used up round 1. So the ballot that chooses slot 1, `chosen_in[1]`, is of a later round.
+    # The next election succeeds. Like each new leader, its winner proposes a no-op.
     cluster.expect_leader(among=[1, 2, 3])
     assert cluster.chosen == {1: NOOP}
-    assert cluster.oracle.chosen_in[1].round > 1
+    ballot_that_chose_slot_1 = cluster.oracle.chosen_in[1]
+    assert ballot_that_chose_slot_1.round > 1, "the lost campaigns have used up round 1"
 
 
 def test_flexible_paxos_only_phase_1_and_phase_2_have_to_intersect() -> None:
@@ -268,8 +266,9 @@ def test_two_proposers_do_not_contend_for_ever(seed: int) -> None:
     cluster.cut_all_links_except((1, 2), (1, 3), (2, 3), (3, 4), (3, 5), (4, 5))
     cluster.expect_leader(among=list(cluster.nodes), within_s=4.0)
 
-    # The election took few ballots, and nobody challenges the winner.
-    ballots = cluster.oracle.ballots_used
-    assert ballots <= 6
+    campaigns_until_elected = cluster.oracle.ballots_used
+    assert campaigns_until_elected <= 6, "a few campaigns may collide, but there is no long duel"
+
+    # A new campaign would need the consent of node 3, which refuses it while it leads or hears the leader.
     cluster.run_for(seconds=5.0)
-    assert cluster.oracle.ballots_used == ballots
+    assert cluster.oracle.ballots_used == campaigns_until_elected

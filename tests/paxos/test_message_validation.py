@@ -1,7 +1,4 @@
-"""The exact limits beyond which a peer's message is refused as impossible (H14).
-
-`check_owner` and `check_promise` take the sender first. A check raises `Implausible` if it fails.
-"""
+"""The exact limits beyond which a peer's message is refused as impossible (H14). A check passes unless it raises."""
 
 from __future__ import annotations
 
@@ -17,28 +14,26 @@ pytestmark = pytest.mark.core
 OUR_BALLOT, OLD = Ballot(round=5, node=1), Ballot(round=4, node=2)
 
 
-def promise(
-    *, votes: tuple[Slot, ...] = (), faulty: tuple[Slot, ...] = (), commit: Slot = 0, known: Slot = 0
-) -> Promise:
+def promise_from(log: Log, *, voted_slots: tuple[Slot, ...] = (), damaged_slots: tuple[Slot, ...] = ()) -> Promise:
     return Promise(
         ballot=OUR_BALLOT,
         part=0,
         parts=1,
-        commit_slot=commit,
+        commit_slot=log.commit_slot,
         compacted_slot=0,
-        votes=tuple((slot, Vote(OLD, b"x")) for slot in votes),
-        faulty=faulty,
+        votes=tuple((slot, Vote(OLD, b"x")) for slot in voted_slots),
+        faulty=damaged_slots,
         answer=1,
-        known_slot=known,
+        known_slot=log.known_slot,
     )
 
 
 @pytest.mark.parametrize("owner", [1, 3])
 def test_a_ballot_is_used_by_its_owner_alone(owner: int) -> None:
     checks = MessageValidator(highest_round=0)
-    checks.check_owner(2, Ballot(round=1, node=2))
+    checks.check_owner(sender=2, ballot=Ballot(round=1, node=2))
     with pytest.raises(Implausible, match="not its own"):
-        checks.check_owner(2, Ballot(round=1, node=owner))
+        checks.check_owner(sender=2, ballot=Ballot(round=1, node=owner))
 
 
 def test_a_ballots_round_may_exceed_the_highest_known_one_only_by_a_limit() -> None:
@@ -56,27 +51,29 @@ def test_a_ballots_round_may_exceed_the_highest_known_one_only_by_a_limit() -> N
     assert checks.highest_round == 10 + ROUND_JUMP_MAX
 
 
-@pytest.mark.parametrize(("commit", "known"), [(0, 0), (7, 7), (3, 7)])
-def test_a_promise_is_plausible_for_every_slot_that_an_acceptor_has_room_for(commit: Slot, known: Slot) -> None:
-    """The two limits must agree, or a correct node's Promise would be refused.
+@pytest.mark.parametrize(
+    ("log", "last_chosen"),
+    [
+        pytest.param(Log(), 0, id="empty log"),
+        pytest.param(Log(commit_slot=7), 7, id="seven chosen slots"),
+        pytest.param(Log(commit_slot=3, faulty=[4], known_slot=7), 7, id="seven chosen slots, the fourth damaged"),
+    ],
+)
+def test_a_promise_may_report_exactly_the_slots_in_which_an_acceptor_may_vote(log: Log, last_chosen: Slot) -> None:
+    """An acceptor votes at most SLOT_AHEAD_MAX slots beyond the chosen ones, so a Promise that reports more is damaged.
 
-    The acceptor knows that the slots up to `known` are chosen, and can read those up to `commit`.
+    The check must use the same limit as the acceptor, or it could refuse the Promise of a correct node.
     """
-    # `last` is the highest slot in which an acceptor would vote.
-    last = known + SLOT_AHEAD_MAX
-    damaged = [commit + 1] if commit < known else []
-    log = Log(commit, open_votes={}, faulty=damaged, compacted_slot=0, known_slot=known)
-    assert (log.has_room(last), log.has_room(last + 1)) == (True, False)
-
-    # A Promise may report votes or damaged records from the first open slot up to `last`. The tuples list slots.
+    first_open, last_allowed = last_chosen + 1, last_chosen + SLOT_AHEAD_MAX
+    too_far = last_allowed + 1
     checks = MessageValidator(highest_round=0)
-    checks.check_promise(2, promise(votes=(known + 1, last), commit=commit, known=known))
-    checks.check_promise(2, promise(faulty=(known + 1, last), commit=commit, known=known))
 
-    # One slot further is refused.
-    for beyond in (
-        promise(votes=(known + 1, last + 1), commit=commit, known=known),
-        promise(votes=(known + 1,), faulty=(last + 1,), commit=commit, known=known),
-    ):
-        with pytest.raises(Implausible, match="impossible promise"):
-            checks.check_promise(2, beyond)
+    assert log.has_room(last_allowed), "the acceptor would vote here"
+    checks.check_promise(sender=2, msg=promise_from(log, voted_slots=(first_open, last_allowed)))
+    checks.check_promise(sender=2, msg=promise_from(log, damaged_slots=(first_open, last_allowed)))
+
+    assert not log.has_room(too_far)
+    with pytest.raises(Implausible, match="impossible promise"):
+        checks.check_promise(sender=2, msg=promise_from(log, voted_slots=(first_open, too_far)))
+    with pytest.raises(Implausible, match="impossible promise"):
+        checks.check_promise(sender=2, msg=promise_from(log, voted_slots=(first_open,), damaged_slots=(too_far,)))

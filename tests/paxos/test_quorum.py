@@ -36,22 +36,18 @@ def test_the_default_phase_1_quorum_is_the_smallest_that_intersects() -> None:
 @pytest.mark.parametrize(
     ("members", "phase1", "phase2"),
     [
-        ((1, 2, 3, 4), 2, 2),
-        ((1, 2, 3), 1, 2),
-        ((1, 2, 3), 4, 3),
-        ((1, 2, 3), 3, 0),
-        ((), 1, 1),
-        ((2, 1), 2, 2),
-        ((1, 1), 2, 2),
-        ((1, 1, 2), 2, 2),
-        ((1, 2, 3), 1, 4),
+        pytest.param((1, 2, 3, 4), 2, 2, id="two halves need not intersect"),
+        pytest.param((1, 2, 3), 1, 2, id="one and two of three need not intersect"),
+        pytest.param((1, 2, 3), 4, 3, id="phase 1 needs more nodes than exist"),
+        pytest.param((1, 2, 3), 1, 4, id="phase 2 needs more nodes than exist"),
+        pytest.param((1, 2, 3), 3, 0, id="phase 2 needs no node"),
+        pytest.param((), 1, 1, id="no members"),
+        pytest.param((2, 1), 2, 2, id="members out of order"),
+        pytest.param((1, 1), 2, 2, id="the only member listed twice"),
+        pytest.param((1, 1, 2), 2, 2, id="one of two members listed twice"),
     ],
 )
-def test_quorums_that_could_miss_each_other_are_refused(members: tuple[int, ...], phase1: int, phase2: int) -> None:
-    """The first two cases need not intersect. The rest have an impossible size, or a malformed list of members.
-
-    That list must be ascending, without duplicates, and not empty.
-    """
+def test_unsafe_or_malformed_quorums_are_refused(members: tuple[int, ...], phase1: int, phase2: int) -> None:
     with pytest.raises(QuorumError):
         Quorums(members, phase1, phase2)
 
@@ -65,18 +61,21 @@ def test_one_node_less_is_no_quorum() -> None:
     assert quorums.is_phase2({4, 5})
 
 
-@pytest.mark.parametrize("count", range(1, 7))
-def test_reports_are_enough_if_they_intersect_every_phase_2_quorum(count: int) -> None:
-    """P5: a candidate can recover a slot if the nodes with intact records of it intersect every phase-2 quorum.
+@pytest.mark.parametrize("cluster_size", range(1, 7))
+def test_reports_are_enough_if_they_intersect_every_phase_2_quorum(cluster_size: int) -> None:
+    """A candidate could miss a chosen value unless the nodes that report on a slot intersect every phase-2 quorum (P5).
 
-    `meets_phase2` decides that. It is compared with this definition for every set of nodes and every quorum size.
+    `meets_phase2` decides that by counting. The test compares it with the definition, for every set of nodes.
     """
-    members = range(1, count + 1)
-    for phase2 in (None, *members):
-        quorums = Quorums.of(members, phase2)
-        for size in range(count + 1):
-            for nodes in combinations(members, size):
-                meets = all(set(nodes) & set(choice) for choice in combinations(members, quorums.phase2))
-                assert quorums.meets_phase2(nodes) == meets
-                if quorums.is_phase1(nodes):
-                    assert meets, "a phase-1 quorum is always enough"
+    members = range(1, cluster_size + 1)
+    all_subsets = [set(nodes) for size in range(cluster_size + 1) for nodes in combinations(members, size)]
+    majorities = Quorums.of(members)
+    flexible_quorums = [Quorums.of(members, phase2=size) for size in range(1, cluster_size + 1)]
+
+    for quorums in (majorities, *flexible_quorums):
+        phase2_quorums = [nodes for nodes in all_subsets if len(nodes) == quorums.phase2]
+        for reporters in all_subsets:
+            intersects_all = all(reporters & voters for voters in phase2_quorums)
+            assert quorums.meets_phase2(reporters) == intersects_all
+            if quorums.is_phase1(reporters):
+                assert intersects_all, "a phase-1 quorum is always enough"

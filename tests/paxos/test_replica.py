@@ -1,21 +1,10 @@
-"""What one replica, node 1, does for a single message or timer tick.
+"""What one replica does for a single message or timer tick. It is node 1, by default of three nodes.
 
-Each step returns `Effects`: `persist` holds the records to store, `send_now` the messages that leave at once, and
-`send_synced` those that wait for the sync. The election timeout is 0.4 s. A heartbeat carries the sender's ballot if it
-leads, and NO_BALLOT otherwise. It says `connected` if the sender reaches a quorum.
+A replica does no I/O. Each step returns `Effects`: the records to store (`persist`), and the messages that leave at
+once (`send_now`) or after the sync (`send_synced`). An empty `Effects()` means that the step has no effect.
 
-`new_replica(log, promised)` starts at NOW, as one of three nodes by default. It may begin a pre-vote after at most
-0.1 s, if a quorum has answered its heartbeats (`exchange_heartbeats`). `make_candidate` and `make_leader` give it that
-role at NOW + 0.2, and return (ballot, effects). A new leader has an open no-op in slot 1, and sends its own votes to
-itself. The ballots LOW < MID < HIGH belong to nodes 2, 2 and 3.
-
-`role_changed` also reports a change of the known leader. A CatchUp requests chosen values, and a Learn carries them. A
-read is identified by a token. `sleep_s` is the time until a node needs its next timer tick.
-
-A pre-vote asks the peers for consent before a ballot is raised. A PreVoteReply grants it, and silence refuses it. The
-`round` of a heartbeat is its serial number. In a `Log`, `commit_slot` ends the readable chosen slots, `known_slot` ends
-all chosen slots, and `faulty` lists damaged records. The last tests use a whole `Cluster`, whose `deliver_all` delivers all
-messages (see `tests.paxos.world`).
+All nodes send heartbeats, but only a leader puts a ballot into them. A node that hears no leader for the election
+timeout of 0.4 s asks its peers for consent with a PreVote. It begins phase 1 only if a quorum replies.
 """
 
 from __future__ import annotations
@@ -62,18 +51,59 @@ from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 pytestmark = pytest.mark.core
 
 NOW = 100.0
+"""The time at which a replica starts."""
+
+ELECTION_TIME = NOW + 0.2
+"""When `make_candidate` and `make_leader` hold their election. A new replica waits up to 0.1 s before it may try."""
+
+WINDOW = 4
+"""The most slots that a leader may have open. A node that lacks more chosen slots than this counts as lagging."""
+
 LOW, MID, HIGH = Ballot(round=1, node=2), Ballot(round=2, node=2), Ballot(round=3, node=3)
 
 
 def new_replica(
     log: Log | None = None, promised: Ballot = NO_BALLOT, *, nodes: int = 3, phase2: int | None = None, seed: int = 1
 ) -> Replica:
-    settings = Settings(node=1, quorums=Quorums.of(range(1, nodes + 1), phase2), timing=Timing(), window=4)
+    settings = Settings(node=1, quorums=Quorums.of(range(1, nodes + 1), phase2), timing=Timing(), window=WINDOW)
     return Replica(settings, log or Log(), promised, Random(seed), NOW)
 
 
 def sent(out: Effects, kind: type[Message]) -> list[Envelope]:
     return [envelope for envelope in out.send_now + out.send_synced if isinstance(envelope.message, kind)]
+
+
+def leader_heartbeat(ballot: Ballot, commit_slot: int = 0, number: int = 1) -> Heartbeat:
+    """Return a heartbeat of a leader that reaches a quorum, and knows that the slots up to `commit_slot` are chosen."""
+    return Heartbeat(ballot=ballot, commit_slot=commit_slot, round=number, connected=True)
+
+
+def follower_heartbeat(commit_slot: int = 0, number: int = 1) -> Heartbeat:
+    return Heartbeat(ballot=NO_BALLOT, commit_slot=commit_slot, round=number, connected=True)
+
+
+def promise(ballot: Ballot, commit_slot: int = 0, *, part: int = 0, parts: int = 1, votes=(), faulty=()) -> Promise:
+    return Promise(
+        ballot=ballot,
+        part=part,
+        parts=parts,
+        commit_slot=commit_slot,
+        compacted_slot=0,
+        votes=votes,
+        faulty=faulty,
+        answer=1,
+        known_slot=commit_slot,
+    )
+
+
+def log_with_damage(*, chosen_up_to: int, damaged_slot: int) -> Log:
+    """Return the log of a node that has found a damaged record at its start. Its commit slot stops before that."""
+    return Log(commit_slot=damaged_slot - 1, faulty=[damaged_slot], known_slot=chosen_up_to)
+
+
+def ticks(start: float, stop: float) -> list[float]:
+    """Return the times of a timer that runs every 10 ms, from `start` until just before `stop`."""
+    return [start + count * TICK_S for count in range(round((stop - start) / TICK_S))]
 
 
 def role_of(replica: Replica) -> Role:
@@ -101,49 +131,50 @@ def start_pre_vote(replica: Replica, now: float) -> int:
 
 
 def make_candidate(replica: Replica) -> tuple[Ballot, Effects]:
-    """Let the replica win a pre-vote at NOW + 0.2. Return its ballot and the effects of that step."""
+    """Let the replica win a pre-vote. Return its ballot and the effects of that step."""
     exchange_heartbeats(replica, NOW, peers=[2])
-    out = replica.on_message(sender=2, message=PreVoteReply(attempt=start_pre_vote(replica, NOW + 0.2)), now=NOW + 0.2)
+    out = replica.on_message(
+        sender=2, message=PreVoteReply(attempt=start_pre_vote(replica, ELECTION_TIME)), now=ELECTION_TIME
+    )
     assert role_of(replica) is Role.CANDIDATE
     return replica.promised, out
 
 
+def deliver_own_promise(candidate: Replica, campaign: Effects) -> None:
+    """Finish the sync of a candidate's ballot, and deliver the Promise that it sends to itself."""
+    [own] = sent(campaign, Promise)
+    candidate.on_written(campaign.ticket, ELECTION_TIME)
+    candidate.on_message(sender=1, message=own.message, now=ELECTION_TIME)
+
+
 def make_leader(replica: Replica) -> tuple[Ballot, Effects]:
-    """Let node 2 elect the replica at NOW + 0.2. Return its ballot and the effects, which propose a no-op in slot 1."""
-    ballot, out = make_candidate(replica)
-    own = next(envelope.message for envelope in out.send_synced if isinstance(envelope.message, Promise))
-    replica.on_written(out.ticket, NOW + 0.2)
-    replica.on_message(sender=1, message=own, now=NOW + 0.2)
-    out = replica.on_message(
-        sender=2,
-        message=Promise(
-            ballot=ballot, part=0, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
-        ),
-        now=NOW + 0.2,
-    )
+    """Let node 2 elect the replica. Return its ballot and the effects, which propose a no-op in slot 1."""
+    ballot, campaign = make_candidate(replica)
+    deliver_own_promise(replica, campaign)
+    out = replica.on_message(sender=2, message=promise(ballot), now=ELECTION_TIME)
     assert role_of(replica) is Role.LEADER
     return ballot, out
 
 
 def deliver_quorum_of_votes(replica: Replica, ballot: Ballot, slot: int) -> Effects:
-    replica.on_message(sender=1, message=Accepted(ballot=ballot, slot=slot), now=NOW + 0.2)
-    return replica.on_message(sender=2, message=Accepted(ballot=ballot, slot=slot), now=NOW + 0.2)
+    replica.on_message(sender=1, message=Accepted(ballot=ballot, slot=slot), now=ELECTION_TIME)
+    return replica.on_message(sender=2, message=Accepted(ballot=ballot, slot=slot), now=ELECTION_TIME)
 
 
 # Campaigning
 
 
 def test_a_node_that_reaches_nobody_starts_no_pre_vote() -> None:
-    """P21: its heartbeats get no answer for three seconds."""
+    """A node whose heartbeats get no answer could not win an election, so it does not try (P21)."""
     replica = new_replica()
-    outs = [replica.on_timer(NOW + ms / 1000) for ms in range(0, 3000, 10)]
-    assert not any(sent(out, PreVote) for out in outs)
+    for now in ticks(NOW, NOW + 3):
+        assert sent(replica.on_timer(now), PreVote) == []
 
 
 def test_a_node_that_reaches_a_quorum_and_hears_no_leader_sends_a_pre_vote_to_all() -> None:
     replica = new_replica()
     exchange_heartbeats(replica, NOW, peers=[3])
-    out = replica.on_timer(NOW + 0.2)
+    out = replica.on_timer(ELECTION_TIME)
     assert [envelope.to for envelope in sent(out, PreVote)] == [2, 3]
     assert replica.promised == NO_BALLOT, "a pre-vote raises no ballot"
 
@@ -152,73 +183,76 @@ def test_duplicate_and_stale_pre_vote_replies_make_no_candidate() -> None:
     """P19, P31: among five nodes, two distinct peers must answer the current attempt."""
     replica = new_replica(nodes=5)
     exchange_heartbeats(replica, NOW, peers=[2, 3])
-    attempt = start_pre_vote(replica, NOW + 0.2)
+    attempt = start_pre_vote(replica, ELECTION_TIME)
 
     # Node 2 answers twice, and nodes 3 and 4 answer other attempts.
     for sender, answered_attempt in ((2, attempt), (2, attempt), (3, attempt + 2), (4, 0)):
-        replica.on_message(sender, PreVoteReply(attempt=answered_attempt), NOW + 0.2)
+        replica.on_message(sender, PreVoteReply(attempt=answered_attempt), ELECTION_TIME)
         assert role_of(replica) is Role.FOLLOWER
 
     # A valid reply of node 3 completes the quorum.
-    replica.on_message(sender=3, message=PreVoteReply(attempt=attempt), now=NOW + 0.2)
+    replica.on_message(sender=3, message=PreVoteReply(attempt=attempt), now=ELECTION_TIME)
     assert role_of(replica) is Role.CANDIDATE
 
 
 def test_a_candidate_starts_no_further_pre_vote() -> None:
-    """A second campaign would outbid its own first one."""
+    """Until its campaign times out, a second one would only outbid the first."""
     replica = new_replica()
     make_candidate(replica)
-
-    # The timer runs every 10 ms, until just before the campaign times out at NOW + 0.6.
-    assert not any(sent(replica.on_timer(NOW + ms / 1000), PreVote) for ms in range(210, 600, 10))
+    for now in ticks(ELECTION_TIME + TICK_S, ELECTION_TIME + TIMEOUT_S):
+        assert sent(replica.on_timer(now), PreVote) == []
 
 
 def test_a_lagging_node_delays_its_pre_vote_once_and_then_starts_it() -> None:
-    """P20b: an up-to-date peer should win, but the lagging node may be the only one that reaches a quorum."""
-    for ahead, is_laggard in ((4, False), (5, True)):
-        replica = new_replica()
-        exchange_heartbeats(replica, NOW, peers=[2])
+    """A lagging node would have much to fetch before it could lead, so it lets its peers campaign first (P20b).
 
-        # Node 2 knows `ahead` more chosen slots. A node lags if that exceeds its window of four open proposals.
-        replica.on_message(
-            sender=2, message=Heartbeat(ballot=NO_BALLOT, commit_slot=ahead, round=1, connected=True), now=NOW + 0.2
-        )
+    It must not wait for ever, because it may be the only node that reaches a quorum.
+    """
+    replica, delay_s = new_replica(Log(commit_slot=0)), Timing().election_jitter_s
+    exchange_heartbeats(replica, NOW, peers=[2])
 
-        # A node that does not lag sends its PreVotes at once. One that lags waits for `election_jitter_s`, 0.2 s.
-        asks_at_once = bool(sent(replica.on_timer(NOW + 0.2), PreVote))
-        assert asks_at_once == (not is_laggard)
-        assert not sent(replica.on_timer(NOW + 0.2 + 0.19), PreVote)
-        if is_laggard:
-            assert sent(replica.on_timer(NOW + 0.2 + Timing().election_jitter_s), PreVote)
+    # A node counts as lagging if a peer is more than WINDOW chosen slots ahead.
+    replica.on_message(sender=2, message=follower_heartbeat(commit_slot=WINDOW + 1), now=ELECTION_TIME)
+    assert not sent(replica.on_timer(ELECTION_TIME), PreVote)
+    assert not sent(replica.on_timer(ELECTION_TIME + delay_s - TICK_S), PreVote)
+    assert sent(replica.on_timer(ELECTION_TIME + delay_s), PreVote)
+
+
+def test_a_node_that_is_only_slightly_behind_starts_its_pre_vote_without_delay() -> None:
+    """A leader has up to WINDOW slots open at once, so even a healthy follower may be that far behind (P20b)."""
+    replica = new_replica(Log(commit_slot=0))
+    exchange_heartbeats(replica, NOW, peers=[2])
+    replica.on_message(sender=2, message=follower_heartbeat(commit_slot=WINDOW), now=ELECTION_TIME)
+    assert sent(replica.on_timer(ELECTION_TIME), PreVote)
+
+    # It then gives its peers half an election timeout to reply.
+    assert not sent(replica.on_timer(ELECTION_TIME + TIMEOUT_S / 2 - TICK_S), PreVote)
 
 
 def test_a_node_campaigns_only_if_it_could_also_finish_phase_2() -> None:
     """With phase-1 quorums of 2 and phase-2 quorums of 4, one peer is enough to win and too few to lead."""
     replica = new_replica(nodes=5, phase2=4)
     exchange_heartbeats(replica, NOW, peers=[2])
-    assert sent(replica.on_timer(NOW + 0.2), PreVote) == []
+    assert sent(replica.on_timer(ELECTION_TIME), PreVote) == []
 
     # Three peers are enough for both phases, so this node sends a PreVote to all four.
     other = new_replica(nodes=5, phase2=4)
     exchange_heartbeats(other, NOW, peers=[2, 3, 4])
-    assert len(sent(other.on_timer(NOW + 0.2), PreVote)) == 4
+    assert len(sent(other.on_timer(ELECTION_TIME), PreVote)) == 4
 
 
-def test_incoming_heartbeats_do_not_prove_that_a_peer_is_reachable() -> None:
-    """P21: the link may work in one direction only."""
-    follower, leader = new_replica(), new_replica()
-    make_leader(leader)
+@pytest.mark.parametrize("first_role", [Role.FOLLOWER, Role.LEADER])
+def test_incoming_heartbeats_do_not_prove_that_a_peer_is_reachable(first_role: Role) -> None:
+    """A node that can receive but not send would be a useless leader, so it must not campaign or keep leading (P21)."""
+    replica = new_replica()
+    if first_role is Role.LEADER:
+        make_leader(replica)
 
-    # Both get heartbeats for a second, but no answers to their own. Neither campaigns, and the leader resigns.
-    for ms in range(210, 1200, 10):
-        for replica in (follower, leader):
-            replica.on_message(
-                sender=2,
-                message=Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=ms, connected=True),
-                now=NOW + ms / 1000,
-            )
-            assert sent(replica.on_timer(NOW + ms / 1000), PreVote) == []
-    assert role_of(leader) is Role.FOLLOWER
+    # For a second, the heartbeats of node 2 arrive, but nobody answers those of the replica.
+    for number, now in enumerate(ticks(ELECTION_TIME + TICK_S, ELECTION_TIME + 1), start=1):
+        replica.on_message(sender=2, message=follower_heartbeat(number=number), now=now)
+        assert sent(replica.on_timer(now), PreVote) == []
+    assert role_of(replica) is Role.FOLLOWER
 
 
 def test_a_pre_vote_is_granted_when_no_leader_is_heard() -> None:
@@ -230,7 +264,7 @@ def test_a_pre_vote_is_granted_when_no_leader_is_heard() -> None:
 def test_a_pre_vote_is_refused_while_a_connected_leader_is_heard() -> None:
     """P20, P21: a leader's heartbeat protects it for one election timeout, which is 0.4 s."""
     replica = new_replica()
-    replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=1, connected=True), now=NOW)
+    replica.on_message(sender=2, message=leader_heartbeat(LOW), now=NOW)
     assert replica.on_message(sender=3, message=PreVote(attempt=77), now=NOW + 0.39) == Effects()
     assert replica.on_message(sender=3, message=PreVote(attempt=77), now=NOW + 0.41) == Effects(
         send_now=[Envelope(to=3, message=PreVoteReply(attempt=77))]
@@ -249,7 +283,7 @@ def test_a_leader_refuses_a_pre_vote() -> None:
     """It sends no reply, and only leaves a note for operators. A comparison of `Effects` ignores notes."""
     replica = new_replica()
     make_leader(replica)
-    out = replica.on_message(sender=3, message=PreVote(attempt=77), now=NOW + 0.2)
+    out = replica.on_message(sender=3, message=PreVote(attempt=77), now=ELECTION_TIME)
     assert out == Effects()
     assert out.notes == (Note("consent refused: a leader is heard", "node 3 asks, and node 1 leads"),)
 
@@ -266,10 +300,11 @@ def test_winning_a_pre_vote_makes_a_candidate_with_a_durable_new_ballot() -> Non
 
 
 def test_phase_1_begins_after_the_last_readable_chosen_slot() -> None:
-    """P12, P5: the slots up to 9 are chosen, but slot 4 is damaged, so the peers have to report from there on."""
-    replica = new_replica(Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=9))
+    """A candidate needs the value of a damaged slot again, so its Prepare must cover that slot too (P12, P5)."""
+    replica = new_replica(log_with_damage(chosen_up_to=9, damaged_slot=4))
     _, out = make_candidate(replica)
-    assert {envelope.message.from_slot for envelope in out.send_synced if isinstance(envelope.message, Prepare)} == {4}
+    prepares = [envelope.message for envelope in out.send_synced if isinstance(envelope.message, Prepare)]
+    assert {prepare.from_slot for prepare in prepares} == {4}
 
 
 def test_a_new_ballot_is_above_every_ballot_heard_of() -> None:
@@ -286,13 +321,14 @@ def test_a_new_ballot_is_above_every_ballot_heard_of() -> None:
 
 
 def test_a_node_with_a_stalled_disk_does_not_campaign() -> None:
-    """P18: it could not sync its own ballot."""
+    """A candidate must sync its ballot before it sends a Prepare, so the campaign would get nowhere (P18)."""
     replica = new_replica()
 
-    # This vote is a second old and still not synced. A disk counts as stalled after one election timeout.
-    replica.on_message(sender=2, message=Accept(ballot=LOW, slot=1, value=b"x", commit_slot=0), now=NOW - 1)
+    # The node voted more than an election timeout ago. The test never reports that write as synced.
+    long_ago = NOW - 2.5 * TIMEOUT_S
+    replica.on_message(sender=2, message=Accept(ballot=LOW, slot=1, value=b"x", commit_slot=0), now=long_ago)
 
-    # The node reaches a quorum, and that leader has long been silent, so only the disk prevents a pre-vote.
+    # The leader has been silent since, and the node reaches a quorum. With a good disk, it would now send PreVotes.
     exchange_heartbeats(replica, NOW, peers=[2])
     assert sent(replica.on_timer(NOW + 0.3), PreVote) == []
 
@@ -300,25 +336,26 @@ def test_a_node_with_a_stalled_disk_does_not_campaign() -> None:
 def test_a_candidate_without_answers_gives_up() -> None:
     replica = new_replica()
     make_candidate(replica)
+    deadline = ELECTION_TIME + TIMEOUT_S
 
-    # The campaign began at NOW + 0.2, and times out 0.4 s later.
-    replica.on_timer(NOW + 0.59)
+    replica.on_timer(deadline - TICK_S)
     assert role_of(replica) is Role.CANDIDATE
-    out = replica.on_timer(NOW + 0.61)
+
+    out = replica.on_timer(deadline + TICK_S)
     assert role_of(replica) is Role.FOLLOWER
     assert out.role_changed
 
 
 def test_a_leader_has_no_lease_when_leases_are_turned_off() -> None:
-    """P24: a lease lets a leader read without asking its peers. `new_replica` has leases turned off."""
-    replica = new_replica(nodes=1)
+    """A lease lets a leader answer reads without asking a quorum (P24).
 
-    # The only node leads and commits its opening no-op. It is a quorum by itself, and still has no lease.
-    replica._become_candidate(NOW, Effects())
-    replica._become_leader(replica.promised, recovered=[], now=NOW, out=Effects())
-    replica.on_message(sender=1, message=Accepted(ballot=replica.promised, slot=1), now=NOW)
-    assert replica.log.commit_slot == 1
-    assert not replica.has_lease(NOW)
+    The leader of a single-node cluster needs no peer to grant one, so only the setting keeps it from having a lease.
+    """
+    cluster = Cluster(nodes=1, lease=NO_LEASES)
+    cluster.elect(1)
+    leader = cluster.replica(1)
+    assert leader.log.commit_slot == 1, "the leader's opening no-op is chosen, which a lease also requires"
+    assert not leader.has_lease(cluster.now)
 
 
 @pytest.mark.parametrize(
@@ -326,8 +363,9 @@ def test_a_leader_has_no_lease_when_leases_are_turned_off() -> None:
     [
         Prepare(ballot=HIGH, from_slot=1),
         Accept(ballot=HIGH, slot=1, value=b"x", commit_slot=0),
-        Heartbeat(ballot=HIGH, commit_slot=0, round=1, connected=True),
+        leader_heartbeat(HIGH),
     ],
+    ids=["prepare", "accept", "heartbeat"],
 )
 @pytest.mark.parametrize("role", [Role.CANDIDATE, Role.LEADER])
 def test_a_higher_ballot_deposes(role: Role, message: Message) -> None:
@@ -338,7 +376,7 @@ def test_a_higher_ballot_deposes(role: Role, message: Message) -> None:
         make_leader(replica)
 
     # Our ballot is of round 1, and HIGH is of round 3.
-    out = replica.on_message(sender=3, message=message, now=NOW + 0.2)
+    out = replica.on_message(sender=3, message=message, now=ELECTION_TIME)
     assert role_of(replica) is Role.FOLLOWER
     assert out.role_changed
     assert not replica.can_propose()
@@ -348,9 +386,9 @@ def test_a_rejection_of_our_ballot_deposes_a_rejection_of_another_does_not() -> 
     """The first rejection is for a lower ballot than the leader's, as a late answer to an old campaign would be."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
-    replica.on_message(sender=3, message=Rejected(ballot=Ballot(round=0, node=1), promised=HIGH), now=NOW + 0.2)
+    replica.on_message(sender=3, message=Rejected(ballot=Ballot(round=0, node=1), promised=HIGH), now=ELECTION_TIME)
     assert role_of(replica) is Role.LEADER
-    replica.on_message(sender=3, message=Rejected(ballot=ballot, promised=HIGH), now=NOW + 0.2)
+    replica.on_message(sender=3, message=Rejected(ballot=ballot, promised=HIGH), now=ELECTION_TIME)
     assert role_of(replica) is Role.FOLLOWER
 
 
@@ -358,7 +396,7 @@ def test_a_heartbeat_ack_with_a_higher_promise_deposes_the_leader() -> None:
     """Its sender rejects this leader's ballot, and can take part again only after a new election."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
-    replica.on_message(sender=3, message=HeartbeatAck(ballot=ballot, round=1, promised=HIGH), now=NOW + 0.2)
+    replica.on_message(sender=3, message=HeartbeatAck(ballot=ballot, round=1, promised=HIGH), now=ELECTION_TIME)
     assert role_of(replica) is Role.FOLLOWER
 
 
@@ -369,29 +407,39 @@ def test_a_node_that_promised_another_candidate_delays_its_own_pre_vote() -> Non
     replica.on_message(sender=2, message=Prepare(ballot=LOW, from_slot=1), now=NOW + 0.1)
 
     # Without that Prepare, this tick would start a pre-vote.
-    assert sent(replica.on_timer(NOW + 0.2), PreVote) == []
+    assert sent(replica.on_timer(ELECTION_TIME), PreVote) == []
 
 
 # Leading
 
 
-def test_a_new_leader_says_so_and_opens_its_leadership_with_a_noop() -> None:
+def test_a_new_leader_announces_itself_at_once() -> None:
+    """Its peers learn of it from heartbeats, and the rest of its own node from `role_changed`."""
     replica = new_replica()
     ballot, out = make_leader(replica)
     assert [envelope.to for envelope in sent(out, Heartbeat)] == [2, 3]
+    assert out.role_changed
+    assert replica.leader == 1
+    assert replica.ballot == ballot
+
+
+def test_a_new_leader_opens_its_leadership_with_a_noop() -> None:
+    """Reads wait until the leader has committed a new slot. Without the no-op, they would wait for a client's write."""
+    ballot, out = make_leader(new_replica())
     noop = Accept(ballot=ballot, slot=1, value=NOOP, commit_slot=0)
     assert sent(out, Accept) == [Envelope(to=2, message=noop), Envelope(to=3, message=noop)]
+
+    # The leader votes too: it stores its vote, and sends itself an Accepted after the sync.
     assert out.persist == [SaveVote(slot=1, vote=Vote(ballot, NOOP), commit_slot=0)]
     assert out.send_synced == [Envelope(to=1, message=Accepted(ballot=ballot, slot=1))]
-    assert (replica.leader, replica.ballot, out.role_changed) == (1, ballot, True)
 
 
 def test_accepts_leave_before_the_leaders_own_disk_write() -> None:
     """All nodes can then sync at the same time. The leader's own vote still counts only after its sync."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
-    slot, out = replica.propose(b"x", NOW + 0.2)
-    assert slot == 2
+    slot, out = replica.propose(b"x", ELECTION_TIME)
+    assert slot == 2, "slot 1 holds the new leader's no-op"
     assert out.send_now == [Envelope(peer, Accept(ballot=ballot, slot=2, value=b"x", commit_slot=0)) for peer in (2, 3)]
     assert out.persist == [SaveVote(slot=2, vote=Vote(ballot, b"x"), commit_slot=0)]
     assert out.send_synced == [Envelope(to=1, message=Accepted(ballot=ballot, slot=2))]
@@ -402,7 +450,7 @@ def test_a_slot_is_reported_as_chosen_once_and_a_further_vote_changes_nothing() 
     replica = new_replica()
     ballot, _ = make_leader(replica)
     assert deliver_quorum_of_votes(replica, ballot, slot=1).chosen == [(1, NOOP)]
-    assert replica.on_message(sender=3, message=Accepted(ballot=ballot, slot=1), now=NOW + 0.2) == Effects()
+    assert replica.on_message(sender=3, message=Accepted(ballot=ballot, slot=1), now=ELECTION_TIME) == Effects()
 
 
 def test_proposing_without_leading_is_a_bug() -> None:
@@ -417,110 +465,98 @@ def test_proposing_beyond_the_window_is_a_bug() -> None:
     # The opening no-op and three values fill the window of four slots.
     for _ in range(3):
         assert replica.can_propose()
-        replica.propose(b"x", NOW + 0.2)
+        replica.propose(b"x", ELECTION_TIME)
     assert not replica.can_propose()
     with pytest.raises(AssertionError, match="full window"):
-        replica.propose(b"x", NOW + 0.2)
+        replica.propose(b"x", ELECTION_TIME)
 
 
 def test_a_candidate_learns_what_others_know_before_it_leads() -> None:
-    """P15: a Promise has no votes for chosen slots, so the candidate must fetch those values."""
+    """A Promise omits the votes in slots that its sender knows to be chosen (P15).
+
+    A candidate that took those slots for empty would overwrite them, so it fetches their values first.
+    """
     replica = new_replica()
-    ballot, out = make_candidate(replica)
+    ballot, campaign = make_candidate(replica)
+    deliver_own_promise(replica, campaign)
 
-    # The candidate syncs its ballot, and gets its own Promise.
-    replica.on_written(out.ticket, NOW + 0.2)
-    for envelope in out.send_synced:
-        if envelope.to == 1:
-            replica.on_message(sender=1, message=envelope.message, now=NOW + 0.2)
-
-    # The Promise of node 2 completes the quorum, but says that slots 1 and 2 are chosen.
-    out = replica.on_message(
-        sender=2,
-        message=Promise(
-            ballot=ballot, part=0, parts=1, commit_slot=2, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=2
-        ),
-        now=NOW + 0.2,
-    )
+    # The Promise of node 2 completes the quorum, but says that slots 1 and 2 are chosen. A CatchUp asks for them.
+    out = replica.on_message(sender=2, message=promise(ballot, commit_slot=2), now=ELECTION_TIME)
     assert role_of(replica) is Role.CANDIDATE
     assert out.send_now == [Envelope(to=2, message=CatchUp(from_slot=1, to_slot=2))]
 
-    # The candidate leads once it has them, and proposes its no-op in slot 3.
-    out = replica.on_message(
-        sender=2,
-        message=Learn(commit_slot=2, compacted_slot=0, votes=((1, Vote(LOW, b"a")), (2, Vote(LOW, b"b")))),
-        now=NOW + 0.3,
-    )
+    both_values = Learn(commit_slot=2, compacted_slot=0, votes=((1, Vote(LOW, b"a")), (2, Vote(LOW, b"b"))))
+    out = replica.on_message(sender=2, message=both_values, now=ELECTION_TIME + 0.1)
     assert out.chosen == [(1, b"a"), (2, b"b")]
     assert role_of(replica) is Role.LEADER
-    assert replica.next_slot == 4
+    assert replica.next_slot == 4, "the new leader has proposed its no-op in slot 3"
 
 
 def test_learning_gives_a_candidate_more_time() -> None:
-    """P20b: a candidate that is far behind needs many Learn messages to catch up."""
+    """A candidate must fetch all chosen values before it leads, which may take longer than one timeout (P20b)."""
     replica = new_replica()
     make_candidate(replica)
+    first_deadline = ELECTION_TIME + TIMEOUT_S
 
-    # Without this progress, the campaign would time out at NOW + 0.6.
-    replica.on_message(
-        sender=2, message=Learn(commit_slot=9, compacted_slot=0, votes=((1, Vote(LOW, b"a")),)), now=NOW + 0.5
-    )
-    replica.on_timer(NOW + 0.8)
+    value_of_slot_1 = Learn(commit_slot=9, compacted_slot=0, votes=((1, Vote(LOW, b"a")),))
+    replica.on_message(sender=2, message=value_of_slot_1, now=first_deadline - 0.1)
+    replica.on_timer(first_deadline + 0.2)
     assert role_of(replica) is Role.CANDIDATE
 
 
-def test_a_state_transfer_gives_a_candidate_more_time() -> None:
-    """P15: `on_state` reports that a peer's snapshot is installed. That progress restarts the campaign's timeout."""
+def test_installing_a_snapshot_gives_a_candidate_more_time() -> None:
+    """A candidate that is far behind needs a peer's snapshot. It should not give up just after that progress (P15)."""
     replica = new_replica()
     ballot, _ = make_candidate(replica)
+    first_deadline = ELECTION_TIME + TIMEOUT_S
 
-    # Without the snapshot, the campaign would time out at NOW + 0.6.
-    replica.on_state(slot=9, promised=ballot, now=NOW + 0.5)
-    replica.on_timer(NOW + 0.8)
+    # A snapshot of slots 1 to 9 is installed, from a peer that has promised our ballot.
+    replica.on_state(slot=9, promised=ballot, now=first_deadline - 0.1)
+    replica.on_timer(first_deadline + 0.2)
     assert role_of(replica) is Role.CANDIDATE
 
 
 def test_a_useless_learn_message_gives_a_candidate_no_more_time() -> None:
-    """P19: otherwise late and repeated messages could keep a stuck campaign alive."""
-    replica = new_replica()
+    """Only progress extends a campaign. Otherwise late and repeated messages could keep a stuck one alive (P19)."""
+    replica = new_replica(Log(commit_slot=0))
     make_candidate(replica)
+    deadline = ELECTION_TIME + TIMEOUT_S
 
-    # The candidate needs slot 1 and not slot 7, so it still times out at NOW + 0.6.
-    replica.on_message(
-        sender=2, message=Learn(commit_slot=9, compacted_slot=0, votes=((7, Vote(LOW, b"g")),)), now=NOW + 0.5
-    )
-    replica.on_timer(NOW + 0.61)
+    # Chosen values are learned in order, so the candidate needs slot 1 next.
+    value_of_slot_7 = Learn(commit_slot=9, compacted_slot=0, votes=((7, Vote(LOW, b"g")),))
+    replica.on_message(sender=2, message=value_of_slot_7, now=deadline - 0.1)
+    replica.on_timer(deadline + TICK_S)
     assert role_of(replica) is Role.FOLLOWER
 
 
 def test_a_leader_without_a_quorum_steps_down() -> None:
+    """It can get nothing chosen, so its clients should look for another leader."""
     replica = new_replica()
     make_leader(replica)
+    last_contact = NOW  # Node 2 answered a heartbeat then, before the election. No later one is answered.
+    soon_after_timeout = last_contact + TIMEOUT_S + 0.09
 
-    # No heartbeat is answered after NOW, so the leader resigns at about NOW + 0.4. The ticks go on to NOW + 0.49.
-    last_tick = Effects()
-    for ms in range(200, 500, 10):
-        last_tick = replica.on_timer(NOW + ms / 1000)
+    for now in ticks(ELECTION_TIME, soon_after_timeout):
+        replica.on_timer(now)
     assert role_of(replica) is Role.FOLLOWER
-    assert not last_tick.role_changed, "it stepped down when the timeout was over, not in the last step"
+    assert not replica.on_timer(soon_after_timeout).role_changed, "the next tick reports no further change"
 
 
 def test_a_leader_whose_disk_stands_still_steps_down() -> None:
-    """P18: a leader resigns for a hung disk if another node can take over.
-
-    A disk counts as hung after 8.4 s without a finished write. `DiskState()` describes a good disk.
-    """
+    """A leader with a hung disk still sends heartbeats, so its peers would never replace it by themselves (P18)."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
 
-    # Both peers vote for the no-op, while the leader's own vote is never synced.
+    # Both peers vote for the leader's opening no-op. The test never reports the leader's own vote as synced.
     for peer in (2, 3):
-        replica.on_message(peer, Accepted(ballot=ballot, slot=1), NOW + 0.2)
+        replica.on_message(peer, Accepted(ballot=ballot, slot=1), ELECTION_TIME)
+    disk_counts_as_hung_at = ELECTION_TIME + TIMEOUT_S + Timing().hung_s
 
-    # For over eight seconds, the links work and node 2 reports that it is able to lead.
-    for ms in range(200, 8_800, 10):
-        exchange_heartbeats(replica, NOW + ms / 1000, peers=[2, 3])
-        replica.on_message(sender=2, message=Eligibility(disk=DiskState(), able=(2,)), now=NOW + ms / 1000)
+    # All links keep working. The leader resigns only for a successor, so node 2 reports that it could take over.
+    node_2_can_lead = Eligibility(disk=DiskState(is_hung=False), able=(2,))
+    for now in ticks(ELECTION_TIME, disk_counts_as_hung_at + 0.2):
+        exchange_heartbeats(replica, now, peers=[2, 3])
+        replica.on_message(sender=2, message=node_2_can_lead, now=now)
     assert role_of(replica) is Role.FOLLOWER
 
 
@@ -528,42 +564,48 @@ def test_a_report_that_the_disk_has_space_does_not_disturb_the_leader() -> None:
     """P9: such a report can come at any time, even if the disk was never full."""
     replica = new_replica()
     make_leader(replica)
-    replica.on_disk_full(is_full=False, now=NOW + 0.2)
+    replica.on_disk_full(is_full=False, now=ELECTION_TIME)
     assert role_of(replica) is Role.LEADER
 
 
 def test_stepping_down_is_told_to_the_others_with_the_next_tick() -> None:
     replica = new_replica()
     make_leader(replica)
-    replica.step_down(NOW + 0.21)
+    replica.step_down(ELECTION_TIME + TICK_S)
 
     # A heartbeat without a ballot says that its sender does not lead.
-    beats = sent(replica.on_timer(NOW + 0.22), Heartbeat)
+    beats = sent(replica.on_timer(ELECTION_TIME + 2 * TICK_S), Heartbeat)
     ballots = [(beat.to, beat.message.ballot) for beat in beats if isinstance(beat.message, Heartbeat)]
     assert ballots == [(2, NO_BALLOT), (3, NO_BALLOT)]
 
 
-def test_a_leader_ignores_the_commit_slots_of_other_nodes() -> None:
-    """A leader commits slots only by counting votes.
+@pytest.mark.parametrize(
+    "late_reply",
+    [
+        Learn(commit_slot=1, compacted_slot=0, votes=((1, Vote(LOW, b"a")),)),
+        ReadIndexReply(request=1, ballot=Ballot(round=0, node=2), read_slot=9, commit_slot=9),
+    ],
+    ids=["to a request for chosen values", "to a read request"],
+)
+def test_a_leader_ignores_the_commit_slots_of_other_nodes(late_reply: Message) -> None:
+    """A leader commits a slot only by counting votes, or it could mistake another leader's choice for its own proposal.
 
-    Both messages are late answers from its time as a follower. Their `commit_slot` covers its open slot 1.
+    Each reply answers a request from its time as a follower, and says by `commit_slot` that slot 1 is chosen.
     """
     replica = new_replica()
-    make_leader(replica)
-    learn = Learn(commit_slot=1, compacted_slot=0, votes=((1, Vote(LOW, b"a")),))
-    read_reply = ReadIndexReply(request=1, ballot=Ballot(round=0, node=2), read_slot=9, commit_slot=9)
-    assert replica.on_message(sender=2, message=learn, now=NOW + 0.2) == Effects()
-    assert replica.on_message(sender=2, message=read_reply, now=NOW + 0.2) == Effects()
+    make_leader(replica)  # Its no-op in slot 1 has no votes yet.
+    assert replica.on_message(sender=2, message=late_reply, now=ELECTION_TIME) == Effects()
 
 
 def test_an_unanswered_accept_is_repeated_to_a_peer_within_reach() -> None:
-    """The Accept was sent at NOW + 0.2, and counts as lost 0.2 s later."""
+    """A lost Accept could leave its slot open for ever. Repeating it to an unreachable peer would be wasted."""
     replica = new_replica()
-    ballot, _ = make_leader(replica)
+    ballot, _ = make_leader(replica)  # It sends the Accept of its no-op to nodes 2 and 3, and neither votes.
+    votes_due_at = ELECTION_TIME + Timing().repeat_s
 
-    # Nobody has voted for the opening no-op, and only node 2 answers heartbeats.
-    exchange_heartbeats(replica, NOW + 0.3, peers=[2])
-    accepts = sent(replica.on_timer(NOW + 0.41), Accept)
+    # Only node 2 answers heartbeats.
+    exchange_heartbeats(replica, votes_due_at - 0.1, peers=[2])
+    accepts = sent(replica.on_timer(votes_due_at + TICK_S), Accept)
     assert accepts == [Envelope(to=2, message=Accept(ballot=ballot, slot=1, value=NOOP, commit_slot=0))]
 
 
@@ -571,31 +613,32 @@ def test_an_unanswered_accept_is_repeated_to_a_peer_within_reach() -> None:
 
 
 def test_a_heartbeat_is_answered_with_our_promise_and_followed() -> None:
+    """The answer echoes the heartbeat's ballot and number. Its promise tells the leader whether it has been outbid."""
     replica = new_replica(promised=LOW)
-    out = replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=5, connected=True), now=NOW)
+    out = replica.on_message(sender=2, message=leader_heartbeat(LOW, number=5), now=NOW)
     assert out == Effects(
-        send_now=[Envelope(to=2, message=HeartbeatAck(ballot=LOW, round=5, promised=LOW))], role_changed=True
+        send_now=[Envelope(to=2, message=HeartbeatAck(ballot=LOW, round=5, promised=LOW))],
+        role_changed=True,  # This flag also reports a new leader.
     )
-    assert (replica.leader, replica.ballot) == (2, LOW)
+    assert replica.leader == 2
+    assert replica.ballot == LOW
 
 
 def test_a_heartbeat_below_our_promise_is_answered_but_not_followed() -> None:
-    """The node still asks the deposed leader for slots 1 to 4, because chosen values may come from anybody."""
-    replica = new_replica(promised=HIGH)
-    out = replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=4, round=5, connected=True), now=NOW)
-    assert out == Effects(
-        send_now=[
-            Envelope(to=2, message=HeartbeatAck(ballot=LOW, round=5, promised=HIGH)),
-            Envelope(to=2, message=CatchUp(from_slot=1, to_slot=4)),
-        ]
-    )
+    """The answer tells the old leader that it has been outbid. What it knows to be chosen is still worth fetching."""
+    replica = new_replica(Log(commit_slot=0), promised=HIGH)
+    out = replica.on_message(sender=2, message=leader_heartbeat(LOW, commit_slot=4, number=5), now=NOW)
+
+    answer = Envelope(to=2, message=HeartbeatAck(ballot=LOW, round=5, promised=HIGH))
+    request_for_chosen_values = Envelope(to=2, message=CatchUp(from_slot=1, to_slot=4))
+    assert out == Effects(send_now=[answer, request_for_chosen_values])
     assert replica.leader is None
 
 
-@pytest.mark.parametrize(("sender", "ballot"), [(3, LOW), (2, HIGH)])
-def test_a_heartbeat_with_a_ballot_that_its_sender_does_not_own_is_not_followed(sender: int, ballot: Ballot) -> None:
+@pytest.mark.parametrize(("sender", "owner"), [(3, 2), (2, 3)])
+def test_a_heartbeat_with_a_ballot_that_its_sender_does_not_own_is_not_followed(sender: int, owner: int) -> None:
     replica = new_replica()
-    replica.on_message(sender, Heartbeat(ballot=ballot, commit_slot=0, round=5, connected=True), NOW)
+    replica.on_message(sender, leader_heartbeat(Ballot(round=1, node=owner)), NOW)
     assert replica.leader is None
 
 
@@ -608,7 +651,10 @@ def test_heartbeats_leave_at_their_interval_however_often_the_timer_runs() -> No
 
 
 def test_a_candidate_whose_process_is_gone_is_awaited_no_more() -> None:
-    """P46: a slow phase 1 is protected from rivals only while its candidate lives."""
+    """A node ignores the PreVotes of rivals while the candidate that it promised is still at work (P46).
+
+    If that went on after the candidate's death, it would delay the next election.
+    """
     replica = new_replica()
 
     # Node 2 has our promise, and its CandidateProgress says that its campaign makes progress. So node 3 is refused.
@@ -626,123 +672,130 @@ def test_a_peer_whose_process_is_gone_is_not_heard() -> None:
     replica = new_replica()
     exchange_heartbeats(replica, NOW, peers=[2, 3])
     replica.on_peer_down(3, NOW)
-    assert (replica.hears(2, NOW), replica.hears(3, NOW)) == (True, False)
+    assert replica.hears(2, NOW)
+    assert not replica.hears(3, NOW)
 
 
 def test_a_heartbeat_announces_only_readable_chosen_slots() -> None:
-    """P5: nobody should ask it for chosen values that it cannot read.
-
-    The slots up to 9 are chosen, but the record of slot 4 is damaged.
-    """
-    replica = new_replica(Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=9))
-    beats = sent(replica.on_timer(NOW), Heartbeat)
-    assert {envelope.message.commit_slot for envelope in beats if isinstance(envelope.message, Heartbeat)} == {3}
+    """Peers may ask a node for any value up to the commit slot in its heartbeats, so that excludes damage (P5)."""
+    replica = new_replica(log_with_damage(chosen_up_to=9, damaged_slot=4))
+    heartbeats = sent(replica.on_timer(NOW), Heartbeat)
+    assert {envelope.message.commit_slot for envelope in heartbeats} == {3}
 
 
 def test_a_leader_that_leads_no_more_is_forgotten_at_once() -> None:
     replica = new_replica()
-    replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=5, connected=True), now=NOW)
+    replica.on_message(sender=2, message=leader_heartbeat(LOW), now=NOW)
 
     # A heartbeat without a ballot says that its sender has stepped down.
     out = replica.on_message(
-        sender=2, message=Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=6, connected=False), now=NOW + 0.01
+        sender=2, message=Heartbeat(ballot=NO_BALLOT, commit_slot=0, round=2, connected=False), now=NOW + 0.01
     )
-    assert (replica.leader, replica.ballot) == (None, NO_BALLOT)
-    assert out.role_changed
+    assert replica.leader is None
+    assert replica.ballot == NO_BALLOT
+    assert out.role_changed, "this flag also reports the loss of the leader"
 
 
 def test_a_follower_gives_up_a_silent_leader_and_fails_its_pending_reads() -> None:
-    """P31: the reads would otherwise wait for a reply that never comes.
-
-    The follower waits for the election timeout and a random time, at most 0.6 s in all.
-    """
+    """A follower needs the leader's reply to serve a read. Failing the read lets the client try elsewhere (P31)."""
     replica = new_replica()
-    replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=5, connected=True), now=NOW)
-    replica.read(token=11, now=NOW + 0.3)
+    replica.on_message(sender=2, message=leader_heartbeat(LOW), now=NOW)
+    read_at = NOW + 0.3
+    replica.read(token=11, now=read_at)
 
-    # The leader stays silent beyond the election timeout.
-    outs = [replica.on_timer(NOW + ms / 1000) for ms in range(310, 610, 10)]
-    assert [token for out in outs for token in out.reads_failed] == [11]
-    assert [out.role_changed for out in outs].count(True) == 1
+    # Nothing more arrives. The follower waits for the election timeout, plus a random part of the jitter.
+    gives_up_by = NOW + TIMEOUT_S + Timing().election_jitter_s
+    steps = [replica.on_timer(now) for now in ticks(read_at + TICK_S, gives_up_by + TICK_S)]
+    assert replica.leader is None
+    assert [token for step in steps for token in step.reads_failed] == [11]
+    assert sum(step.role_changed for step in steps) == 1, "the loss of the leader is reported once"
+
+
+@pytest.mark.parametrize(
+    "late_accept",
+    [
+        Accept(ballot=LOW, slot=2, value=b"x", commit_slot=1),
+        AcceptAgain(ballot=LOW, slot=2, of=NO_BALLOT, commit_slot=1),
+    ],
+    ids=["with its value", "with only a reference to its value"],
+)
+def test_an_accept_of_a_deposed_leader_is_rejected_and_its_commit_slot_ignored(late_accept: Message) -> None:
+    """A valid Accept would also make the node follow its sender, and commit the vote in slot 1 (`commit_slot=1`).
+
+    One below the node's promise has no effect but its rejection (P20, P14).
+    """
+    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), promised=HIGH)
+    out = replica.on_message(sender=2, message=late_accept, now=NOW)
+    assert out == Effects(send_now=[Envelope(to=2, message=Rejected(ballot=LOW, promised=HIGH))])
     assert replica.leader is None
 
 
-def test_an_accept_of_a_deposed_leader_is_rejected_and_its_commit_slot_ignored() -> None:
-    """P20, P14: the only effect is the rejection. Slot 1 is not committed, and the sender is not followed.
-
-    The node has promised HIGH. An AcceptAgain is an Accept that refers to its value instead of carrying it.
-    """
-    for late in (
-        Accept(ballot=LOW, slot=2, value=b"x", commit_slot=1),
-        AcceptAgain(ballot=LOW, slot=2, of=NO_BALLOT, commit_slot=1),
-    ):
-        replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), promised=HIGH)
-        assert replica.on_message(sender=2, message=late, now=NOW) == Effects(
-            send_now=[Envelope(to=2, message=Rejected(ballot=LOW, promised=HIGH))]
-        )
-        assert replica.leader is None
-
-
-def test_accept_again_names_the_leader_and_commits_slots_like_an_accept() -> None:
-    """P46: an AcceptAgain carries no value, but refers to the one of the ballot `of`."""
-    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a"), 2: Vote(LOW, b"b")}), promised=LOW)
-
-    # The node votes for its old value under the new ballot, and follows the sender.
+def test_accept_again_gets_a_vote_and_names_the_leader_like_an_accept() -> None:
+    """An AcceptAgain saves sending a large value twice. It proposes the value that the ballot `of` proposed (P46)."""
+    replica = new_replica(Log(commit_slot=0, open_votes={2: Vote(LOW, b"b")}), promised=LOW)
     out = replica.on_message(sender=2, message=AcceptAgain(ballot=MID, slot=2, of=LOW, commit_slot=0), now=NOW)
     assert out.persist[-1] == SaveVote(slot=2, vote=Vote(MID, b"b"), commit_slot=0)
     assert replica.leader == 2
 
-    # A commit slot covers only votes of the sender's ballot, so slot 1 needs a vote under MID too.
-    replica.on_message(sender=2, message=AcceptAgain(ballot=MID, slot=1, of=LOW, commit_slot=0), now=NOW)
 
-    # The first message is repeated, and now says that both slots are chosen.
+def test_accept_again_commits_slots_like_an_accept() -> None:
+    """An AcceptAgain is an Accept that refers to the value of the earlier ballot `of` instead of carrying it (P46).
+
+    It also tells the follower, by `commit_slot`, how far the log is chosen.
+    """
+    replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a"), 2: Vote(LOW, b"b")}), promised=LOW)
+
+    # The node votes for both values again, under the new leader's ballot MID.
+    for slot in (2, 1):
+        replica.on_message(sender=2, message=AcceptAgain(ballot=MID, slot=slot, of=LOW, commit_slot=0), now=NOW)
+
+    # One message is repeated, and now says that both slots are chosen.
     out = replica.on_message(sender=2, message=AcceptAgain(ballot=MID, slot=2, of=LOW, commit_slot=2), now=NOW)
     assert out.chosen == [(1, b"a"), (2, b"b")]
 
 
 def test_a_leader_whose_process_is_gone_is_forgotten_at_once() -> None:
-    """Node 2 leads, so the death of node 3 changes nothing."""
+    """Waiting for a dead leader's timeout would delay the election. `role_changed` reports the loss of the leader."""
     replica = new_replica()
-    replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=5, connected=True), now=NOW)
+    replica.on_message(sender=2, message=leader_heartbeat(LOW), now=NOW)
     assert not replica.on_peer_down(3, NOW).role_changed
     assert replica.on_peer_down(2, NOW).role_changed
     assert replica.leader is None
 
 
 def test_an_accept_gets_a_vote_names_the_leader_and_commits_earlier_slots() -> None:
-    """The vote is stored before slot 1 is committed, so its record has commit slot 0. `ticket` numbers the write."""
+    """The Accept for slot 2 also says that slot 1 is chosen, which saves a separate commit message."""
     replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), promised=LOW)
     out = replica.on_message(sender=2, message=Accept(ballot=LOW, slot=2, value=b"b", commit_slot=1), now=NOW)
     assert out == Effects(
-        persist=[SaveVote(slot=2, vote=Vote(LOW, b"b"), commit_slot=0)],
-        ticket=1,
+        persist=[SaveVote(slot=2, vote=Vote(LOW, b"b"), commit_slot=0)],  # The node votes before it commits slot 1.
+        ticket=1,  # This is its first disk write.
         send_synced=[Envelope(to=2, message=Accepted(ballot=LOW, slot=2))],
         chosen=[(1, b"a")],
-        role_changed=True,
+        role_changed=True,  # It knew no leader, and now follows node 2.
     )
 
 
 def test_without_a_leader_anybody_who_knows_more_is_asked() -> None:
     """Node 3 does not lead, but its heartbeat shows four chosen slots that this node lacks."""
     replica = new_replica()
-    out = replica.on_message(
-        sender=3, message=Heartbeat(ballot=NO_BALLOT, commit_slot=4, round=1, connected=True), now=NOW
-    )
+    out = replica.on_message(sender=3, message=follower_heartbeat(commit_slot=4), now=NOW)
     assert sent(out, CatchUp) == [Envelope(to=3, message=CatchUp(from_slot=1, to_slot=4))]
 
 
 def test_promise_ids_differ_after_a_restart() -> None:
-    """P12, P31: otherwise parts of Promises from before and after a restart could be combined.
+    """A large Promise is sent in parts, which the candidate matches by the ID in their field `answer`.
 
-    All parts of one Promise share its `answer` number. Each process starts these numbers at random.
+    If a restarted node used the same IDs again, parts of two different Promises could be combined (P12, P31).
     """
-    answers = set()
-    for process_seed in (1, 2):
-        replica = new_replica(seed=process_seed)
+
+    def id_of_first_promise(replica: Replica) -> int:
         [envelope] = replica.on_message(sender=2, message=Prepare(ballot=LOW, from_slot=1), now=NOW).send_synced
         assert isinstance(envelope.message, Promise)
-        answers.add(envelope.message.answer)
-    assert len(answers) == 2
+        return envelope.message.answer
+
+    before_restart, after_restart = new_replica(seed=1), new_replica(seed=2)  # Each process has its own random seed.
+    assert id_of_first_promise(before_restart) != id_of_first_promise(after_restart)
 
 
 # Reads
@@ -750,7 +803,7 @@ def test_promise_ids_differ_after_a_restart() -> None:
 
 def test_a_follower_passes_a_read_on_and_answers_when_it_has_the_slot() -> None:
     replica = new_replica(Log(commit_slot=0, open_votes={1: Vote(LOW, b"a")}), promised=LOW)
-    replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=5, connected=True), now=NOW)
+    replica.on_message(sender=2, message=leader_heartbeat(LOW), now=NOW)
 
     # The follower asks the leader which slot the read has to see.
     [envelope] = replica.read(token=11, now=NOW).send_now
@@ -770,32 +823,34 @@ def test_a_read_without_a_leader_fails_at_once() -> None:
 
 
 def test_a_read_that_waits_behind_a_lost_request_gets_a_request_of_its_own() -> None:
-    replica = new_replica()
-    replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=1, connected=True), now=NOW)
+    """A follower asks the leader to confirm its reads, with one ReadIndex request at a time on a fast link.
 
-    # The request for read 11 gets no reply, and read 12 waits behind it.
-    replica.read(token=11, now=NOW)
-    replica.read(token=12, now=NOW + 0.1)
+    If a request is lost, the reads that queue behind it must neither fail with it nor wait for ever.
+    """
+    replica, first_read, queued_read = new_replica(), 11, 12
+    replica.on_message(sender=2, message=leader_heartbeat(LOW), now=NOW)
+    replica.read(first_read, now=NOW)
+    replica.read(queued_read, now=NOW + 0.1)
 
-    # That request times out after 0.4 s. A heartbeat keeps the leader known, so only read 11 fails.
-    replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=2, connected=True), now=NOW + 0.4)
-    out = replica.on_timer(NOW + 0.41)
-    assert out.reads_failed == [11]
+    # The leader is still alive when the first request times out.
+    deadline = NOW + TIMEOUT_S
+    replica.on_message(sender=2, message=leader_heartbeat(LOW, number=2), now=deadline)
+    out = replica.on_timer(deadline + TICK_S)
+    assert out.reads_failed == [first_read]
 
-    # A new request serves read 12.
+    # The same tick has sent a new request. Its reply names no slot to wait for.
     [envelope] = sent(out, ReadIndex)
-    assert isinstance(envelope.message, ReadIndex)
-    answer = ReadIndexReply(request=envelope.message.request, ballot=LOW, read_slot=0, commit_slot=0)
-    assert replica.on_message(sender=2, message=answer, now=NOW + 0.42).reads_ready == [12]
+    reply = ReadIndexReply(request=envelope.message.request, ballot=LOW, read_slot=0, commit_slot=0)
+    assert replica.on_message(sender=2, message=reply, now=deadline + 2 * TICK_S).reads_ready == [queued_read]
 
 
 def test_a_change_of_leader_fails_a_followers_reads() -> None:
     replica = new_replica()
-    replica.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=0, round=1, connected=True), now=NOW)
+    replica.on_message(sender=2, message=leader_heartbeat(LOW), now=NOW)
     replica.read(token=11, now=NOW)
 
     # The read still waits for the reply of node 2 when node 3 appears as the new leader.
-    out = replica.on_message(sender=3, message=Heartbeat(ballot=HIGH, commit_slot=0, round=1, connected=True), now=NOW)
+    out = replica.on_message(sender=3, message=leader_heartbeat(HIGH), now=NOW)
     assert out.reads_failed == [11]
 
 
@@ -803,17 +858,18 @@ def test_stepping_down_fails_the_leaders_reads() -> None:
     """P23: a read can be confirmed only by the leadership in which it began."""
     replica = new_replica()
     make_leader(replica)
-    replica.read(token=11, now=NOW + 0.2)
-    assert replica.step_down(NOW + 0.2).reads_failed == [11]
+    replica.read(token=11, now=ELECTION_TIME)
+    assert replica.step_down(ELECTION_TIME).reads_failed == [11]
 
 
 def test_a_leader_confirms_a_read_with_a_round_of_its_own() -> None:
+    """An answer to a heartbeat from before the read does not prove that this node still led when the read arrived."""
     replica = new_replica()
     ballot, _ = make_leader(replica)
     deliver_quorum_of_votes(replica, ballot, slot=1)  # A leader serves reads only after its no-op is chosen.
 
     # The read starts a new round of heartbeats.
-    beats = sent(replica.read(token=11, now=NOW + 0.2), Heartbeat)
+    beats = sent(replica.read(token=11, now=ELECTION_TIME), Heartbeat)
     assert len(beats) == 2
     message = beats[0].message
     assert isinstance(message, Heartbeat)
@@ -821,67 +877,42 @@ def test_a_leader_confirms_a_read_with_a_round_of_its_own() -> None:
     # An answer to the previous round does not confirm it. An answer to this round does.
     old_ack = HeartbeatAck(ballot=ballot, round=message.round - 1, promised=ballot)
     new_ack = HeartbeatAck(ballot=ballot, round=message.round, promised=ballot)
-    assert replica.on_message(sender=3, message=old_ack, now=NOW + 0.2).reads_ready == []
-    assert replica.on_message(sender=3, message=new_ack, now=NOW + 0.2).reads_ready == [11]
+    assert replica.on_message(sender=3, message=old_ack, now=ELECTION_TIME).reads_ready == []
+    assert replica.on_message(sender=3, message=new_ack, now=ELECTION_TIME).reads_ready == [11]
 
 
 # What no correct peer sends (H14)
 
 
-@pytest.mark.parametrize(
-    "message",
-    [
-        # Node 2 uses a ballot of node 3.
-        Prepare(ballot=Ballot(round=5, node=3), from_slot=1),
-        Accept(ballot=Ballot(round=5, node=3), slot=1, value=b"x", commit_slot=0),
-        AcceptAgain(ballot=Ballot(round=5, node=3), slot=1, of=NO_BALLOT, commit_slot=0),
-        CandidateProgress(ballot=Ballot(round=5, node=3)),
-        # The round is absurdly high.
-        Prepare(ballot=Ballot(ROUND_JUMP_MAX + 1, node=2), from_slot=1),
-        Accept(ballot=Ballot(round=1 << 62, node=2), slot=1, value=b"x", commit_slot=0),
-        Heartbeat(ballot=Ballot(round=1 << 62, node=2), commit_slot=0, round=1, connected=True),
-        HeartbeatAck(ballot=NO_BALLOT, round=1, promised=Ballot(round=1 << 62, node=2)),
-        Rejected(ballot=LOW, promised=Ballot(round=1 << 62, node=2)),
-        # The slot is too far ahead.
-        Promise(
-            ballot=LOW,
-            part=0,
-            parts=1,
-            commit_slot=0,
-            compacted_slot=0,
-            votes=((2 + SLOT_AHEAD_MAX, Vote(LOW, b"x")),),
-            faulty=(),
-            answer=1,
-            known_slot=0,
-        ),
-        Promise(
-            ballot=LOW,
-            part=0,
-            parts=1,
-            commit_slot=0,
-            compacted_slot=0,
-            votes=(),
-            faulty=(1 << 62,),
-            answer=1,
-            known_slot=0,
-        ),
-        # A long Promise is split into `parts`, numbered from 0. This `part` does not exist.
-        Promise(
-            ballot=LOW, part=1, parts=1, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
-        ),
-        Promise(
-            ballot=LOW, part=0, parts=0, commit_slot=0, compacted_slot=0, votes=(), faulty=(), answer=1, known_slot=0
-        ),
-    ],
-    ids=lambda message: f"{type(message).__name__}",
-)
+BALLOT_OF_NODE_3, HUGE_BALLOT = Ballot(round=5, node=3), Ballot(round=1 << 62, node=2)
+IMPOSSIBLE_FROM_NODE_2 = {
+    "prepare with another node's ballot": Prepare(ballot=BALLOT_OF_NODE_3, from_slot=1),
+    "accept with another node's ballot": Accept(ballot=BALLOT_OF_NODE_3, slot=1, value=b"x", commit_slot=0),
+    "accept again with another node's ballot": AcceptAgain(BALLOT_OF_NODE_3, slot=1, of=NO_BALLOT, commit_slot=0),
+    "progress report with another node's ballot": CandidateProgress(ballot=BALLOT_OF_NODE_3),
+    "prepare one round above the limit": Prepare(ballot=Ballot(ROUND_JUMP_MAX + 1, node=2), from_slot=1),
+    "accept with a huge ballot": Accept(ballot=HUGE_BALLOT, slot=1, value=b"x", commit_slot=0),
+    "heartbeat with a huge ballot": leader_heartbeat(HUGE_BALLOT),
+    "ack with a huge promise": HeartbeatAck(ballot=NO_BALLOT, round=1, promised=HUGE_BALLOT),
+    "rejection with a huge promise": Rejected(ballot=LOW, promised=HUGE_BALLOT),
+    "promise with a vote too far ahead": promise(LOW, votes=((2 + SLOT_AHEAD_MAX, Vote(LOW, b"x")),)),
+    "promise with a damaged slot too far ahead": promise(LOW, faulty=(1 << 62,)),
+    "second part of a promise that has one part": promise(LOW, part=1, parts=1),
+    "first part of a promise that has no parts": promise(LOW, part=0, parts=0),
+}
+
+
+@pytest.mark.parametrize("message", IMPOSSIBLE_FROM_NODE_2.values(), ids=list(IMPOSSIBLE_FROM_NODE_2))
 def test_an_implausible_message_is_refused_and_changes_nothing(message: Message) -> None:
+    """Otherwise one damaged message could use up all ballots, or make a leader fill an endless gap with no-ops."""
     replica = new_replica()
     with pytest.raises(Implausible):
         replica.on_message(sender=2, message=message, now=NOW)
     assert replica.promised == NO_BALLOT
     assert replica.log.votes == {}
-    assert make_candidate(replica)[0] == Ballot(round=1, node=1), "the message has not raised our next ballot"
+
+    next_ballot, _ = make_candidate(replica)
+    assert next_ballot == Ballot(round=1, node=1), "the node does not try to outbid the refused message"
 
 
 def test_the_largest_allowed_jump_of_a_ballots_round_is_promised() -> None:
@@ -898,22 +929,22 @@ def test_a_former_leader_ignores_requests_for_a_leader(message):
     assert restarted.on_message(sender=2, message=message, now=NOW) == Effects()
 
 
-def test_a_node_says_why_it_would_not_lead():
-    """The first node is no voter, and the second has a damaged record of a chosen slot.
+def test_a_node_outside_the_voters_says_why_it_would_not_lead():
+    settings = Settings(node=4, quorums=Quorums.of([1, 2, 3]), timing=Timing())
+    replica = Replica(settings, Log(), NO_BALLOT, Random(1), NOW)
+    assert replica.why_not_leading(NOW) == "it has no vote"
 
-    The third hears of five chosen slots that it lacks, which is more than its window of four.
-    """
-    learner = Replica(
-        Settings(node=4, quorums=Quorums.of([1, 2, 3], None), timing=Timing(), window=4),
-        Log(),
-        NO_BALLOT,
-        Random(1),
-        NOW,
-    )
-    damaged, behind = new_replica(Log(faulty=[1], known_slot=1)), new_replica()
-    behind.on_message(sender=2, message=Heartbeat(ballot=LOW, commit_slot=5, round=1, connected=True), now=NOW)
-    reasons = [replica.why_not_leading(NOW) for replica in (learner, damaged, behind)]
-    assert reasons == ["it has no vote", "it repairs its journal", "it is 5 slots behind"]
+
+def test_a_node_with_a_damaged_record_says_why_it_would_not_lead():
+    replica = new_replica(log_with_damage(chosen_up_to=1, damaged_slot=1))
+    assert replica.why_not_leading(NOW) == "it repairs its journal"
+
+
+def test_a_lagging_node_says_why_it_would_not_lead():
+    """A node that lacks more than WINDOW chosen slots declines a transfer of leadership, and gives this reason."""
+    replica, lag = new_replica(Log(commit_slot=0)), WINDOW + 1
+    replica.on_message(sender=2, message=leader_heartbeat(LOW, commit_slot=lag), now=NOW)
+    assert replica.why_not_leading(NOW) == f"it is {lag} slots behind"
 
 
 # Timing
@@ -929,28 +960,33 @@ def idle_cluster_led_by_node_1(lease: LeaseTerms = NO_LEASES) -> Cluster:
     return cluster
 
 
-def sleep_s(cluster: Cluster, node: int) -> float:
+def seconds_until_next_tick(cluster: Cluster, node: int) -> float:
     """Return how long `node` can do without a timer tick."""
     return cluster.replica(node).idle_until_s(cluster.now) - cluster.now
 
 
-@pytest.mark.parametrize("timeouts", [0.9, 1.1])
-def test_a_leader_remembers_that_it_was_out_of_touch_even_if_an_answer_precedes_its_tick(timeouts: float) -> None:
-    """P18: a leader must notice that it has been without a quorum, even if no timer tick ran during that time.
+@pytest.mark.parametrize(
+    ("silence_s", "is_outage"),
+    [(0.9 * TIMEOUT_S, False), (1.1 * TIMEOUT_S, True)],
+    ids=["shorter than the election timeout", "longer than the election timeout"],
+)
+def test_a_leader_records_an_outage_that_ends_before_its_next_timer_tick(silence_s: float, is_outage: bool) -> None:
+    """Clients cannot renew their leases while the leader has no quorum, so that time must not count against them (P18).
 
-    Clients could not renew the leases of their keys meanwhile, so that time must not count against them. `is_in_touch`
-    says that a quorum answers, and `alone_s` is the time at which the last such gap ended.
+    If only the timer looked for such outages, a paused leader could miss one, and expire leases early.
     """
     cluster = idle_cluster_led_by_node_1()
+    leader = cluster.replica(1)
+    cluster.now += silence_s  # No timer runs, and no message is sent.
 
-    # Time passes without any timer tick. Then the heartbeats of a read restore contact with a quorum.
-    cluster.now += timeouts * TIMEOUT_S
-    cluster.read(1)
+    # A read makes the leader exchange heartbeats with a quorum again, still without a timer tick.
+    cluster.read(node=1)
     cluster.deliver_all()
-    assert cluster.replica(1).is_in_touch(cluster.now)
+    assert leader.is_in_touch(cluster.now)
 
-    # `alone_s` records the gap only if it was longer than an election timeout.
-    assert (cluster.replica(1).alone_s == cluster.now) == (timeouts > 1)
+    last_outage_ended_at = leader.alone_s
+    has_recorded_outage = last_outage_ended_at == cluster.now
+    assert has_recorded_outage == is_outage
 
 
 def test_a_proposal_is_repeated_only_when_its_votes_are_overdue() -> None:
@@ -972,7 +1008,7 @@ def test_a_follower_read_succeeds_on_very_slow_links() -> None:
     # The round trip rises in two steps to three election timeouts.
     cluster.slow_down(trip_s=TIMEOUT_S)
     cluster.slow_down(trip_s=trip_s)
-    cluster.run_for(seconds=seconds=8)  # The nodes forget their earlier, shorter measurements.
+    cluster.run_for(seconds=8)  # The nodes forget their earlier, shorter measurements.
 
     # The read needs two round trips: from the follower to the leader, and from the leader to a quorum.
     token = cluster.read(node=2)
@@ -980,76 +1016,88 @@ def test_a_follower_read_succeeds_on_very_slow_links() -> None:
     assert cluster.read_results[token] == "ready"
 
 
-@pytest.mark.parametrize(("trip_s", "overlaps"), [(0.02, False), (0.16, True)])
-def test_a_leader_proposes_beside_a_slow_slot_only_if_its_links_are_slow(trip_s: float, overlaps: bool) -> None:
-    """Overlapping slots hide the delay of a network. If the disks are slow instead, more slots would only queue.
+@pytest.mark.parametrize(("round_trip_s", "must_wait"), [(0.02, True), (0.16, False)], ids=["fast links", "slow links"])
+def test_a_leader_proposes_beside_a_slow_slot_only_if_its_links_are_slow(round_trip_s: float, must_wait: bool) -> None:
+    """When a slot takes long to be chosen, the leader has to decide whether to propose the next one already.
 
-    Node 1 leads, and `trip_s` is the round trip of all links. One of more than 0.08 s counts as slow.
+    On slow links, that hides the network's delay. On fast links, the disks are the likely cause, and a further proposal
+    would only queue for them.
     """
-    cluster = SlowCluster()
-    cluster.slow_down(trip_s)
+    cluster = SlowCluster()  # Node 1 leads.
+    cluster.slow_down(round_trip_s)
     cluster.propose(1, b"v")
 
-    # Suppose that the slot is still open a second later. `pause_s` is how long the next proposal should then wait.
-    may_propose_now = cluster.replica(1).pause_s(cluster.now + 1) <= 0
-    assert may_propose_now == overlaps
+    # A second later, no vote of a peer has arrived.
+    wait_before_next_proposal_s = cluster.replica(1).pause_s(now=cluster.now + 1)
+    assert (wait_before_next_proposal_s > 0) == must_wait
 
 
-@pytest.mark.parametrize("lease", [NO_LEASES, LeaseTerms(length_s=0.2, drift_max=0.01)])
-def test_an_idle_node_sleeps_until_its_next_heartbeat(lease: LeaseTerms) -> None:
-    """P58: idle nodes send fewer heartbeats, except for a leader that has a lease to renew.
+@pytest.mark.parametrize(
+    ("lease", "leader_interval_s"),
+    [(NO_LEASES, Timing().idle_leader_s), (LeaseTerms(length_s=0.2, drift_max=0.01), Timing().heartbeat_s)],
+    ids=["without a read lease", "with a read lease"],
+)
+def test_an_idle_node_sleeps_until_its_next_heartbeat(lease: LeaseTerms, leader_interval_s: float) -> None:
+    """Idle nodes save processor time with longer intervals between their heartbeats (P58).
 
-    The normal interval, `heartbeat_s`, is 0.05 s. That of an idle leader is 0.1 s, and that of a follower 0.2 s.
+    A leader with a read lease keeps the normal interval, because its heartbeats renew the lease.
     """
-    cluster, timing = idle_cluster_led_by_node_1(lease), Timing()
-    assert sleep_s(cluster, node=1) == pytest.approx(timing.heartbeat_s if lease.are_granted else timing.idle_leader_s)
-    assert sleep_s(cluster, node=2) == pytest.approx(timing.idle_follower_s)
+    cluster = idle_cluster_led_by_node_1(lease)
+    assert seconds_until_next_tick(cluster, node=1) == pytest.approx(leader_interval_s)
+    assert seconds_until_next_tick(cluster, node=2) == pytest.approx(Timing().idle_follower_s)
 
 
-@pytest.mark.parametrize("node", [1, 2])
-def test_a_node_does_not_sleep_while_a_read_or_a_sync_is_open(node: int) -> None:
-    """P58: its timer has to notice if either takes too long."""
+@pytest.mark.parametrize("node", [1, 2], ids=["leader", "follower"])
+def test_a_node_does_not_sleep_while_a_read_is_open(node: int) -> None:
+    """An idle node skips timer ticks. This one needs them, in case the messages for the read are lost (P58)."""
     cluster = idle_cluster_led_by_node_1()
-    cluster.read(node)
-    assert sleep_s(cluster, node) == 0
+    cluster.read(node)  # Its messages are not delivered.
+    assert seconds_until_next_tick(cluster, node) == 0
 
-    # `write` delivers all messages, which completes the read. But now the node's vote waits for its stopped disk.
+
+@pytest.mark.parametrize("node", [1, 2], ids=["leader", "follower"])
+def test_a_node_does_not_sleep_while_a_sync_is_open(node: int) -> None:
+    """An idle node skips timer ticks. This one needs them to notice that its disk hangs (P58)."""
+    cluster = idle_cluster_led_by_node_1()
     cluster.pause_syncs(node)
-    cluster.write(1, b"v")
-    assert sleep_s(cluster, node) == 0
+    cluster.write(1, b"v")  # The other two nodes choose the value, so only the sync of this node's vote is left.
+    assert seconds_until_next_tick(cluster, node) == 0
 
 
 def test_a_leader_does_not_sleep_during_a_write_or_a_transfer() -> None:
     """P58: its timer repeats the messages that were lost."""
     cluster = idle_cluster_led_by_node_1()
     cluster.propose(1, b"v")
-    assert sleep_s(cluster, node=1) == 0
+    assert seconds_until_next_tick(cluster, node=1) == 0
 
     # The write completes, and the leader begins to transfer its leadership to node 2.
     cluster.deliver_all()
     cluster.replica(1).hand_over(successor=2, now=cluster.now)
-    assert sleep_s(cluster, node=1) == 0
+    assert seconds_until_next_tick(cluster, node=1) == 0
 
 
 def test_a_leader_does_not_sleep_while_members_change() -> None:
-    """P58: a chosen change takes effect only 64 slots later, and the timer must fill those slots with no-ops."""
-    cluster = idle_cluster_led_by_node_1()
+    """A change of members takes effect only a fixed number of slots after its own.
 
-    # The removal of node 3 is chosen, but is not in effect yet.
+    Without writes, the leader's timer fills those slots with no-ops, so skipping ticks would delay the change (P58).
+    """
+    cluster = idle_cluster_led_by_node_1()
     cluster.propose(1, change(members=(1, 2)))
     cluster.deliver_all()
-    assert (cluster.replica(1).members, sleep_s(cluster, node=1)) == ((1, 2, 3), 0)
+    assert cluster.replica(1).members == (1, 2, 3), "the removal of node 3 is chosen, but not in effect yet"
+    assert seconds_until_next_tick(cluster, node=1) == 0
 
 
 def test_a_node_knows_how_many_chosen_slots_a_peer_lacks() -> None:
-    """Changes of members use this to judge whether a peer is up to date.
-
-    This node has five chosen slots. Node 2 reports 2, 5 and 9 in turn, and `behind(2)` says how many it lacks.
-    """
+    """Changes of members use this number to judge whether a peer is up to date."""
     replica = new_replica(Log(commit_slot=5))
-    assert replica.behind(2) is None, "the peer has not reported yet"
-    for commit_slot, behind in ((2, 3), (5, 0), (9, 0)):
-        replica.on_message(
-            sender=2, message=Heartbeat(ballot=NO_BALLOT, commit_slot=commit_slot, round=1, connected=True), now=NOW
-        )
-        assert replica.behind(2) == behind
+    assert replica.behind(peer=2) is None, "the peer has not reported yet"
+
+    replica.on_message(sender=2, message=follower_heartbeat(commit_slot=2), now=NOW)
+    assert replica.behind(peer=2) == 3
+
+    replica.on_message(sender=2, message=follower_heartbeat(commit_slot=5), now=NOW)
+    assert replica.behind(peer=2) == 0
+
+    replica.on_message(sender=2, message=follower_heartbeat(commit_slot=9), now=NOW)
+    assert replica.behind(peer=2) == 0, "a peer that is ahead lacks nothing"

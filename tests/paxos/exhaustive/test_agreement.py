@@ -3,9 +3,6 @@
 A message can be delivered at any time after it was sent, any number of times, or never. That covers loss, duplication
 and reordering. A node can crash between two steps, or in a step before its sync. Only the messages of the two phases
 are delivered. Timers, reads, damaged records and changes of members are left out.
-
-`Bounds` gives the nodes that campaign, in order, and the most slots and crashes. With `learns`, a leader also sends its
-chosen values. A lower limit on the number of states shows that a search has not ended early.
 """
 
 from collections import deque
@@ -35,12 +32,12 @@ CAMPAIGN, CRASH = "campaigns", "crashes"
 
 
 class Bounds(NamedTuple):
-    """campaigns: the nodes that campaign, in this order. learns: whether a leader also sends what it has chosen."""
+    """The limits of a search. candidates: the nodes that campaign, in this order."""
 
-    campaigns: tuple[int, ...]
+    candidates: tuple[int, ...]
     slots: int
     crashes: int
-    learns: bool = False
+    sends_chosen_values: bool = False
 
 
 class Packet(NamedTuple):
@@ -123,7 +120,7 @@ class Process:
         assert not self.replica.log_conflict, self.replica.log_conflict
         own = deque(self._send(out.send_now))
         self.outputs.update(map(Chosen._make, out.chosen))
-        if self.bounds.learns and self.replica.role is Role.LEADER:
+        if self.bounds.sends_chosen_values and self.replica.role is Role.LEADER:
             learns = [
                 Learn(commit_slot=slot, compacted_slot=0, votes=((slot, self.replica.log.votes[slot]),))
                 for slot, _ in out.chosen
@@ -203,7 +200,7 @@ class Cluster:
         for name in ("_start", "_outcomes", "_moves", "_inbox", "_union", "_chosen", "_check_start"):
             setattr(self, name, cache(getattr(self, name)))
 
-    def visit_all(self):
+    def check_all_states(self):
         first = State(tuple(self._start(number, Disk()) for number in NODES), frozenset(), campaigns=0, crashes=0)
         return visit_all(first, self._successors)
 
@@ -214,7 +211,7 @@ class Cluster:
             self._check_start(process.disk, log.commit_slot, max(source.replica.promised, log.chosen_ballot), chosen)
         for at, process in enumerate(state.processes):
             moves = self._moves(process, self._inbox(process.number, state.outputs), state.crashes)
-            if self.bounds.campaigns[state.campaigns : state.campaigns + 1] == (process.number,):
+            if self.bounds.candidates[state.campaigns : state.campaigns + 1] == (process.number,):
                 moves = [*moves, *((CAMPAIGN, outcome) for outcome in self._outcomes(process, CAMPAIGN))]
             for event, outcome in moves:
                 if (crashes := state.crashes + outcome.crashes) <= self.bounds.crashes:
@@ -290,48 +287,54 @@ def _is_repeated_prepare(message, process):
 @pytest.mark.parametrize(
     "bounds",
     [
-        Bounds(campaigns=(1, 2), slots=2, crashes=0),
-        pytest.param(Bounds(campaigns=(1, 2), slots=2, crashes=1), marks=pytest.mark.long),
-        pytest.param(Bounds(campaigns=(1, 1), slots=2, crashes=1), marks=pytest.mark.long),
-        pytest.param(Bounds(campaigns=(1, 2), slots=2, crashes=0, learns=True), marks=pytest.mark.long),
+        Bounds(candidates=(1, 2), slots=2, crashes=0),
+        pytest.param(Bounds(candidates=(1, 2), slots=2, crashes=1), marks=pytest.mark.long),
+        pytest.param(Bounds(candidates=(1, 1), slots=2, crashes=1), marks=pytest.mark.long),
+        pytest.param(Bounds(candidates=(1, 2), slots=2, crashes=0, sends_chosen_values=True), marks=pytest.mark.long),
     ],
     ids=repr,
 )
 def test_the_replicas_agree_in_every_state(bounds):
-    """The search fails if two values are chosen in one slot. It returns the number of states that it has visited.
+    """A bug in Paxos may show in only one rare order of events, so the search tries all orders within `bounds`.
 
-    In each state, it also checks a restart of each node from any node's snapshot: of its votes in the slots that the
-    snapshot covers, the node may keep only chosen ones. `seen` shows that the search has met a restart that keeps
-    votes, one that drops a losing vote, and a leader that proposes an earlier value again.
+    It raises if two values are chosen in one slot, or if a node that starts from a snapshot would take one of its own
+    losing votes for a chosen value. The assertions below only show that the search has reached the risky cases.
     """
     cluster = Cluster(bounds)
-    assert cluster.visit_all() > 10_000
-    assert cluster.seen == Seen(value_proposed_again=True, start_keeps_votes=True, start_drops_overruled_vote=True), (
-        "the search has met all interesting cases"
-    )
+    states_checked = cluster.check_all_states()
+    assert states_checked > 10_000
+    assert cluster.seen.value_proposed_again, "some leader has adopted the value of an earlier ballot"
+    assert cluster.seen.start_keeps_votes, "some start from a snapshot has kept votes for chosen values"
+    assert cluster.seen.start_drops_overruled_vote, "some start from a snapshot has had to drop a losing vote"
 
 
 @pytest.mark.parametrize(
     "bounds",
     [
-        Bounds(campaigns=(1, 2), slots=1, crashes=1),
-        pytest.param(Bounds(campaigns=(1, 2, 3), slots=1, crashes=1), marks=pytest.mark.long),
+        Bounds(candidates=(1, 2), slots=1, crashes=1),
+        pytest.param(Bounds(candidates=(1, 2, 3), slots=1, crashes=1), marks=pytest.mark.long),
     ],
     ids=repr,
 )
 def test_no_crash_in_an_election_breaks_an_invariant(bounds):
-    """The only slot holds a leader's opening no-op, so no two values can differ.
+    """A node may crash at any point of an election, and lose what it has not synced.
 
-    The search fails if a crash at any point trips one of the replica's own assertions. It returns the number of states.
+    The search tries each point, and raises if one of the replica's internal assertions fails. Agreement is not at stake
+    here, because the only slot always holds a new leader's no-op.
     """
-    assert Cluster(bounds).visit_all() > 1_000
+    states_checked = Cluster(bounds).check_all_states()
+    assert states_checked > 1_000, "the search has not ended early"
 
 
 def test_the_search_catches_a_leader_that_ignores_earlier_votes(monkeypatch):
-    """The planted bug makes a new leader propose a no-op in place of the highest reported vote.
+    """A search that cannot fail proves nothing, so this test plants a bug that overwrites a chosen value."""
 
-    That overwrites a chosen value. Three checks can notice it, and the order of the search decides which is first.
-    """
-    monkeypatch.setattr("paxoskv.paxos.candidate.safe_vote", lambda reports, slot: Vote(NO_BALLOT, NOOP))
+    def noop_instead_of_the_highest_vote(reports, slot):
+        return Vote(NO_BALLOT, NOOP)
+
+    monkeypatch.setattr("paxoskv.paxos.candidate.safe_vote", noop_instead_of_the_highest_vote)
+
+    # Node 1 gets a value chosen in slot 2, after its no-op, and node 2 overwrites it. Three checks can notice that, and
+    # the order of the search decides which is first.
     with pytest.raises(AssertionError, match=r"two values are chosen|do not share a log|keeps an overruled vote"):
-        Cluster(Bounds(campaigns=(1, 2), slots=2, crashes=0)).visit_all()
+        Cluster(Bounds(candidates=(1, 2), slots=2, crashes=0)).check_all_states()

@@ -127,6 +127,11 @@ class State:
 _encode = Encoder(enc_hook=list).encode  # the hook is for deques
 
 
+def check_all_states(readers):
+    """Raise an AssertionError if any order of events leads to a stale read. Return the number of states."""
+    return visit_all(State(Cluster(readers)), State.successors)
+
+
 @pytest.mark.parametrize(
     "readers",
     [
@@ -137,22 +142,25 @@ _encode = Encoder(enc_hook=list).encode  # the hook is for deques
     ids=["two reads", "three reads, the first at the leader", "three reads, the second at the leader"],
 )
 def test_no_read_is_stale_in_any_state(readers):
-    """The search tries every order of events, and fails if a read misses an earlier write.
+    """A stale read may need one rare order of messages and a change of leader, so the search tries all orders.
 
-    `readers` lists, for each read in turn, the nodes at which it may begin. `visit_all` returns the number of states,
-    and the lower limit shows that it has not ended early.
+    It raises if a read misses a write that succeeded before the read began. `readers` says where each read may begin.
     """
-    assert visit_all(State(Cluster(readers)), State.successors) > 1_000
+    states_checked = check_all_states(readers)
+    assert states_checked > 1_000, "the search has not ended early"
 
 
 def test_the_search_catches_a_leader_that_ignores_a_higher_promise(monkeypatch):
-    """Node 1 has the ballot OLD. In the event "depose", another leader is elected and writes slot 3."""
-    # Plant a bug: the leader never sees that a peer has promised a higher ballot.
-    on_ack = LeaderReads.on_ack
-    monkeypatch.setattr(
-        LeaderReads, "on_ack", lambda reads, sender, ack: on_ack(reads, sender, replace(ack, promised=OLD))
-    )
+    """A search that cannot fail proves nothing, so this test plants a bug that lets a deposed leader serve reads."""
+    real_on_ack = LeaderReads.on_ack
 
-    # The search finds a stale read, and lists the events that lead to it.
-    with pytest.raises(AssertionError, match=r"(?s)misses the write in slot 3.*depose"):
-        visit_all(State(Cluster([AT_LEADER])), State.successors)
+    def on_ack_as_if_the_peer_still_followed(reads, sender, ack):
+        real_on_ack(reads, sender, replace(ack, promised=OLD))  # OLD is the deposed leader's own ballot.
+
+    monkeypatch.setattr(LeaderReads, "on_ack", on_ack_as_if_the_peer_still_followed)
+
+    # One read at the old leader is enough: it misses what the new leader has written.
+    with pytest.raises(AssertionError, match=f"misses the write in slot {RIVALS_SLOT}") as failure:
+        check_all_states(readers=[AT_LEADER])
+    [events_before_the_failure] = failure.value.__notes__
+    assert "depose" in events_before_the_failure
