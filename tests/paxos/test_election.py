@@ -1,14 +1,6 @@
 """When node 1 may campaign: it must hear no leader, wait for a random time, and win a pre-vote (P19 to P21).
 
-As in Raft, a pre-vote asks the peers for their consent before any ballot is raised.
-
-Node 1 is one of three by default, and starts at T0. `hear_leader(node, ballot, now)` records a leader's message, and
-returns True if that is a new leader to follow. `lost_leader` gives up a leader that has been silent for too long, and
-`on_gone` one that has died or resigned. Each pre-vote has a random `attempt` number, which is never 0. LONG_S exceeds
-every timeout.
-
-The ballots LOW < HIGH belong to nodes 2 and 3. `is_granted` says whether a quorum consents, counting node 1. `yield_to`
-records that node 1 has promised the ballot of another candidate.
+As in Raft, a pre-vote asks the peers for their consent before any ballot is raised. The node's own consent counts too.
 """
 
 from __future__ import annotations
@@ -27,67 +19,70 @@ pytestmark = pytest.mark.core
 TIMING = Timing()
 T0 = 100.0
 LOW, HIGH = Ballot(round=1, node=2), Ballot(round=2, node=3)
-LONG_S = 10.0
+PAST_ALL_TIMEOUTS_S = 10.0
 
 
-def new_election(nodes: int = 3, seed: int = 1) -> Election:
-    return Election(node=1, quorums=Quorums.of(range(1, nodes + 1)), timing=TIMING, rng=Random(seed), now=T0)
+def new_election(nodes: int, now: float, seed: int = 1) -> Election:
+    return Election(node=1, quorums=Quorums.of(range(1, nodes + 1)), timing=TIMING, rng=Random(seed), now=now)
 
 
 def test_a_new_node_waits_before_its_first_pre_vote() -> None:
     """A node that has just started listens first, for a random time. That is one to two heartbeat intervals."""
-    election = new_election()
+    election = new_election(nodes=3, now=T0)
     assert not election.may_start_pre_vote(T0)
     assert election.may_start_pre_vote(T0 + 2 * TIMING.heartbeat_s)
 
 
 def test_a_new_leader_is_reported_once() -> None:
     """`hear_leader` returns whether the leader is new to this node."""
-    election = new_election()
-    assert election.hear_leader(2, LOW, T0)
-    assert not election.hear_leader(2, LOW, T0)
-    assert election.hear_leader(3, HIGH, T0)
-    assert (election.leader, election.leader_ballot) == (3, HIGH)
+    election = new_election(nodes=3, now=T0)
+    assert election.hear_leader(leader=2, ballot=LOW, now=T0)
+    assert not election.hear_leader(leader=2, ballot=LOW, now=T0)
+    assert election.hear_leader(leader=3, ballot=HIGH, now=T0)
+    assert election.leader == 3
+    assert election.leader_ballot == HIGH
 
 
 def test_a_lost_leader_is_reported_again_when_it_is_heard_again() -> None:
     """`hear_leader` returns whether the leader is new. After a timeout it is, even under the same ballot."""
-    election = new_election()
-    election.hear_leader(2, LOW, T0)
-    assert election.lost_leader(T0 + LONG_S)
-    assert election.hear_leader(2, LOW, T0 + LONG_S)
+    election = new_election(nodes=3, now=T0)
+    election.hear_leader(leader=2, ballot=LOW, now=T0)
+    assert election.lost_leader(T0 + PAST_ALL_TIMEOUTS_S)
+    assert election.hear_leader(leader=2, ballot=LOW, now=T0 + PAST_ALL_TIMEOUTS_S)
     assert election.leader == 2
 
 
 def test_a_leader_with_a_lower_ballot_than_the_current_one_is_ignored() -> None:
-    election = new_election()
-    election.hear_leader(3, HIGH, T0)
-    assert not election.hear_leader(2, LOW, T0 + 0.3)
+    """Node 2 has been replaced without knowing it. Its messages must not hide the silence of the real leader."""
+    election = new_election(nodes=3, now=T0)
+    election.hear_leader(leader=3, ballot=HIGH, now=T0)
+    assert not election.hear_leader(leader=2, ballot=LOW, now=T0 + 0.3)
     assert election.leader == 3
     assert not election.hears_leader(T0 + 0.41), "its message has not restarted the timeout of 0.4 s"
 
 
 def test_no_pre_vote_starts_while_a_leader_is_heard() -> None:
-    election = new_election()
-    election.hear_leader(2, LOW, T0)
+    election = new_election(nodes=3, now=T0)
+    election.hear_leader(leader=2, ballot=LOW, now=T0)
     assert election.hears_leader(T0 + TIMING.election_timeout_s - 0.001)
     assert not election.may_start_pre_vote(T0 + TIMING.election_timeout_s - 0.001)
 
 
 def test_a_silent_leader_is_given_up_once_after_a_random_timeout() -> None:
+    """With equal timeouts, all followers would campaign at the same moment and outbid each other."""
     waits = set()
     for seed in range(30):
-        election = new_election(seed=seed)
-        election.hear_leader(2, LOW, T0)
+        election = new_election(nodes=3, now=T0, seed=seed)
+        election.hear_leader(leader=2, ballot=LOW, now=T0)
 
         # Measure how long the node waits for the silent leader.
-        patience_ms = 0
-        while not election.lost_leader(T0 + patience_ms / 1000):
-            assert not election.may_start_pre_vote(T0 + patience_ms / 1000)
-            patience_ms += 1
+        waited_ms = 0
+        while not election.lost_leader(T0 + waited_ms / 1000):
+            assert not election.may_start_pre_vote(T0 + waited_ms / 1000)
+            waited_ms += 1
         assert election.leader is None
-        assert not election.lost_leader(T0 + LONG_S), "the loss is reported only once"
-        waits.add(patience_ms)
+        assert not election.lost_leader(T0 + PAST_ALL_TIMEOUTS_S), "the loss is reported only once"
+        waits.add(waited_ms)
 
     # The waits are spread over the timeout of 400 ms plus up to 200 ms of jitter.
     assert min(waits) >= 400
@@ -97,19 +92,19 @@ def test_a_silent_leader_is_given_up_once_after_a_random_timeout() -> None:
 
 def test_a_leader_known_to_be_gone_need_not_be_waited_for() -> None:
     """The node skips the election timeout, and waits at most one heartbeat interval."""
-    election = new_election()
-    election.hear_leader(2, LOW, T0)
+    election = new_election(nodes=3, now=T0)
+    election.hear_leader(leader=2, ballot=LOW, now=T0)
 
     # `on_gone` returns whether the dead node was the leader.
-    assert not election.on_gone(3, T0)
-    assert election.on_gone(2, T0)
+    assert not election.on_gone(peer=3, now=T0)
+    assert election.on_gone(peer=2, now=T0)
     assert election.leader is None
     assert not election.hears_leader(T0)
     assert election.may_start_pre_vote(T0 + TIMING.heartbeat_s)
 
 
 def test_a_pre_vote_is_granted_by_a_quorum_of_distinct_nodes() -> None:
-    election = new_election(nodes=5)
+    election = new_election(nodes=5, now=T0)
     attempt = election.start_pre_vote(T0)
 
     # Our own consent and two replies of node 2 make only two of five.
@@ -124,11 +119,11 @@ def test_a_pre_vote_is_granted_by_a_quorum_of_distinct_nodes() -> None:
 
 def test_a_reply_to_another_pre_vote_does_not_count() -> None:
     """P31: such a reply is late, or from before a restart."""
-    election = new_election()
+    election = new_election(nodes=3, now=T0)
     first = election.start_pre_vote(T0)
     second = election.start_pre_vote(T0 + 1)
     election.on_pre_vote_reply(sender=2, attempt=first)
-    election.on_pre_vote_reply(sender=3, attempt=0)
+    election.on_pre_vote_reply(sender=3, attempt=0)  # No pre-vote has this number.
     assert not election.is_granted()
     election.on_pre_vote_reply(sender=2, attempt=second)
     assert election.is_granted()
@@ -136,7 +131,7 @@ def test_a_reply_to_another_pre_vote_does_not_count() -> None:
 
 def test_replies_do_not_count_while_no_pre_vote_is_running() -> None:
     """The attempt number 0 stands for "no pre-vote", so replies that carry it must not win one."""
-    election = new_election()
+    election = new_election(nodes=3, now=T0)
     election.on_pre_vote_reply(sender=2, attempt=0)
     election.on_pre_vote_reply(sender=3, attempt=0)
     assert not election.is_granted()
@@ -144,66 +139,65 @@ def test_replies_do_not_count_while_no_pre_vote_is_running() -> None:
 
 def test_pre_vote_numbers_differ_after_a_restart() -> None:
     """Each process has its own random seed, so a reply to an earlier process matches nothing."""
-    assert new_election(seed=1).start_pre_vote(T0) != new_election(seed=2).start_pre_vote(T0)
+    attempt_before_restart = new_election(nodes=3, now=T0, seed=1).start_pre_vote(T0)
+    attempt_after_restart = new_election(nodes=3, now=T0, seed=2).start_pre_vote(T0)
+    assert attempt_before_restart != attempt_after_restart
 
 
 def test_hearing_a_new_leader_cancels_the_pre_vote() -> None:
     """Without the leader, the consent of node 2 would complete a quorum."""
-    election = new_election()
+    election = new_election(nodes=3, now=T0)
     attempt = election.start_pre_vote(T0)
-    election.hear_leader(2, LOW, T0)
+    election.hear_leader(leader=2, ballot=LOW, now=T0)
     election.on_pre_vote_reply(sender=2, attempt=attempt)
     assert not election.is_granted()
 
 
 def test_an_unanswered_pre_vote_is_repeated() -> None:
     """`repeat_s` is the time after which a message counts as lost."""
-    election = new_election()
+    election = new_election(nodes=3, now=T0)
     election.start_pre_vote(T0)
     assert not election.may_start_pre_vote(T0 + TIMING.repeat_s - 0.001)
     assert election.may_start_pre_vote(T0 + TIMING.repeat_s + 0.001)
 
 
+def wait_before_pre_vote_s(election: Election, now: float) -> float:
+    """Return the wait, rounded up to a millisecond."""
+    return next(ms / 1000 for ms in range(2000) if election.may_start_pre_vote(now + ms / 1000))
+
+
 def test_the_wait_after_a_loss_is_random_grows_and_is_bounded() -> None:
-    """P19: the upper bound of the wait doubles with each lost election, up to 0.8 s.
+    """Candidates that retried in step could outbid each other for ever. Unlimited waits prolong outages (P19)."""
+    elections = [new_election(nodes=3, now=T0, seed=seed) for seed in range(40)]
+    now = T0
 
-    `back_off` records a loss. The wait lasts until the first millisecond in which a pre-vote may start.
-    """
-    bounds = [0.05, 0.1, 0.2, 0.4, 0.8, 0.8, 0.8]
-    longest = [0.0] * len(bounds)
-
-    # Measure the wait after each of seven losses in a row, for many seeds.
-    for seed in range(40):
-        election, now = new_election(seed=seed), T0
-        for loss, bound in enumerate(bounds):
-            now += LONG_S
+    # Each node loses seven elections in a row. The limit of its random wait doubles, up to 0.8 s.
+    for limit_s in (0.05, 0.1, 0.2, 0.4, 0.8, 0.8, 0.8):
+        now += PAST_ALL_TIMEOUTS_S
+        for election in elections:
             election.back_off(now)
-            wait_s = next(ms / 1000 for ms in range(2000) if election.may_start_pre_vote(now + ms / 1000))
-            assert wait_s <= bound + 0.001
-            longest[loss] = max(longest[loss], wait_s)
-
-    # The waits do reach the upper half of each range.
-    assert all(seen > bound / 2 for seen, bound in zip(longest, bounds, strict=True))
+        longest_wait_s = max(wait_before_pre_vote_s(election, now) for election in elections)
+        assert limit_s / 2 < longest_wait_s <= limit_s + 0.001
 
 
 def test_hearing_a_new_leader_resets_the_backoff() -> None:
     """`back_off` records a lost election. The first wait is at most one heartbeat interval."""
-    election = new_election()
+    election = new_election(nodes=3, now=T0)
 
     # Nine lost elections raise the backoff to its maximum.
     for _ in range(9):
         election.back_off(T0)
 
     # After a leader has come and gone, the next loss has the shortest wait again.
-    election.hear_leader(2, LOW, T0)
-    election.on_gone(2, T0 + LONG_S)
-    election.back_off(T0 + LONG_S)
-    assert election.may_start_pre_vote(T0 + LONG_S + TIMING.heartbeat_s)
+    election.hear_leader(leader=2, ballot=LOW, now=T0)
+    election.on_gone(peer=2, now=T0 + PAST_ALL_TIMEOUTS_S)
+    election.back_off(T0 + PAST_ALL_TIMEOUTS_S)
+    assert election.may_start_pre_vote(T0 + PAST_ALL_TIMEOUTS_S + TIMING.heartbeat_s)
 
 
 def test_a_node_that_promised_another_candidate_waits_one_election_timeout() -> None:
     """P19: that candidate gets time to win before it is outbid."""
-    election = new_election()
+    election = new_election(nodes=3, now=T0)
     attempt = election.start_pre_vote(T0)
 
     # The promise to node 3 cancels our own pre-vote, and delays the next one.
@@ -214,37 +208,43 @@ def test_a_node_that_promised_another_candidate_waits_one_election_timeout() -> 
     assert election.may_start_pre_vote(T0 + TIMING.election_timeout_s)
 
 
-@pytest.mark.parametrize(("candidate", "waits"), [(3, True), (2, False)])
-def test_the_end_of_a_leader_ends_only_the_wait_for_that_node(candidate: int, waits: bool) -> None:
-    """P19: a leader that dies just after its election must not delay the next one."""
-    election = new_election()
+def test_the_death_of_a_leader_ends_the_wait_for_its_own_campaign() -> None:
+    """After a promise, a node gives the candidate time to win. That time is wasted if it has won and died (P19)."""
+    election = new_election(nodes=3, now=T0)
+    election.hear_leader(leader=2, ballot=LOW, now=T0)
+    election.yield_to(candidate=2, now=T0)  # Node 2 has our promise.
+    election.on_gone(peer=2, now=T0)
+    assert election.may_start_pre_vote(T0 + TIMING.heartbeat_s)
 
-    # Node 2 leads, and `candidate` has our promise, so we hold back our own campaign.
-    election.hear_leader(2, LOW, T0)
-    election.yield_to(candidate=candidate, now=T0)
 
-    # Node 2 dies. We keep waiting only if the promise went to another node.
-    election.on_gone(2, T0)
-    is_waiting = not election.may_start_pre_vote(T0 + TIMING.heartbeat_s)
-    assert is_waiting == waits
+def test_the_death_of_a_leader_does_not_end_the_wait_for_another_candidate() -> None:
+    """A node usually campaigns within a heartbeat of its leader's death. Here that would outbid node 3 (P19)."""
+    election = new_election(nodes=3, now=T0)
+    election.hear_leader(leader=2, ballot=LOW, now=T0)
+    election.yield_to(candidate=3, now=T0)  # Node 3 has our promise.
+    election.on_gone(peer=2, now=T0)
+    assert not election.may_start_pre_vote(T0 + TIMING.heartbeat_s)
 
 
 def test_a_candidate_that_makes_progress_is_awaited_until_it_is_silent_or_gone() -> None:
-    """P46: while `awaits_other(sender)` is true, the pre-votes of `sender` are refused."""
-    election = new_election()
-    assert not election.awaits_other(sender=3, now=T0)
+    """A long phase 1 might never finish if other nodes could win pre-votes and outbid it meanwhile (P46)."""
+    candidate, challenger = 2, 3
+    election = new_election(nodes=3, now=T0)
+    refuses_pre_vote_of = election.awaits_other
+    assert not refuses_pre_vote_of(challenger, now=T0)
 
-    # Node 2 reports progress in its phase 1. That blocks node 3 for one election timeout.
-    election.wait_for(candidate=2, now=T0)
-    assert (election.awaits_other(sender=2, now=T0), election.awaits_other(sender=3, now=T0)) == (False, True)
-    assert election.awaits_other(sender=3, now=T0 + TIMING.election_timeout_s - 0.001)
-    assert not election.awaits_other(sender=3, now=T0 + TIMING.election_timeout_s + 0.001)
+    # The candidate reports progress in its phase 1. That blocks the challenger for one election timeout.
+    election.wait_for(candidate, now=T0)
+    assert not refuses_pre_vote_of(candidate, now=T0)
+    assert refuses_pre_vote_of(challenger, now=T0)
+    assert refuses_pre_vote_of(challenger, now=T0 + TIMING.election_timeout_s - 0.001)
+    assert not refuses_pre_vote_of(challenger, now=T0 + TIMING.election_timeout_s + 0.001)
 
-    # Only the death of node 2 ends the wait early.
-    election.on_down(3)
-    assert election.awaits_other(sender=3, now=T0)
-    election.on_down(2)
-    assert not election.awaits_other(sender=3, now=T0)
+    # Only the death of the candidate ends that early.
+    election.on_down(challenger)
+    assert refuses_pre_vote_of(challenger, now=T0)
+    election.on_down(candidate)
+    assert not refuses_pre_vote_of(challenger, now=T0)
 
 
 def test_a_node_defers_to_a_better_informed_peer_only_once() -> None:
@@ -252,22 +252,22 @@ def test_a_node_defers_to_a_better_informed_peer_only_once() -> None:
 
     A lagging node calls `defer` to let its peers campaign first. It returns whether the node waits.
     """
-    election = new_election()
-    now = T0 + LONG_S
+    election = new_election(nodes=3, now=T0)
+    now = T0 + PAST_ALL_TIMEOUTS_S
 
     # The first call delays the pre-vote by `election_jitter_s`. The second call is refused.
     assert election.defer(now)
     assert not election.may_start_pre_vote(now)
     assert election.may_start_pre_vote(now + TIMING.election_jitter_s)
-    assert not election.defer(now + LONG_S)
+    assert not election.defer(now + PAST_ALL_TIMEOUTS_S)
 
     # After a leader was heard, the node may defer once more.
-    election.hear_leader(2, LOW, now)
+    election.hear_leader(leader=2, ballot=LOW, now=now)
     assert election.defer(now)
 
 
 def test_a_single_node_wins_its_pre_vote_at_once() -> None:
-    election = new_election(nodes=1)
+    election = new_election(nodes=1, now=T0)
     election.start_pre_vote(T0)
     assert election.is_granted()
 
@@ -277,7 +277,7 @@ def test_a_change_of_members_cancels_the_pre_vote() -> None:
 
     Nodes 1 and 4 are a quorum of the new members, but the pre-vote began under the old ones.
     """
-    election = new_election()
+    election = new_election(nodes=3, now=T0)
     attempt = election.start_pre_vote(T0)
     election.on_members(Quorums.of([1, 4, 5]))
     election.on_pre_vote_reply(sender=4, attempt=attempt)
@@ -285,27 +285,33 @@ def test_a_change_of_members_cancels_the_pre_vote() -> None:
 
 
 def test_once_the_leader_of_a_higher_ballot_is_gone_one_of_a_lower_is_heard() -> None:
-    """P17: a lower ballot is ignored only while the leader of the higher one is there.
+    """After a change of members, the former members may elect a leader with a higher ballot than the real one (P17).
 
-    After a change of members, the former members may elect a leader whose ballot exceeds that of the real one.
+    A node that remembered that ballot for ever would never follow the real leader, here node 2.
     """
-    election = new_election()
-    election.hear_leader(3, HIGH, T0)
-    assert not election.hear_leader(2, LOW, T0)
-    election.on_gone(3, T0)
-    assert election.hear_leader(2, LOW, T0)
+    election = new_election(nodes=3, now=T0)
+    election.hear_leader(leader=3, ballot=HIGH, now=T0)
+    assert not election.hear_leader(leader=2, ballot=LOW, now=T0)
+    election.on_gone(peer=3, now=T0)
+    assert election.hear_leader(leader=2, ballot=LOW, now=T0)
     assert election.leader == 2
 
 
 def test_a_rival_is_awaited_only_while_it_is_heard_and_never_beyond_the_patience() -> None:
-    """P19: a rival has announced a campaign, but is still syncing its ballot. If its disk hangs, no Prepare comes."""
-    election = new_election()
+    """A "rival" has begun a campaign, but sends its Prepare only after it has synced its own promise.
 
-    # One announcement makes us wait for one election timeout.
-    election.on_rival(LOW, T0)
-    assert election.awaits_rival(patience_s=LONG_S, now=T0 + 0.9 * TIMING.election_timeout_s)
-    assert not election.awaits_rival(patience_s=LONG_S, now=T0 + 1.1 * TIMING.election_timeout_s)
+    Without a wait for it, nodes with slow disks would outbid each other. Without a limit, one hung disk would block all
+    elections (P19).
+    """
+    longest_wait_s = 10.0
+    election = new_election(nodes=3, now=T0)
 
-    # A fresh announcement of the same ballot does not help, because `patience_s` counts from the first.
-    election.on_rival(LOW, T0 + LONG_S + 1)
-    assert not election.awaits_rival(patience_s=LONG_S, now=T0 + LONG_S + 1)
+    # A rival that is heard once is awaited for one election timeout.
+    election.on_rival(ballot=LOW, now=T0)
+    assert election.awaits_rival(longest_wait_s, now=T0 + 0.9 * TIMING.election_timeout_s)
+    assert not election.awaits_rival(longest_wait_s, now=T0 + 1.1 * TIMING.election_timeout_s)
+
+    # The limit counts from the first news of its ballot, even if the rival has just been heard again.
+    past_the_limit = T0 + longest_wait_s + 1
+    election.on_rival(ballot=LOW, now=past_the_limit)
+    assert not election.awaits_rival(longest_wait_s, now=past_the_limit)

@@ -1,13 +1,10 @@
 """Flexible Paxos: each decision uses the quorum size of the right phase, and never a plain majority.
 
-Among five nodes, four promises elect a leader and two votes choose a value, or the other way round.
-
-`each_size` runs a test both ways. The tested node is node 1, and `exchange_heartbeats` lets it reach the given peers.
+The tested node is node 1 of five. Four promises elect a leader and two votes choose a value, or the other way round.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from random import Random
 
 import pytest
@@ -29,19 +26,14 @@ pytestmark = pytest.mark.core
 
 OUR_BALLOT = Ballot(round=5, node=1)
 NOW = 100.0
-SIZES = [(4, 2), (2, 4)]
-"""The quorum sizes of phase 1 and phase 2."""
 
-each_size = pytest.mark.parametrize(("phase1", "phase2"), SIZES)
+with_unequal_quorums = pytest.mark.parametrize(
+    ("phase1", "phase2"), [(4, 2), (2, 4)], ids=["4 elect, 2 choose", "2 elect, 4 choose"]
+)
 
 
-def quorums(phase2: int) -> Quorums:
+def five_nodes(phase2: int) -> Quorums:
     return Quorums.of(range(1, 6), phase2)
-
-
-def new_replica(phase2: int) -> Replica:
-    """Node 1 of five."""
-    return Replica(Settings(node=1, quorums=quorums(phase2), timing=Timing()), Log(), NO_BALLOT, Random(1), NOW)
 
 
 def promise(votes: tuple[tuple[int, Vote], ...] = (), faulty: tuple[int, ...] = ()) -> Promise:
@@ -58,9 +50,9 @@ def promise(votes: tuple[tuple[int, Vote], ...] = (), faulty: tuple[int, ...] = 
     )
 
 
-@each_size
+@with_unequal_quorums
 def test_a_phase_1_quorum_elects(phase1: int, phase2: int) -> None:
-    candidate = Candidate(OUR_BALLOT, quorums(phase2))
+    candidate = Candidate(OUR_BALLOT, five_nodes(phase2))
 
     # The nodes promise one by one.
     for promises_so_far, next_node in enumerate((1, 2, 3, 4, 5)):
@@ -68,13 +60,13 @@ def test_a_phase_1_quorum_elects(phase1: int, phase2: int) -> None:
         candidate.on_promise(next_node, promise())
 
 
-@each_size
+@with_unequal_quorums
 def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, phase2: int) -> None:
     """P5, P13: the vote that was chosen may be the one that is damaged.
 
     `recovered` returns the votes to propose again, or None if the promises do not suffice yet.
     """
-    candidate = Candidate(OUR_BALLOT, quorums(phase2))
+    candidate = Candidate(OUR_BALLOT, five_nodes(phase2))
 
     # A phase-1 quorum promises, but the record of node 2 for slot 1 is damaged.
     candidate.on_promise(sender=1, msg=promise())
@@ -91,11 +83,11 @@ def test_each_slot_needs_undamaged_reports_from_a_phase_1_quorum(phase1: int, ph
     assert [vote.value for vote in recovered] == [b"chosen"]
 
 
-@each_size
+@with_unequal_quorums
 def test_a_phase_2_quorum_chooses(phase1: int, phase2: int) -> None:
     """`on_accepted` returns whether the slot has a quorum, and `take_chosen` whether it can be committed."""
     log = Log()
-    leader = Leader(OUR_BALLOT, peers=(2, 3, 4, 5), quorums=quorums(phase2), window=4, log=log, recovered=[])
+    leader = Leader(OUR_BALLOT, peers=(2, 3, 4, 5), quorums=five_nodes(phase2), window=4, log=log, recovered=[])
     accept = leader.propose(b"x", NOW, Effects())
     log.record(1, Vote(OUR_BALLOT, accept.value))  # The leader's own vote counts only with its Accepted.
 
@@ -106,37 +98,36 @@ def test_a_phase_2_quorum_chooses(phase1: int, phase2: int) -> None:
         assert leader.take_chosen(now=NOW) == is_last
 
 
-@each_size
+@with_unequal_quorums
 def test_a_phase_2_quorum_confirms_a_read(phase1: int, phase2: int) -> None:
-    """P23: a phase-2 quorum intersects every quorum that could have elected another leader.
+    """A deposed leader would answer with stale data, so a read waits for a round of heartbeats (P23).
 
-    `finish_rounds` and `release` put the tokens of confirmed reads into `reads_ready`. Nothing else delays this read:
-    the leader's opening no-op (`barrier_slot`) is committed, and the members stay the same up to slot `open_to`.
+    A phase-2 quorum has to answer, because it intersects every quorum that could have elected another leader.
     """
-    reads = LeaderReads(node=1, ballot=OUR_BALLOT, quorums=quorums(phase2), barrier_slot=1)
-    out = Effects()
+    read_id, heartbeat_round, noop_slot = 1, 7, 1
+    reads = LeaderReads(node=1, ballot=OUR_BALLOT, quorums=five_nodes(phase2), barrier_slot=noop_slot)
 
-    # A read arrives, and the leader sends heartbeat round 7 to confirm that it still leads.
-    reads.add(token=1)
-    reads.on_round(number=7, commit_slot=1, now=10.0)
+    def confirmed_reads() -> list[int]:
+        # Nothing else delays a read: the leader's first no-op is committed, and the members stay up to slot 99.
+        out = Effects()
+        reads.finish_rounds(commit_slot=noop_slot, open_to=99, out=out)
+        reads.release(commit_slot=noop_slot, out=out)
+        return out.reads_ready
 
-    # The read waits until the leader and `phase2 - 1` peers have confirmed the round of heartbeats.
-    for node in range(2, phase2 + 1):
-        reads.finish_rounds(commit_slot=1, open_to=99, out=out)
-        reads.release(commit_slot=1, out=out)
-        assert out.reads_ready == []
-        reads.on_ack(node, HeartbeatAck(ballot=OUR_BALLOT, round=7, promised=OUR_BALLOT))
+    reads.add(token=read_id)
+    reads.on_round(number=heartbeat_round, commit_slot=noop_slot, now=NOW)
 
-    # The last of those answers releases it.
-    reads.finish_rounds(commit_slot=1, open_to=99, out=out)
-    reads.release(commit_slot=1, out=out)
-    assert out.reads_ready == [1]
+    # The leader counts itself, so nodes 2 to `phase2` complete the quorum.
+    for peer in range(2, phase2 + 1):
+        assert confirmed_reads() == []
+        reads.on_ack(peer, HeartbeatAck(ballot=OUR_BALLOT, round=heartbeat_round, promised=OUR_BALLOT))
+    assert confirmed_reads() == [read_id]
 
 
-@each_size
+@with_unequal_quorums
 def test_a_pre_vote_needs_a_phase_1_quorum(phase1: int, phase2: int) -> None:
     """P19: a node may raise its ballot only if it could be elected."""
-    election = Election(node=1, quorums=quorums(phase2), timing=Timing(), rng=Random(1), now=NOW)
+    election = Election(node=1, quorums=five_nodes(phase2), timing=Timing(), rng=Random(1), now=NOW)
     attempt = election.start_pre_vote(NOW)
 
     # Node 1 begins with its own consent, and each reply adds one.
@@ -145,84 +136,105 @@ def test_a_pre_vote_needs_a_phase_1_quorum(phase1: int, phase2: int) -> None:
         election.on_pre_vote_reply(next_peer, attempt)
 
 
-def connected_flags(out: Effects) -> set[bool]:
-    """Return what the heartbeats in `out` say about whether their sender reaches a quorum."""
-    return {beat.message.connected for beat in out.send_now if isinstance(beat.message, Heartbeat)}
+def heartbeats_claim_a_quorum(out: Effects) -> bool:
+    """Return the flag `connected` of the heartbeats in `out`, which must exist and agree."""
+    [connected] = {beat.message.connected for beat in out.send_now if isinstance(beat.message, Heartbeat)}
+    return connected
 
 
-def exchange_heartbeats(replica: Replica, peers: Iterable[int]) -> None:
-    """Complete a heartbeat round trip with each of `peers`, begun at NOW."""
+def follower_that_reaches(nodes_with_itself: int, phase2: int) -> Replica:
+    """Start node 1 at NOW, and let the nodes from 2 to `nodes_with_itself` answer its first heartbeats."""
+    replica = Replica(Settings(node=1, quorums=five_nodes(phase2), timing=Timing()), Log(), NO_BALLOT, Random(1), NOW)
     for beat in replica.on_timer(NOW).send_now:
-        if isinstance(beat.message, Heartbeat) and beat.to in peers:
-            replica.on_message(
-                beat.to, HeartbeatAck(ballot=NO_BALLOT, round=beat.message.round, promised=NO_BALLOT), NOW
-            )
+        if isinstance(beat.message, Heartbeat) and beat.to <= nodes_with_itself:
+            ack = HeartbeatAck(ballot=NO_BALLOT, round=beat.message.round, promised=NO_BALLOT)
+            replica.on_message(beat.to, ack, NOW)
+    return replica
 
 
-@each_size
+@with_unequal_quorums
 def test_a_node_starts_a_pre_vote_only_if_it_reaches_quorums_of_both_phases(phase1: int, phase2: int) -> None:
-    """P20: it must be able both to win and to choose values. That takes four nodes here, counting itself.
+    """Otherwise it could start an election that it cannot win, or win and then get no value chosen (P20)."""
+    larger_quorum = max(phase1, phase2)
+    after_initial_wait = NOW + 0.2
 
-    After 0.2 s, its initial wait is over, and it sends a PreVote to all four peers or to none.
-    """
-    for reached in (3, 4):
-        replica = new_replica(phase2)
-        exchange_heartbeats(replica, peers=range(2, reached + 1))
-        pre_votes = [
-            envelope for envelope in replica.on_timer(NOW + 0.2).send_now if isinstance(envelope.message, PreVote)
-        ]
-        assert len(pre_votes) == (4 if reached == 4 else 0)
+    def peers_asked_by(replica: Replica) -> list[int]:
+        sent = replica.on_timer(after_initial_wait).send_now
+        return [envelope.to for envelope in sent if isinstance(envelope.message, PreVote)]
+
+    assert peers_asked_by(follower_that_reaches(larger_quorum - 1, phase2)) == []
+    assert peers_asked_by(follower_that_reaches(larger_quorum, phase2)) == [2, 3, 4, 5]
 
 
-@each_size
-def test_a_leader_needs_contact_with_a_phase_2_quorum(phase1: int, phase2: int) -> None:
-    """P20: node 1 reaches either one node too few or just enough. `reached` counts node 1 too.
+def make_leader(replica: Replica) -> Effects:
+    """Skip the election, and return the new leader's first effects. It proposes a no-op in slot 1."""
+    out = Effects()
+    replica._become_candidate(NOW, Effects())
+    replica._become_leader(replica.promised, recovered=[], now=NOW, out=out)
+    return out
 
-    `is_in_touch` says whether it leads and has heard a quorum lately. `reached_s` returns when, as a measure of how
-    fresh its data is. It is therefore None until the leader's opening no-op in slot 1 is applied.
-    """
-    for reached in (phase2 - 1, phase2):
-        is_enough = reached == phase2
-        replica, out = new_replica(phase2), Effects()
-        exchange_heartbeats(replica, peers=range(2, reached + 1))
 
-        # A candidate never claims such contact.
+@with_unequal_quorums
+def test_a_leader_that_reaches_a_phase_2_quorum_keeps_leading(phase1: int, phase2: int) -> None:
+    """It needs no more promises, so demanding a phase-1 quorum could depose a leader that works (P20)."""
+    replica = follower_that_reaches(nodes_with_itself=phase2, phase2=phase2)
+    out = make_leader(replica)
+    assert heartbeats_claim_a_quorum(out)
+    assert replica.is_in_touch(NOW + 0.1)
+    replica.on_timer(NOW + 0.1)
+    assert replica.role is Role.LEADER
+
+
+@with_unequal_quorums
+def test_a_leader_that_reaches_no_phase_2_quorum_steps_down(phase1: int, phase2: int) -> None:
+    """It can get no value chosen, so its clients would wait in vain (P20)."""
+    replica = follower_that_reaches(nodes_with_itself=phase2 - 1, phase2=phase2)
+    out = make_leader(replica)
+    assert not heartbeats_claim_a_quorum(out)
+    assert not replica.is_in_touch(NOW + 0.1)
+    replica.on_timer(NOW + 0.1)
+    assert replica.role is not Role.LEADER
+
+
+@with_unequal_quorums
+def test_a_leaders_data_is_as_fresh_as_its_last_contact_with_a_phase_2_quorum(phase1: int, phase2: int) -> None:
+    """`reached_s` returns when the leader last surely had all acknowledged writes, or None if it cannot tell."""
+    noop_slot = 1
+    connected = follower_that_reaches(nodes_with_itself=phase2, phase2=phase2)
+    cut_off = follower_that_reaches(nodes_with_itself=phase2 - 1, phase2=phase2)
+    make_leader(connected)
+    make_leader(cut_off)
+    assert connected.reached_s(applied_slot=noop_slot, now=NOW + 0.1) == NOW
+    assert cut_off.reached_s(applied_slot=noop_slot, now=NOW + 0.1) is None
+
+    # Until a leader has applied its first no-op, it may lack writes of earlier leaders.
+    for leader in (connected, cut_off):
+        assert leader.reached_s(applied_slot=noop_slot - 1, now=NOW + 0.1) is None
+
+
+@with_unequal_quorums
+def test_a_candidate_never_claims_a_leaders_contact_with_a_quorum(phase1: int, phase2: int) -> None:
+    """That contact, and its time `reached_s`, vouch for fresh data. Any candidate may still lack writes."""
+    for nodes_with_itself in (phase2 - 1, phase2):
+        replica = follower_that_reaches(nodes_with_itself, phase2)
         replica._become_candidate(NOW, Effects())
         assert not replica.is_in_touch(NOW)
         assert replica.reached_s(applied_slot=1, now=NOW) is None
 
-        # A leader claims it, also in its heartbeats, only if it reaches enough nodes.
-        replica._become_leader(replica.promised, recovered=[], now=NOW, out=out)
-        assert connected_flags(out) == {is_enough}
-        assert replica.is_in_touch(NOW + 0.1) == is_enough
-        assert replica.reached_s(applied_slot=1, now=NOW + 0.1) == (NOW if is_enough else None)
-        assert replica.reached_s(applied_slot=0, now=NOW + 0.1) is None, (
-            "what was chosen before it led is not applied yet"
-        )
 
-        # A leader that reaches too few steps down at its next tick.
-        replica.on_timer(NOW + 0.1)
-        assert (replica.role is Role.LEADER) == is_enough
-
-
-@each_size
+@with_unequal_quorums
 def test_a_follower_is_connected_if_it_could_be_elected_and_choose_values(phase1: int, phase2: int) -> None:
-    """Its heartbeats say `connected` only if it reaches the larger of the two quorums, counting itself.
-
-    The next heartbeats are due after 0.05 s.
-    """
-    needed = max(phase1, phase2)
-    for reached in (needed - 1, needed):
-        replica = new_replica(phase2)
-        exchange_heartbeats(replica, peers=range(2, reached + 1))
-        assert connected_flags(replica.on_timer(NOW + 0.06)) == {reached == needed}
+    """A leader with slow links resigns for a follower that claims a quorum, so that node must be able to take over."""
+    larger_quorum = max(phase1, phase2)
+    next_heartbeat_time = NOW + Timing().heartbeat_s + 0.01
+    one_node_short = follower_that_reaches(larger_quorum - 1, phase2)
+    just_enough = follower_that_reaches(larger_quorum, phase2)
+    assert not heartbeats_claim_a_quorum(one_node_short.on_timer(next_heartbeat_time))
+    assert heartbeats_claim_a_quorum(just_enough.on_timer(next_heartbeat_time))
 
 
 def test_a_majority_does_not_elect_where_two_votes_choose() -> None:
-    """P11, P2c: a majority need not intersect a phase-2 quorum of two.
-
-    `start_phase1` stops when the Prepares are sent, and `deliver_all` delivers all remaining messages.
-    """
+    """Three of five nodes can miss both votes for a chosen value, so their leader could overwrite it (P11, P2c)."""
     cluster = Cluster(nodes=5, phase2=2)
     cluster.elect(1)
 

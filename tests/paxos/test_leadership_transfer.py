@@ -1,8 +1,4 @@
-"""The times of a transfer of leadership (P37).
-
-The leader sends TimeoutNow to make its successor campaign. `repeat_s` is half an election timeout, and `slot_s` is the
-time that it takes to get one slot chosen.
-"""
+"""How long a leader waits for the successor that it has told to campaign (P37)."""
 
 import pytest
 
@@ -15,20 +11,20 @@ TIMING = Timing()
 
 
 def test_heartbeats_pause_only_briefly_after_the_successor_is_announced():
-    """`on_told` records that the TimeoutNow was sent. While `is_silent`, the leader sends no heartbeats.
-
-    A heartbeat would start a new read lease, which blocks the successor. A long pause would cause an election.
-    """
+    """A heartbeat would start a new read lease, which blocks the successor. A long silence would cause an election."""
+    longest_silence_s = TIMING.election_timeout_s / 2
     transfer = Transfer(successor=2, timing=TIMING, slot_s=0.0, now=10.0)
     assert not transfer.is_silent(now=10.0)
-    transfer.on_told(now=10.0)
+
+    transfer.on_told(now=10.0)  # The leader has told node 2 to campaign.
     assert transfer.is_silent(now=10.0)
-    assert not transfer.is_silent(now=10.0 + 1.1 * TIMING.repeat_s)
+    assert not transfer.is_silent(now=10.0 + 1.1 * longest_silence_s)
 
 
 def test_a_transfer_times_out_after_the_repeat_interval_plus_the_time_of_two_slots():
-    """Slow links or disks delay the successor's campaign as they delay slots, so it gets more time."""
-    slot_s = 0.1
-    transfer = Transfer(successor=2, timing=TIMING, slot_s=slot_s, now=10.0)
-    due_s = 10.0 + TIMING.repeat_s + 2 * slot_s
-    assert [transfer.is_overdue(now) for now in (due_s - 0.01, due_s + 0.01)] == [False, True]
+    """Slow links or disks delay the successor's campaign as they delay slots, so a fixed timeout could be too short."""
+    time_to_choose_a_slot_s = 0.1
+    transfer = Transfer(successor=2, timing=TIMING, slot_s=time_to_choose_a_slot_s, now=10.0)
+    deadline = 10.0 + TIMING.repeat_s + 2 * time_to_choose_a_slot_s
+    assert not transfer.is_overdue(now=deadline - 0.01)
+    assert transfer.is_overdue(now=deadline + 0.01)

@@ -1,14 +1,7 @@
-"""The log of one node in memory: its open votes, its chosen slots, and the limits on both.
+"""The log of one node in memory: its votes, its chosen slots, and the limits on both.
 
-`record` stores a vote, and `choose` commits the next slot. `settle` says how far the journal on disk has recorded slots
-as chosen. `faulty` slots have damaged records, and `known_slot` says how far slots are chosen even if unreadable.
-
-`chosen_log(n)` has committed "v1" to "vn". Only the newest chosen slots, the "tail", stay in `votes`. `chosen_from`
-returns them for a lagging peer, or None if they have left memory. `has_room` says whether the node may vote in a slot.
-Slots up to `compacted_slot` are trimmed from the journal, because a snapshot covers them.
-
-A slot is "open" until it is known to be chosen. A `Log` that is created with arguments is that of a restarted node. Its
-`commit_slot` stops before the first damaged record, so it can be below `known_slot`.
+`record` stores a vote, and `choose` commits the next slot. Only the newest chosen slots, the "tail", stay in memory.
+Older ones are in the journal on disk. A slot that is not known to be chosen is "open".
 """
 
 from __future__ import annotations
@@ -28,14 +21,19 @@ def vote(text: str, ballot: Ballot = BALLOT) -> Vote:
     return Vote(ballot, text.encode())
 
 
-def chosen_log(count: int) -> Log:
-    """Return a log in which slots 1 to `count` are chosen, with the values "v1", "v2" and so on."""
+def chosen_log(slots: int) -> Log:
+    """Return a log in which slots 1 to `slots` are chosen, with the values "v1", "v2" and so on."""
     log = Log()
-    log.settle(count)
-    for slot in range(1, count + 1):
+    log.settle(slots)
+    for slot in range(1, slots + 1):
         log.record(slot, vote(f"v{slot}"))
         log.choose()
     return log
+
+
+def restarted_log(chosen_up_to: int, damaged: list[int], open_votes: dict[int, Vote] | None = None) -> Log:
+    """Return the log after a restart, which has committed only the slots before the first damaged record."""
+    return Log(commit_slot=damaged[0] - 1, open_votes=open_votes, faulty=damaged, known_slot=chosen_up_to)
 
 
 def test_choose_commits_the_next_slot_and_returns_its_value() -> None:
@@ -54,11 +52,11 @@ def test_choose_without_a_vote_is_a_bug() -> None:
 
 def test_a_chosen_slot_never_changes() -> None:
     with pytest.raises(AssertionError, match="slot 1, chosen"):
-        chosen_log(1).record(1, vote("other", Ballot(round=9, node=1)))
+        chosen_log(slots=1).record(1, vote("other", Ballot(round=9, node=1)))
 
 
 def test_open_votes_lie_above_the_commit_slot_and_from_the_slot_asked_for() -> None:
-    log = chosen_log(1)
+    log = chosen_log(slots=1)
     for slot in (5, 2, 3):
         log.record(slot, vote(f"v{slot}"))
     assert [slot for slot, _ in log.open_votes(from_slot=1)] == [2, 3, 5]
@@ -75,13 +73,17 @@ def test_a_recovered_log_knows_its_open_votes_and_its_damage() -> None:
     )
 
 
-@pytest.mark.parametrize(("commit_slot", "slot", "compacted"), [(4, 4, 0), (4, 3, 0), (4, 5, 5)])
-def test_recovery_refuses_votes_below_the_commit_slot_and_compaction_above_it(
-    commit_slot: int, slot: int, compacted: int
-) -> None:
-    """An open vote in `slot` must be above the commit slot. In the last case, an unchosen slot is compacted."""
-    with pytest.raises(AssertionError):
-        Log(commit_slot, {slot: vote("x")}, faulty=(), compacted_slot=compacted)
+@pytest.mark.parametrize("chosen_slot", [4, 3], ids=["at the commit slot", "below it"])
+def test_a_log_cannot_start_with_an_open_vote_in_a_committed_slot(chosen_slot: int) -> None:
+    """A slot cannot be both open and chosen, so this would be a bug in the code that reads the journal."""
+    with pytest.raises(AssertionError, match="known to be chosen"):
+        Log(commit_slot=4, open_votes={chosen_slot: vote("x")})
+
+
+def test_a_log_cannot_start_compacted_beyond_its_commit_slot() -> None:
+    """Compaction replaces votes with a snapshot, which can hold only chosen slots."""
+    with pytest.raises(AssertionError, match="compacted 5 above commit 4"):
+        Log(commit_slot=4, open_votes={5: vote("x")}, compacted_slot=5)
 
 
 def test_a_vote_heals_a_damaged_slot() -> None:
@@ -92,7 +94,7 @@ def test_a_vote_heals_a_damaged_slot() -> None:
 
 def test_chosen_slots_are_served_from_memory_in_pieces() -> None:
     """P32: an answer holds as many values as fit into `bytes_max`, and at least one. Each value has two bytes."""
-    log = chosen_log(4)
+    log = chosen_log(slots=4)
     assert log.chosen_from(from_slot=2, to_slot=9, bytes_max=1000) == (
         (2, vote("v2")),
         (3, vote("v3")),
@@ -104,7 +106,7 @@ def test_chosen_slots_are_served_from_memory_in_pieces() -> None:
 
 def test_only_a_tail_of_chosen_slots_stays_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "TAIL_SLOTS", 3)
-    log = chosen_log(10)
+    log = chosen_log(slots=10)
     assert sorted(log.votes) == [8, 9, 10]
     assert log.chosen_from(from_slot=7, to_slot=10, bytes_max=1000) is None
     assert log.chosen_from(from_slot=8, to_slot=8, bytes_max=1000) == ((8, vote("v8")),)
@@ -114,18 +116,21 @@ def test_the_tail_is_bounded_in_bytes_but_keeps_the_last_slot(monkeypatch: pytes
     monkeypatch.setattr(log_module, "TAIL_BYTES_MAX", 5)
 
     # Two values of two bytes fit into the limit.
-    log = chosen_log(6)
+    log = chosen_log(slots=6)
     assert sorted(log.votes) == [5, 6]
 
     # The newest value stays, even if it exceeds the limit by itself.
     log.record(7, vote("x" * 50))
-    log.settle(slot=7)
+    log.settle(slot=7)  # The journal can supply the slots up to 7, so they may leave memory.
     log.choose()
     assert sorted(log.votes) == [7]
 
 
 def test_chosen_slots_stay_in_memory_until_the_journal_records_them_as_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P15: the journal supplies only slots that it knows to be chosen, so a lagging peer needs the rest from memory."""
+    """Otherwise a lagging peer could get them from nowhere: the journal supplies only slots that it knows are chosen.
+
+    `settle` reports how far the journal knows that (P15).
+    """
     monkeypatch.setattr(log_module, "TAIL_SLOTS", 2)
     log = Log()
 
@@ -150,7 +155,7 @@ def test_chosen_slots_stay_in_memory_until_the_journal_records_them_as_chosen(mo
 
 def test_no_room_far_above_the_commit_slot() -> None:
     """H14: no forged slot number makes a later leader fill an endless gap."""
-    log = chosen_log(3)
+    log = chosen_log(slots=3)
     assert log.has_room(slot=3 + SLOT_AHEAD_MAX)
     assert not log.has_room(slot=4 + SLOT_AHEAD_MAX)
     assert not log.has_room(slot=1 << 63)
@@ -184,43 +189,46 @@ def test_a_replaced_vote_does_not_count_twice_against_the_memory_limit(monkeypat
     assert log.has_room(slot=3)
 
 
-def test_a_log_with_damaged_chosen_slots_knows_which_are_still_readable() -> None:
-    """P5: slots up to 9 are chosen; 4, 5 and 8 are damaged, and 11 is a damaged open one.
+def test_intact_chosen_slots_after_a_damaged_one_wait_in_the_journal() -> None:
+    """Slots are committed in order, so these wait for the repair. They need not be fetched from a peer (P5)."""
+    log = restarted_log(chosen_up_to=9, damaged=[4, 5, 8, 11], open_votes={10: vote("j"), 12: vote("l")})
+    assert [slot for slot in range(4, 13) if log.is_in_journal(slot)] == [6, 7, 9]
 
-    `is_in_journal` says whether a chosen slot is intact on disk, and still has to be loaded.
-    """
-    log = Log(
-        commit_slot=3, open_votes={10: vote("j"), 12: vote("l")}, faulty=[4, 5, 8, 11], compacted_slot=0, known_slot=9
-    )
-    assert [slot for slot in range(1, 13) if slot > log.commit_slot and log.is_in_journal(slot)] == [6, 7, 9]
 
-    # `lost_to` finds the end of a run of damaged slots, and `sound_to` that of intact ones.
-    assert (log.lost_to(4), log.lost_to(5), log.lost_to(8)) == (5, 5, 8)
-    assert (log.sound_to(6), log.sound_to(7), log.sound_to(9)) == (7, 7, 9)
+def test_a_log_finds_the_end_of_each_run_of_damaged_or_intact_chosen_slots() -> None:
+    """A repair requests a whole run at once: a damaged one from a peer, and an intact one from the journal (P5)."""
+    log = restarted_log(chosen_up_to=9, damaged=[4, 5, 8, 11])
+    for damaged_run in ([4, 5], [8]):
+        for slot in damaged_run:
+            assert log.lost_to(slot) == damaged_run[-1]
+    for intact_run in ([6, 7], [9]):
+        for slot in intact_run:
+            assert log.sound_to(slot) == intact_run[-1]
 
-    # Only the slots after 9 are open.
+
+def test_damage_does_not_make_a_chosen_slot_open_again() -> None:
+    """A Promise lists the votes and the damage in open slots, which here are those after slot 9."""
+    log = restarted_log(chosen_up_to=9, damaged=[4, 5, 8, 11], open_votes={10: vote("j"), 12: vote("l")})
     assert [slot for slot, _ in log.open_votes(from_slot=1)] == [10, 12]
     assert log.open_faulty() == [11]
     assert log.highest_slot == 12
 
-    # A log is under repair only while it cannot read all its chosen slots.
-    assert log.is_repairing
+
+def test_a_log_is_under_repair_only_if_it_cannot_read_all_its_chosen_slots() -> None:
+    assert restarted_log(chosen_up_to=9, damaged=[4, 5, 8, 11]).is_repairing
     assert not Log(commit_slot=3).is_repairing
 
 
 def test_a_new_vote_in_a_slot_known_to_be_chosen_is_not_reported_as_open() -> None:
-    """P5: the slots up to 7 are chosen, but the log is readable only up to slot 3.
-
-    `lost_to` finds the end of a run of damaged slots. `is_in_journal` says whether a slot waits to be loaded from disk.
-    """
-    log = Log(commit_slot=3, open_votes={}, faulty=[4, 5, 6], compacted_slot=0, known_slot=7)
-    assert log.lost_to(4) == 6
+    """A new leader may propose chosen slots again while we repair them. They stay chosen (P5)."""
+    log = restarted_log(chosen_up_to=7, damaged=[4, 5, 6])
+    assert log.lost_to(slot=4) == 6, "the run of damaged slots ends there"
     assert log.highest_slot == 7
 
-    # The node votes again in a damaged slot and an intact one. Both votes are now in memory, but neither is open.
-    for slot in (5, 7):
+    damaged_slot, intact_slot = 5, 7
+    for slot in (damaged_slot, intact_slot):
         log.record(slot, vote(f"v{slot}"))
-        assert not log.is_in_journal(slot)
+        assert not log.is_in_journal(slot), "the new vote is in memory, so nothing has to be loaded"
     assert log.open_votes(from_slot=1) == ()
 
 
@@ -230,7 +238,7 @@ def test_one_damaged_record_does_not_keep_all_that_follow_it_in_memory(monkeypat
     The loop is that repair: it commits the damaged slot and all after it. Only the usual tail of three slots remains.
     """
     monkeypatch.setattr(log_module, "TAIL_SLOTS", 3)
-    log = Log(commit_slot=1, open_votes={}, faulty=[2], compacted_slot=0, known_slot=50)
+    log = restarted_log(chosen_up_to=50, damaged=[2])
     for slot in range(2, 51):
         log.record(slot, vote(f"v{slot}"))
         log.choose()
@@ -240,40 +248,41 @@ def test_one_damaged_record_does_not_keep_all_that_follow_it_in_memory(monkeypat
 def test_the_limit_on_slots_ahead_counts_from_the_last_slot_known_to_be_chosen() -> None:
     """A node votes at most SLOT_AHEAD_MAX slots ahead. Damage that holds its commit slot back must not stop it."""
     known_slot = 2 * SLOT_AHEAD_MAX
-    log = Log(commit_slot=3, open_votes={}, faulty=[4], compacted_slot=0, known_slot=known_slot)
+    log = restarted_log(chosen_up_to=known_slot, damaged=[4])
     assert log.has_room(slot=4)
     assert log.has_room(slot=known_slot + SLOT_AHEAD_MAX)
     assert not log.has_room(slot=known_slot + SLOT_AHEAD_MAX + 1)
 
 
 def test_choosing_moves_the_known_slot_when_it_is_passed() -> None:
-    # Slot 2 is known to be chosen, but damaged. It is repaired, and then slot 3 is chosen.
-    log = Log(commit_slot=1, open_votes={}, faulty=[2], compacted_slot=0, known_slot=2)
-    for slot in (2, 3):
+    """`known_slot` is the last slot that is known to be chosen, readable or not. It must not lag behind a commit."""
+    log = restarted_log(chosen_up_to=2, damaged=[2])
+    repaired_slot, new_slot = 2, 3
+    for slot in (repaired_slot, new_slot):
         log.record(slot, vote(f"v{slot}"))
         log.choose()
-        assert (log.commit_slot, log.known_slot) == (slot, slot)
+        assert log.commit_slot == slot
+        assert log.known_slot == slot
     assert log.repaired == 1, "one damaged record was replaced"
 
 
 def test_lose_marks_only_chosen_slots_that_still_have_to_be_loaded_as_damaged() -> None:
-    """`lose` reports a record that could not be read. The slots up to 5 are chosen, and those up to 3 are loaded."""
-    log = Log(commit_slot=3, open_votes={6: vote("f")}, faulty=[4], compacted_slot=0, known_slot=5)
-
-    # Slot 3 is committed, slot 4 is marked already, and slots 6 and 7 are open. That leaves slot 5.
-    for slot in (3, 4, 5, 6, 7):
+    """`lose` reports an unreadable record on disk. That holds up the log only if it still has to load that value."""
+    committed, already_damaged, still_to_load, in_memory, empty = 3, 4, 5, 6, 7
+    log = restarted_log(chosen_up_to=still_to_load, damaged=[already_damaged], open_votes={in_memory: vote("f")})
+    for slot in (committed, already_damaged, still_to_load, in_memory, empty):
         log.lose(slot)
-    assert log.faulty == [4, 5]
+    assert log.faulty == [already_damaged, still_to_load]
 
 
 def test_a_log_cannot_start_with_an_open_vote_in_a_slot_known_to_be_chosen() -> None:
     with pytest.raises(AssertionError, match="known to be chosen"):
-        Log(commit_slot=3, open_votes={5: vote("e")}, faulty=[4], compacted_slot=0, known_slot=5)
+        restarted_log(chosen_up_to=5, damaged=[4], open_votes={5: vote("e")})
 
 
 def test_a_full_disk_leaves_no_room_for_any_vote() -> None:
     """P9: that includes slot 3, the next to be chosen, which is exempt from the limit on memory."""
-    log = chosen_log(2)
+    log = chosen_log(slots=2)
     log.is_full = True
     assert not any(log.has_room(slot) for slot in (1, 3, 4))
     log.is_full = False
@@ -284,7 +293,8 @@ def test_a_full_disk_leaves_no_room_for_any_vote() -> None:
 
 
 def test_trimmed_slots_are_still_served_from_memory() -> None:
-    log = chosen_log(5)
+    """`trim` gives up the journal's records that a snapshot covers. Memory can still save a peer that snapshot."""
+    log = chosen_log(slots=5)
 
     # Trimming concerns only the journal, and never moves backwards.
     log.trim(slot=3)
@@ -294,38 +304,67 @@ def test_trimmed_slots_are_still_served_from_memory() -> None:
         (slot, vote(f"v{slot}")) for slot in (2, 3, 4, 5)
     )
 
-    # A slot that is not chosen cannot be trimmed.
+
+def test_a_slot_that_is_not_chosen_cannot_be_trimmed() -> None:
+    """No snapshot covers it, so deleting its record could lose a vote."""
+    log = chosen_log(slots=5)
     with pytest.raises(AssertionError, match="slot 6 cannot be trimmed"):
         log.trim(slot=6)
 
 
-def test_a_snapshot_replaces_all_votes_and_damage_up_to_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`jump` continues the log after a snapshot from a peer.
+def test_a_snapshot_replaces_the_damage_up_to_its_slot() -> None:
+    """After a `jump` to a peer's snapshot, the slots that it covers need no repair. Later ones still do."""
+    log = restarted_log(chosen_up_to=10, damaged=[4, 9, 14])
+    log.jump(slot=8, ballot=BALLOT)
+    assert log.faulty == [9, 14]
+    assert log.commit_slot == 8
+    assert log.compacted_slot == 8
+    assert log.known_slot == 10, "slots 9 and 10 are still known to be chosen"
 
-    `durable_slot` says how far the disk knows slots to be chosen. `chosen_ballot` is the highest ballot of any choice.
-    """
+    log.jump(slot=12, ballot=BALLOT)
+    assert log.faulty == [14]
+    assert log.commit_slot == 12
+    assert log.compacted_slot == 12
+    assert log.known_slot == 12
+    assert log.durable_slot == 12, "the disk knows too that these slots are chosen"
+
+
+def test_a_snapshot_frees_the_memory_of_the_votes_that_it_covers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise votes that a `jump` to a peer's snapshot has dropped would count against the limit for ever."""
     monkeypatch.setattr(log_module, "OPEN_BYTES_MAX", 5)
-    log = Log(commit_slot=3, open_votes={12: vote("12345")}, faulty=[4, 9, 14], compacted_slot=0, known_slot=10)
-    log.record(5, vote("12345"))
+    fills_the_limit = vote("12345")
+    log = restarted_log(chosen_up_to=10, damaged=[4, 9, 14], open_votes={12: fills_the_limit})
+    log.record(5, fills_the_limit)
 
-    # A snapshot of slot 8 covers the damaged slot 4 and the vote in slot 5. Later slots are untouched.
-    log.jump(slot=8, ballot=Ballot(round=7, node=3))
-    assert (log.commit_slot, log.known_slot, log.compacted_slot, log.faulty) == (8, 10, 8, [9, 14])
-    assert not log.has_room(slot=12), "the vote in slot 12 still takes all five bytes of OPEN_BYTES_MAX"
+    log.jump(slot=8, ballot=BALLOT)
+    assert not log.has_room(slot=12), "the vote in slot 12 remains"
 
-    # A snapshot of slot 12 covers the last vote, and frees its memory. Its lower ballot leaves `chosen_ballot` alone.
-    log.jump(slot=12, ballot=Ballot(round=6, node=1))
-    assert (log.commit_slot, log.known_slot, log.durable_slot, log.compacted_slot) == (12, 12, 12, 12)
-    assert (log.votes, log.faulty, log.chosen_ballot) == ({}, [14], Ballot(round=7, node=3))
+    log.jump(slot=12, ballot=BALLOT)
+    assert log.votes == {}
     assert log.has_room(slot=14)
-    assert log.chosen_from(from_slot=12, to_slot=12, bytes_max=100) is None, "a snapshot brings no votes"
 
-    # The log continues normally from there.
+
+def test_a_snapshot_never_lowers_the_highest_ballot_of_any_choice() -> None:
+    high, low = Ballot(round=7, node=3), Ballot(round=6, node=1)
+    log = Log()
+    log.jump(slot=8, ballot=high)
+    log.jump(slot=12, ballot=low)
+    assert log.chosen_ballot == high
+
+
+def test_only_the_slots_after_a_snapshot_are_served_from_memory() -> None:
+    """A `jump` to a peer's snapshot brings no votes, and our own vote in slot 12 may be for a value that lost."""
+    log = Log(open_votes={12: vote("stale")})
+    log.jump(slot=12, ballot=BALLOT)
+    assert log.chosen_from(from_slot=12, to_slot=12, bytes_max=100) is None
+
     log.record(13, vote("m"))
     log.choose()
     assert log.chosen_from(from_slot=13, to_slot=13, bytes_max=100) == ((13, vote("m")),)
 
-    # A snapshot must be ahead of the commit slot.
+
+def test_a_log_jumps_only_to_a_snapshot_beyond_its_commit_slot() -> None:
+    log = chosen_log(slots=13)
     with pytest.raises(AssertionError, match="jump to slot 13"):
         log.jump(slot=13, ballot=BALLOT)
 
