@@ -1,18 +1,8 @@
 """Changes of members: whose votes and promises count for which slot (P17).
 
 A change is a value in the log, and takes effect `alpha` slots later. The leader fills the slots in between with no-ops.
-It keeps its ballot, but needs the promises of the new members, and `is_renewing` while it waits for them. A listener
-receives all messages, but has no vote.
-
-`members` are the first voters, and the other nodes listen. `change` builds the value that changes them. `alpha` is 64
-by default, and ALPHA is 4. A replica's `members` are those in effect. `read_during_change_of_members` begins a read at
-leader 1, changes the members to (1, 2, 4), and stops while the leader is renewing.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
-`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `expect_leader` fails unless one of
-the given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
-that.
+It keeps its ballot, but needs promises from a quorum of the new members. Nodes that are not members are listeners: they
+receive all messages, but have no vote.
 """
 
 from __future__ import annotations
@@ -76,6 +66,7 @@ def test_all_members_are_replaced_at_once() -> None:
 
 
 def test_a_change_of_quorum_sizes_needs_new_promises_from_the_same_members() -> None:
+    """Promises that were a quorum before the change may be too few to intersect the new, smaller phase-2 quorums."""
     cluster = Cluster(nodes=5, alpha=ALPHA)
     cluster.elect(1)
 
@@ -83,7 +74,7 @@ def test_a_change_of_quorum_sizes_needs_new_promises_from_the_same_members() -> 
     cluster.crash(5)
     cluster.crash(4)
     cluster.write(1, b"x", change(members=(1, 2, 3, 4, 5), phase2=2))
-    assert cluster.replica(1).is_renewing, "the leader still waits for a fourth promise"
+    assert cluster.replica(1).is_renewing, "node 1 cannot lead on without a fourth promise"
 
     # A fourth node returns, and completes the phase-1 quorum.
     cluster.restart(4)
@@ -110,7 +101,7 @@ def test_the_leader_goes_on_under_its_ballot_while_members_change() -> None:
     assert cluster.chosen[slot] == b"x"
 
 
-def choose_x_after_unnoticed_change(cluster: Cluster) -> int:
+def let_new_members_choose_x_unknown_to_nodes_2_and_3(cluster: Cluster) -> int:
     """Change the members from (1, 2, 3) to (1, 2, 4, 5, 6), choose "x", and crash leader 1. Return the slot of "x".
 
     Nodes 2 and 3 have voted for the change, but do not know that it is chosen. They never see "x".
@@ -118,7 +109,8 @@ def choose_x_after_unnoticed_change(cluster: Cluster) -> int:
     cluster.elect(1)
     cluster.propose(1, change(members=(1, 2, 4, 5, 6), listeners=(3,)))
 
-    # The Accepts to nodes 2 and 3 are stripped of the leader's commit slot.
+    # Run until the change takes effect, and node 1 stops leading to wait for the new members' promises. An Accept also
+    # says how far the log is chosen, so that is erased on the way to nodes 2 and 3.
     while cluster.leaders():
         packet = cluster.wire.pop(0)
         if packet.to in (2, 3) and isinstance(packet.message, Accept):
@@ -144,7 +136,7 @@ def test_a_successor_that_does_not_know_of_the_change_yet_finds_what_the_new_mem
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
 
     # The members become (1, 2, 4, 5, 6). They choose "x" without node 2, and then leader 1 crashes.
-    slot = choose_x_after_unnoticed_change(cluster)
+    slot = let_new_members_choose_x_unknown_to_nodes_2_and_3(cluster)
 
     # Node 2 is elected, and gets past that slot without replacing "x" by a no-op.
     cluster.elect(2)
@@ -153,10 +145,11 @@ def test_a_successor_that_does_not_know_of_the_change_yet_finds_what_the_new_mem
 
 
 def test_promises_requested_before_a_change_takes_effect_report_the_new_members_votes() -> None:
+    """A leader asks the next members for promises in advance. If it ignored their votes, it would overwrite "x"."""
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
 
     # The members become (1, 2, 4, 5, 6). They choose "x" without node 2, and then leader 1 crashes.
-    slot = choose_x_after_unnoticed_change(cluster)
+    slot = let_new_members_choose_x_unknown_to_nodes_2_and_3(cluster)
 
     # Nodes 2 and 3 do not know that the change is chosen, and elect node 2.
     cluster.cut_all_links_except((2, 3))
@@ -165,18 +158,19 @@ def test_promises_requested_before_a_change_takes_effect_report_the_new_members_
     cluster.deliver(Promise, to=2)
     ballot = cluster.replica(2).ballot
 
-    # It proposes the open slots again, but only the first, the change, reaches node 3 and is chosen. Node 2 then
-    # collects the promises of the new members, while the old ones are still in effect.
+    # Node 2 proposes the change again, and the no-ops after it. Only the change reaches node 3, and is chosen.
     cluster.heal()
-    accept_of_change, *later_accepts = cluster.intercept(Accept, to=3)
+    accept_of_change, *accepts_of_no_ops = cluster.intercept(Accept, to=3)
     cluster.deliver_packet(accept_of_change)
     cluster.deliver(Accepted, to=2)
+
+    # Node 2 now knows the next members, and collects their promises before the change takes effect.
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
     assert cluster.replica(2).members == (1, 2, 3)
 
-    # It finishes the slots of the old members, keeps its ballot, and recovers "x".
-    cluster.inject(later_accepts)
+    # The no-ops arrive, so the change takes effect. Node 2 keeps its ballot, and recovers "x" from those promises.
+    cluster.inject(accepts_of_no_ops)
     cluster.deliver_all()
     assert cluster.leaders() == [2]
     assert cluster.replica(2).ballot == ballot
@@ -188,12 +182,15 @@ def test_promises_requested_before_a_change_takes_effect_report_the_new_members_
 def test_late_parts_of_an_earlier_promise_do_not_end_the_leadership_at_a_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """P12: a new member answers two Prepares of one ballot. An incomplete first answer must not block the second."""
+    """A leader that waited for the rest of an old, incomplete Promise would never get its quorum of new members (P12).
+
+    A large Promise is sent in parts. Node 4 sends two Promises for one ballot: at the election, and before the change.
+    """
     monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)  # Each vote needs a Promise message of its own.
     cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=16)
     cluster.elect(3)
 
-    # Node 3 proposes the members (1, 4) and two values, and dies.
+    # Node 3 proposes the members (1, 4) and two values. All nodes get the three proposals, and node 3 dies.
     for value in (change(members=(1, 4), listeners=(2,)), b"a", b"b"):
         cluster.propose(3, value)
     cluster.deliver(Accept)
@@ -203,18 +200,19 @@ def test_late_parts_of_an_earlier_promise_do_not_end_the_leadership_at_a_change(
     # Node 1 is elected with the promise of node 2. Listener 4 answers too, but only its first part arrives.
     cluster.start_phase1(1)
     cluster.deliver(Prepare)
-    first, *others = cluster.intercept(Promise, frm=4, to=1)
-    cluster.deliver_packet(first)
+    first_part, *late_parts = cluster.intercept(Promise, frm=4, to=1)
+    cluster.deliver_packet(first_part)
     cluster.deliver(Promise, frm=2)
     ballot = cluster.replica(1).ballot
 
-    # The change is chosen, and node 1 asks node 4 for a promise again. Now the old parts arrive.
+    # The change is chosen, and node 1 begins a fresh phase 1 with node 4. The rest of the old Promise arrives only now,
+    # so this phase 1 never sees its first part.
     cluster.deliver(Accept, to=2)
     cluster.deliver(Accepted, frm=2, to=1)
-    for part in others:
+    for part in late_parts:
         cluster.deliver_packet(part)
 
-    # Node 1 leads throughout the change, under the same ballot.
+    # The second Promise counts all the same, so node 1 leads throughout the change, under the same ballot.
     while cluster.replica(1).members != (1, 4):
         cluster.run_for(seconds=TICK_S)
         assert cluster.leaders() == [1]
@@ -222,11 +220,14 @@ def test_late_parts_of_an_earlier_promise_do_not_end_the_leadership_at_a_change(
 
 
 def test_a_repeated_prepare_finds_the_values_that_the_new_members_chose() -> None:
-    """P2c: the Prepare that is sent when a change takes effect must cover all slots of the new members."""
+    """If the repeated Prepare skipped a slot of the new members, the leader could overwrite their value there (P2c).
+
+    A leader sends Prepares when it learns of a change, and again if it lacks promises when the change takes effect.
+    """
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
 
     # The members become (1, 2, 4, 5, 6). They choose "x" without node 2, and then leader 1 crashes.
-    slot = choose_x_after_unnoticed_change(cluster)
+    slot = let_new_members_choose_x_unknown_to_nodes_2_and_3(cluster)
 
     # Nodes 2 and 3 do not know that the change is chosen, and elect node 2.
     cluster.cut_all_links_except((2, 3))
@@ -234,18 +235,20 @@ def test_a_repeated_prepare_finds_the_values_that_the_new_members_chose() -> Non
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
 
-    # It sends the new members one round of Prepares when it finds the change, and another when the change takes effect.
-    # Neither has been delivered by then, so each round is one half of the Prepares on the wire.
+    # Node 2 recovers the change, which takes effect before any of its new Prepares is delivered.
     cluster.heal()
     while cluster.replica(2).members == (1, 2, 3):
         cluster.deliver_packet(cluster.wire.pop(0))
-    asked = cluster.intercept(Prepare, frm=2)
-    half = len(asked) // 2
-    early, again = asked[:half], asked[half:]
-    assert {packet.to for packet in early} == {packet.to for packet in again}
+
+    # The wire therefore holds both rounds of Prepares, one after the other.
+    prepares = cluster.intercept(Prepare, frm=2)
+    round_size = len(prepares) // 2
+    first_round = prepares[:round_size]
+    second_round = prepares[round_size:]
+    assert {packet.to for packet in first_round} == {packet.to for packet in second_round}
 
     # Only the second round arrives, and it is enough to recover "x".
-    cluster.inject(again)
+    cluster.inject(second_round)
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
     cluster.run_for(seconds=0.1)
@@ -273,14 +276,14 @@ def test_the_next_members_are_asked_once_for_their_promises() -> None:
 
 
 def test_promises_for_the_next_members_end_with_the_leadership_that_asked_for_them() -> None:
-    """P11: promises that were collected in advance count only for their own ballot."""
-    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=128)
+    """A leader collects the next members' promises in advance. They are worthless under any later ballot (P11)."""
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=128)  # The change stays pending through an election.
     cluster.elect(1)
 
     # The next members promise the ballot of node 1 in advance.
     cluster.propose(1, change(members=(1, 2, 4), listeners=(3,)))
     cluster.deliver_all()
-    ballot = cluster.replica(1).ballot
+    first_ballot = cluster.replica(1).ballot
 
     # Node 2 takes over before the change takes effect.
     cluster.elect(2)
@@ -291,10 +294,11 @@ def test_promises_for_the_next_members_end_with_the_leadership_that_asked_for_th
     cluster.run_for(seconds=1.0)
     assert cluster.leaders() == [1]
     assert cluster.replica(1).members == (1, 2, 4)
-    assert cluster.replica(1).ballot > ballot
+    assert cluster.replica(1).ballot > first_ballot
 
 
 def test_a_leader_that_is_removed_steps_down_and_fails_its_reads_at_once() -> None:
+    """A removed leader can never confirm its open reads, so their clients would wait in vain."""
     cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
     cluster.elect(1)
 
@@ -308,16 +312,17 @@ def test_a_leader_that_is_removed_steps_down_and_fails_its_reads_at_once() -> No
 
     # It fails the read, and does not ask the new members for promises.
     assert cluster.replica(1).role is Role.FOLLOWER
-    assert not cluster.replica(1).is_renewing
+    assert not cluster.replica(1).is_renewing, "node 1 waits for no promises"
     assert cluster.read_results[token] == "failed"
     assert cluster.on_wire(Prepare, frm=1) == []
 
 
 def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members() -> None:
+    """If the promises of former members still counted, node 2 would lead beside the leader of the new members."""
     cluster = Cluster(nodes=6, members=(1, 2, 3), alpha=ALPHA)
 
     # The members become (1, 2, 4, 5, 6), unknown to nodes 2 and 3. Then leader 1 crashes.
-    choose_x_after_unnoticed_change(cluster)
+    let_new_members_choose_x_unknown_to_nodes_2_and_3(cluster)
 
     # The new members elect a leader. Node 3 learns of the change, and node 2 does not.
     cluster.isolate(2)
@@ -335,8 +340,8 @@ def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members(
     cluster.deliver(Prepare, to=3)
     cluster.deliver(Promise, to=2)
 
-    # That promise shows that node 2 lags, so it fetches the chosen slots before it leads. They reveal the change. Nodes
-    # 2 and 3 are no quorum of the new members, so it gives up.
+    # That promise shows that node 2 lags, so it fetches the chosen slots (CatchUp, Learn) before it leads. They reveal
+    # the change. Nodes 2 and 3 are no quorum of the new members, so it gives up.
     cluster.deliver(CatchUp, to=3)
     cluster.deliver(Learn, to=2)
     assert cluster.commit_slots()[2] == cluster.commit_slots()[3]
@@ -349,10 +354,10 @@ def test_a_candidate_that_learns_of_the_change_is_not_elected_by_former_members(
 
 def test_a_leader_does_not_propose_in_a_slot_whose_members_are_unknown() -> None:
     """Any open slot may hold a change of members, which would take effect ALPHA slots later."""
-    cluster = Cluster(nodes=3, alpha=ALPHA)
+    cluster = Cluster(nodes=3, alpha=ALPHA, window=16)
     cluster.elect(1)
 
-    # The leader stops after ALPHA open slots, although it could otherwise have 16 in flight.
+    # The leader stops after ALPHA open slots, although its window allows 16.
     slots = [cluster.propose(1, b"x") for _ in range(ALPHA)]
     assert not cluster.replica(1).can_propose()
 
@@ -377,20 +382,16 @@ def test_a_leader_does_not_propose_to_the_old_members_in_a_slot_of_the_new_ones(
     assert not cluster.replica(1).can_propose()
 
 
-def read_during_change_of_members(cluster: Cluster) -> int:
-    """Begin a read at leader 1, and change the members until it waits for their promises. Return the read's token."""
-    cluster.elect(1)
-    cluster.propose(1, change(members=(1, 2, 4)))
-    token = cluster.read(1)
+def deliver_until_leader_awaits_new_promises(cluster: Cluster) -> None:
+    """Let the change that node 1 has proposed take effect. Drop HeartbeatAcks, so that no peer confirms a read."""
     while cluster.leaders():
         packet = cluster.wire.pop(0)
-        if not isinstance(packet.message, HeartbeatAck):  # the former members would confirm it
+        if not isinstance(packet.message, HeartbeatAck):
             cluster.deliver_packet(packet)
-    assert cluster.replica(1).is_renewing
-    return token
+    assert cluster.replica(1).is_renewing, "node 1 waits for the promises of the new members"
 
 
-def settle_without_heartbeat_acks(cluster: Cluster) -> None:
+def deliver_all_but_heartbeat_acks(cluster: Cluster) -> None:
     """Deliver everything except HeartbeatAcks, so that no peer confirms a read."""
     while cluster.wire:
         packet = cluster.wire.pop(0)
@@ -399,18 +400,23 @@ def settle_without_heartbeat_acks(cluster: Cluster) -> None:
 
 
 def test_reads_wait_while_new_members_promise_the_ballot_of_the_leader() -> None:
-    """P23: the reads do not fail, but are confirmed by the new members."""
+    """The wait is usually one round trip. Failing the reads would give clients errors in a healthy cluster (P23)."""
     cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
+    cluster.elect(1)
 
     # One read begins before the change, and one while the leader waits for the new promises.
-    tokens = [read_during_change_of_members(cluster), cluster.read(1)]
+    cluster.propose(1, change(members=(1, 2, 4)))
+    read_before_change = cluster.read(1)
+    deliver_until_leader_awaits_new_promises(cluster)
+    read_during_wait = cluster.read(1)
     assert not cluster.read_results
 
     # The promises arrive, and both reads succeed.
     cluster.deliver_all()
     assert cluster.leaders() == [1]
-    assert not cluster.replica(1).is_renewing
-    assert [cluster.read_results[token] for token in tokens] == ["ready"] * 2
+    assert not cluster.replica(1).is_renewing, "node 1 waits for no promises"
+    assert cluster.read_results[read_before_change] == "ready"
+    assert cluster.read_results[read_during_wait] == "ready"
 
 
 def test_a_pending_follower_read_survives_a_change_of_members() -> None:
@@ -425,7 +431,7 @@ def test_a_pending_follower_read_survives_a_change_of_members() -> None:
     while cluster.replica(1).members == (1, 2, 3):
         cluster.now += TICK_S
         cluster.run_timers()
-        settle_without_heartbeat_acks(cluster)
+        deliver_all_but_heartbeat_acks(cluster)
     assert token not in cluster.read_results
 
     # The new members confirm it.
@@ -436,7 +442,12 @@ def test_a_pending_follower_read_survives_a_change_of_members() -> None:
 def test_a_follower_read_succeeds_while_new_members_promise_the_ballot_of_the_leader() -> None:
     """The leader must keep the request, because nothing would tell the follower to ask again."""
     cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
-    read_during_change_of_members(cluster)
+    cluster.elect(1)
+
+    # The members change while the leader has an open read of its own.
+    cluster.propose(1, change(members=(1, 2, 4)))
+    cluster.read(1)
+    deliver_until_leader_awaits_new_promises(cluster)
 
     # The request of node 2 reaches the leader while that waits for the new members' promises.
     token = cluster.read(2)
@@ -452,22 +463,28 @@ def test_a_pending_read_needs_no_ack_once_the_leader_is_the_only_member() -> Non
     cluster.elect(1)
     cluster.propose(1, change(members=(1,), listeners=(2, 3)))
     token = cluster.read(1)
-    settle_without_heartbeat_acks(cluster)
+    deliver_all_but_heartbeat_acks(cluster)
     assert cluster.replica(1).members == (1,)
     assert cluster.read_results[token] == "ready"
 
 
 def test_reads_fail_where_the_new_members_promise_nothing() -> None:
+    """Reads that are held for the promises of new members would hang for ever if those promises never came."""
     cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=ALPHA)
+    cluster.elect(1)
 
     # Two reads wait while the leader asks the new members for their promises.
-    tokens = [read_during_change_of_members(cluster), cluster.read(1)]
+    cluster.propose(1, change(members=(1, 2, 4)))
+    read_before_change = cluster.read(1)
+    deliver_until_leader_awaits_new_promises(cluster)
+    read_during_wait = cluster.read(1)
 
     # It is cut off, gives up, and fails both.
     cluster.isolate(1)
     cluster.run_for(seconds=2 * TIMEOUT_S)
-    assert not cluster.replica(1).is_renewing
-    assert [cluster.read_results[token] for token in tokens] == ["failed"] * 2
+    assert not cluster.replica(1).is_renewing, "node 1 waits for no promises"
+    assert cluster.read_results[read_before_change] == "failed"
+    assert cluster.read_results[read_during_wait] == "failed"
 
 
 def test_writes_go_on_while_no_ops_carry_the_log_to_the_new_members() -> None:
@@ -492,7 +509,7 @@ def test_writes_go_on_while_no_ops_carry_the_log_to_the_new_members() -> None:
 
 def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
     """P26: some writes wait until no slot is open, so a steady stream of no-ops would hold them up."""
-    cluster = Cluster(nodes=4, members=(1, 2, 3), window=32)
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=64, window=32)
     cluster.elect(1)
 
     # A change is chosen. The timer proposes no-ops towards the slot where it takes effect, but their Accepts are lost.
@@ -501,7 +518,7 @@ def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
     cluster.run_timers()
     cluster.drop(Accept)
 
-    # The next tick proposes nothing.
+    # The next tick proposes nothing, although the window of 32 open slots has room for more.
     cluster.run_timers()
     assert cluster.on_wire(Accept) == []
 
@@ -512,7 +529,7 @@ def test_no_ops_leave_half_of_the_window_to_writes() -> None:
     The window is the number of slots that may be open at once.
     """
     window = 4
-    cluster = Cluster(nodes=4, members=(1, 2, 3), window=window)
+    cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=64, window=window)
     cluster.elect(1)
 
     # A change is chosen, and takes effect 64 slots later. The leader does not fill all of them at once.

@@ -1,12 +1,7 @@
-"""A new leader and what the former one left behind (P11, P12, P13, P15).
+"""In phase 1, a new leader finds every value that a former one may have got chosen (P11, P12, P13, P15).
 
-A Promise with more than PART_VOTES_MAX votes is sent in several parts.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
-`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `expect_leader` fails unless one of
-the given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
-that.
+Each new leader proposes a no-op, so the values of a test begin in slot 2. A node's commit slot is the slot up to which
+it knows all chosen values.
 """
 
 from __future__ import annotations
@@ -24,7 +19,7 @@ pytestmark = pytest.mark.core
 
 def test_a_stale_promise_elects_nobody() -> None:
     """P11: a Promise counts only for its own ballot, because the acceptor may have voted since."""
-    cluster = Cluster()
+    cluster = Cluster(nodes=3)
 
     # The first campaign of node 3 times out, because the Promise of node 2 is delayed.
     cluster.start_phase1(3)
@@ -66,24 +61,19 @@ def test_duplicate_promises_and_votes_count_once() -> None:
     assert cluster.commit_slots()[1] < slot
 
 
-def propose_three_values_and_crash(cluster: Cluster) -> None:
-    """Leader 1 proposes a, b, c in slots 2 to 4; only node 2 votes, and node 1 dies."""
+def test_a_promise_in_parts_counts_when_the_last_part_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A large Promise is sent in parts, each with some of the votes. A missing part could hide a chosen value (P12)."""
+    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)  # Each part holds one vote.
+    cluster = Cluster(nodes=3)
     cluster.elect(1)
+
+    # Leader 1 proposes "a", "b" and "c" in slots 2 to 4. Only node 2 gets them, and node 1 dies.
     for value in (b"a", b"b", b"c"):
         cluster.propose(1, value)
     cluster.deliver(Accept, to=2)
     cluster.drop(Accepted)
     cluster.drop(Accept)
     cluster.crash(1)
-
-
-def test_a_promise_in_parts_counts_when_the_last_part_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P12: each part holds some of the votes, so a missing part could hide a chosen value."""
-    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 1)
-    cluster = Cluster()
-
-    # Leader 1 proposes "a", "b" and "c" in slots 2 to 4. Only node 2 gets them, and node 1 dies.
-    propose_three_values_and_crash(cluster)
 
     # Node 2 reports its three votes to node 3 in three parts.
     cluster.start_phase1(3)
@@ -103,12 +93,15 @@ def test_a_promise_in_parts_counts_when_the_last_part_is_there(monkeypatch: pyte
 
 
 def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P12: two answers to one Prepare may be split at different slots, so a mix of their parts could lose a vote."""
-    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 2)
-    cluster = Cluster()
+    """A large Promise is sent in parts, and two answers to one Prepare may be split at different slots (P12).
+
+    A candidate that mixed their parts would miss the vote in slot 4 here, and replace the chosen "c" with a no-op.
+    """
+    monkeypatch.setattr(acceptor, "PART_VOTES_MAX", 2)  # Each part holds up to two votes.
+    cluster = Cluster(nodes=3)
     cluster.elect(1)
 
-    # Node 2 votes in slots 2 to 5. The leader gets only its vote for slot 2.
+    # Node 2 votes in slots 2 to 5. The leader gets only its vote for slot 2, and alone knows that slot to be chosen.
     for value in (b"a", b"b", b"c", b"d"):
         cluster.propose(1, value)
     cluster.deliver(Accept, to=2)
@@ -123,7 +116,7 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
     prepare = cluster.intercept(Prepare, to=2)
     cluster.inject(prepare)
     cluster.deliver(Prepare, to=2)
-    first, _ = cluster.intercept(Promise, to=3)
+    part_with_slots_2_and_3, _ = cluster.intercept(Promise, to=3)
 
     # A heartbeat of node 1 tells node 2 that slot 2 is chosen, and node 2 fetches the value.
     cluster.cut(1, 3)
@@ -137,10 +130,10 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
     # A Promise leaves out chosen slots, so its answer to a duplicate of the Prepare is split into (3, 4) and (5).
     cluster.inject(prepare)
     cluster.deliver(Prepare, to=2)
-    _, second = cluster.intercept(Promise, to=3)
+    _, part_with_slot_5 = cluster.intercept(Promise, to=3)
 
-    # The parts (2, 3) and (5) look like a whole Promise but lack slot 4. They must not elect node 3.
-    cluster.inject([first, second])
+    # A first and a second part look like a whole Promise, but these lack slot 4. They must not elect node 3.
+    cluster.inject([part_with_slots_2_and_3, part_with_slot_5])
     cluster.deliver(Promise)
     assert cluster.replica(3).role is Role.CANDIDATE
 
@@ -153,7 +146,7 @@ def test_parts_of_two_answers_do_not_make_one_promise(monkeypatch: pytest.Monkey
 
 def test_a_gap_becomes_a_noop_and_a_vote_beyond_it_is_kept() -> None:
     """P13: several slots are in flight at once, so a dead leader can leave gaps."""
-    cluster = Cluster()
+    cluster = Cluster(nodes=3)
     cluster.elect(1)
 
     # The leader proposes in slots 2 to 5. Only the Accepts for slots 3 and 5 arrive, at node 2.
@@ -174,9 +167,10 @@ def test_a_gap_becomes_a_noop_and_a_vote_beyond_it_is_kept() -> None:
     assert len(set(cluster.commit_slots().values())) == 1
 
 
-@pytest.mark.parametrize("reached", [(), (2,), (3,), (2, 3)])
+@pytest.mark.parametrize("reached", [(), (2,), (3,), (2, 3)], ids=["nobody", "node 2", "node 3", "both"])
 def test_a_dead_leaders_proposal_is_kept_if_any_survivor_voted_for_it(reached: tuple[int, ...]) -> None:
-    cluster = Cluster()
+    """With the dead leader's own vote, one more is a quorum. The value may then be chosen, and must not be replaced."""
+    cluster = Cluster(nodes=3)
     cluster.elect(1)
 
     # The Accept arrives only at the nodes in `reached`.
@@ -193,7 +187,10 @@ def test_a_dead_leaders_proposal_is_kept_if_any_survivor_voted_for_it(reached: t
 
 
 def test_a_new_leader_takes_no_write_until_its_recovery_fits_into_the_window() -> None:
-    """The window is the number of slots that may be in flight at once."""
+    """A new leader proposes the values that phase 1 found, and then a no-op. A write must not take one of their slots.
+
+    The window is the number of slots that may be proposed and not yet chosen.
+    """
     cluster = Cluster(window=2)
     cluster.elect(1)
 
@@ -219,7 +216,7 @@ def test_a_new_leader_takes_no_write_until_its_recovery_fits_into_the_window() -
 
 def test_a_candidate_far_behind_fetches_before_it_leads() -> None:
     """P15, P20b: a Promise has no votes for chosen slots, so the candidate must fetch those values."""
-    cluster = Cluster()
+    cluster = Cluster(nodes=3)
     cluster.elect(1)
 
     # Node 3 misses slots 2 to 51.
@@ -237,7 +234,7 @@ def test_a_candidate_far_behind_fetches_before_it_leads() -> None:
 def test_compacted_slots_are_never_empty(monkeypatch: pytest.MonkeyPatch) -> None:
     """P15: an acceptor that has deleted old votes must not look as if it had never voted."""
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
-    cluster = Cluster()
+    cluster = Cluster(nodes=3)
     cluster.elect(1)
 
     # Node 3 misses four values. The others then keep slots up to 4 only in their snapshots.
@@ -252,7 +249,7 @@ def test_compacted_slots_are_never_empty(monkeypatch: pytest.MonkeyPatch) -> Non
     cluster.start_phase1(3)
     cluster.deliver_all()
     assert cluster.leaders() != [3]
-    assert cluster.commit_slots()[3] == 1
+    assert cluster.commit_slots()[3] == 1, "it still knows only the no-op of the first leader"
 
     # Its campaign does not block the others.
     cluster.expect_leader(among=[1, 2], within_s=4.0)

@@ -1,16 +1,7 @@
 """Slow disks make a cluster slow, but do not stop it (P18, P19).
 
-A disk counts as slow when a sync has taken an election timeout, and as hung `Timing.hung_s` later.
-
-`hold_disks_and_propose` stops the syncs of some nodes, and lets leader 1 propose "slow". `time_to_elect` returns the
-seconds until another node leads, given the duration of a sync at nodes 2, 3 and so on.
-
-After UNTIL_KNOWN_SLOW_S, a stopped disk counts as slow, and the nodes have told each other about their disks. The
-server sets `is_backlogged` when so much waits for the disk that new writes have to wait too.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
-all messages, and `run_for` also lets seconds pass. `pause_syncs` stops a node's syncs. `expect_leader` fails unless one of the
-given nodes leads in time.
+A disk is "slow" once a sync has taken an election timeout (TIMEOUT_S, 0.4 s), and "hung" `hung_s` (8 s) later. A leader
+resigns if its disk hangs, or is slow and has a backlog of writes, but only if the others can do without that disk.
 """
 
 import pytest
@@ -21,7 +12,7 @@ from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 
 pytestmark = pytest.mark.core
 
-UNTIL_KNOWN_SLOW_S = TIMEOUT_S + 0.15
+UNTIL_SLOW_DISK_IS_REPORTED_S = TIMEOUT_S + 0.15
 
 
 def cluster_led_by_node_1(nodes=3, seed=1):
@@ -31,34 +22,41 @@ def cluster_led_by_node_1(nodes=3, seed=1):
     return cluster
 
 
-def hold_disks_and_propose(cluster, nodes):
-    """Stop the syncs of `nodes`, and let node 1 propose "slow". Return the slot."""
+def pause_syncs_and_propose(cluster, nodes, value=b"slow"):
+    """Stop the syncs of `nodes`, and let node 1 propose `value`, so that they have a vote to sync. Return the slot."""
     for node in nodes:
         cluster.pause_syncs(node)
-    return cluster.propose(1, b"slow")
+    return cluster.propose(1, value)
 
 
-def time_to_elect(cluster, syncs_s, within_s):
-    """Return the seconds until a node other than 1 leads. syncs_s: how long a sync takes at nodes 2, 3 and so on."""
-    began_s, syncing = cluster.now, {}
+def seconds_until_new_leader(cluster, sync_s_by_node, within_s):
+    """Run until a node other than 1 leads, while each sync takes the time that is given for its node."""
+    began_s = cluster.now
+    running_syncs = {}
     while cluster.leaders() in ([], [1]):
         assert cluster.now - began_s < within_s
-        for node, sync_s in enumerate(syncs_s, 2):
+        for node, sync_s in sync_s_by_node.items():
             cluster.pause_syncs(node)
-            if node in syncing and syncing[node][0] <= cluster.now:
-                cluster.sync(node, syncing.pop(node)[1])
-            if node not in syncing and cluster.nodes[node].cache:
-                syncing[node] = cluster.now + sync_s, len(cluster.nodes[node].cache)
+            if node in running_syncs:
+                ends_s, transactions = running_syncs[node]
+                if ends_s <= cluster.now:
+                    cluster.sync(node, transactions)
+                    del running_syncs[node]
+            unsynced = cluster.nodes[node].cache
+            if unsynced and node not in running_syncs:
+                running_syncs[node] = cluster.now + sync_s, len(unsynced)
         cluster.run_for(seconds=TICK_S)
     return cluster.now - began_s
 
 
-@pytest.mark.parametrize("slow", [(1, 2, 3), (1, 2)])
+@pytest.mark.parametrize("slow", [(1, 2, 3), (1, 2)], ids=["all disks", "two of three disks"])
 def test_a_leader_stays_and_serves_reads_if_no_other_node_would_do_better(slow):
-    cluster = cluster_led_by_node_1()
+    """An election needs a majority of the disks too, so resigning would stop the reads as well as the writes."""
+    cluster = cluster_led_by_node_1(nodes=3)
 
     # A majority of the disks hang, including the leader's. Reads need no disk.
-    slot, ballot = hold_disks_and_propose(cluster, nodes=slow), cluster.replica(1).ballot
+    slot = pause_syncs_and_propose(cluster, nodes=slow, value=b"slow")
+    ballot = cluster.replica(1).ballot
     cluster.run_for(seconds=Timing().hung_s + 1)
     token = cluster.read(3)
     cluster.deliver_all()
@@ -68,59 +66,71 @@ def test_a_leader_stays_and_serves_reads_if_no_other_node_would_do_better(slow):
     for node in slow:
         cluster.resume_syncs(node)
     cluster.deliver_all()
-    assert (cluster.chosen[slot], cluster.replica(1).ballot) == (b"slow", ballot)
+    assert cluster.chosen[slot] == b"slow"
+    assert cluster.replica(1).ballot == ballot
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_a_leader_whose_disk_alone_is_slow_serves_without_it_until_it_hangs(nodes):
+    """An election interrupts clients, so it is not worth holding one for a disk that may soon recover."""
     cluster = cluster_led_by_node_1(nodes)
 
-    # The leader's disk stops, but the followers' votes are enough for writes.
-    hold_disks_and_propose(cluster, nodes=[1])
+    # The leader's disk stops, but the followers' votes are enough for writes. The disk is not quite hung yet.
+    pause_syncs_and_propose(cluster, nodes=[1])
     cluster.run_for(seconds=Timing().hung_s)
-    slot, token = cluster.propose(1, b"still quick"), cluster.read(1)
+    slot = cluster.propose(1, b"still quick")
+    token = cluster.read(1)
     cluster.deliver_all()
-    assert (cluster.chosen[slot], cluster.read_results[token]) == (b"still quick", "ready")
+    assert cluster.chosen[slot] == b"still quick"
+    assert cluster.read_results[token] == "ready"
 
     # One election timeout later the disk counts as hung, and the leader resigns. The election gets another 0.15 s.
     followers = list(range(2, nodes + 1))
     cluster.expect_leader(within_s=TIMEOUT_S + 0.15, among=followers)
 
 
-@pytest.mark.parametrize(("slow", "stays"), [((1,), False), ((1, 2), True), ((1, 2, 3), True)])
+@pytest.mark.parametrize(
+    ("slow", "stays"),
+    [
+        pytest.param((1,), False, id="only the leader is slow"),
+        pytest.param((1, 2), True, id="one follower is slow too"),
+        pytest.param((1, 2, 3), True, id="all are slow"),
+    ],
+)
 def test_a_leader_whose_backlog_holds_up_writes_makes_way_for_better_disks(slow, stays):
-    cluster = cluster_led_by_node_1()
+    """The server sets `is_backlogged` when new writes must wait for its disk. The leader then delays all writes."""
+    cluster = cluster_led_by_node_1(nodes=3)
 
     # Writes queue up behind the leader's disk.
-    hold_disks_and_propose(cluster, nodes=slow)
+    pause_syncs_and_propose(cluster, nodes=slow)
     cluster.propose(1, b"more")
     cluster.replica(1).is_backlogged = True
 
     # It resigns only if the other two disks are fast, and so make a quorum.
-    cluster.run_for(seconds=UNTIL_KNOWN_SLOW_S)
+    cluster.run_for(seconds=UNTIL_SLOW_DISK_IS_REPORTED_S)
     assert (cluster.leaders() == [1]) == stays
 
 
 def test_a_leader_with_a_backlog_stays_if_a_successor_would_need_its_disk():
-    cluster = cluster_led_by_node_1()
+    cluster = cluster_led_by_node_1(nodes=3)
 
     # Node 3 is dead, so every quorum includes node 1.
     cluster.crash(3)
     cluster.run_for(seconds=1)
 
     # Writes queue up behind its disk, but resigning would not help.
-    hold_disks_and_propose(cluster, nodes=[1])
+    pause_syncs_and_propose(cluster, nodes=[1])
     cluster.replica(1).is_backlogged = True
-    cluster.run_for(seconds=UNTIL_KNOWN_SLOW_S)
+    cluster.run_for(seconds=UNTIL_SLOW_DISK_IS_REPORTED_S)
     assert cluster.leaders() == [1]
 
 
 def test_a_leader_with_a_hung_disk_makes_way_for_a_quorum_that_it_cannot_see():
-    cluster = cluster_led_by_node_1()
+    cluster = cluster_led_by_node_1(nodes=3)
 
     # The leader cannot reach node 3, and its disk stops. It stays while the disk is merely slow.
     cluster.cut(1, 3)
-    hold_disks_and_propose(cluster, nodes=[1])
+    pause_syncs_and_propose(cluster, nodes=[1])
     cluster.run_for(seconds=3)
     assert cluster.leaders() == [1]
 
@@ -129,24 +139,38 @@ def test_a_leader_with_a_hung_disk_makes_way_for_a_quorum_that_it_cannot_see():
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-@pytest.mark.parametrize("syncs_s", [(0.5, 0.5), (2, 2), (0, 2), (2, 1.2), (0.3, 1, 2, 2), (2, 2, 2, 2)])
-def test_an_election_takes_a_few_syncs(syncs_s, seed):
-    """`syncs_s` holds the duration of a sync at each surviving node.
-
-    The candidate syncs its ballot, and then its peers sync their promises. The limit allows for one more sync, and for
-    a second in which to notice that the leader is dead.
-    """
-    cluster = cluster_led_by_node_1(nodes=1 + len(syncs_s), seed=seed)
+@pytest.mark.parametrize(
+    "sync_s_by_node",
+    [
+        pytest.param({2: 0.5, 3: 0.5}, id="just above the election timeout"),
+        pytest.param({2: 2, 3: 2}, id="equally slow"),
+        pytest.param({2: 0, 3: 2}, id="one fast and one slow"),
+        pytest.param({2: 2, 3: 1.2}, id="unequally slow"),
+        pytest.param({2: 0.3, 3: 1, 4: 2, 5: 2}, id="five nodes, unequally slow"),
+        pytest.param({2: 2, 3: 2, 4: 2, 5: 2}, id="five nodes, equally slow"),
+    ],
+)
+def test_an_election_takes_a_few_syncs(sync_s_by_node, seed):
+    """If candidates timed out or outbid each other during slow syncs, each new ballot would need more syncs."""
+    cluster = cluster_led_by_node_1(nodes=1 + len(sync_s_by_node), seed=seed)
     cluster.crash(1)
-    assert time_to_elect(cluster, syncs_s, within_s=30) < 1 + 3 * max(syncs_s)
+    election_s = seconds_until_new_leader(cluster, sync_s_by_node, within_s=30)
+
+    # The candidate syncs its ballot, and then its peers sync their promises. The limit allows for a third sync.
+    noticing_the_crash_s = 1
+    slowest_sync_s = max(sync_s_by_node.values())
+    assert election_s < noticing_the_crash_s + 3 * slowest_sync_s
 
 
 def test_an_election_ends_however_slow_the_disks_are():
-    cluster = cluster_led_by_node_1()
+    """A candidate waits 8 s for syncs at first. If that limit did not grow, every campaign here would time out."""
+    cluster = cluster_led_by_node_1(nodes=3)
     cluster.crash(1)
 
-    # Each sync takes 12 s, and an election needs two in a row: the candidate's, and then its peer's.
-    assert time_to_elect(cluster, syncs_s=(12, 12), within_s=200) > 2 * 12
+    # A leader is elected, although that needs two syncs in a row: the candidate's, and then its peer's.
+    sync_s = 12
+    election_s = seconds_until_new_leader(cluster, sync_s_by_node={2: sync_s, 3: sync_s}, within_s=200)
+    assert election_s > 2 * sync_s
 
 
 def test_a_candidate_asks_again_for_a_promise_that_was_lost():
@@ -169,15 +193,15 @@ def test_a_candidate_with_a_dead_disk_holds_up_nobody():
     cluster.crash(1)
 
     # A sync takes 1,000 s at node 5, and no time at nodes 2, 3 and 4.
-    assert time_to_elect(cluster, syncs_s=(0, 0, 0, 1000), within_s=30) < 1.5
+    assert seconds_until_new_leader(cluster, sync_s_by_node={2: 0, 3: 0, 4: 0, 5: 1000}, within_s=30) < 1.5
 
 
 def test_a_slow_leader_stays_if_its_successor_does_not_take_over():
-    cluster = cluster_led_by_node_1()
+    cluster = cluster_led_by_node_1(nodes=3)
     ballot = cluster.replica(1).ballot
 
     # No disk syncs.
-    hold_disks_and_propose(cluster, nodes=[1, 2, 3])
+    pause_syncs_and_propose(cluster, nodes=[1, 2, 3])
     cluster.run_for(seconds=2)
 
     # Node 1 asks node 2 to take over. Node 2 declines because its disk is slow, and node 1 goes on under its ballot.
@@ -188,12 +212,15 @@ def test_a_slow_leader_stays_if_its_successor_does_not_take_over():
 
 
 def test_a_proposal_that_has_only_just_been_sent_does_not_make_the_followers_look_slow():
-    """A busy leader always has such a proposal. If that counted, it would never resign for its own slow disk."""
-    cluster = cluster_led_by_node_1()
+    """A leader with a slow disk stays if its followers' votes are late too, because they would do no better.
+
+    A busy leader always has a fresh proposal without votes. If those counted as late, it would never resign.
+    """
+    cluster = cluster_led_by_node_1(nodes=3)
 
     # Only the leader's disk is slow.
-    hold_disks_and_propose(cluster, nodes=[1])
-    cluster.run_for(seconds=UNTIL_KNOWN_SLOW_S)
+    pause_syncs_and_propose(cluster, nodes=[1])
+    cluster.run_for(seconds=UNTIL_SLOW_DISK_IS_REPORTED_S)
 
     # Writes queue up behind it. The leader resigns, although no follower has answered its newest proposal.
     cluster.propose(1, b"more")
@@ -203,16 +230,17 @@ def test_a_proposal_that_has_only_just_been_sent_does_not_make_the_followers_loo
 
 
 def test_one_slow_sync_raises_the_estimated_sync_time_only_while_slots_are_open():
-    """`sync_s` is a node's estimate of how long its next sync will take."""
-    cluster = cluster_led_by_node_1()
+    """`sync_s` is a node's estimate of how long a sync takes. One outlier must not make an idle node look slow."""
+    cluster = cluster_led_by_node_1(nodes=3)
 
     # One sync of the leader takes 0.3 s, and all others take no time. The write is chosen, so no slot is open, and the
     # estimate ignores that sync as an outlier.
-    hold_disks_and_propose(cluster, nodes=[1])
+    pause_syncs_and_propose(cluster, nodes=[1])
     cluster.run_for(seconds=0.3)
     cluster.resume_syncs(1)
-    assert [cluster.replica(node).sync_s(cluster.now) for node in (1, 2)] == [0, 0]
+    assert cluster.replica(1).sync_s(cluster.now) == 0
+    assert cluster.replica(2).sync_s(cluster.now) == 0
 
-    # With a slot open, the leader expects the next sync to take as long.
-    hold_disks_and_propose(cluster, nodes=[1])
+    # While a proposal is not chosen yet, the leader is cautious, and expects a sync to take as long as the last one.
+    pause_syncs_and_propose(cluster, nodes=[1])
     assert cluster.replica(1).sync_s(cluster.now) == pytest.approx(0.3)

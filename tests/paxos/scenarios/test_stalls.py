@@ -1,13 +1,7 @@
-"""A node does not blame its peers for time in which it did not run itself (P57).
+"""A node does not blame its peers for a "stall", a time in which it did not run itself (P57).
 
-It adds its recent stalls to its timeouts. This "allowance" is at most ALLOWED_TIMEOUTS_MAX election timeouts, and
-expires after REMEMBERED_TIMEOUTS of them, so real failures are still noticed.
-
-In the fixture `cluster`, node 1 leads with a read lease of 0.2 s. `stall_all` lets time pass in which no node runs, and
-reports that to each with `on_stall`. FAILOVER_S is the usual time to replace a silent leader.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. `deliver_all` delivers
-all messages, and `run_for` also lets seconds pass. `expect_leader` fails unless one of the given nodes leads in time.
+It adds its recent stalls to its election timeout (TIMEOUT_S, 0.4 s). This "allowance" is limited, and expires, so real
+failures are still noticed. Node 1 leads three nodes at the start of each scenario.
 """
 
 from __future__ import annotations
@@ -23,7 +17,7 @@ from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 
 pytestmark = pytest.mark.core
 
-FAILOVER_S = TIMEOUT_S + Timing().election_jitter_s + 2 * TICK_S
+USUAL_FAILOVER_S = TIMEOUT_S + Timing().election_jitter_s + 2 * TICK_S
 
 
 @pytest.fixture
@@ -68,25 +62,26 @@ def test_followers_that_stall_often_wait_longer_for_the_leader(cluster):
     assert [cluster.replica(node).leader for node in cluster.nodes] == [1, 1, 1]
 
     # It is replaced in the end.
-    cluster.expect_leader(within_s=FAILOVER_S, among=[2, 3])
+    cluster.expect_leader(within_s=USUAL_FAILOVER_S, among=[2, 3])
 
 
 def test_a_stall_extends_no_lease_and_proves_no_quorum(cluster):
-    """The leader survives a stall, but must not rely on acknowledgements from before it.
-
-    `is_in_touch`, and `connected` in its two heartbeats, would claim recent contact with a quorum.
-    """
+    """Another leader may have been elected during the stall, so trusting earlier answers would risk stale reads."""
+    # The stall outlasts both the read lease of 0.2 s and the election timeout.
     stall_all(cluster, seconds=1.0)
     assert not cluster.has_lease(1)
-    assert not cluster.replica(1).is_in_touch(cluster.now)
+    assert not cluster.replica(1).is_in_touch(cluster.now), "it has had no recent contact with a quorum"
+
+    # Its heartbeats tell both followers that it is not connected to a quorum.
     assert [packet.message.connected for packet in cluster.on_wire(Heartbeat, frm=1)] == [False, False]
 
 
 def test_one_punctual_follower_replaces_a_silent_leader_in_the_usual_time(cluster):
-    # Node 3 has stalled, and would wait longer before it campaigns. It still grants the pre-vote of node 2.
+    """A stall delays only the stalled node's campaign. Otherwise one overloaded node would delay every failover."""
+    # Node 3 has stalled, and would wait longer before it campaigns. It still helps to elect node 2.
     cluster.replica(3).on_stall(stall_s=1.0, now=cluster.now)
     cluster.pause(1)
-    cluster.expect_leader(within_s=FAILOVER_S, among=[2])
+    cluster.expect_leader(within_s=USUAL_FAILOVER_S, among=[2])
 
 
 def test_a_recent_stall_does_not_delay_the_replacement_of_a_leader_known_to_be_dead(cluster):
@@ -106,7 +101,7 @@ def test_old_stalls_delay_no_failover(cluster):
 
     # The stall is forgotten by now, so a silent leader is replaced in the usual time.
     cluster.pause(1)
-    cluster.expect_leader(within_s=FAILOVER_S, among=[2, 3])
+    cluster.expect_leader(within_s=USUAL_FAILOVER_S, among=[2, 3])
 
 
 def test_a_leader_steps_down_after_a_stall_longer_than_the_largest_allowance(cluster):
@@ -116,28 +111,30 @@ def test_a_leader_steps_down_after_a_stall_longer_than_the_largest_allowance(clu
     assert cluster.leaders() == []
 
 
-def apply_for(cluster, seconds, busy):
-    """The busy nodes apply a slot and read nothing. The others run as usual."""
+def spend_time_applying_a_slot(cluster, seconds, busy):
+    """Let the `busy` nodes read no messages and run no timers. They only send what `on_applying` returns."""
     began_s = cluster.now
     for node in busy:
         cluster.pause(node)
     while cluster.now < began_s + seconds:
         for node in busy:
-            cluster.carry_out(
-                cluster.nodes[node], Effects(send_now=cluster.replica(node).on_applying(began_s, cluster.now))
-            )
-        cluster.run_for(seconds=0.05)
+            heartbeats = cluster.replica(node).on_applying(began_s, cluster.now)
+            cluster.carry_out(cluster.nodes[node], Effects(send_now=heartbeats))
+        cluster.run_for(seconds=Timing().heartbeat_s)
     for node in busy:
         cluster.resume(node)
 
 
-@pytest.mark.parametrize("busy", [[1], [1, 2], [1, 2, 3]])
+@pytest.mark.parametrize("busy", [[1], [1, 2], [1, 2, 3]], ids=["the leader", "a majority", "all nodes"])
 def test_a_slot_that_takes_long_to_apply_causes_no_election(cluster, busy):
-    """A busy node reads no messages. A busy leader still sends heartbeats, and adds the time to its allowance."""
+    """A node reads no messages while it applies a slot, so every huge write could cost the leader its quorum.
+
+    A busy leader therefore keeps sending heartbeats, and each busy node extends its timeouts.
+    """
     ballot = cluster.replica(1).ballot
 
     # The nodes in `busy` spend ten election timeouts on one slot. The ballot stays, then and afterwards.
-    apply_for(cluster, seconds=10 * TIMEOUT_S, busy=busy)
+    spend_time_applying_a_slot(cluster, seconds=10 * TIMEOUT_S, busy=busy)
     cluster.run_timers()
     assert [cluster.replica(node).ballot for node in cluster.nodes] == [ballot] * 3
     cluster.run_for(seconds=30 * TIMEOUT_S)
@@ -145,23 +142,25 @@ def test_a_slot_that_takes_long_to_apply_causes_no_election(cluster, busy):
 
     # The timeouts are back to normal by now, so a silent leader is replaced in the usual time.
     cluster.pause(1)
-    cluster.expect_leader(within_s=FAILOVER_S, among=[2, 3])
+    cluster.expect_leader(within_s=USUAL_FAILOVER_S, among=[2, 3])
 
 
 def test_a_long_slot_counts_after_a_longer_one_is_forgotten() -> None:
-    """If only the longest slot were remembered, the allowance would end with it, in the middle of slow writes.
+    """A node extends its timeouts by twice the longest time that it has recently needed to apply a slot.
 
-    `add_work` records how long a slot took to apply. That is remembered for as long again, plus an election timeout.
+    If it remembered only the longest slot, the extension would expire with that one, in the middle of slow writes.
     """
     stalls = Stalls(election_timeout_s=0.4)
+    longer_s = 3.0
+    shorter_s = 2.5
 
-    # Two slots take 3 s and 2.5 s. They are remembered until the times 3 + 3 + 0.4 = 6.4 and 6 + 2.5 + 0.4 = 8.9.
-    stalls.add_work(work_s=3.0, now=3.0)
-    stalls.add_work(work_s=2.5, now=6.0)
+    # A slot is remembered for as long as it took, plus an election timeout.
+    stalls.add_work(work_s=longer_s, now=3.0)  # until 6.4
+    stalls.add_work(work_s=shorter_s, now=6.0)  # until 8.9
 
-    # Timeouts are extended by twice the longest slot that is still remembered.
-    allowances_s = []
-    for now in (6.0, 7.0, 9.0):
-        stalls.expire(now)
-        allowances_s.append(stalls.allowance_s)
-    assert allowances_s == [2 * 3.0, 2 * 2.5, 0.0]
+    stalls.expire(now=6.0)
+    assert stalls.allowance_s == 2 * longer_s
+    stalls.expire(now=7.0)
+    assert stalls.allowance_s == 2 * shorter_s
+    stalls.expire(now=9.0)
+    assert stalls.allowance_s == 0.0

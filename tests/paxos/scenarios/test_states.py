@@ -1,16 +1,7 @@
 """A node that lacks slots which its peers have trimmed installs a snapshot of a peer's state (P15, P16).
 
-`cluster.needs_snapshot_from[3] = 2` means that node 3 wants a snapshot from node 2. `cluster.install_snapshot` installs it, and returns its
-slot. A Learn answers a request for chosen values, and its `compacted_slot` is the last slot that its sender has
-trimmed.
-
-In the fixture `cluster`, node 1 leads, and slots 1 to 7 are chosen. Node 3 has only slot 1, and has just been
-reconnected. Nodes 1 and 2 have trimmed (`compact`) the slots up to 5. A single replica gets a snapshot through
-`on_state`, and asks for one by naming a peer in the `needs_snapshot_from` of its effects.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass. `chosen`
-holds what a quorum has voted for, and `commit_slots` how far each node knows that.
+In the fixture `cluster`, node 1 leads, and slots 1 to 7 are chosen. Nodes 1 and 2 have trimmed (`compact`) the slots up
+to 5. Node 3 has only slot 1, and has just been reconnected.
 """
 
 from __future__ import annotations
@@ -34,8 +25,8 @@ pytestmark = pytest.mark.core
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """Node 1 leads. Node 3 has missed slots 2 to 7, and the others have trimmed the slots up to 5."""
-    monkeypatch.setattr(log, "TAIL_SLOTS", 2)
-    cluster = Cluster()
+    monkeypatch.setattr(log, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
+    cluster = Cluster(nodes=3)
     cluster.elect(1)
     cluster.isolate(3)
     cluster.write(1, *(b"v%d" % number for number in range(6)))
@@ -51,7 +42,8 @@ def test_a_follower_behind_the_trimmed_log_catches_up_by_state_transfer(cluster:
     assert cluster.commit_slots() == {1: 7, 2: 7, 3: 1}
 
     # It installs the leader's snapshot of slot 7, and follows the log from there.
-    assert cluster.install_snapshot(node=3, peer=1) == 7
+    snapshot_slot = cluster.install_snapshot(node=3, peer=1)
+    assert snapshot_slot == 7
     cluster.write(1, b"later")
     assert cluster.commit_slots() == {1: 8, 2: 8, 3: 8}
     assert cluster.needs_snapshot_from == {}
@@ -69,6 +61,7 @@ def test_a_node_that_gets_no_state_from_the_leader_asks_the_other_members_in_tur
 
 
 def test_slots_that_only_the_leader_has_trimmed_are_learned_from_another_member(cluster: Cluster) -> None:
+    """A node that asked only the leader would need a second snapshot, although node 2 still has the missing slots."""
     # Slots 8 to 10 are chosen. The leader trims up to slot 7, while node 2 still has the slots after 5.
     cluster.write(1, b"x", b"y", b"z")
     cluster.compact(1, slot=7)
@@ -93,10 +86,13 @@ def test_votes_after_a_snapshot_are_committed_as_soon_as_it_is_installed(cluster
     assert cluster.commit_slots()[3] == 9
 
 
-@pytest.mark.parametrize("durable", range(4))
-def test_a_losing_vote_below_a_snapshot_is_not_taken_for_chosen_after_a_crash(durable: int) -> None:
-    """P14: a snapshot says that its slots are chosen, but the journal may still hold other votes there."""
-    cluster = Cluster()
+@pytest.mark.parametrize("synced_writes", range(4))
+def test_a_losing_vote_below_a_snapshot_is_not_taken_for_chosen_after_a_crash(synced_writes: int) -> None:
+    """After a restart, a node takes its stored votes up to its commit slot for the chosen values (P14).
+
+    A snapshot moves the commit slot past a vote that has lost. That vote must be ignored, wherever the crash falls.
+    """
+    cluster = Cluster(nodes=3)
     cluster.elect(3)
 
     # Only node 3 votes for its own proposal in slot 2.
@@ -110,13 +106,13 @@ def test_a_losing_vote_below_a_snapshot_is_not_taken_for_chosen_after_a_crash(du
     for node in (1, 2):
         cluster.compact(node, slot=5)
 
-    # Node 3 installs a snapshot and votes again, but syncs only its first `durable` writes.
+    # Node 3 installs a snapshot and votes again, but only the first few of these writes reach its disk.
     cluster.heal()
     cluster.pause_syncs(3)
     cluster.needs_snapshot_from[3] = 1
     cluster.install_snapshot(node=3, peer=1)
     cluster.write(1, b"later", b"last")
-    cluster.sync(3, transactions=durable)
+    cluster.sync(3, transactions=synced_writes)
 
     # `Cluster` fails the test if the restarted node takes "heard by nobody" for chosen. Then all nodes catch up.
     cluster.restart(3)
@@ -165,38 +161,47 @@ def test_a_candidate_far_behind_installs_a_snapshot_and_leads(cluster: Cluster) 
 
     # It leads as soon as it has a peer's snapshot.
     [peer] = cluster.needs_snapshot_from.values()
-    assert cluster.install_snapshot(node=3, peer=peer) == 7
+    snapshot_slot = cluster.install_snapshot(node=3, peer=peer)
+    assert snapshot_slot == 7
     assert cluster.leaders() == [3]
     cluster.deliver_all()
     assert cluster.commit_slots()[3] > 7
 
 
-def test_a_leader_neither_requests_nor_installs_a_snapshot(cluster: Cluster) -> None:
+def test_a_leader_requests_no_snapshot(cluster: Cluster) -> None:
     """A leader has learned all earlier slots before it began to lead, and commits later ones only by counting votes."""
-    # This message would make a follower ask for a snapshot.
-    out = cluster.replica(1).on_message(
-        sender=2, message=Learn(commit_slot=99, compacted_slot=50, votes=()), now=cluster.now
-    )
-    assert out.behind is None
+    # Node 2 says that it has trimmed slots far beyond the leader's log. A follower would ask it for a snapshot.
+    trimmed_up_to_50 = Learn(commit_slot=99, compacted_slot=50, votes=())
+    effects = cluster.replica(1).on_message(sender=2, message=trimmed_up_to_50, now=cluster.now)
+    snapshot_source = effects.behind
+    assert snapshot_source is None
 
-    # Installing one at a leader would be a bug, so the replica asserts that it does not happen.
+
+def test_a_leader_installs_no_snapshot(cluster: Cluster) -> None:
+    """A snapshot would move the log past the leader's open proposals, so installing one (`on_state`) is a bug."""
     with pytest.raises(AssertionError, match="behind at slot 50"):
         cluster.replica(1).on_state(slot=50, promised=Ballot(round=9, node=2), now=cluster.now)
 
 
 def test_an_empty_learn_message_triggers_a_state_transfer_only_beyond_the_own_log(cluster: Cluster) -> None:
-    """P31: a Learn without votes means "I have trimmed those slots", and may arrive after the node has caught up."""
-    # Node 2 has the slots up to 7. It needs a snapshot of node 1 only if that has trimmed slot 8.
-    replica = cluster.replica(2)
-    for compacted, snapshot_source in ((7, None), (8, 1)):
-        learn = Learn(commit_slot=99, compacted_slot=compacted, votes=())
-        effects = replica.on_message(sender=1, message=learn, now=cluster.now)
-        assert effects.behind == snapshot_source
+    """A peer that is asked for slots which it has trimmed answers with a Learn without votes.
+
+    That answer may arrive after the node has caught up, and must not make it copy a whole snapshot for nothing (P31).
+    """
+
+    def snapshot_source_of_node_2(trimmed_up_to: int) -> int | None:
+        learn = Learn(commit_slot=99, compacted_slot=trimmed_up_to, votes=())
+        return cluster.replica(2).on_message(sender=1, message=learn, now=cluster.now).behind
+
+    # Node 2 has the slots up to 7. It needs a snapshot from node 1 only if that has trimmed slot 8.
+    assert snapshot_source_of_node_2(trimmed_up_to=7) is None
+    assert snapshot_source_of_node_2(trimmed_up_to=8) == 1
 
 
 def test_a_node_campaigns_above_the_ballot_of_an_installed_state() -> None:
-    """P65: a snapshot can carry a higher promise than any message has shown."""
-    # The only member of a cluster has promised nothing yet, and installs a snapshot with a promise of round 9.
+    """A snapshot can bring a higher ballot than any message has shown. The node would reject a lower one (P65)."""
+    # The only member of a cluster has promised nothing yet, and installs a snapshot (`on_state`) with a promise of
+    # round 9.
     settings = Settings(node=1, quorums=Quorums.of([1]), timing=Timing())
     replica = Replica(settings, Log(), promised=NO_BALLOT, rng=Random(1), now=0.0)
     replica.on_state(slot=50, promised=Ballot(round=9, node=2), now=0.0)
