@@ -1,11 +1,7 @@
 """Real node processes are killed with SIGKILL while clients write (R1, R2, R3, R4).
 
-`Workload` runs the clients, and `load.progress(n)` waits for n more acknowledged writes. At the end, `check` asserts
-that every acknowledged write was applied once, that no other data has appeared, and that all replicas are equal.
-
-The fixture `cluster` has three running nodes. Without arguments, its `kill` ends all of them, and `start` starts those
-that are down. `serves` waits until a node answers clients. `agreement` waits until all nodes have applied the same log,
-and returns (slot, digest). `load.account` records what the clients were told.
+A cluster has three nodes by default. `Workload` runs the clients, and records in its `account` what they were told.
+`load.progress(n)` waits for n more acknowledged writes, and fails if they do not come.
 """
 
 from __future__ import annotations
@@ -13,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-from collections.abc import AsyncIterator
 from pathlib import Path
 from random import Random
 
@@ -31,6 +26,7 @@ MANY_WRITES = 200
 """After this many writes, sessions are open, counters exist and logs have grown."""
 FEW_WRITES = 30
 KILLS = 12
+EXIT_UNAVAILABLE = 3
 MISSED_SLOTS = 3_000
 """Nodes keep 1,024 chosen slots in memory for those that lag behind."""
 
@@ -56,10 +52,10 @@ def test_five_nodes_survive_two_kills_refuse_after_three_and_restart_with_every_
         run("put fruit/3 cherry")
 
         # Two nodes are no majority. They refuse writes, and also reads, which could be out of date.
-        # Exit code 3 means "unavailable", and each error suggests what to try next.
+        # Each error suggests what to try next.
         run("cluster kill leader")
-        assert "paxoskv doctor" in run("put fruit/4 date --timeout 1", expected_code=3)
-        assert "--consistency stale" in run("get fruit/1 --timeout 1", expected_code=3)
+        assert "paxoskv doctor" in run("put fruit/4 date --timeout 1", expected_code=EXIT_UNAVAILABLE)
+        assert "--consistency stale" in run("get fruit/1 --timeout 1", expected_code=EXIT_UNAVAILABLE)
 
         # After a restart of all nodes, the acknowledged writes are there, and the refused one is not.
         run("cluster down")
@@ -120,36 +116,36 @@ async def test_all_nodes_are_killed_at_once(cluster: Cluster) -> None:
 async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts_again(
     tmp_path: Path, ports: PortLease
 ) -> None:
-    """The missed slots are no longer in the memory of its peers, so they have to come from their journals.
-
-    The flag gives each write a slot of its own. Installing a snapshot would have raised the node's `compacted_slot`.
-    """
-    async with Cluster(tmp_path, ports, flags=["--batch-commands-max", "1"]) as cluster:
+    """Peers keep only recent slots in memory. Unless they read older ones from disk, this node would stay behind."""
+    one_slot_per_write = ["--batch-commands-max", "1"]
+    async with Cluster(tmp_path, ports, flags=one_slot_per_write) as cluster:
         async with Workload(cluster) as load:
             await load.progress(MANY_WRITES)
 
             # A follower is down while thousands of slots are chosen.
-            away, stays = await cluster.followers()
-            away.kill()
-            missed_from = (await stays.status())["commit_slot"]
+            absent_follower, other_follower = await cluster.followers()
+            absent_follower.kill()
+            missed_from = (await other_follower.status())["commit_slot"]
             await _put_many(cluster, load.account, MISSED_SLOTS)
 
-            async def far_enough() -> bool:
-                return bool((await stays.status())["commit_slot"] > missed_from + MISSED_SLOTS)
+            async def enough_slots_are_chosen() -> bool:
+                return bool((await other_follower.status())["commit_slot"] > missed_from + MISSED_SLOTS)
 
-            await eventually(far_enough, within_s=60, what=f"{MISSED_SLOTS} slots")
+            await eventually(enough_slots_are_chosen, within_s=60, what=f"{MISSED_SLOTS} slots")
 
             # It returns, and catches up slot by slot.
-            away.start()
-            await away.serves()
+            absent_follower.start()
+            await absent_follower.serves()
             await load.progress(MANY_WRITES)
-        await cluster.agreement()
-        assert (await away.status())["compacted_slot"] == 0, "it has copied a snapshot instead of the slots"
+        await cluster.agreement()  # All nodes have applied the same log.
+
+        # A snapshot would have replaced the start of its log, up to `compacted_slot`.
+        assert (await absent_follower.status())["compacted_slot"] == 0, "it has copied a snapshot instead of the slots"
 
         # The returned node counts again: with the leader dead, an election needs both remaining nodes.
         (await cluster.leader()).kill()
         await cluster.leader(among=[node.number for node in cluster if node.runs])
-        cluster.start()
+        cluster.start()  # The killed leader returns for the final check.
         await cluster.all_serve()
         await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
@@ -177,22 +173,24 @@ async def test_no_write_is_lost_when_random_nodes_are_killed_repeatedly(cluster:
 
 
 async def test_a_restart_finds_the_same_data_after_a_kill_and_after_a_clean_stop(cluster: Cluster) -> None:
+    """However the nodes end, their disks must restore every key exactly, with its value and its revisions."""
     async with Workload(cluster) as load:
         await load.progress(MANY_WRITES)
-    for end in ("kill", "stop"):
-        # Record the data, and end all nodes.
-        slot_before, _ = await cluster.agreement()
-        before = {entry.key: entry async for entry in _everything(cluster)}
-        if end == "kill":
+    for ending in ("SIGKILL", "SIGTERM"):
+        # Wait until all nodes have applied the same slots. Then record the data, and end all nodes.
+        slot_before, _digest = await cluster.agreement()
+        before = await _read_all_keys(cluster)
+        if ending == "SIGKILL":
             cluster.kill()
         else:
-            assert [await node.stop() for node in cluster] == [0, 0, 0]  # The exit codes after SIGTERM.
+            exit_codes = [await node.stop() for node in cluster]
+            assert exit_codes == [0, 0, 0]
 
         # After the restart, the data is the same, and the log has grown by at least the new leader's no-op.
         cluster.start()
         await cluster.all_serve()
-        assert {entry.key: entry async for entry in _everything(cluster)} == before
-        slot_after, _ = await cluster.agreement()
+        assert await _read_all_keys(cluster) == before
+        slot_after, _digest = await cluster.agreement()
         assert slot_after > slot_before
     await check(cluster, load.account)  # Every acknowledged write is there, exactly once.
 
@@ -213,7 +211,6 @@ async def _put_many(cluster: Cluster, account: Account, count: int) -> None:
             group.create_task(put_some(kv))
 
 
-async def _everything(cluster: Cluster) -> AsyncIterator[paxoskv.Entry]:
+async def _read_all_keys(cluster: Cluster) -> dict[bytes, paxoskv.Entry]:
     async with cluster.connect() as kv:
-        async for entry in kv.scan(b""):
-            yield entry
+        return {entry.key: entry async for entry in kv.scan(b"")}

@@ -1,22 +1,7 @@
 """A damaged journal record never counts as "no vote", and is repaired from peers (P5, P13, P15).
 
-A node's `known_slot` says how far it knows the log to be chosen. Its commit slot stops before the first damaged record.
-
-Each stored vote carries the commit slot so far, so a journal lags. `elect_node_1_and_write` gets "v0" to "v7" chosen in
-slots 2 to 9, and the followers' journals then know that up to slot 7. `assert_repaired` checks that a node has no
-damage left, and that all running nodes have the same commit slot. A CatchUp requests chosen values, and a Learn carries
-them.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
-`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `pause_syncs` stops a node's syncs.
-`expect_leader` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
-`commit_slots` how far each node knows that.
-
-Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
-`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. `journal.damaged` holds the bad
-records on a disk, and `damaged_slots` those that the node knows of. The cluster's `oracle` fails the test at any step
-that breaks a safety rule.
+The journal holds a node's votes on disk. Each vote also records which earlier slots the node knew to be chosen, so a
+node may know that a slot is chosen and yet have lost its value. The first leader's no-op takes slot 1.
 """
 
 from __future__ import annotations
@@ -30,6 +15,8 @@ from paxoskv.paxos.ballot import NOOP
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Heartbeat, Learn, Prepare, Promise
 from paxoskv.paxos.replica import Role
+from paxoskv.paxos.timing import Timing
+from tests.paxos.steps import run_and_drop, run_and_record
 from tests.paxos.world import Cluster
 
 pytestmark = pytest.mark.core
@@ -42,13 +29,12 @@ def restart_with_damaged_slots(cluster: Cluster, node: int, slots: Iterable[int]
     cluster.start(node)
 
 
-def elect_node_1_and_write(cluster: Cluster, values: int = 8) -> None:
-    """Fill slots 1 to `values` + 1. The followers' journals do not yet record that the last two are chosen."""
+def elect_node_1_and_fill_slots_1_to_9(cluster: Cluster) -> None:
     cluster.elect(1)
-    cluster.write(1, *(b"v%d" % number for number in range(values)))
+    cluster.write(1, *(b"s%d" % slot for slot in range(2, 10)))
 
 
-def assert_repaired(cluster: Cluster, node: int) -> None:
+def assert_repaired_and_caught_up(cluster: Cluster, node: int) -> None:
     """Assert that `node` has no damaged record, and that all running nodes have the same commit slot."""
     assert cluster.nodes[node].journal.damaged == set()
     assert cluster.replica(node).damaged_slots == []
@@ -56,41 +42,33 @@ def assert_repaired(cluster: Cluster, node: int) -> None:
 
 
 def test_a_damaged_chosen_record_is_fetched_and_the_rest_read_from_the_journal() -> None:
+    """Otherwise one bad record would make a node fetch the whole log after it from its peers."""
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
-    # Node 3 finds slots 4 and 5 damaged.
+    # A follower records a slot as chosen only with a later vote, so its journal is two slots behind here.
+    last_recorded_as_chosen = 7
     restart_with_damaged_slots(cluster, node=3, slots=[4, 5])
+    assert cluster.replica(3).log.known_slot == last_recorded_as_chosen
     assert cluster.commit_slots()[3] == 3, "it can apply only the slots before the damage"
-    assert cluster.replica(3).log.known_slot == 7, "its journal says that slots up to 7 are chosen"
 
-    # Run the cluster, and record the ranges that node 3 requests.
-    asked = []
-    for _ in range(60):
-        cluster.now += 0.01
-        cluster.run_timers()
-        while cluster.wire:
-            packet = cluster.wire.pop(0)
-            if isinstance(packet.message, CatchUp) and packet.frm == 3:
-                asked.append((packet.message.from_slot, packet.message.to_slot))
-            cluster.deliver_packet(packet)
-
-    # It fetches slots 4 and 5, but not the intact slots 6 and 7. It may ask for later slots, because its journal does
-    # not say that they are chosen.
-    assert asked[0] == (4, 5)
-    assert all(first >= 8 for first, _ in asked[1:])
-    assert_repaired(cluster, node=3)
+    # A CatchUp asks a peer for chosen values. Node 3 asks for slots 4 and 5, but never for the intact slots 6 and 7.
+    catch_ups = run_and_record(cluster, CatchUp, seconds=0.6)
+    first_request, *later_requests = [packet.message for packet in catch_ups if packet.frm == 3]
+    assert first_request == CatchUp(from_slot=4, to_slot=5)
+    assert all(request.from_slot > last_recorded_as_chosen for request in later_requests)
+    assert_repaired_and_caught_up(cluster, node=3)
     assert cluster.replica(3).log.repaired == 2, "two records were rewritten"
 
 
 def test_a_node_fails_reads_while_it_repairs_its_journal() -> None:
     """A repair may take long, so the client should try another node."""
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
     # Node 3 finds slot 4 damaged. Only the leader's next heartbeat is delivered, so nothing is repaired yet.
     restart_with_damaged_slots(cluster, node=3, slots=[4])
-    cluster.now += 0.05
+    cluster.now += Timing().heartbeat_s
     cluster.run_timers()
     for packet in cluster.intercept(Heartbeat, frm=1, to=3):
         cluster.deliver_packet(packet)
@@ -109,30 +87,25 @@ def test_a_node_fails_reads_while_it_repairs_its_journal() -> None:
 
 def test_a_node_recovers_when_all_its_chosen_records_are_damaged() -> None:
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
     # Node 3 finds slots 1 to 8 damaged, and fetches them from its peers.
     restart_with_damaged_slots(cluster, node=3, slots=range(1, 9))
     cluster.run_for(seconds=0.5)
-    assert_repaired(cluster, node=3)
+    assert_repaired_and_caught_up(cluster, node=3)
 
 
 def test_a_repairing_node_votes_in_new_slots_meanwhile() -> None:
+    """Otherwise one dead node and one bad record would stop all writes until the repair is done."""
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
     # Node 3 is dead, so every write needs node 2, which finds slot 4 damaged.
     cluster.crash(3)
     restart_with_damaged_slots(cluster, node=2, slots=[4])
 
     # Its requests for that slot are lost, so it cannot finish the repair.
-    for _ in range(20):
-        cluster.now += 0.01
-        cluster.run_timers()
-        while cluster.wire:
-            packet = cluster.wire.pop(0)
-            if not isinstance(packet.message, CatchUp):
-                cluster.deliver_packet(packet)
+    run_and_drop(cluster, CatchUp, seconds=0.2)
 
     # Its vote still gets a new value chosen, while its own commit slot stays before the damage.
     slot = cluster.propose(1, b"new")
@@ -143,7 +116,7 @@ def test_a_repairing_node_votes_in_new_slots_meanwhile() -> None:
 
     # The repair finishes once its requests get through.
     cluster.run_for(seconds=0.5)
-    assert_repaired(cluster, node=2)
+    assert_repaired_and_caught_up(cluster, node=2)
 
 
 def damage_the_only_live_copy_of_slot_2(cluster: Cluster) -> None:
@@ -151,7 +124,7 @@ def damage_the_only_live_copy_of_slot_2(cluster: Cluster) -> None:
     cluster.elect(1)
     cluster.isolate(3)
     cluster.write(1, b"chosen", b"a", b"b", b"c")
-    assert cluster.nodes[2].journal.commit_slot == 3
+    assert cluster.nodes[2].journal.commit_slot == 3, "node 2 has recorded that slots up to 3 are chosen"
     cluster.crash(1)
     restart_with_damaged_slots(cluster, node=2, slots=[2])
     cluster.heal()
@@ -171,34 +144,45 @@ def test_a_damaged_chosen_slot_is_never_empty() -> None:
     cluster.expect_leader(among=[1, 2, 3])
     cluster.run_for(seconds=0.5)
     assert cluster.chosen[2] == b"chosen"
-    assert_repaired(cluster, node=2)
+    assert_repaired_and_caught_up(cluster, node=2)
 
 
-@pytest.mark.parametrize("candidate", [2, 3])
-def test_slots_above_a_damaged_one_are_not_empty_either(candidate: int) -> None:
-    """Node 2 knows that slots 2 and 3 are chosen, so it reports no votes there. That must not count as "no vote"."""
+@pytest.mark.parametrize("candidate", [2, 3], ids=["the damaged node", "the node that missed the slots"])
+def test_a_majority_of_promises_elects_nobody_while_a_chosen_value_is_unreadable(candidate: int) -> None:
+    """No Promise has a vote for the damaged slot. A candidate that led anyway would put a no-op over a chosen value."""
     cluster = Cluster()
 
     # Nodes 1 and 2 choose slots 2 to 5 without node 3. Then node 1 dies, and node 2 finds slot 2 damaged.
     damage_the_only_live_copy_of_slot_2(cluster)
 
-    # Both live nodes promise. The candidate must have all chosen values before it leads, and nobody can supply slot 2.
     cluster.start_phase1(candidate)
     cluster.deliver(Prepare)
-    [packet] = cluster.on_wire(Promise)
+    assert len(cluster.on_wire(Promise)) == 1, "with the candidate's own promise, that is a majority"
     cluster.deliver_all()
     assert cluster.replica(candidate).role is Role.CANDIDATE
 
-    # If node 3 campaigns, the Promise on the wire is that of node 2. It says: readable up to slot 1, chosen up to slot
-    # 3, and votes from slot 4 on.
-    if candidate == 3:
-        assert isinstance(packet.message, Promise)
-        first_voted_slot, _ = packet.message.votes[0]
-        assert (packet.message.commit_slot, packet.message.known_slot, first_voted_slot) == (1, 3, 4)
+
+def test_a_promise_says_which_slots_are_chosen_beyond_a_damaged_one() -> None:
+    """A Promise carries no votes for slots known to be chosen. Unless it named them, they would look empty."""
+    cluster = Cluster()
+
+    # Node 2 has voted in slots 1 to 5, and has recorded that those up to 3 are chosen.
+    damage_the_only_live_copy_of_slot_2(cluster)
+    cluster.start_phase1(3)
+    cluster.deliver(Prepare)
+
+    [promise] = [packet.message for packet in cluster.on_wire(Promise, frm=2)]
+    assert isinstance(promise, Promise)
+    assert promise.commit_slot == 1, "it can supply chosen values only up to the damage"
+    assert promise.known_slot == 3, "it knows that slots 2 and 3 are chosen too"
+    assert [slot for slot, _vote in promise.votes] == [4, 5]
 
 
 def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_fill_them() -> None:
-    """A damaged node reports no votes in slots that it knows to be chosen. That must not count as "no vote"."""
+    """A Promise carries no votes for slots that its sender knows to be chosen, so a candidate must fetch those.
+
+    If it took them for empty while the sender cannot supply them, it would put a no-op over a chosen value.
+    """
     cluster = Cluster()
     cluster.elect(1)
 
@@ -212,7 +196,7 @@ def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_f
     restart_with_damaged_slots(cluster, node=2, slots=[2])
     cluster.heal()
 
-    # Node 2 says that slot 3 is chosen, but supplies no value beyond its damage. So node 3 cannot lead yet.
+    # Node 2 says that slot 3 is chosen. But it supplies values only up to its first damaged slot, so node 3 must wait.
     cluster.start_phase1(3)
     cluster.deliver(Prepare)
     cluster.deliver(Promise)
@@ -222,7 +206,7 @@ def test_a_candidate_that_missed_only_the_slots_above_the_damaged_one_does_not_f
     cluster.expect_leader(among=[2, 3], within_s=4.0)
     cluster.run_for(seconds=0.3)
     assert cluster.chosen[3] == b"a"
-    assert_repaired(cluster, node=2)
+    assert_repaired_and_caught_up(cluster, node=2)
 
 
 def test_no_leader_is_elected_if_every_copy_of_a_chosen_slot_is_damaged() -> None:
@@ -261,28 +245,30 @@ def test_two_damaged_journals_complete_each_other() -> None:
     cluster.expect_leader(among=[1, 2, 3], within_s=8.0)
     cluster.run_for(seconds=0.5)
     for node in cluster.nodes:
-        assert_repaired(cluster, node)
+        assert_repaired_and_caught_up(cluster, node)
 
 
 def test_a_node_votes_again_in_its_damaged_slot_if_the_quorum_needs_it() -> None:
-    """If it waited to learn the slot from a peer, while the peers waited for its vote, the cluster would deadlock.
+    """Node 1 knows that slot 2 is chosen, but has lost the value. Its peers have the value, but only as a vote.
 
-    A value needs four votes of five here. Node 1 will be the only live node that knows slot 2 to be chosen.
+    They need node 1 to choose it again. If node 1 only waited to be told the chosen value, the cluster would deadlock.
     """
-    cluster = Cluster(nodes=5, phase2=4)
+    cluster = Cluster(nodes=5, phase2=4)  # A value needs four votes.
     cluster.elect(2)
 
     # The four followers choose slot 2, while the disk of the leader stores nothing.
     cluster.pause_syncs(2)
     cluster.write(2, b"chosen")
 
-    # A vote in slot 3 also records that slot 2 is chosen. Only nodes 1 and 5 sync that vote before all nodes crash.
+    # A node records that slot 2 is chosen only with its next vote. Only nodes 1 and 5 sync that before all nodes crash.
     for node in (2, 3, 4):
         cluster.pause_syncs(node)
     cluster.write(2, b"more")
     for node in cluster.nodes:
         cluster.crash(node)
-    assert [cluster.nodes[node].journal.commit_slot for node in (1, 3, 4)] == [2, 1, 1]
+    assert cluster.nodes[1].journal.commit_slot == 2
+    for node in (3, 4):
+        assert cluster.nodes[node].journal.commit_slot == 1, "it has not recorded that slot 2 is chosen"
 
     # The vote of node 1 in slot 2 is damaged. Node 5 stays dead, so choosing that slot again needs node 1.
     cluster.nodes[1].journal.damaged = {2}
@@ -291,55 +277,54 @@ def test_a_node_votes_again_in_its_damaged_slot_if_the_quorum_needs_it() -> None
 
     # The cluster recovers slot 2, and accepts new writes.
     cluster.expect_leader(among=[1, 2, 3, 4], within_s=8.0)
-    cluster.write(cluster.leaders()[0], b"on")
+    cluster.write(cluster.leaders()[0], b"new")
     assert cluster.chosen[2] == b"chosen"
-    assert list(cluster.chosen.values())[-1] == b"on"
-    assert_repaired(cluster, node=1)
+    assert list(cluster.chosen.values())[-1] == b"new"
+    assert_repaired_and_caught_up(cluster, node=1)
 
 
-@pytest.mark.parametrize("synced", range(5))
-def test_a_repair_survives_a_crash_at_any_point(synced: int) -> None:
+@pytest.mark.parametrize("synced_writes", range(5))
+def test_a_repair_survives_a_crash_at_any_point(synced_writes: int) -> None:
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
-    # Node 3 repairs four slots, but only the first `synced` disk writes become durable.
+    # Node 3 repairs four slots, but only the first `synced_writes` disk writes become durable.
     restart_with_damaged_slots(cluster, node=3, slots=[2, 4, 5, 7])
     cluster.pause_syncs(3)
     cluster.run_for(seconds=0.4)
-    cluster.sync(3, synced)
+    cluster.sync(3, synced_writes)
 
     # After a crash, it repairs the rest.
     cluster.restart(3)
     cluster.run_for(seconds=0.6)
-    assert_repaired(cluster, node=3)
+    assert_repaired_and_caught_up(cluster, node=3)
 
 
 def test_a_repair_survives_a_change_of_leader() -> None:
+    """A node that kept waiting for the answer of a dead leader would never finish its repair."""
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
+    original_value = cluster.chosen[4]
 
-    # Node 3 finds slot 4 damaged. Run until it asks for that slot.
+    # Node 3 finds slot 4 damaged. When it hears the leader, it asks for that slot with a CatchUp.
     restart_with_damaged_slots(cluster, node=3, slots=[4])
-    while not cluster.on_wire(CatchUp, frm=3):
-        cluster.now += 0.01
-        cluster.run_timers()
-        for packet in [packet for packet in cluster.wire if not isinstance(packet.message, CatchUp)]:
-            cluster.wire.remove(packet)
-            cluster.deliver_packet(packet)
+    cluster.now += Timing().heartbeat_s
+    cluster.run_timers()
+    cluster.deliver(Heartbeat, frm=1, to=3)
 
-    # The answer is delayed, and the leader is replaced meanwhile.
+    # The answer, a Learn, is delayed, and the leader is replaced meanwhile.
     cluster.deliver(CatchUp, frm=3)
-    late = cluster.intercept(Learn, to=3)
+    late_answer = cluster.intercept(Learn, to=3)
     cluster.drop_all()
     cluster.crash(1)
     cluster.elect(2)
     cluster.write(2, b"x")
 
     # The old answer arrives twice, and does no harm: slot 4 holds its original value.
-    cluster.inject(late + late)
+    cluster.inject(late_answer * 2)
     cluster.deliver_all()
-    assert_repaired(cluster, node=3)
-    assert cluster.nodes[3].journal.votes[4].value == b"v2"
+    assert_repaired_and_caught_up(cluster, node=3)
+    assert cluster.nodes[3].journal.votes[4].value == original_value
 
 
 def test_a_late_accept_does_not_replace_a_damaged_chosen_value() -> None:
@@ -371,6 +356,7 @@ def test_a_late_accept_does_not_replace_a_damaged_chosen_value() -> None:
 
 
 def test_phase_1_needs_a_majority_of_intact_records_for_an_open_slot() -> None:
+    """A damaged record may hide the only vote that a majority has for a chosen value, so it counts as no report."""
     cluster = Cluster(nodes=5)
     cluster.elect(1)
 
@@ -399,25 +385,31 @@ def test_phase_1_needs_a_majority_of_intact_records_for_an_open_slot() -> None:
 
 
 def test_damage_found_later_is_repaired_from_memory() -> None:
+    """A running node still has its recent votes in memory, chosen or not, so it needs no peer to write them again."""
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
+    older_chosen_slot, last_chosen_slot = 5, 9
 
-    # Node 2 has the chosen slots 1 to 9 in memory. It votes in slot 10, and has not yet heard the result.
+    # Node 2 votes in one more slot, and has not yet heard the result.
     cluster.pause_syncs(2)
-    cluster.propose(1, b"open")
+    open_slot = cluster.propose(1, b"open")
     cluster.deliver_all()
 
-    # It rewrites the damaged records, whether chosen or open, and asks no peer. Each carries the commit slot, 9.
-    out = cluster.replica(2).on_damaged(slots=[5, 9, 10], now=cluster.now)
-    rewritten = [(record.slot, record.commit_slot) for record in out.persist if isinstance(record, SaveVote)]
-    assert rewritten == [(5, 9), (9, 9), (10, 9)]
-    assert out.send_now == []
+    # It is told of the damage, and returns what has to be stored and sent.
+    damaged_slots = [older_chosen_slot, last_chosen_slot, open_slot]
+    effects = cluster.replica(2).on_damaged(damaged_slots, now=cluster.now)
+    rewritten = [record for record in effects.persist if isinstance(record, SaveVote)]
+    assert [record.slot for record in rewritten] == damaged_slots
+    assert effects.send_now == [], "it asks no peer"
+
+    # Like any stored vote, each new record says how far the log is chosen now.
+    assert {record.commit_slot for record in rewritten} == {last_chosen_slot}
 
 
 def test_damage_found_later_is_repaired_by_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
     # Node 3 finds three old records damaged while it runs.
     cluster.nodes[3].journal.damaged = {2, 3, 5}
@@ -428,21 +420,21 @@ def test_damage_found_later_is_repaired_by_peers(monkeypatch: pytest.MonkeyPatch
     cluster.drop(CatchUp, frm=3)
     cluster.cut(1, 3)
     cluster.run_for(seconds=1.0)
-    assert_repaired(cluster, node=3)
+    assert_repaired_and_caught_up(cluster, node=3)
     assert cluster.replica(3).log.repaired == 3
 
 
 def test_a_leader_repairs_its_journal_without_resigning(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
     # The leader finds slot 3 damaged, and has to fetch it from a follower.
     cluster.nodes[1].journal.damaged = {3}
     cluster.notice_damage(1, slots=[3])
     cluster.run_for(seconds=0.5)
     assert cluster.leaders() == [1]
-    assert_repaired(cluster, node=1)
+    assert_repaired_and_caught_up(cluster, node=1)
 
 
 def test_a_leader_that_finds_damage_while_serving_a_catch_up_repairs_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -458,14 +450,14 @@ def test_a_leader_that_finds_damage_while_serving_a_catch_up_repairs_it(monkeypa
     # Node 3 asks for that slot. The leader notices the damage, and gets the value from node 2.
     cluster.heal()
     cluster.run_for(seconds=1.0)
-    assert_repaired(cluster, node=1)
-    assert_repaired(cluster, node=3)
+    assert_repaired_and_caught_up(cluster, node=1)
+    assert_repaired_and_caught_up(cluster, node=3)
 
 
 def test_a_repair_lost_in_a_crash_is_done_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
     # Node 3 repairs slot 3, but the new record is never synced.
     cluster.pause_syncs(3)
@@ -478,19 +470,19 @@ def test_a_repair_lost_in_a_crash_is_done_again(monkeypatch: pytest.MonkeyPatch)
     cluster.restart(3)
     assert cluster.replica(3).damaged_slots == [3]
     cluster.run_for(seconds=0.5)
-    assert_repaired(cluster, node=3)
+    assert_repaired_and_caught_up(cluster, node=3)
 
 
 def test_a_repair_handles_further_damage_found_while_reading_the_journal() -> None:
     cluster = Cluster()
-    elect_node_1_and_write(cluster)
+    elect_node_1_and_fill_slots_1_to_9(cluster)
 
     # Node 3 finds slot 4 damaged at its start. Slot 6 goes bad after that check, so the node notices it only when it
     # has repaired slot 4 and reads on.
     restart_with_damaged_slots(cluster, node=3, slots=[4])
     cluster.nodes[3].journal.damaged.add(6)
     cluster.run_for(seconds=1.0)
-    assert_repaired(cluster, node=3)
+    assert_repaired_and_caught_up(cluster, node=3)
 
 
 # In a cluster of even size, intact records on half of the nodes are enough to recover a slot
@@ -512,7 +504,7 @@ def crash_all_and_damage_last_vote(cluster: Cluster, damaged: int, leader: int =
     return slot
 
 
-@pytest.mark.parametrize("damaged", [1, 2])
+@pytest.mark.parametrize("damaged", [1, 2], ids=["the leader", "the follower"])
 def test_a_cluster_of_two_goes_on_after_one_lost_its_last_vote(damaged: int) -> None:
     """Both nodes must vote to choose a value, so one intact record is enough to recover it."""
     cluster = Cluster(nodes=2)
@@ -524,24 +516,24 @@ def test_a_cluster_of_two_goes_on_after_one_lost_its_last_vote(damaged: int) -> 
     cluster.expect_leader(among=[1, 2])
     cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == b"last"
-    assert_repaired(cluster, damaged)
+    assert_repaired_and_caught_up(cluster, damaged)
 
 
-@pytest.mark.parametrize("gone", [1, 4])
-def test_a_cluster_of_four_goes_on_with_one_dead_and_one_that_lost_its_last_vote(gone: int) -> None:
+@pytest.mark.parametrize("dead_node", [1, 4], ids=["the leader", "a follower"])
+def test_a_cluster_of_four_goes_on_with_one_dead_and_one_that_lost_its_last_vote(dead_node: int) -> None:
     """A value needs three of four votes, so any two intact records include one of its votes."""
     cluster = Cluster(nodes=4)
 
     # All nodes vote for "last", and crash before they learn the result. Node 2 loses that vote.
     slot = crash_all_and_damage_last_vote(cluster, damaged=2)
 
-    # Node `gone`, the old leader or a follower, stays dead. That leaves two intact records.
-    for node in {1, 2, 3, 4} - {gone}:
+    # Another node stays dead. That leaves two intact records.
+    for node in {1, 2, 3, 4} - {dead_node}:
         cluster.start(node)
     cluster.expect_leader(among=[1, 2, 3, 4])
     cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == b"last"
-    assert_repaired(cluster, node=2)
+    assert_repaired_and_caught_up(cluster, node=2)
 
 
 def test_a_value_that_two_of_four_lost_is_not_taken_for_a_gap() -> None:
@@ -577,7 +569,10 @@ def test_a_value_that_two_of_four_lost_is_not_taken_for_a_gap() -> None:
 
 
 def test_a_slot_known_to_be_chosen_and_lost_does_not_stop_a_cluster_of_two() -> None:
-    """Only node 2 knows that slot 1 is chosen, and only node 1 still has its value, the opening no-op."""
+    """Only node 2 knows that slot 1 is chosen, and only node 1 still has its value, the leader's no-op.
+
+    Neither can tell the other the chosen value. They would wait for ever, unless phase 1 recovered it from that vote.
+    """
     cluster = Cluster(nodes=2)
     cluster.elect(1)
 
@@ -596,32 +591,33 @@ def test_a_slot_known_to_be_chosen_and_lost_does_not_stop_a_cluster_of_two() -> 
         cluster.start(node)
     cluster.expect_leader(among=[1, 2])
     cluster.run_for(seconds=0.5)
-    assert_repaired(cluster, node=2)
+    assert_repaired_and_caught_up(cluster, node=2)
 
 
-@pytest.mark.parametrize(("phase2", "needed"), [(2, 4), (3, 3)])
-def test_five_nodes_need_a_full_phase_1_quorum_of_undamaged_reports(phase2: int, needed: int) -> None:
-    """`needed` is the size of a phase-1 quorum. Fewer intact reports could miss all `phase2` voters of a value."""
+@pytest.mark.parametrize(("phase1", "phase2"), [(4, 2), (3, 3)], ids=["flexible quorums", "majorities"])
+def test_five_nodes_need_a_full_phase_1_quorum_of_undamaged_reports(phase1: int, phase2: int) -> None:
+    """Fewer than `phase1` intact records could miss all `phase2` nodes whose votes have chosen a value."""
     cluster = Cluster(nodes=5, phase2=phase2)
 
     # All nodes vote for "last", and crash before they learn the result. Node 5 loses that vote.
     slot = crash_all_and_damage_last_vote(cluster, damaged=5)
+    *intact_nodes, last_intact_node = range(1, phase1 + 1)
 
-    # Nodes 1 to `needed` - 1 start, and so does node 5. They are a phase-1 quorum, but one report is damaged.
-    for node in [*range(1, needed), 5]:
+    # Exactly a phase-1 quorum starts, but node 5 is one of them.
+    for node in [*intact_nodes, 5]:
         cluster.start(node)
     cluster.run_for(seconds=3.0)
-    assert cluster.leaders() == [], f"{needed - 1} intact reports could miss all {phase2} voters"
+    assert cluster.leaders() == []
 
     # One more intact node is enough.
-    cluster.start(node=needed)
+    cluster.start(last_intact_node)
     cluster.expect_leader(among=[1, 2, 3, 4, 5], within_s=4.0)
     cluster.run_for(seconds=0.5)
     assert cluster.chosen[slot] == b"last"
 
 
-def choose_value_known_only_to_node_1(cluster: Cluster, voters: Iterable[int]) -> int:
-    """Node 1 and `voters` choose "x". Only node 1 learns that, and then restarts. Return the slot."""
+def choose_value_that_only_node_1_learns(cluster: Cluster, voters: Iterable[int]) -> int:
+    """Node 1 and `voters` choose "x". Only node 1 learns that, and records it on disk. Return the slot."""
     cluster.elect(1)
     slot = cluster.propose(1, b"x")
     for node in voters:
@@ -630,21 +626,23 @@ def choose_value_known_only_to_node_1(cluster: Cluster, voters: Iterable[int]) -
     assert cluster.chosen[slot] == b"x"
     cluster.propose(1, b"its record tells the journal that x is chosen")
     cluster.drop_all()
-    cluster.restart(1)
     return slot
 
 
-@pytest.mark.parametrize(("nodes", "voters"), [(3, (3,)), (5, (3, 5))])
+@pytest.mark.parametrize(("nodes", "voters"), [(3, (3,)), (5, (3, 5))], ids=["two of three vote", "three of five vote"])
 def test_a_leader_recovers_a_damaged_chosen_value_from_the_votes_of_its_peers(
     nodes: int, voters: tuple[int, ...]
 ) -> None:
-    """P5: no peer knows that the slot is chosen, so an ordinary catch-up cannot supply it."""
+    """P5: the only node that knows a slot to be chosen loses its value, so no peer could ever get past that slot.
+
+    The leader therefore asks its peers for their votes there. As in phase 1, the highest one has the chosen value.
+    """
     cluster = Cluster(nodes)
 
-    # Node 1 and the voters choose "x". Only node 1 learns that. It restarts, so its copy is only on disk.
-    slot = choose_value_known_only_to_node_1(cluster, voters=voters)
+    slot = choose_value_that_only_node_1_learns(cluster, voters=voters)
+    cluster.restart(1)  # Its copy of the value is now only on disk.
 
-    # The record is damaged after the start, and node 1 leads again.
+    # The record goes bad unnoticed. Node 1 leads again, and its phase 1 covers only the slots after the chosen one.
     cluster.nodes[1].journal.damaged.add(slot)
     cluster.elect(1)
     cluster.write(1, b"later")
@@ -652,17 +650,20 @@ def test_a_leader_recovers_a_damaged_chosen_value_from_the_votes_of_its_peers(
     # The peers request that slot, so node 1 notices the damage. It asks for their votes, and repairs the record.
     ballots = cluster.oracle.ballots_used
     cluster.run_for(seconds=1.5)
-    assert_repaired(cluster, node=1)
+    assert_repaired_and_caught_up(cluster, node=1)
     assert cluster.leaders() == [1]
     assert cluster.oracle.ballots_used == ballots, "the repair needs no election"
 
 
 def test_a_damaged_chosen_value_is_not_guessed_from_too_few_votes() -> None:
-    """P2b: the peers that answer must include one that voted for the chosen value."""
+    """P2b: a node that has lost a chosen value may recover it from the votes of its peers.
+
+    It must wait for so many peers that one of them has surely voted for that value, or it could store a wrong one.
+    """
     cluster = Cluster()
 
-    # Nodes 1 and 3 choose "x". Only node 1 learns that. It restarts, so its copy is only on disk.
-    slot = choose_value_known_only_to_node_1(cluster, voters=[3])
+    slot = choose_value_that_only_node_1_learns(cluster, voters=[3])
+    cluster.restart(1)  # Its copy of the value is now only on disk.
 
     # The record of node 1 is damaged, and the only other voter, node 3, dies.
     cluster.nodes[1].journal.damaged.add(slot)
@@ -678,11 +679,15 @@ def test_a_damaged_chosen_value_is_not_guessed_from_too_few_votes() -> None:
     # Node 3 returns with its vote.
     cluster.start(3)
     cluster.run_for(seconds=1.5)
-    assert_repaired(cluster, node=1)
+    assert_repaired_and_caught_up(cluster, node=1)
 
 
 def test_a_late_accept_does_not_replace_a_learned_value_whose_record_is_damaged() -> None:
-    """P5, P1a: a restart raises the promise to the ballot of any stored vote, even a learned and damaged one."""
+    """P5, P1a: a node can fetch a chosen value from a peer without ever promising the ballot that chose it.
+
+    If that record is then damaged, an Accept of an older ballot could put a losing value in its place. A restart
+    therefore raises the promise to the highest ballot that the node has ever stored.
+    """
     cluster = Cluster()
     cluster.elect(1)
 
@@ -690,32 +695,35 @@ def test_a_late_accept_does_not_replace_a_learned_value_whose_record_is_damaged(
     cluster.pause_syncs(1)
     slot = cluster.propose(1, b"lost with node 1")
     cluster.propose(1, b"also lost")
-    first_accept, second_accept = cluster.intercept(Accept, to=3)
+    old_accept_for_slot, old_accept_for_next_slot = cluster.intercept(Accept, to=3)
     cluster.drop_all()
     cluster.restart(1)
 
     # Node 2 is elected without node 3, and gets a no-op chosen in the first of those slots.
     cluster.isolate(3)
     cluster.elect(2)
+    new_ballot = cluster.replica(2).ballot
+    assert cluster.chosen[slot] == NOOP
 
-    # Node 3 learns the no-op by catch-up, without promising the new ballot.
+    # Node 3 hears that the slot is chosen, and fetches the no-op, without promising the new ballot.
     cluster.heal()
-    cluster.now += 0.05
+    cluster.now += Timing().heartbeat_s
     cluster.run_timers()
     cluster.deliver(Heartbeat, frm=2, to=3)
     cluster.deliver(CatchUp, frm=3)
     cluster.deliver(Learn, to=3)
-    assert cluster.replica(3).promised < cluster.replica(2).ballot
+    assert cluster.replica(3).promised < new_ballot
 
-    # So it still votes for the second old Accept, and that vote records on disk that `slot` is chosen. Then it
-    # restarts, and finds the no-op's record damaged.
-    cluster.deliver_packet(second_accept)
+    # A node records a slot as chosen only with a later vote. The old Accept for the next slot provides that vote.
+    cluster.deliver_packet(old_accept_for_next_slot)
+
+    # Node 3 restarts, and has lost the no-op.
     restart_with_damaged_slots(cluster, node=3, slots=[slot])
-    assert cluster.replica(3).log.known_slot == slot
+    assert cluster.replica(3).log.known_slot == slot, "it still knows that the slot is chosen"
+    assert cluster.replica(3).promised == new_ballot
 
-    # The first old Accept would fill the hole with the wrong value. The restart has raised the promise of node 3 to the
-    # ballot of the no-op, so it refuses, and later fetches the no-op again.
-    cluster.deliver_packet(first_accept)
+    # It refuses the losing value, and later fetches the no-op again.
+    cluster.deliver_packet(old_accept_for_slot)
     assert cluster.commit_slots()[3] < slot
     cluster.run_for(seconds=0.5)
-    assert_repaired(cluster, node=3)
+    assert_repaired_and_caught_up(cluster, node=3)

@@ -1,32 +1,23 @@
-"""What must survive a crash, and what happens if it does not (P64, P65, P3, P5).
+"""Promises, votes and used ballots must survive a crash (P64, P65, P3, P5).
 
-The "oracle" watches all nodes, and raises AssertionError at any step that breaks a rule of Paxos. In a `forgetful`
-cluster, a restart erases the node's disk.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
-`start_phase1` stops when the Prepares are sent. `intercept` holds messages back until `inject`. `pause_syncs` stops a node's syncs.
-`expect_leader` fails unless one of the given nodes leads in time. `chosen` holds what a quorum has voted for, and
-`commit_slots` how far each node knows that.
-
-Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
-`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. A candidate promises its own
-ballot, so `promised` shows which one it has picked.
+Each new leader proposes a no-op, so values begin in slot 2. `cluster.chosen` holds what a quorum has voted for, and a
+node's commit slot says how far that node knows it.
 """
 
 from __future__ import annotations
 
 import pytest
 
-from paxoskv.paxos.ballot import NOOP
+from paxoskv.paxos.ballot import NOOP, Ballot
 from paxoskv.paxos.messages import Accept, Accepted, Prepare, Promise
 from paxoskv.paxos.replica import Role
+from tests.paxos.steps import assert_all_nodes_caught_up
 from tests.paxos.world import Cluster
 
 pytestmark = pytest.mark.core
 
 
-def promise_then_restart(cluster: Cluster) -> None:
+def restart_node_2_between_its_promise_and_an_old_accept(cluster: Cluster) -> None:
     """Node 2 promises node 3, crashes, and gets a late Accept of the former leader."""
     cluster.elect(1)
 
@@ -35,7 +26,7 @@ def promise_then_restart(cluster: Cluster) -> None:
     cluster.start_phase1(3)
     cluster.deliver(Prepare, to=2)
     cluster.deliver(Promise)
-    assert cluster.leaders() == [1, 3]
+    assert cluster.leaders() == [1, 3], "node 1 does not know that it is replaced"
 
     # That Accept reaches node 2 after a restart.
     cluster.restart(2)
@@ -49,21 +40,23 @@ def test_a_promise_survives_a_restart() -> None:
     If it had forgotten its promise, both the old value and the no-op of node 3 would be chosen there.
     """
     cluster = Cluster()
-    promise_then_restart(cluster)
+    restart_node_2_between_its_promise_and_an_old_accept(cluster)
     assert cluster.leaders() == [3]
     assert cluster.chosen[2] == NOOP
 
 
 def test_the_oracle_catches_an_acceptor_that_forgets_its_promise() -> None:
-    """P3: if a restart erases a promise, two leaders get different values accepted in one slot.
+    """P3: the oracle, which checks the rules of Paxos at each step of these tests, must be able to fail.
 
-    Node 2 promises node 3, restarts, and then votes for a late Accept of the former leader in slot 2.
+    Node 2 forgets its promise to a new leader, and votes for an old Accept. That chooses a value in slot 2, where the
+    new leader has proposed another one.
     """
+    cluster = Cluster(forgetful=True)  # A restart erases the node's disk.
     with pytest.raises(AssertionError, match="P2b: slot 2 is chosen"):
-        promise_then_restart(Cluster(forgetful=True))
+        restart_node_2_between_its_promise_and_an_old_accept(cluster)
 
 
-def vote_then_restart(cluster: Cluster) -> None:
+def restart_the_last_live_voter_and_elect_node_3(cluster: Cluster) -> None:
     """A value is chosen by nodes 1 and 2; node 2 crashes, and elects node 3, which never heard of it."""
     cluster.elect(1)
     cluster.cut(1, 3)
@@ -79,19 +72,20 @@ def test_a_vote_survives_a_restart() -> None:
     Nodes 1 and 2 choose the value without node 3. Then node 1 dies, and node 2 restarts and elects node 3.
     """
     cluster = Cluster()
-    vote_then_restart(cluster)
+    restart_the_last_live_voter_and_elect_node_3(cluster)
     assert cluster.chosen[2] == b"chosen"
     assert cluster.commit_slots()[3] > 2  # Node 3 has committed that slot, and its own no-op after it.
 
 
 def test_the_oracle_catches_an_acceptor_that_forgets_its_vote() -> None:
-    """P3: an acceptor that comes back empty must not vote; if it does, a chosen value is overwritten.
+    """P3: the oracle, which checks the rules of Paxos at each step of these tests, must be able to fail.
 
-    Nodes 1 and 2 choose a value. Node 1 dies, and node 2 restarts and elects node 3, which has never seen the value.
-    The oracle reports either a second proposal (P2b) or a second chosen value (I1).
+    The last live voter of a chosen value forgets it, so the next leader proposes a no-op in its slot.
     """
-    with pytest.raises(AssertionError, match=r"P2b|I1"):
-        vote_then_restart(Cluster(forgetful=True))
+    cluster = Cluster(forgetful=True)  # A restart erases the node's disk.
+    another_value_proposed_or_chosen = r"P2b|I1"
+    with pytest.raises(AssertionError, match=another_value_proposed_or_chosen):
+        restart_the_last_live_voter_and_elect_node_3(cluster)
 
 
 def test_an_acceptor_sends_accepted_only_after_its_vote_is_synced() -> None:
@@ -154,7 +148,7 @@ def test_no_prepare_leaves_before_its_ballot_is_durable() -> None:
     cluster = Cluster()
     cluster.run_for(seconds=0.02)  # The nodes exchange heartbeats, but none campaigns yet.
 
-    # Node 3 picks a ballot but cannot sync it, so it sends no Prepare.
+    # Node 3 picks a ballot and promises it to itself. It cannot sync that promise, so it sends no Prepare.
     cluster.pause_syncs(3)
     cluster.start_phase1(3)
     assert not cluster.on_wire(Prepare)
@@ -164,7 +158,7 @@ def test_no_prepare_leaves_before_its_ballot_is_durable() -> None:
     cluster.restart(3)
     assert cluster.replica(3).promised.round == 0
     cluster.elect(3)
-    assert cluster.replica(3).ballot == (1, 3)  # Round 1 of node 3.
+    assert cluster.replica(3).ballot == Ballot(round=1, node=3)
 
 
 def test_a_ballot_whose_prepare_left_is_never_used_again() -> None:
@@ -173,14 +167,14 @@ def test_a_ballot_whose_prepare_left_is_never_used_again() -> None:
 
     # Node 3 campaigns, and the Promises are delayed.
     cluster.start_phase1(3)
-    first = cluster.replica(3).promised
+    first_ballot = cluster.replica(3).promised  # A candidate promises its own ballot.
     cluster.deliver(Prepare)
     late = cluster.intercept(Promise)
 
     # After a restart, it picks a higher ballot.
     cluster.restart(3)
     cluster.start_phase1(3)
-    assert cluster.replica(3).promised > first
+    assert cluster.replica(3).promised > first_ballot
 
     # The old Promises do not elect it.
     cluster.inject(late)
@@ -194,13 +188,13 @@ def test_a_ballot_that_no_peer_has_seen_yet_is_not_reused_after_a_restart() -> N
 
     # Node 3 campaigns, and its Prepares are delayed.
     cluster.start_phase1(3)
-    first = cluster.replica(3).promised
+    first_ballot = cluster.replica(3).promised  # A candidate promises its own ballot.
     late = cluster.intercept(Prepare, frm=3)
 
     # After a restart, it picks a higher ballot.
     cluster.restart(3)
     cluster.start_phase1(3)
-    assert cluster.replica(3).promised > first
+    assert cluster.replica(3).promised > first_ballot
 
     # Only the old Prepares arrive.
     cluster.drop(Prepare)
@@ -216,33 +210,34 @@ def test_every_campaign_uses_a_higher_ballot() -> None:
     for _ in range(3):
         cluster.start_phase1(3)
         cluster.drop(Prepare)
-        ballots.append(cluster.replica(3).promised)
+        ballots.append(cluster.replica(3).promised)  # A candidate promises its own ballot.
     assert ballots == sorted(set(ballots)), "the ballots rise, and none is repeated"
 
 
-@pytest.mark.parametrize("victim", [1, 2, 3])
-@pytest.mark.parametrize("synced", range(4))
-def test_no_chosen_value_is_lost_in_a_crash_between_any_two_syncs(victim: int, synced: int) -> None:
-    """P64: the victim is the leader or a follower."""
+@pytest.mark.parametrize("victim", [1, 2, 3], ids=["the leader", "the next leader", "a follower"])
+@pytest.mark.parametrize("synced_votes", range(4))
+def test_no_chosen_value_is_lost_in_a_crash_between_any_two_syncs(victim: int, synced_votes: int) -> None:
+    """P64: a crash erases a node's unsynced votes. No chosen value may depend on them, however many they are."""
     cluster = Cluster()
     cluster.elect(1)
 
-    # Three values are chosen, but the victim syncs only its first `synced` votes.
+    # Three values are chosen, but the victim syncs only the first `synced_votes` of its three votes.
     cluster.pause_syncs(victim)
     for value in (b"a", b"b", b"c"):
         cluster.propose(1, value)
         cluster.deliver_all()
-    cluster.sync(victim, synced)
+    cluster.sync(victim, synced_votes)
     cluster.deliver_all()
-    acknowledged = dict(cluster.chosen)
+    chosen_before_crash = dict(cluster.chosen)
 
     # The victim crashes. The next leader keeps all chosen values, and all nodes catch up.
     cluster.restart(victim)
     cluster.elect(2)
     cluster.write(2, b"d")
-    assert acknowledged.items() <= cluster.chosen.items()
+    for slot, value in chosen_before_crash.items():
+        assert cluster.chosen[slot] == value
     assert list(cluster.chosen.values())[-1] == b"d"
-    assert len(set(cluster.commit_slots().values())) == 1
+    assert_all_nodes_caught_up(cluster)
 
 
 def test_values_survive_a_crash_of_all_nodes() -> None:
@@ -296,27 +291,29 @@ def test_a_damaged_vote_is_not_an_absent_one() -> None:
 
 
 def test_the_promise_implied_by_a_vote_survives_damage_to_that_vote() -> None:
-    """P5, P1a: a vote in a higher ballot also raises the promise, which gets a record of its own."""
+    """P5, P1a: a node that votes in a ballot has thereby promised it, even if it never saw the Prepare.
+
+    If that promise were lost with a damaged vote, the node would accept a proposal of an older ballot.
+    """
     cluster = Cluster()
     cluster.elect(1)
 
     # An Accept of node 1 is delayed.
     slot = cluster.propose(1, b"late")
-    late = cluster.intercept(Accept, to=2)
+    old_accept = cluster.intercept(Accept, to=2)
     cluster.drop_all()
 
     # Node 1 restarts and elects node 3. Node 2 misses the Prepare, but votes for the new proposal in the same slot.
-    cluster.crash(1)
-    cluster.start(1)
+    cluster.restart(1)
     cluster.start_phase1(3)
     cluster.drop(Prepare, to=2)
     cluster.deliver_all()
-    voted_in = cluster.replica(3).ballot
-    assert cluster.nodes[2].journal.votes[slot].ballot == voted_in
+    new_ballot = cluster.replica(3).ballot
+    assert cluster.nodes[2].journal.votes[slot].ballot == new_ballot
 
     # That vote is damaged. Node 2 still refuses the old Accept.
     restart_with_damaged_vote(cluster, node=2, slot=slot)
-    cluster.inject(late)
+    cluster.inject(old_accept)
     cluster.deliver(Accept, to=2, frm=1)
-    assert cluster.replica(2).promised == voted_in
+    assert cluster.replica(2).promised == new_ballot
     assert slot not in cluster.replica(2).log.votes

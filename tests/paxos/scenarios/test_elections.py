@@ -1,16 +1,8 @@
 """Who leads when links, disks or processes fail, and how soon (P18 to P21).
 
 As in Raft, a node must win a pre-vote before it raises its ballot, and a peer that hears a working leader refuses.
-`ballots_used` counts the campaigns of all nodes.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
-`start_phase1` stops when the Prepares are sent. `pause_syncs` stops a node's syncs. `expect_leader` fails unless one of the
-given nodes leads in time. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows that.
-
-Messages wait on the `wire` until `deliver` picks them by type, or `deliver_packet` delivers one. `drop_all` loses them all.
-`propose(node, value)` leaves its Accepts there, while `write` also delivers everything. `cut_all_links_except` cuts all links
-except the given ones, and `heal` restores them. `expect_leader` allows four election timeouts by default.
+Every campaign uses a new ballot, so an unchanged `ballots_used` means that nobody has campaigned. TIMEOUT_S is the
+election timeout, 0.4 s. Each new leader proposes a no-op, so values begin in slot 2.
 """
 
 from __future__ import annotations
@@ -22,7 +14,8 @@ from paxoskv.paxos.log import SLOT_AHEAD_MAX
 from paxoskv.paxos.message_validation import Implausible
 from paxoskv.paxos.messages import Accept, Prepare, PreVote, Promise
 from paxoskv.paxos.replica import Role
-from tests.paxos.world import TIMEOUT_S, Cluster, Packet
+from tests.paxos.steps import assert_all_nodes_caught_up, run_and_drop
+from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster, Packet
 
 pytestmark = pytest.mark.core
 
@@ -157,7 +150,7 @@ def test_one_link_that_works_one_way_deposes_nobody(frm: int, to: int) -> None:
     assert b"x" in cluster.chosen.values()
 
 
-@pytest.mark.parametrize("deaf", [True, False])
+@pytest.mark.parametrize("deaf", [True, False], ids=["only sends", "only hears"])
 def test_a_node_that_only_sends_or_only_hears_deposes_nobody(deaf: bool) -> None:
     """P21: node 3 receives nothing if it is `deaf`, and otherwise its own messages are lost."""
     cluster = Cluster()
@@ -173,7 +166,7 @@ def test_a_node_that_only_sends_or_only_hears_deposes_nobody(deaf: bool) -> None
     assert cluster.oracle.ballots_used == ballots
 
 
-@pytest.mark.parametrize("deaf", [True, False])
+@pytest.mark.parametrize("deaf", [True, False], ids=["only sends", "only hears"])
 def test_a_leader_that_only_sends_or_only_hears_is_replaced(deaf: bool) -> None:
     """P21: a `deaf` leader is heard but receives nothing. Otherwise nobody hears it. Either way it gets no answers."""
     cluster = Cluster()
@@ -188,8 +181,8 @@ def test_a_leader_that_only_sends_or_only_hears_is_replaced(deaf: bool) -> None:
 
 
 def test_a_node_without_a_phase_2_quorum_does_not_campaign() -> None:
-    """Two of five nodes can elect a leader here, but it would be useless without four that vote."""
-    cluster = Cluster(nodes=5, phase2=4)
+    """A leader that reaches too few nodes to choose a value is useless, even if they are enough to elect it."""
+    cluster = Cluster(nodes=5, phase2=4)  # A value needs four votes, so an election needs only two promises.
 
     # Node 5 reaches only node 4, so one of the others must lead.
     for other in (1, 2, 3):
@@ -208,17 +201,16 @@ def test_a_node_without_a_phase_2_quorum_does_not_campaign() -> None:
 
 
 def test_a_leader_with_a_stuck_disk_gives_up() -> None:
-    """P18: it still sends heartbeats, so the followers would never replace it by themselves.
-
-    A disk counts as hung after 21 election timeouts without a finished write.
-    """
+    """P18: it still sends heartbeats, so the followers would never replace it by themselves."""
     cluster = Cluster()
     cluster.elect(1)
 
     # The leader's disk stops syncing. Another node takes over, and the value is not lost.
     cluster.pause_syncs(1)
     cluster.propose(1, b"x")
-    cluster.expect_leader(within_s=25 * TIMEOUT_S, among=[2, 3])
+    until_disk_counts_as_hung_s = 21 * TIMEOUT_S
+    election_s = 4 * TIMEOUT_S
+    cluster.expect_leader(among=[2, 3], within_s=until_disk_counts_as_hung_s + election_s)
     assert 1 not in cluster.leaders()
     assert b"x" in cluster.chosen.values()
 
@@ -229,7 +221,7 @@ def test_a_leader_with_a_stuck_disk_gives_up() -> None:
     cluster.run_for(seconds=2.0)
     assert cluster.oracle.ballots_used == ballots, "its return causes no election"
     cluster.write(cluster.leaders()[0], b"y")
-    assert len(set(cluster.commit_slots().values())) == 1
+    assert_all_nodes_caught_up(cluster)
 
 
 def test_a_follower_with_a_stuck_disk_hinders_nobody() -> None:
@@ -289,20 +281,15 @@ def test_a_leader_known_to_be_dead_is_replaced_within_an_election_timeout() -> N
 
 
 def test_a_lost_pre_vote_is_repeated() -> None:
+    """If each node asked only once, a short loss of messages would leave the cluster without a leader for ever."""
     cluster = Cluster()
     cluster.run_for(seconds=0.04)  # The nodes exchange heartbeats, but none starts a pre-vote yet.
 
-    # Drop six PreVotes, which is three attempts to two peers each. Deliver everything else.
-    lost = 0
-    while lost < 6:
-        cluster.now += 0.01
-        cluster.run_timers()
-        while cluster.wire:
-            packet = cluster.wire.pop(0)
-            if isinstance(packet.message, PreVote):
-                lost += 1
-            else:
-                cluster.deliver_packet(packet)
+    # The first attempts are lost. Each sends a PreVote to both peers.
+    lost_attempts, peers = 3, 2
+    dropped = []
+    while len(dropped) < lost_attempts * peers:
+        dropped += run_and_drop(cluster, PreVote, seconds=TICK_S)
 
     # A later attempt succeeds.
     cluster.expect_leader(among=[1, 2, 3])
@@ -319,7 +306,10 @@ def test_an_election_is_repeated_if_its_prepares_or_promises_are_lost(kind: type
 
 
 def test_a_failed_candidate_with_a_high_promise_follows_the_leader_again() -> None:
-    """A node cannot follow a leader below its promise, so the cluster has to move to a higher ballot."""
+    """A failed candidate has promised its own ballot, and so rejects the Accepts of the current leader.
+
+    It would never vote again, unless the cluster moved to a higher ballot.
+    """
     cluster = Cluster()
     cluster.elect(1)
 
@@ -332,7 +322,7 @@ def test_a_failed_candidate_with_a_high_promise_follows_the_leader_again() -> No
     cluster.run_for(seconds=1.0)
     [leader] = cluster.leaders()
     cluster.write(leader, b"x")
-    assert len(set(cluster.commit_slots().values())) == 1
+    assert_all_nodes_caught_up(cluster)
 
 
 def test_flexible_quorums_go_on_with_two_and_elect_with_four() -> None:
@@ -366,25 +356,41 @@ def test_flexible_quorums_go_on_with_two_and_elect_with_four() -> None:
     [
         Prepare(ballot=Ballot(round=1 << 63, node=2), from_slot=1),
         Accept(ballot=Ballot(round=1 << 63, node=2), slot=1, value=b"x", commit_slot=0),
-        Prepare(ballot=Ballot(round=9, node=3), from_slot=1),
     ],
+    ids=["Prepare", "Accept"],
 )
 def test_an_implausibly_high_ballot_is_refused_and_elections_still_work(message: Prepare | Accept) -> None:
     """H14: a promise of the highest possible ballot could never be outbid."""
     cluster = Cluster()
     cluster.elect(1)
 
-    # Node 2 sends a huge ballot or, in the last case, one that belongs to another node.
+    # A node raises `Implausible` for a message that no correct peer would send.
     with pytest.raises(Implausible):
         cluster.deliver_packet(Packet(frm=2, to=3, message=message))
 
     # The receiver is unharmed, and can even lead.
     cluster.elect(3)
     cluster.write(3, b"x")
-    assert len(set(cluster.commit_slots().values())) == 1
+    assert_all_nodes_caught_up(cluster)
 
 
-@pytest.mark.parametrize("slot", [3 + SLOT_AHEAD_MAX, (1 << 63) - 1])
+def test_a_prepare_with_the_ballot_of_another_node_is_refused_and_elections_still_work() -> None:
+    """If two nodes could use one ballot, they could propose different values under it."""
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # A node raises `Implausible` for a message that no correct peer would send.
+    ballot_of_node_3 = Ballot(round=9, node=3)
+    with pytest.raises(Implausible):
+        cluster.deliver_packet(Packet(frm=2, to=3, message=Prepare(ballot=ballot_of_node_3, from_slot=1)))
+
+    # The receiver is unharmed, and can even lead.
+    cluster.elect(3)
+    cluster.write(3, b"x")
+    assert_all_nodes_caught_up(cluster)
+
+
+@pytest.mark.parametrize("slot", [3 + SLOT_AHEAD_MAX, (1 << 63) - 1], ids=["a little too far", "the largest slot"])
 def test_an_accept_for_a_slot_far_ahead_gets_no_vote(slot: int) -> None:
     """H14: after such a vote, the next leader would have to fill every slot up to it with a no-op.
 
@@ -392,11 +398,10 @@ def test_an_accept_for_a_slot_far_ahead_gets_no_vote(slot: int) -> None:
     """
     cluster = Cluster()
     cluster.elect(1)
-    cluster.deliver_packet(
-        Packet(frm=1, to=2, message=Accept(ballot=cluster.replica(1).ballot, slot=slot, value=b"x", commit_slot=1))
-    )
+    far_accept = Accept(ballot=cluster.replica(1).ballot, slot=slot, value=b"x", commit_slot=1)
+    cluster.deliver_packet(Packet(frm=1, to=2, message=far_accept))
     cluster.deliver_all()
 
-    # The receiver becomes the leader, and finds no far vote. Only slots 1 and 2 are used, by the two opening no-ops.
+    # The receiver becomes the leader, and finds no far vote. The log holds only one no-op of each leader.
     cluster.elect(2)
     assert cluster.replica(2).next_slot == 3

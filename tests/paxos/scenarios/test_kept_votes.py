@@ -21,8 +21,8 @@ def checkpoint_of(cluster, node):
     return replica.log.commit_slot, max(replica.promised, replica.log.chosen_ballot)
 
 
-def disturb(cluster, random):
-    """Cut off, restart or reconnect a node, or let all leaders propose."""
+def run_random_fault_and_writes(cluster, random):
+    """Perhaps cut off or restart a node. Then let all leaders propose, and let time pass."""
     node, draw = random.choice(list(cluster.nodes)), random.random()
     if draw < 0.3:
         cluster.heal()
@@ -37,33 +37,40 @@ def disturb(cluster, random):
     cluster.run_for(seconds=random.choice((0.1, 2)) * TIMEOUT_S)
 
 
-def test_a_start_from_a_checkpoint_never_takes_a_losing_vote_for_chosen():
-    """A checkpoint may cover slots that the journal still has as open votes.
+def judge_start(cluster, journal, checkpoint):
+    """Judge the journal's votes in the slots that only the checkpoint knows to be chosen.
 
-    An open vote is one that the node does not know to be chosen. `has_chosen_votes` decides whether a starting node may
-    keep such votes as the chosen values. The test compares that decision with `cluster.chosen`, which is the truth.
-
-    `disturb` may cut off or restart a node, and lets leaders propose.
+    Returns whether all are "chosen" or one is "losing", and whether a start would have "kept" or "dropped" them.
+    Returns None if there are no such slots, or if one has no vote.
     """
-    seen = Counter()
+    checkpoint_slot, promised = checkpoint
+    slots = range(journal.known_slot + 1, checkpoint_slot + 1)
+    if not slots or any(slot not in journal.open_votes for slot in slots):
+        return None
+    are_chosen = all(journal.open_votes[slot].value == cluster.chosen[slot] for slot in slots)
+    are_kept = journal.has_chosen_votes(checkpoint_slot, promised)
+    return "chosen" if are_chosen else "losing", "kept" if are_kept else "dropped"
+
+
+def test_a_start_from_a_checkpoint_never_takes_a_losing_vote_for_chosen():
+    """A checkpoint says that its slots are chosen, but a node's own vote in one may be for a proposal that lost.
+
+    If the node kept that vote at its start, it would later give it to peers as the chosen value.
+    """
+    outcomes = Counter()
     for seed in range(20):
         cluster, random = Cluster(), Random(seed)
-        for _ in range(30):
-            disturb(cluster, random)
+        for _step in range(30):
+            run_random_fault_and_writes(cluster, random)
 
-            # Suppose that each node restarted now, with its own journal and the checkpoint of any node.
-            for node, source in product(cluster.nodes.values(), cluster.nodes):
-                journal = node.journal.recovered()
-                checkpoint_slot, promised = checkpoint_of(cluster, source)
+            # Suppose that each node started now, with its own journal and the checkpoint of any node.
+            journals = [node.journal.recovered() for node in cluster.nodes.values()]
+            checkpoints = [checkpoint_of(cluster, node) for node in cluster.nodes]
+            for journal, checkpoint in product(journals, checkpoints):
+                outcomes[judge_start(cluster, journal, checkpoint)] += 1
 
-                # Only the checkpoint knows that these slots are chosen. The journal needs a vote in each to keep them.
-                slots = range(journal.known_slot + 1, checkpoint_slot + 1)
-                if slots and all(slot in journal.open_votes for slot in slots):
-                    are_chosen = all(journal.open_votes[slot].value == cluster.chosen[slot] for slot in slots)
-                    are_kept = journal.has_chosen_votes(checkpoint_slot, promised)
-                    seen["chosen" if are_chosen else "losing", "kept" if are_kept else "dropped"] += 1
+    assert outcomes["losing", "kept"] == 0
 
-    # A losing vote is never kept, and both kinds of vote came up often enough.
-    assert not seen["losing", "kept"]
-    assert seen["losing", "dropped"] > 5
-    assert seen["chosen", "kept"] > 100
+    # The run proves something only if losing votes came up, and if a start does not simply drop all votes.
+    assert outcomes["losing", "dropped"] > 5
+    assert outcomes["chosen", "kept"] > 100

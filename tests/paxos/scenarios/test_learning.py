@@ -1,12 +1,7 @@
-"""What a follower may take for chosen, and how a laggard catches up (P14, P22, P33).
+"""What a follower may take for chosen, and how a lagging node catches up (P14, P22, P33).
 
-A lagging node requests chosen values with a CatchUp, and gets them in a Learn. An unanswered request or proposal is
-repeated after 0.2 s.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass. `intercept`
-holds messages back until `inject`. `chosen` holds what a quorum has voted for, and `commit_slots` how far each node knows
-that.
+A node's commit slot says how far it knows the chosen values. It requests missing ones with a CatchUp, and gets them in
+a Learn. An unanswered request or proposal is repeated after 0.2 s. The first leader's no-op takes slot 1.
 """
 
 from __future__ import annotations
@@ -16,6 +11,7 @@ import pytest
 from paxoskv.paxos import learner, log
 from paxoskv.paxos.ballot import NOOP
 from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Learn
+from tests.paxos.steps import assert_all_nodes_caught_up, run_and_drop
 from tests.paxos.world import Cluster
 
 pytestmark = pytest.mark.core
@@ -58,18 +54,13 @@ def test_a_node_with_a_stale_vote_commits_only_after_it_has_fetched_the_value() 
 
     # Node 2 hears that the slot is chosen, but its requests for the value are lost.
     cluster.heal()
-    for _ in range(100):
-        cluster.now += 0.01
-        cluster.run_timers()
-        while cluster.wire:
-            packet = cluster.wire.pop(0)
-            if not isinstance(packet.message, CatchUp):
-                cluster.deliver_packet(packet)
+    run_and_drop(cluster, CatchUp, seconds=1.0)
     assert cluster.commit_slots()[2] == slot - 1
 
     # Once a request gets through, it catches up.
     cluster.run_for(seconds=0.3)
-    assert cluster.commit_slots()[2] == cluster.commit_slots()[3] >= slot
+    assert cluster.commit_slots()[2] == cluster.commit_slots()[3]
+    assert cluster.commit_slots()[2] >= slot
 
 
 def test_a_laggard_catches_up_from_memory() -> None:
@@ -87,9 +78,9 @@ def test_a_laggard_catches_up_from_memory() -> None:
 
 
 def test_a_laggard_catches_up_from_the_journal_in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P22, P32: the leader keeps four slots in memory here, and an answer holds only a few values."""
-    monkeypatch.setattr(log, "TAIL_SLOTS", 4)
-    monkeypatch.setattr(learner, "PART_BYTES_MAX", 8)
+    """P22, P32: a node must be able to miss more values than fit into the leader's memory, or into one message."""
+    monkeypatch.setattr(log, "TAIL_SLOTS", 4)  # Only four chosen slots stay in memory.
+    monkeypatch.setattr(learner, "PART_BYTES_MAX", 8)  # An answer holds only a few values.
     cluster = Cluster()
     cluster.elect(1)
 
@@ -131,22 +122,16 @@ def test_a_catch_up_is_repeated_if_its_answer_is_lost() -> None:
 
     # It returns, and the first two answers to its requests are lost. The third brings it slot 2.
     cluster.heal()
-    lost = 0
-    for _ in range(100):
-        cluster.now += 0.01
-        cluster.run_timers()
-        while cluster.wire:
-            packet = cluster.wire.pop(0)
-            if isinstance(packet.message, Learn) and lost < 2:
-                lost += 1
-            else:
-                cluster.deliver_packet(packet)
-    assert lost == 2
+    dropped = run_and_drop(cluster, Learn, only_first=2, seconds=1.0)
+    assert len(dropped) == 2
     assert cluster.commit_slots()[3] == 2
 
 
 def test_late_accepts_change_no_slot_that_is_known_to_be_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P14, P31: a chosen record is never overwritten, even by an Accept that the node's promise allows."""
+    """P14, P31: a node that fetches a chosen value makes no promise, so its promise may still allow an older Accept.
+
+    If it voted for that Accept, it would overwrite the chosen value, and pass the wrong one on to its peers.
+    """
     monkeypatch.setattr(log, "TAIL_SLOTS", 2)  # Only two chosen slots stay in memory.
     cluster = Cluster(nodes=5)
     cluster.elect(1)
@@ -178,7 +163,10 @@ def test_late_accepts_change_no_slot_that_is_known_to_be_chosen(monkeypatch: pyt
 
 
 def test_writes_go_on_after_electing_a_node_that_forgot_that_a_slot_is_chosen() -> None:
-    """A node stores its commit slot only with its next vote, so a restart keeps "x" merely as an open vote."""
+    """A node stores its commit slot only with its next vote, so a restart can make it forget that a slot is chosen.
+
+    As a leader, it must still get past that slot, or no later write could be applied.
+    """
     cluster = Cluster()
     cluster.elect(2)
 
@@ -191,7 +179,8 @@ def test_writes_go_on_after_electing_a_node_that_forgot_that_a_slot_is_chosen() 
 
     # Node 1 restarts, and forgets that the slot is chosen.
     cluster.restart(1)
-    assert cluster.commit_slots()[1] < slot <= cluster.commit_slots()[3]
+    assert cluster.commit_slots()[1] < slot
+    assert cluster.commit_slots()[3] >= slot
 
     # It is elected while node 3 is down.
     cluster.crash(3)
@@ -219,7 +208,8 @@ def test_a_full_window_waits_and_lost_accepts_are_repeated() -> None:
 
     # The leader repeats them, which frees the window.
     cluster.run_for(seconds=0.3)
-    assert (cluster.chosen[2], cluster.chosen[3]) == (b"a", b"b")
+    assert cluster.chosen[2] == b"a"
+    assert cluster.chosen[3] == b"b"
     assert cluster.replica(1).can_propose()
 
 
@@ -251,9 +241,9 @@ def test_accepts_out_of_order_are_chosen_in_order() -> None:
 
 
 def test_a_peer_that_lost_unsynced_slots_does_not_hold_up_a_laggard() -> None:
-    """A peer's commit slot can go back in a restart, so a laggard must not rely on an earlier report.
+    """A node stores its commit slot only with its next vote, so it may know less after a restart than it has said.
 
-    That is because a node stores its commit slot only with its next vote.
+    A lagging node that relied on the earlier report could keep asking that peer for a slot that it cannot supply.
     """
     cluster = Cluster()
     cluster.elect(1)
@@ -274,4 +264,4 @@ def test_a_peer_that_lost_unsynced_slots_does_not_hold_up_a_laggard() -> None:
     assert cluster.commit_slots()[2] < reported_slot
     cluster.heal()
     cluster.run_for(seconds=0.6)
-    assert len(set(cluster.commit_slots().values())) == 1
+    assert_all_nodes_caught_up(cluster)

@@ -1,14 +1,7 @@
 """Members can have conflicting logs if a data directory was swapped or has lost votes.
 
-An acceptor never accepts a value that differs from the one that it knows to be chosen (P51).
-
-It sets `log_conflict` instead, and stops taking part. A Learn carries chosen values to a node that has requested them
-with a CatchUp. A journal records that a slot is chosen only with a later vote.
-
-The cluster (see `tests.paxos.world`) has three nodes by default, and an election timeout of 0.4 s. Each new leader
-proposes a no-op, so values begin in slot 2. `deliver_all` delivers all messages, and `run_for` also lets seconds pass.
-`start_phase1` stops when the Prepares are sent. `chosen` holds what a quorum has voted for, and `commit_slots` how far each
-node knows that.
+An acceptor never accepts a value that differs from the one that it knows to be chosen (P51). If the proposal is not
+simply outdated, the node describes it in `log_conflict`, and stops taking part. The first leader's no-op takes slot 1.
 """
 
 from __future__ import annotations
@@ -43,28 +36,40 @@ def cluster_where_only_node_3_remembers_slot_2() -> Cluster:
     return cluster
 
 
-def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
-    """H15: otherwise it would help to choose a second value, and later pass on the first one."""
-    # A value is chosen in slot 2. Nodes 1 and 2 lose their votes, and elect node 1 while node 3 is cut off.
-    cluster = cluster_where_only_node_3_remembers_slot_2()
-
-    # The leader has begun its log anew, so it proposes in slot 2 again. Node 3 reports a conflict instead of voting.
+def propose_another_value_in_slot_2_to_node_3(cluster: Cluster) -> None:
+    """Leader 1 has begun its log anew, so it uses slot 2 again. Node 2 dies first, so that the quorum needs node 3."""
     cluster.crash(2)
     cluster.heal()
     slot = cluster.propose(1, b"other")
     assert slot == 2
     cluster.deliver(Accept, to=3)
+
+
+def test_a_node_reports_a_conflict_instead_of_voting_against_a_chosen_value() -> None:
+    """H15: nodes 1 and 2 have lost their votes. If node 3 trusted their leader, a slot would get a second value."""
+    cluster = cluster_where_only_node_3_remembers_slot_2()
+    propose_another_value_in_slot_2_to_node_3(cluster)
     assert cluster.on_wire(Accepted, frm=3) == []
     assert "slot 2" in (cluster.replica(3).log_conflict or "")
 
-    # From then on, node 3 follows nobody, sends nothing, and fails reads. With node 2 down, node 1 has no quorum.
+
+def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
+    """H15: it cannot know which log is right. If it went on, peers and clients would get values from both logs."""
+    cluster = cluster_where_only_node_3_remembers_slot_2()
+    propose_another_value_in_slot_2_to_node_3(cluster)
+
+    # Node 3 follows nobody. Node 2 is down, so node 1 loses its quorum.
     cluster.run_for(seconds=4 * TIMEOUT_S)
-    assert cluster.leaders() == []
     assert cluster.replica(3).leader is None
+    assert cluster.leaders() == []
+
+    # Node 3 sends nothing.
     cluster.now += TIMEOUT_S
     cluster.run_timers()
     assert cluster.on_wire(frm=1) != [], "a healthy node sends heartbeats even without a leader"
     assert cluster.on_wire(frm=3) == []
+
+    # It fails reads.
     token = cluster.read(3)
     assert cluster.read_results[token] == "failed"
 
@@ -76,7 +81,10 @@ def test_a_node_whose_log_differs_from_the_quorum_stops_participating() -> None:
 
 
 def test_a_learn_message_from_a_conflicting_log_is_refused() -> None:
-    """The receiver raises `Implausible`, which closes the connection, and carries on."""
+    """A Learn carries chosen values. A node that took them from a peer with another log would mix two histories.
+
+    It raises `Implausible` instead, on which a real node closes the connection and carries on.
+    """
     cluster = Cluster()
     cluster.elect(1)
     cluster.write(1, b"a", b"b")
@@ -84,7 +92,8 @@ def test_a_learn_message_from_a_conflicting_log_is_refused() -> None:
     # Node 3 claims that slot 3 holds "other", while nodes 1 and 2 know that it holds "b".
     ballot = cluster.replica(1).ballot
     votes_by_slot = ((2, Vote(ballot, b"a")), (3, Vote(ballot, b"other")))
-    conflicting = Learn(commit_slot=9, compacted_slot=0, votes=votes_by_slot)
+    far_ahead = 9
+    conflicting = Learn(commit_slot=far_ahead, compacted_slot=0, votes=votes_by_slot)
     for node in (1, 2):
         before = cluster.commit_slots()[node]
         with pytest.raises(Implausible, match="do not share a log"):
@@ -94,13 +103,16 @@ def test_a_learn_message_from_a_conflicting_log_is_refused() -> None:
 
 
 def test_a_leader_gets_past_slots_that_its_only_follower_knows_to_be_chosen() -> None:
-    """An acceptor answers Accepted for a chosen slot if the proposal matches the value in its journal."""
+    """A new leader may propose a value that a follower already knows to be chosen.
+
+    The follower must still answer Accepted, or a leader that needs its vote would never get past that slot.
+    """
     cluster = Cluster()
     cluster.elect(1)
 
     # Two values are chosen. Only node 1 knows that, and records it with its next vote.
     cluster.propose(1, b"a")
-    chosen_slot = cluster.propose(1, b"b")
+    slot_of_b = cluster.propose(1, b"b")
     cluster.deliver(Accept)
     cluster.deliver(Accepted)
     cluster.propose(1, b"only node 1 votes for this")
@@ -116,18 +128,20 @@ def test_a_leader_gets_past_slots_that_its_only_follower_knows_to_be_chosen() ->
     # Node 3 dies and node 1 returns, so the only follower knows more than the leader.
     cluster.crash(3)
     cluster.start(1)
-    assert cluster.commit_slots() == {1: chosen_slot, 2: 1, 3: 1}
+    assert cluster.commit_slots() == {1: slot_of_b, 2: 1, 3: 1}, "nodes 2 and 3 know only the first no-op"
 
     # Node 1 accepts both values, and the new leader's no-op after them.
     cluster.deliver(Accept, to=1)
     cluster.deliver(Accepted, to=2)
-    assert cluster.commit_slots()[2] == chosen_slot + 1
+    assert cluster.commit_slots()[2] == slot_of_b + 1
     cluster.run_for(seconds=TIMEOUT_S)
     assert cluster.leaders() == [2]
-    assert cluster.commit_slots()[1] == cluster.commit_slots()[2] > chosen_slot
+    assert cluster.commit_slots()[1] == cluster.commit_slots()[2]
+    assert cluster.commit_slots()[2] > slot_of_b
 
 
 def test_a_conflict_is_detected_for_a_chosen_value_that_is_only_on_disk() -> None:
+    """If a node compared proposals only with its memory, a restart would let it accept a second value in a slot."""
     cluster = Cluster()
     cluster.elect(1)
 
@@ -142,11 +156,19 @@ def test_a_conflict_is_detected_for_a_chosen_value_that_is_only_on_disk() -> Non
     assert cluster.on_wire(Accepted, frm=3) == []
 
 
-def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
-    """P2c, P51: three ballots compete for one slot: a low one of node 1, a middle one of node 4, a high one of node 3.
+def let_node_1_request_slot(cluster: Cluster, slot: int, *, peer: int) -> None:
+    """A heartbeat of the follower `peer` says that `slot` is chosen, so node 1 asks for it. A Learn is then sent."""
+    cluster.now += TIMEOUT_S / 2  # A node waits this long between two requests.
+    heartbeat = Heartbeat(ballot=NO_BALLOT, commit_slot=slot, round=1, connected=True)
+    cluster.deliver_packet(Packet(frm=peer, to=1, message=heartbeat))
+    cluster.deliver(CatchUp, frm=1)
 
-    If node 1 counted Learn messages as votes, it would believe that the slot was chosen under the low ballot. The
-    different value of the middle ballot would then look like a conflict of logs.
+
+def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
+    """P2c, P51: a Learn tells a lagging node a chosen value. It is no vote for that node's own ballot.
+
+    If an outdated leader counted it as one, it would believe that its low ballot had chosen the value. A harmless late
+    Accept of a middle ballot with another value would then look like a conflict of logs, and stop the node.
     """
     cluster = Cluster(nodes=5)
     cluster.elect(4)
@@ -157,7 +179,7 @@ def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
     cluster.isolate(4)
     cluster.start_phase1(1)
     cluster.deliver(Prepare, frm=1)
-    promises = cluster.intercept(Promise, to=1)
+    low_promises = cluster.intercept(Promise, to=1)
     cluster.drop_all()
     cluster.pause(1)
 
@@ -166,7 +188,7 @@ def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
     cluster.start_phase1(4)
     cluster.deliver(Prepare, frm=4)
     cluster.deliver(Promise, to=4)
-    late = [packet for packet in cluster.intercept(Accept, to=1) if packet.message.slot == slot]
+    [middle_accept] = [packet for packet in cluster.intercept(Accept, to=1) if packet.message.slot == slot]
     cluster.drop_all()
     cluster.crash(4)
 
@@ -174,33 +196,37 @@ def test_a_leader_does_not_count_learn_messages_as_votes() -> None:
     cluster.elect(3)
     assert cluster.chosen[slot] == NOOP
 
-    # Node 1 wakes up. Heartbeats of the followers 2 and 5 say that the slot is chosen, so it asks each for the value.
-    # It waits half a timeout between requests. Their answers are delayed.
+    # Node 1 wakes up, and asks two peers for the chosen value. Their answers are delayed.
     cluster.resume(1)
-    for node in (2, 5):
-        cluster.now += TIMEOUT_S / 2
-        cluster.deliver_packet(
-            Packet(node, to=1, message=Heartbeat(ballot=NO_BALLOT, commit_slot=slot, round=1, connected=True))
-        )
-        cluster.deliver(CatchUp, frm=1)
+    let_node_1_request_slot(cluster, slot, peer=2)
+    let_node_1_request_slot(cluster, slot, peer=5)
     learns = cluster.intercept(Learn, to=1)
 
-    # The old Promises make it a leader under the low ballot, and it proposes a no-op in the slot. The two Learns and
-    # its own vote would look like a quorum for that. Then the Accept of node 4 arrives with the other value.
-    for packet in [*promises, *learns, *late]:
-        cluster.deliver_packet(packet)
+    # The old Promises make it a leader under the low ballot. It too proposes a no-op in the slot.
+    for promise in low_promises:
+        cluster.deliver_packet(promise)
+    assert cluster.replica(1).role is Role.LEADER
+
+    # With its own vote, the two Learns would look like three votes of five.
+    for learn in learns:
+        cluster.deliver_packet(learn)
+    assert cluster.commit_slots()[1] < slot
+
+    # The other value of the middle ballot is therefore no conflict, and node 1 catches up.
+    cluster.deliver_packet(middle_accept)
     assert cluster.replica(1).log_conflict is None
     cluster.run_for(seconds=4 * TIMEOUT_S)
-    assert cluster.commit_slots()[1] == cluster.commit_slots()[3] > slot
+    assert cluster.commit_slots()[1] == cluster.commit_slots()[3]
+    assert cluster.commit_slots()[1] > slot
 
 
 def test_a_learn_message_from_a_non_voter_does_not_count_as_a_vote() -> None:
-    """P17: node 4 only listens, so it is part of no quorum."""
+    """P17: node 4 gets the log, but is no member. If its word counted, one real vote of three would commit a value."""
     cluster = Cluster(nodes=4, members=(1, 2, 3))
     cluster.elect(1)
     slot = cluster.propose(1, b"x")
 
-    # Node 4 claims that the value is chosen, which the leader ignores.
+    # Node 4 claims in a Learn that the value is chosen, which the leader ignores.
     vote = Vote(cluster.replica(1).ballot, b"x")
     learn = Learn(commit_slot=slot, compacted_slot=0, votes=((slot, vote),))
     cluster.deliver_packet(Packet(frm=4, to=1, message=learn))
