@@ -57,7 +57,7 @@ class Watcher:
         self._answering: set[int] = set()
         self._progress: dict[int, str] = {}
         self._has_had_leader = False
-        self._exit_codes: dict[int, int] = {}  # of the children that have ended, until their node runs again
+        self._exit_codes: dict[int, int] = {}  # of the nodes that have ended, until they run again
 
     async def watch(self, stop: asyncio.Event) -> None:
         """Poll the nodes until `stop` is set or no node is left."""
@@ -80,8 +80,12 @@ class Watcher:
     def update(self, found: Survey) -> None:
         """Report the changes since the previous survey."""
         self._print_exits()
-        for node in processes.running(self._layout):
-            self._exit_codes.pop(node, None)
+        running = processes.running(self._layout)
+        for node in self._layout.nodes:
+            if node in running:
+                self._exit_codes.pop(node, None)
+            elif code := _ending_in(self._layout.data(node)):  # `down --wipe` may delete the directory later
+                self._exit_codes.setdefault(node, code)
         self._print_progress()
         http = {row["node"]: row.get("http") for row in found.rows if row["error"] is None}
         answering = http.keys()
