@@ -61,7 +61,7 @@ GREETING = b"greeting "
 STAYS = b"stays"
 YIELDS = b"yields"
 
-STOP_S = 10.0
+STOP_S = 25.0
 """The longest time that a node takes to stop. After it, the node exits as if it had been killed."""
 
 _PATH_BYTES_MAX = 100

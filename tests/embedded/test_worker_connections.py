@@ -23,6 +23,7 @@ from paxoskv.embedded.control import (
     to_options,
 )
 from paxoskv.node.runtime.exits import BUG
+from paxoskv.storage.writer import CLOSE_SYNCS
 from tests.support import Clock
 
 OLDER, OWN, NEWER = Generation("0.3.9", "d"), Generation("0.4.0", "d"), Generation("0.5.0", "d")
@@ -211,6 +212,7 @@ def test_the_thread_stops_the_node_and_ends_one_that_hangs(node, tmp_path, monke
     RUN(node.workers)
     stopping = [call.may_stop(False), call.kill(os.getpid(), signal.SIGTERM), call.sleep(STOP_S), call._exit(BUG)]
     assert steps.mock_calls[-4:] == stopping
+    assert STOP_S > 2 * CLOSE_SYNCS, "a disk whose syncs take two seconds does not hang"
     assert ((tmp_path / SOCKET_NAME).exists(), node.workers._listener.fileno()) == (False, -1)
     assert ("cannot serve" in caplog.text) == bool(error)
 

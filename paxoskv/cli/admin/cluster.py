@@ -222,7 +222,7 @@ def replace_command(named: int | str, directory: Path, user: str | None, as_json
 @_directory_option
 @output_option
 def down_command(directory: Path, as_json: bool, wipe: bool) -> int:
-    """Stop all nodes with SIGTERM. Nodes that take more than 10 s get SIGKILL."""
+    """Stop all nodes with SIGTERM. Nodes that take more than 25 s get SIGKILL."""
     layout = files.read(directory)
     ends = processes.stop_all(layout)
     left = processes.running(layout)
@@ -234,7 +234,7 @@ def down_command(directory: Path, as_json: bool, wipe: bool) -> int:
                 raise UsageFailure("a node was started meanwhile: nothing was wiped")
             files.wipe(layout)
     document = {"nodes": [{"node": node, "end": how} for node, how in ends.items()], "wiped": wipe}
-    lines = [f"node {node} {how}" + " after a 10 s timeout" * (how == "killed") for node, how in ends.items()]
+    lines = [f"node {node} {how}" + " after a 25 s timeout" * (how == "killed") for node, how in ends.items()]
     lines = lines or ["no node was running"]
     print_result(as_json, document, "\n".join(lines + [f"{directory} wiped"] * wipe))
     return DONE

@@ -32,7 +32,9 @@ LOG_BYTES_MAX = 16 << 20
 
 FOUND_TIMEOUT_S = 5.0
 KILL_TIMEOUT_S = 5.0
-STOP_TIMEOUT_S = 10.0
+REMOVED_TIMEOUT_S = 10.0
+STOP_TIMEOUT_S = 25.0
+"""A clean stop takes at least seven syncs, and a slow disk needs seconds for each."""
 _POLL_S = 0.02
 
 READY_TIMEOUT_S = 30.0
@@ -109,7 +111,7 @@ def wait_gone(layout: Layout, nodes: Iterable[int], timeout_s: float) -> list[in
 
 def end(layout: Layout, node: int) -> None:
     """Wait for a node that is about to exit, and kill it if it does not."""
-    if wait_gone(layout, [node], STOP_TIMEOUT_S):
+    if wait_gone(layout, [node], REMOVED_TIMEOUT_S):
         send(layout.data(node), signal.SIGKILL)
         wait_gone(layout, [node], KILL_TIMEOUT_S)
 

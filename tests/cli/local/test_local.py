@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import socket
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -11,9 +12,10 @@ from typing import Any
 
 import pytest
 
-from paxoskv.cli.common.failures import UNAVAILABLE, USAGE, Failure
+from paxoskv.cli.common.failures import DONE, UNAVAILABLE, USAGE, Failure
 from paxoskv.cli.local import processes
-from paxoskv.cli.local.directory_layout import Layout, plan, read
+from paxoskv.cli.local.directory_layout import Layout, plan, read, wipe
+from paxoskv.cli.local.foreground import EventPrinter, Watcher
 from paxoskv.cli.local.processes import Started
 from paxoskv.cli.local.startup import create, http_address, ignored, prepare
 from paxoskv.client.admin import cluster_status
@@ -23,6 +25,8 @@ from paxoskv.node.config import NO_HTTP
 from paxoskv.node.runtime import ports
 from paxoskv.node.runtime.logs import render_text
 from paxoskv.storage.lockfile import DirectoryLock
+from paxoskv.storage.startup_checks import MARK_NAME
+from paxoskv.storage.writer import CLOSE_SYNCS
 from tests.cli.conftest import Call
 from tests.cli.directories import born
 from tests.support import PortLease
@@ -185,3 +189,24 @@ def test_a_taken_port_for_http_keeps_no_node_from_starting(
 def test_a_node_whose_file_names_its_port_for_http_keeps_it(tmp_path: Path, ports: PortLease) -> None:
     layout = born(tmp_path, {"PAXOSKV_LISTEN_HTTP": NO_HTTP}, base_port=ports.base(1))
     assert http_address(layout, 1) is None
+
+
+@pytest.mark.parametrize(("stop_s", "end"), [(2 * CLOSE_SYNCS, "stopped"), (60, "killed")])
+def test_a_stop_waits_for_syncs_of_two_seconds_but_kills_a_node_that_hangs(tmp_path, monkeypatch, stop_s, end):
+    layout, pauses_s, signals = born(tmp_path / "cluster", {}), [], []
+    monkeypatch.setattr(processes, "time", SimpleNamespace(monotonic=lambda: sum(pauses_s), sleep=pauses_s.append))
+    monkeypatch.setattr(processes, "pid_of", lambda _, node: 4711 if node == 1 and sum(pauses_s) < stop_s else None)
+    monkeypatch.setattr(processes, "send", lambda _, number: signals.append(number))
+    assert processes.stop_all(layout) == {1: end}
+    assert (signal.SIGKILL in signals) == (end == "killed")
+
+
+def test_the_foreground_remembers_a_killed_node_after_its_directory_is_wiped(tmp_path):
+    layout = born(tmp_path / "cluster", {})
+    layout.data(1).mkdir(exist_ok=True)
+    (layout.data(1) / MARK_NAME).touch()
+    watcher = Watcher(layout, [], EventPrinter(as_json=True))
+    watcher.update(Survey(()))
+    wipe(layout)
+    watcher.update(Survey(()))
+    assert watcher.last_endings() - {DONE} == {UNAVAILABLE}
