@@ -17,13 +17,14 @@ So if a thread can still run `OVERDUE_S` after the closing, its call ends as aft
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import sys
 import threading
+import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Self
-from weakref import WeakKeyDictionary
 
 from paxoskv.client.caller_identity import has_exited
 from paxoskv.client.native_threads import Outcome, new_wakeup, patched_eventlet, patched_gevent, wait_for
@@ -56,17 +57,19 @@ class Listeners:
     """The threads and greenlets that wait for a loss. One whose wait has timed out still counts, as it may poll."""
 
     def __init__(self) -> None:
-        self._waits: WeakKeyDictionary[object, tuple[int, asyncio.Event]] = WeakKeyDictionary()
+        # The key is an `id`, because a greenlet that is a dataclass has no hash.
+        self._waits: dict[int, tuple[weakref.ref[object], int, asyncio.Event]] = {}
 
     def add(self, lost: asyncio.Event) -> None:
         """Record that the caller waits for this event."""
-        self._waits[_current()] = os.getpid(), lost
+        key = id(caller := _current())
+        self._waits[key] = weakref.ref(caller, lambda _: self._waits.pop(key, None)), os.getpid(), lost
 
     def holders(self) -> list[object]:
         """Return those of this process that have neither lost nor released what they hold."""
-        waits = {one: self._waits[one] for reference in self._waits.keyrefs() if (one := reference()) is not None}
+        waits = [(reference(), lost) for reference, pid, lost in self._waits.copy().values() if pid == os.getpid()]
         # A job's own `is_set` would record that its work has seen the loss.
-        return [one for one, (pid, lost) in waits.items() if pid == os.getpid() and not asyncio.Event.is_set(lost)]
+        return [one for one, lost in waits if one is not None and not asyncio.Event.is_set(lost)]
 
 
 LISTENERS = Listeners()
@@ -79,8 +82,9 @@ class Exit:
         self._thread_id = threading.get_ident()
         self._closed: Outcome[None] = Outcome()
         self._is_overdue = False
-        self._told: set[object] = set()
-        self._awaited: set[object] = set()
+        self._told: dict[int, object] = {}
+        self._awaited: dict[int, object] = {}
+        self._grace_ends_s = math.inf
 
     def __enter__(self) -> Self:
         return self
@@ -90,26 +94,27 @@ class Exit:
 
     def has_told_caller(self) -> bool:
         """Return whether a wait for a loss has already returned to this thread."""
-        return _current() in self._told
+        return id(_current()) in self._told
 
     def on_caller_told(self) -> None:
         """Record that a wait for a loss returns to this thread."""
-        self._told.add(_current())
+        self._told[id(_current())] = _current()
 
     def has_yet_to_tell_caller(self) -> bool:
         """Return whether the exit is waiting for this thread to reach its next wait for a loss."""
-        return _current() in self._awaited and not self.has_told_caller()
+        return id(_current()) in self._awaited and not self.has_told_caller()
 
-    def find_holders(self) -> bool:
-        """Record the other threads that wait for a loss, and return whether there are any."""
-        self._awaited = {holder for holder in LISTENERS.holders() if not _has_ended(holder)} - {_current()}
-        return bool(self._awaited)
+    def find_holders(self) -> int:
+        """Record the other threads that wait for a loss, and return their number."""
+        self._awaited = {id(one): one for one in LISTENERS.holders() if one is not _current() and not _has_ended(one)}
+        return len(self._awaited)
 
     async def wait_for_holders(self) -> None:
-        """Wait until each is parked or has ended, or for GRACE_S."""
+        """Wait until each is parked or has ended, or until GRACE_S after the first such wait began."""
+        self._grace_ends_s = min(self._grace_ends_s, asyncio.get_running_loop().time() + GRACE_S)
         with suppress(TimeoutError):
-            async with asyncio.timeout(GRACE_S):
-                while not all(map(_has_ended, self._awaited.copy())):  # noqa: ASYNC110 - no event marks a thread's end
+            async with asyncio.timeout_at(self._grace_ends_s):
+                while not all(map(_has_ended, self._awaited.copy().values())):  # noqa: ASYNC110 - no event marks an end
                     await asyncio.sleep(_POLL_S)
         self._awaited.clear()
 
@@ -121,7 +126,7 @@ class Exit:
         """Wait until the process has ended, unless it needs this thread in order to end."""
         if not self.parks_caller():
             return
-        self._awaited.discard(_current())
+        self._awaited.pop(id(_current()), None)
         wait_for(self._closed, _NAP_S)
         _, wait = new_wakeup()
         wait(timeout=OVERDUE_S)

@@ -377,6 +377,51 @@ def test_a_holder_that_makes_calls_between_its_waits_is_told(node, kv):
     assert (sync.Queue(kv, "queue").size(), job.is_done(job.period), list(kv.leases())) == (1, False, [])
 
 
+SIGNALLING = """
+import signal
+parking.GRACE_S = 600
+ready = threading.Event()
+def stop(*_):
+    raise %s
+signal.signal(signal.SIGTERM, stop)
+kv = connect()
+lock = sync.Lock(kv, "lock", ttl_s=600)
+lock.acquire()
+def watchdog():
+    lock.lost.wait(0)
+    ready.set()
+    lock.lost.wait()
+    os.kill(os.getpid(), signal.SIGTERM)
+    time.sleep(0.3)  # An exit that no longer waits gets the time to show it.
+start(watchdog)
+ready.wait()
+"""
+
+
+@pytest.mark.parametrize("error", ["SystemExit", "KeyboardInterrupt"])
+def test_the_exit_releases_the_lock_of_a_holder_that_answers_with_a_signal(node, kv, error):
+    assert (run(node, SIGNALLING % error), list(kv.leases())) == ((0, "watchdog has ended\n", ""), [])
+
+
+UNHASHABLE = """
+import gevent
+kv, ready = connect(), threading.Event()
+class Actor(gevent.Greenlet):
+    __hash__ = None
+    def _run(self):
+        with kv.lease(600) as lease:
+            ready.set()
+            say(lease.lost.wait())
+Actor.spawn()
+ready.wait()
+"""
+
+
+@pytest.mark.skipif(find_spec("gevent") is None, reason="gevent is not installed")
+def test_a_greenlet_without_a_hash_can_wait_for_a_loss(node):
+    assert run(node, UNHASHABLE, PATCHES["gevent"]) == (0, "True\n", "")
+
+
 CONSUMING = """
 parking.GRACE_S = 600
 kv, ready = connect(), threading.Event()
