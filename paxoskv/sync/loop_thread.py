@@ -127,6 +127,11 @@ class LoopThread:
         if self._exit is not None and not self.is_inherited:
             self._exit.park()
 
+    def park_after_error(self) -> None:
+        """Park like `park_if_exiting`, unless the error tells a holder to stop."""
+        if self._exit is not None and not self._exit.admit_error():
+            self.park_if_exiting()
+
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` on the loop, and return its result or raise its error.
 
@@ -164,11 +169,11 @@ class LoopThread:
         finally:
             call.error = None  # Its traceback holds the call.
 
-    def wait_for_loss(self, lost: asyncio.Event, wait: Coroutine[Any, Any, bool]) -> bool:
+    def wait_for_loss(self, lost: asyncio.Event, wait: Coroutine[Any, Any, bool], is_in_block: bool) -> bool:
         """Call `wait`, which returns True once `lost` is set. The exit lets a daemon thread have that result once."""
         if self._exit is not None and self._exit.has_told_caller():
             return self.call(wait)
-        LISTENERS.add(lost)
+        LISTENERS.add(lost, is_in_block)
         try:
             with staying_awake():
                 is_told = self.call(wait)
@@ -208,7 +213,8 @@ class LoopThread:
 
     def _parks_call(self, exiting: Exit, error: BaseException | None = None) -> bool:
         """Whether a call parks its thread. A holder goes on until it is told, unless it would print our error."""
-        goes_on = exiting.has_yet_to_tell_caller() and not isinstance(error, RuntimeError | PaxoskvError)
+        is_ours = isinstance(error, RuntimeError | PaxoskvError)
+        goes_on = exiting.admit_error() if is_ours else exiting.has_yet_to_tell_caller()
         return not goes_on and not self.is_inherited and exiting.parks_caller()
 
     def _closed(self) -> RuntimeError:

@@ -377,6 +377,51 @@ def test_a_holder_that_makes_calls_between_its_waits_is_told(node, kv):
     assert (sync.Queue(kv, "queue").size(), job.is_done(job.period), list(kv.leases())) == (1, False, [])
 
 
+FAILING = """
+parking.GRACE_S = 600
+kv, ready = connect(), threading.Semaphore(0)
+sync.Queue(kv, "queue").put("item")
+another = sync.Lock(kv, "another").acquire
+
+def fail(held, call):
+    held.lost.wait(0)
+    ready.release()
+    while not held.lost.is_set():
+        time.sleep(0.01)
+    try:
+        call()
+    finally:
+        say("stopped")
+
+def lock():
+    with sync.Lock(kv, "lock", ttl_s=600) as held: fail(held, another)
+def claim():
+    claimed = sync.Queue(kv, "queue", ttl_s=600).claim()
+    with claimed: fail(claimed, sync.Lock(kv, "third").acquire)
+def retrying():
+    with kv.lease(600) as lease:
+        try: fail(lease, lease.check)
+        finally: fail_again(lease)
+def fail_again(lease):
+    try: lease.check()
+    finally: say("again")
+def without_block():
+    with sync.Lock(kv, "bare", ttl_s=600) as held: pass
+    held.acquire()
+    fail(held, held.check)
+
+for work in lock, claim, retrying, without_block:
+    start(work)
+    assert ready.acquire(timeout=60)
+linger()
+"""
+
+
+def test_a_holder_whose_call_fails_during_the_exit_gets_one_error_inside_its_block(node, kv):
+    assert run(node, FAILING) == (0, "stopped\n" * 3, "")
+    assert (sync.Queue(kv, "queue").size(), list(kv.leases())) == (1, [])
+
+
 SIGNALLING = """
 import signal
 parking.GRACE_S = 600
