@@ -54,6 +54,15 @@ class Connection(web.RequestHandler):
 
     # For handlers
 
+    def begin(self, request: web.Request) -> None:
+        """Stop counting the head of a request, unless it is huge. A watch would look like a stalled upload."""
+        if self._uploads is not None:
+            head_bytes = len(f"{request.method} {request.raw_path} HTTP/1.1\r\n\r\n")
+            head_bytes += sum(len(b"%b: %b\r\n" % header) for header in request.raw_headers)
+            self._forget()
+            self._held_bytes = max(0, self._held_bytes - min(head_bytes, SMALL_BYTES))
+            self._count()
+
     async def read_body(self, request: web.Request, bytes_max: int) -> bytearray:
         """Return the whole body of a request. Raises: HTTPRequestEntityTooLarge, HTTPTooManyRequests."""
         content = self._reading = request.content

@@ -24,6 +24,8 @@ _SMALL_BYTES = 4 << 10
 _PART_BYTES = 1 << 20
 """About the memory of the part of a large response that is being written."""
 
+BEARER = "Bearer"
+"""WebSocket clients that cannot set headers offer this subprotocol, and their token as a second one."""
 _METADATA = {
     "Authorization": b"authorization",
     "Token": b"token",
@@ -42,10 +44,16 @@ def address_of(request: web.Request) -> str:
     return f"{host}:{port}"
 
 
+def subprotocol_token(headers: Mapping[str, str]) -> str:
+    """Return the token among the subprotocols of a WebSocket, or ""."""
+    scheme, _, token = headers.get("Sec-WebSocket-Protocol", "").partition(",")
+    return token.strip() if scheme == BEARER else ""
+
+
 def token_in(headers: Mapping[str, str]) -> str:
     """Return the token in the headers of a request, or ""."""
     token = headers.get("Grpc-Metadata-Token") or headers.get("Token") or headers.get("Authorization", "")
-    return token.removeprefix("Bearer ")
+    return (subprotocol_token(headers) or token).removeprefix("Bearer ")
 
 
 class HttpCall:

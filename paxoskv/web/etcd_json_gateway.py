@@ -97,20 +97,21 @@ class Gateway:
         inflater = _inflater(request.headers["Content-Encoding"]) if "Content-Encoding" in request.headers else None
         body, counted_bytes = await _read(request), 0
         try:
-            counted_bytes += self._count(body)
+            counted_bytes = self._count(body, counted_bytes)
             if inflater is not None:
                 await self._budget.reserve(_INFLATE_S)
                 body = _inflated(inflater, body)
-                counted_bytes += self._count(body)
+                counted_bytes = self._count(body, counted_bytes)
             yield body
         finally:
             self._bodies_bytes -= counted_bytes
 
-    def _count(self, body: bytearray) -> int:
-        """Count a body, and return its size. Raises: RpcError."""
-        if self._bodies_bytes + len(body) > min(BODIES_BYTES_MAX, self.api.grpc.request_bytes_max):
+    def _count(self, body: bytearray, replaced_bytes: int) -> int:
+        """Count a body instead of its earlier form, and return its size. Raises: RpcError."""
+        total_bytes = self._bodies_bytes - replaced_bytes + len(body)
+        if total_bytes > min(BODIES_BYTES_MAX, self.api.grpc.request_bytes_max):
             raise errors.too_many_requests()
-        self._bodies_bytes += len(body)
+        self._bodies_bytes = total_bytes
         return len(body)
 
     async def _send_large(

@@ -113,6 +113,7 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
+            connection_of(request).begin(request)
             if (refusal := hosts.refusal(request.headers)) is not None and not _is_program(request):
                 log.warning("request refused", extra={"remote": request.remote, "reason": refusal})
                 await asyncio.sleep(REFUSAL_PAUSE_S)

@@ -16,11 +16,9 @@ from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.time_budget import Budget
 from paxoskv.web.connection import connection_of
-from paxoskv.web.etcd_calls import STREAMED_BYTES_MAX, HttpCall
+from paxoskv.web.etcd_calls import BEARER, STREAMED_BYTES_MAX, HttpCall, subprotocol_token
 from paxoskv.web.etcd_json_gateway import METHODS, Gateway, disconnecting, documents, failure, parse, stream_failure
 
-_BEARER = "Bearer"
-"""Clients that cannot set headers offer this subprotocol, and their token as a second one."""
 _BYTE_S = 1e-6
 _FINAL, _LENGTH_16, _LENGTH_64 = 0x80, 126, 127
 _FRAME_HEAD_BYTES = 6
@@ -34,12 +32,10 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
     method = METHODS.get(request.match_info["method"])
     if method is None:
         return failure(RpcError(Code.NOT_FOUND, "Not Found"))
-    socket = web.WebSocketResponse(protocols=[_BEARER], compress=False, autoping=False, max_msg_size=STREAMED_BYTES_MAX)
+    socket = web.WebSocketResponse(protocols=[BEARER], compress=False, autoping=False, max_msg_size=STREAMED_BYTES_MAX)
     if not method.has_responses or not socket.can_prepare(request):
         raise web.HTTPMethodNotAllowed("GET", ["POST"], text="use POST, or WebSocket for a method that streams\n")
-    scheme, _, token = request.headers.get("Sec-WebSocket-Protocol", "").partition(",")
-    token = token.strip() if scheme == _BEARER else ""
-    call = HttpCall(request, method.path, gateway.api.grpc, is_json=True, token=token)
+    call = HttpCall(request, method.path, gateway.api.grpc, is_json=True, token=subprotocol_token(request.headers))
     try:
         with disconnecting(request):
             writer = await socket.prepare(request)

@@ -9,6 +9,7 @@ import pytest
 
 from paxoskv.grpc.http2 import PREFACE
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.runtime import memory
 from paxoskv.web import server
 from paxoskv.web.server import ADVICE_S, HELD_S, SILENT_S, ProtocolDetector
 from tests.node.live import LiveNode, idle
@@ -18,9 +19,9 @@ from tests.virtual_time import NOW, on_virtual_time
 class Connection:
     """chosen: whether it was taken for gRPC, each time. protocol: what it is handed to."""
 
-    def __init__(self, prepared=None):
+    def __init__(self, prepared=None, **room):
         self.transport, self.protocol, self.chosen, self.undecided = Mock(is_closing=lambda: False), Mock(), [], set()
-        self.switch = ProtocolDetector(self._choose, lambda is_grpc: prepared, self.undecided, lambda: True)
+        self.switch = ProtocolDetector(self._choose, lambda is_grpc: prepared, self.undecided, lambda: True, **room)
         self.switch.connection_made(self.transport)
 
     def _choose(self, transport, is_grpc):
@@ -40,14 +41,26 @@ async def test_the_protocol_gets_all_bytes_however_the_first_ones_are_split(sent
 
 
 @on_virtual_time
-async def test_uploads_that_wait_for_the_server_are_bounded_and_a_probe_may_still_wait(monkeypatch):
+async def test_uploads_that_wait_for_the_server_are_bounded_and_a_probe_may_still_wait():
     """P70."""
-    monkeypatch.setattr(server, "WAITING_BYTES_MAX", 20_000)
-    connections = [Connection(asyncio.Future()) for _ in range(4)]
+    connections = [Connection(asyncio.Future(), room_bytes=20_000) for _ in range(4)]
     for connection, size_bytes in zip(connections, (10_000, 10_000, 10_000, 100), strict=True):
         connection.undecided.update(other.switch for other in connections)
         connection.switch.data_received(b"POST ".ljust(size_bytes))
     assert [connection.transport.abort.called for connection in connections] == [False, False, True, False]
+
+
+@pytest.mark.parametrize(("memory_bytes", "kept"), [(300 << 20, 48), (1 << 30, 100)])
+@on_virtual_time
+async def test_a_node_with_more_memory_lets_more_uploads_wait_for_the_server(monkeypatch, memory_bytes, kept):
+    monkeypatch.setattr(memory, "limits", lambda: [memory.Limit(memory_bytes, "a test", None)])
+    opener, sent, transports = Mock(), b"POST ".ljust(1 << 20), [Mock() for _ in range(100)]
+    async with server.serving(AsyncMock(), Mock(), opener):
+        _, _, _, accept, _ = opener.serve.call_args.args
+        for transport in transports:
+            (detector := accept()).connection_made(transport)
+            detector.data_received(sent)
+        assert sum(not transport.abort.called for transport in transports) == kept
 
 
 @pytest.mark.parametrize(("sent", "open_s"), [(b"", SILENT_S), (b"PR", SILENT_S), (PREFACE, HELD_S)])

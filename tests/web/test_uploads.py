@@ -1,5 +1,6 @@
 """Unfinished requests over HTTP/1 share the node's budget (P70)."""
 
+import gzip
 import json
 import re
 from base64 import b64encode
@@ -137,3 +138,42 @@ async def test_the_body_of_a_request_that_is_answered_early_takes_no_room():
         assert b" 404 " in await reader.readline()
         await idle()
         assert served.node.api.uploads.size_bytes == 0
+
+
+COOKIE = f"Cookie: other={'x' * 6000}"
+COMPLETE = {
+    "probe": head("GET /livez", COOKIE),
+    "long address": head(f"GET /livez?{'x' * 6000}"),
+    "watch": post("/v3/watch", b'{"create_request": {"key": "aw=="}}', COOKIE),
+    "WebSocket": head("GET /v3/watch", *UPGRADE, COOKIE),
+    "gRPC stream": head(f"POST {methods.WATCH.path}", "Transfer-Encoding: chunked", GRPC, COOKIE),
+    "pipeline": 150 * head("GET /livez"),
+}
+
+
+@pytest.mark.parametrize("name", COMPLETE)
+@on_virtual_time
+async def test_complete_headers_do_not_count_as_a_stalled_upload(name):
+    async with port() as served:
+        await served.send(COMPLETE[name])
+        await idle()
+        assert served.node.api.uploads.size_bytes == 0
+
+
+@on_virtual_time
+async def test_a_websocket_with_its_token_in_the_subprotocol_is_no_stranger():
+    async with port() as served:
+        node = served.node
+        await node.enforce()
+        token = node.api.logins._signed("root", node.machine.rights.epoch_of("root"), 1 << 34)
+        assert not served.site.is_stranger({"Sec-WebSocket-Protocol": f"Bearer, {token}"})
+        assert served.site.is_stranger({"Sec-WebSocket-Protocol": "Bearer, wrong"})
+
+
+@on_virtual_time
+async def test_a_compressed_body_takes_no_more_room_than_a_plain_one():
+    async with port() as served:
+        sent = {"data": gzip.compress(PUT), "headers": {"Content-Encoding": "gzip"}}
+        for room_bytes, status in 2 * ((len(PUT), 200), (len(PUT) - 1, 429)):
+            served.node.etcd.grpc.request_bytes_max = room_bytes
+            assert (await served.request("POST", "/v3/kv/put", **sent)).status == status
