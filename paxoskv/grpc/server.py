@@ -83,6 +83,7 @@ class Server:
         self.request_bytes = 0
         self.request_bytes_max = SERVER_BYTES_MAX
         self.stalls: Stalls[ServerCall] = Stalls()
+        self.has_spare_memory: Callable[[], bool] = lambda: False
         self.is_leaving = False
 
     def check_uploads(self) -> None:
@@ -304,10 +305,10 @@ class ServerCall(http2.Stream):
             on_cancel()
 
     def _fits_reserve(self) -> bool:
-        """The reserves of many connections add up, so only small calls get them beyond twice the limit (P70)."""
+        """The reserves of many connections add up. Beyond twice the limit, a large call needs spare memory (P70)."""
         server = self.peer.server
         is_allowed = self._charged_bytes <= 2 * _CALL_BYTES or server.request_bytes <= 2 * server.request_bytes_max
-        return is_allowed and self.peer.request_bytes <= RESERVED_BYTES
+        return self.peer.request_bytes <= RESERVED_BYTES and (is_allowed or server.has_spare_memory())
 
     def on_data(self, data: bytes, is_last: int) -> None:
         size = len(data)

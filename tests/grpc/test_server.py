@@ -339,6 +339,13 @@ async def test_the_reserves_of_many_connections_do_not_add_up_without_limit(serv
     assert await Peer(server).is_served()
 
 
+async def test_every_connection_has_its_reserve_while_there_is_spare_memory(server):
+    server.request_bytes_max, server.has_spare_memory = 500_000, lambda: True
+    for _ in range(20):
+        await Raw(server).feed(HELLO + opening(1, b"/t/unread") + frame(DATA, 0, 1, bytes(10_000)) * 20)
+    assert server.request_bytes > 20 * 200_000
+
+
 def upload(path=b"/t/wait", **more):
     """Return a call with a request of 400 kB, without the frame that completes it."""
     return opening(1, path, **more) + frame(DATA, 0, 1, (400_001).to_bytes(5)) + frame(DATA, 0, 1, bytes(10_000)) * 40

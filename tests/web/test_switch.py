@@ -145,6 +145,17 @@ async def test_grpc_connections_are_taken_only_while_the_node_serves_and_has_roo
         assert hooks.accept_grpc(Mock()) is None
 
 
+@on_virtual_time
+async def test_the_grpc_server_knows_whether_the_node_has_spare_memory(config, hooks, monkeypatch):
+    async with server.http_port(config, None) as open_site:
+        open_site(LiveNode().api)
+        grpc = hooks.accept_grpc(Mock())
+        grpc.connections.clear()
+        assert grpc.has_spare_memory()
+        monkeypatch.setattr(memory.Gauge, "spare_bytes", lambda gauge: 1 << 20)
+        assert not grpc.has_spare_memory()
+
+
 @pytest.mark.parametrize("etcd_api", ["on", "off"])
 @on_virtual_time
 async def test_clients_that_wait_for_a_quorum_are_logged_once_a_minute(config, hooks, caplog, etcd_api):
