@@ -10,10 +10,11 @@ from random import Random
 from paxoskv.client.client import Client
 from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.kv import operations
+from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.verification.simulator.fault_targets import DEMANDING_HOST, FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
-from paxoskv.verification.simulator.plans.large_values import scaled_knobs
+from paxoskv.verification.simulator.plans.large_values import UPLOAD_BYTES, WAITING_WRITE_BYTES, scaled_knobs
 from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
 
 OVERLOAD = "overload"
@@ -29,12 +30,13 @@ RATE_SHARE_MIN, COPIES_MAX = 0.8, 1.5
 
 def overload_plan(usual: Plan) -> Plan:
     """Return a run with only this fault, on nodes with the buffers of a small, a medium or a large machine."""
+    buffer_bytes = ((8, 20, 64)[usual.seed % 3] << 20) // SCALE
     return Plan(
         usual.seed,
         usual.nodes,
         safety_s=2.0,
-        forced={"bytes_in_flight_max": ((8, 20, 64)[usual.seed % 3] << 20) // SCALE},
-        knobs={**scaled_knobs(SCALE)},
+        forced={"bytes_in_flight_max": buffer_bytes},
+        knobs={**scaled_knobs(SCALE), WAITING_WRITE_BYTES: LARGE_BYTES // SCALE, UPLOAD_BYTES: buffer_bytes},
         programs=1,
         habits={"operations_max": 0},
         events=(FaultEvent(1.5, OVERLOAD, usual.ending),),

@@ -65,6 +65,9 @@ SCALED = (
     "paxoskv.paxos.log.TAIL_BYTES_MAX",
     "paxoskv.paxos.log.OPEN_BYTES_MAX",
 )
+WAITING_WRITE_BYTES = "paxoskv.node.client_port.clients.LARGE_BYTES"
+UPLOAD_BYTES = "paxoskv.internal.upload_budget.BYTES_MAX"
+"""Runs with overload scale these two as well, or no write would ever wait for room at a node's port."""
 
 
 def perhaps_with_bulk(plan: Plan, kinds: Sequence[str]) -> Plan:
