@@ -152,7 +152,7 @@ class Service:
         self.freshness.update()
         self._trail.flush()
         self.audit.on_timer()
-        self.forwards.on_timer(self.engine.sync_s())
+        self.forwards.on_timer(self.engine.sync_s(), self.engine.replica.round_trip_s)
         self.waits.on_timer()
         self.watches.on_timer()
 

@@ -385,7 +385,9 @@ class Writer:
         their ids may now belong to other clients. So only those that `precedes` finds to be of this cluster are kept.
         """
         parse = reply_validation.reply_to(commands.OPEN_SESSION)
+        began_s = self._loop.time()
         _ballot, reply = await self.write_freely(deadline_s, parse, commands.open_session())
+        self._window.set_distance(self._loop.time() - began_s)
         _code, _revision, slot, id, *_ = reply
         self._unused = session = Session(id, self._channel.cluster, slot)
         self._leftovers = [one for one in self._leftovers if one.precedes(session)]

@@ -27,6 +27,12 @@ from paxoskv.net.in_flight_limit import IDLE_S, ByteLimit
 TINY_BYTES = 6 << 10
 """The bytes of smaller writes need no counting, because the limit on their number keeps them below 6 MiB in all."""
 
+_TIMEOUT_TOLERANCE = 1.1
+"""Equal timeouts differ a little here, because a write is encoded before it joins."""
+
+_HOPELESS_BACKLOG = 4
+"""A queue with this many writes for each one that was answered in half a timeout would need two timeouts."""
+
 
 class Place(Struct, eq=False):
     """A write that waits or is open. turn: its result is whether the write may be sent. sent_s: None until it may."""
@@ -39,29 +45,60 @@ class Place(Struct, eq=False):
     turn: asyncio.Future[bool] | None = None
     sent_s: float | None = None
 
+    @property
+    def timeout_s(self) -> float:
+        """The time that the write had when it joined."""
+        return self.deadline_s - self.joined_s
+
     def is_short_of(self, needed_s: float, now_s: float) -> bool:
         """Whether the write has spent most of its time waiting, and has less than `needed_s` left."""
         return self.deadline_s - now_s < min(needed_s, now_s - self.joined_s)
 
 
 class Lane:
-    """Either the small or the large writes. Each kind has its own limit, so that neither can starve the other."""
+    """Either the small or the large writes. Each kind has its own limit, so that neither can starve the other.
+
+    Since the queue was last empty, `answers` writes were answered, and timeouts up to `missed_s` were too short.
+    """
 
     def __init__(self) -> None:
         self.limit = ByteLimit()
         self.waiting: OrderedDict[Place, None] = OrderedDict()
         self.answered_s = -math.inf
+        self.answers, self.missed_s = 0, 0.0
+        self._lengths = (0, 0)  # of the queue at the last two answers
+
+    def on_answered(self, now_s: float) -> None:
+        """Note overload if the queue grows by several writes at each answer. After a stall, answers come together."""
+        self.answered_s = now_s
+        self.answers = self.answers + 1 if self.waiting else 0
+        earlier, latest = self._lengths
+        self.limit.is_overloaded |= min(latest - earlier, len(self.waiting) - latest) > 1
+        self._lengths = latest, len(self.waiting)
+
+    def on_timed_out(self, place: Place, now_s: float) -> None:
+        """A write has reached its deadline. That says nothing about writes with longer timeouts."""
+        self.missed_s = max(self.missed_s, place.timeout_s)
+        if self.waiting and self._has_missed(next(reversed(self.waiting))):
+            self.limit.on_timed_out(place.sent_s, now_s)
+            if place.sent_s is not None and now_s - place.sent_s < place.timeout_s / 2:  # It was sent too late.
+                self.limit.latest_s = max(self.limit.latest_s, now_s - place.sent_s)
 
     def is_too_late(self, place: Place, now_s: float) -> bool:
-        """Whether a waiting write fails before its deadline. Slow answers alone never cause that.
+        """Whether a waiting write fails before its deadline. That takes an earlier timeout, or a hopeless backlog.
 
         Under lasting overload, the oldest write is always close to its deadline. If it were sent all the same, every
-        write would end with an unknown outcome. The margin is wider if a later write with more time wants the room.
+        write would end with an unknown outcome. So it gives way to a later write that has twice as much time left.
         """
-        if not self.limit.is_overloaded:
-            return False
-        newest_left_s, answer_s = next(reversed(self.waiting), place).deadline_s - now_s, self.limit.answer_s
-        return place.is_short_of(max(answer_s, min(3 * answer_s, newest_left_s / 2)), now_s)
+        newest = next(reversed(self.waiting), place)
+        needed_s = (min(newest.deadline_s, newest.joined_s + place.timeout_s) - now_s) / 2
+        if self._has_missed(place):
+            return place.is_short_of(max(needed_s, 2 * self.limit.latest_s), now_s)
+        is_hopeless = self.limit.is_overloaded and len(self.waiting) > _HOPELESS_BACKLOG * self.answers
+        return is_hopeless and place.is_short_of(needed_s, now_s)
+
+    def _has_missed(self, place: Place) -> bool:
+        return place.timeout_s < self.missed_s * _TIMEOUT_TOLERANCE
 
 
 class Window:
@@ -118,25 +155,35 @@ class Window:
     def leave(self, place: Place, ballot: Ballot | None) -> None:
         """Give up a place, whether or not its write was sent. ballot: that of the answer, if there was one."""
         lane, now_s = place.lane, self._loop.time()
+        lane.waiting.pop(place, None)
         if ballot is None and now_s + TIMER_RESOLUTION_S >= place.deadline_s:
-            lane.limit.on_timed_out(place.sent_s, now_s)
-        if place.sent_s is None:
-            lane.waiting.pop(place, None)
-        else:
+            lane.on_timed_out(place, now_s)
+        if place.sent_s is not None:
             if ballot is not None:
-                lane.answered_s = now_s
+                lane.on_answered(now_s)
                 lane.limit.set_leader(ballot)
                 lane.limit.on_answered(place.size_bytes, place.sent_s, now_s, bool(lane.waiting))
             lane.limit.on_ended(place.size_bytes, now_s)
             self._free += 1
+        if lane.missed_s and not lane.waiting:
+            lane.missed_s = 0.0
+            if not lane.limit.open_bytes:  # The cause may have been an outage, which must not slow down the next burst.
+                lane.limit.reset()
         if self._waiters:
             self._admit()
 
-    def on_overloaded(self, size_bytes: int) -> None:
-        """A node had no room for a write of this size, which will be sent again."""
-        limit = self._lane_of(size_bytes).limit
-        limit.on_refused(self._loop.time())
-        limit.is_overloaded |= self.is_served(size_bytes)  # A node that has stalled refuses writes too.
+    def on_overloaded(self, size_bytes: int, deadline_s: float) -> bool:
+        """A node had no room for a write. Return False, for no retry, if even a write with more time is too late."""
+        lane, now_s = self._lane_of(size_bytes), self._loop.time()
+        lane.limit.on_refused(now_s)
+        lane.limit.is_overloaded |= self.is_served(size_bytes)  # A node that has stalled refuses writes too.
+        oldest = next(iter(lane.waiting), None)
+        return oldest is None or oldest.deadline_s < deadline_s or not lane.is_too_late(oldest, now_s)
+
+    def set_distance(self, distance_s: float) -> None:
+        """Note how long a tiny write has taken."""
+        self._small.limit.set_distance(distance_s)
+        self._large.limit.set_distance(distance_s)
 
     def is_served(self, size_bytes: int) -> bool:
         """Whether this is the size of a large write, and such a write was answered lately."""
@@ -179,6 +226,7 @@ class Window:
         """Give waiting writes their turn, for as long as there is room."""
         while self._free and not self._pauses and (place := self._next()):
             if place.lane.is_too_late(place, self._loop.time()):
+                place.lane.missed_s = max(place.lane.missed_s, place.timeout_s)
                 _wake(place, False)
             elif _wake(place, True):
                 self._open(place)

@@ -149,8 +149,9 @@ class Forwards:
         self._limit.on_ended(entry.size_bytes, now)
         self._send_large()
 
-    def on_timer(self, sync_s: float = 0.0) -> None:
+    def on_timer(self, sync_s: float = 0.0, round_trip_s: float = 0.0) -> None:
         """Fail the writes that have timed out, oldest first. sync_s: that of our disk; a write may need two."""
+        self._limit.set_distance(sync_s + 2 * round_trip_s)  # One trip is to the leader, and one from it to a quorum.
         self._send_large()
         while self._large and self._large[0].since_s < self._clock() - WAIT_S_MAX - min(sync_s, WAIT_S_MAX):
             why = "the leader, or the link to it, had no room for it in time"

@@ -51,6 +51,12 @@ async def test_writes_still_overlap_after_the_disks_have_become_slow(kv: Client,
     assert [await failures(*[kv] * 12) for _ in range(2)] == [0, 0]
 
 
+async def test_the_window_grows_after_the_disks_have_become_slow(kv: Client, node: FakeNode):
+    await kv.put("key", VALUE)
+    delay_puts(node, lambda _: 0.7)
+    assert await failures(*[kv.with_timeout(2.2)] * 24) == 0
+
+
 async def test_the_window_grows_when_a_distant_leader_follows_a_near_one(kv: Client, node: FakeNode, monkeypatch):
     await kv.put("key", VALUE)
     monkeypatch.setattr(serving, "BALLOT", (8, 1))
@@ -73,3 +79,28 @@ async def test_a_follower_that_refuses_large_writes_is_left_only_when_it_serves_
         busy.always["put"] = refuse(protocol.OVERLOADED, 400)
         await kv.put("key", VALUE)
         assert other.received("put")
+
+
+async def test_a_write_with_a_short_timeout_makes_no_other_write_fail(kv: Client, node: FakeNode):
+    delay_puts(node, lambda _: 0.7)
+    assert await failures(kv.with_timeout(0.6), *[kv.with_timeout(2.2)] * 30) == 1
+
+
+async def test_a_burst_that_has_timed_out_in_an_outage_succeeds_when_it_is_repeated(kv: Client, node: FakeNode):
+    delay_puts(node, lambda now_s: 0.9 if now_s < 0.5 else 0.3)
+    assert [await failures(*[kv.with_timeout(0.8)] * 12) for _ in range(2)] == [12, 0]
+
+
+async def test_a_refusal_makes_no_write_give_way_to_a_later_one(kv: Client, node: FakeNode):
+    await kv.put("key", VALUE)
+    delay_puts(node, lambda _: 0.3)
+    node.plan["put"].append(refuse(protocol.OVERLOADED, 20))
+    assert await failures(*[kv.with_timeout(1.4)] * 15, kv.with_timeout(60)) == 0
+
+
+@pytest.mark.parametrize(("count", "size_bytes"), [(20, len(VALUE)), (400, 50_000)])
+async def test_a_burst_to_a_distant_cluster_takes_one_round_trip(kv: Client, node: FakeNode, count, size_bytes):
+    """One more round trip opens the session."""
+    delay_puts(node, lambda _: 0.4)
+    node.always["open"] = node.always["put"]
+    assert await failures(*[kv.with_timeout(1)] * count, value=bytes(size_bytes)) == 0

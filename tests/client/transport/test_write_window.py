@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from random import Random
 
 import pytest
@@ -50,7 +51,7 @@ class Model:
     async def _serve(self, size_bytes: int) -> None:
         while self.open == self._room:
             self.refusals += 1
-            self.window.on_overloaded(size_bytes)
+            self.window.on_overloaded(size_bytes, math.inf)
             await asyncio.sleep(0.1)
         self.open += 1
         self.most_open = max(self.most_open, self.open)
@@ -125,6 +126,22 @@ async def test_the_end_of_a_burst_is_not_sent_just_before_its_deadline() -> None
     ends = await asyncio.gather(*(model.write(MB, 5.0, at / 1000) for at in range(500)))
     assert ends.count("done") >= 160
     assert ends.count("unknown") <= 6
+
+
+async def test_a_hopeless_backlog_gives_way_before_any_write_has_timed_out() -> None:
+    model = Model(0.3)
+    writes = asyncio.gather(*(model.write(MB, 5.0, at / 30) for at in range(240)))
+    await asyncio.sleep(4.9)
+    assert model.open <= 4
+    assert "unknown" not in (await writes)[:150]
+
+
+async def test_a_refused_write_is_not_retried_if_later_writes_are_too_late_already() -> None:
+    model = Model(0.3)
+    writes = asyncio.gather(*(model.write(MB, 5.0, at / 30) for at in range(150)))
+    await asyncio.sleep(4.1)
+    assert [model.window.on_overloaded(MB, now_s() + left_s) for left_s in (1, 60)] == [False, True]
+    await writes
 
 
 async def upload(kv: Client, node: FakeNode) -> asyncio.Future[list[object]]:

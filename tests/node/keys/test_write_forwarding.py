@@ -194,3 +194,10 @@ def test_a_write_that_still_waits_when_the_leader_changes_is_certainly_not_appli
     assert harness.forwards.bytes_in_flight == 0
     harness.submit(2, 7, bytes(1_000_000))
     assert len(harness.sent) == 7
+
+
+@pytest.mark.parametrize("delay", ["sync_s", "round_trip_s"])
+def test_a_follower_forwards_more_at_once_with_slow_syncs_or_long_links(delay: str) -> None:
+    harness = with_large_writes(10)
+    harness.forwards.on_timer(**{delay: 0.15})
+    assert len(harness.sent) == 10
