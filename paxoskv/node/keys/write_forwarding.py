@@ -22,6 +22,9 @@ from paxoskv.node.peers.messages import Forwarded, Marked
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import NodeId, Slot
 
+_QUEUED_S_MAX = 3.0
+"""Then a large write is refused. Sooner, its client would send it again, only to wait at the end of the same queue."""
+
 TIMEOUT_S = 5.0
 """A forwarded write that has no answer after this time counts as lost. A network can drop single frames without
 breaking the connection, and the write must not wait forever (P31, P33)."""
@@ -153,7 +156,7 @@ class Forwards:
         """Fail the writes that have timed out, oldest first. sync_s: that of our disk; a write may need two."""
         self._limit.set_distance(sync_s + 2 * round_trip_s)  # One trip is to the leader, and one from it to a quorum.
         self._send_large()
-        while self._large and self._large[0].since_s < self._clock() - WAIT_S_MAX - min(sync_s, WAIT_S_MAX):
+        while self._large and self._large[0].since_s < self._clock() - _QUEUED_S_MAX - min(sync_s, WAIT_S_MAX):
             why = "the leader, or the link to it, had no room for it in time"
             self._take_large().waiter.fail(protocol.OVERLOADED, why, WAITED_RETRY_MS)
         before_s = self._clock() - TIMEOUT_S - min(2 * sync_s, TIMEOUT_S)

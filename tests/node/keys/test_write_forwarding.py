@@ -187,6 +187,13 @@ def test_waiting_writes_count_as_in_flight_and_are_refused_in_the_end() -> None:
     assert harness.forwards.bytes_in_flight == 6_000_000
 
 
+def test_a_large_write_may_wait_longer_at_a_follower_than_at_the_leader() -> None:
+    harness = with_large_writes(10)
+    harness.now += WAIT_S_MAX + 0.5
+    harness.forwards.on_timer()
+    assert not harness.answers.got
+
+
 def test_a_write_that_still_waits_when_the_leader_changes_is_certainly_not_applied() -> None:
     harness = with_large_writes(7)
     harness.forwards.fail_others(3)
