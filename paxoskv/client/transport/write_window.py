@@ -78,6 +78,8 @@ class Lane:
 
     def on_timed_out(self, place: Place, now_s: float) -> None:
         """A write has reached its deadline. That says nothing about writes with longer timeouts."""
+        if self.answered_s < place.joined_s:  # No write has got through meanwhile, so this is an outage.
+            return
         self.missed_s = max(self.missed_s, place.timeout_s)
         if self.waiting and self._has_missed(next(reversed(self.waiting))):
             self.limit.on_timed_out(place.sent_s, now_s)

@@ -104,3 +104,13 @@ async def test_a_burst_to_a_distant_cluster_takes_one_round_trip(kv: Client, nod
     delay_puts(node, lambda _: 0.4)
     node.always["open"] = node.always["put"]
     assert await failures(*[kv.with_timeout(1)] * count, value=bytes(size_bytes)) == 0
+
+
+async def test_a_stream_of_writes_loses_only_those_that_time_out_in_an_outage(kv: Client, node: FakeNode):
+    delay_puts(node, lambda now_s: max(0.02, 0.89 - now_s))
+
+    async def fails(start_s: float) -> int:
+        await asyncio.sleep(start_s)
+        return await failures(kv.with_timeout(0.6))
+
+    assert await asyncio.gather(*(fails(at / 30) for at in range(40))) == [1] * 9 + [0] * 31
