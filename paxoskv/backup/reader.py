@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from paxoskv.backup.schema import RIGHTS, STATEMENTS, BackupMetadata, check_seal, damaged
 from paxoskv.backup.users_and_roles import unpacked
 from paxoskv.kv import digest
-from paxoskv.kv.records import is_deadline, pack
+from paxoskv.kv.key_records import is_deadline, pack
 from paxoskv.kv.snapshots.snapshot import PIECE_BYTES, PIECE_ITEMS
 
 _NUMBER_MAX = (1 << 63) - 1

@@ -23,9 +23,9 @@ from paxoskv.backup.schema import (
     is_text,
     seal,
 )
+from paxoskv.kv.key_records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.limits import COUNT_MAX, Caps
 from paxoskv.kv.permissions import Permissions
-from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.snapshots.snapshot import (
     HEAD,
     LEASES,

@@ -13,7 +13,7 @@ from paxoskv.client.results import Entry
 from paxoskv.client.transport.reply_validation import record_fields
 from paxoskv.errors import PaxoskvError
 from paxoskv.internal.untrusted_input import Fields
-from paxoskv.kv.records import has_expired
+from paxoskv.kv.key_records import has_expired
 from paxoskv.net.field_validation import blob, items, number
 from paxoskv.net.protocol import ProtocolError
 

@@ -28,8 +28,8 @@ from paxoskv.client.transport.lease_keepalive import LeaseOwner, LeaseStage
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, LeaseExists, LeaseNotFound, OutcomeUnknown, PaxoskvError
 from paxoskv.kv import commands, operations
+from paxoskv.kv.command_schema import HOST_BYTES_MAX
 from paxoskv.kv.replies import Reply
-from paxoskv.kv.schema import HOST_BYTES_MAX
 from paxoskv.net import protocol
 
 _CHOSEN = 1 << 52

@@ -10,8 +10,8 @@ from typing import Any, Generic, TypeVar
 
 from paxoskv.client.arguments import to_items, within
 from paxoskv.kv import operations
+from paxoskv.kv.command_schema import OPERATIONS
 from paxoskv.kv.operations import Compare
-from paxoskv.kv.schema import OPERATIONS
 
 T = TypeVar("T")
 

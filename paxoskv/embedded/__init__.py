@@ -10,7 +10,7 @@ Where to start reading: `client` (the call).
   that keeps it), `client_routing` (how the client reaches it), `readiness` (the gate of a deploy).
 - In the node's process: `__main__`, `worker_connections`, `addresses` (default ports), `identity` (which member
   a directory is), `found_or_join` (the rule for an empty directory), `peer_discovery` (its connections),
-  `node_replacement` (when the node yields to another version), `upgrading` (an open upgrade), `memory_warning` (the
+  `restart_on_deploy` (when the node yields to another version), `upgrading` (an open upgrade), `memory_warning` (the
   warning about the quota), `split_brain_fencing` (a replica that has given way to another cluster stays out).
 - In both: `control` (the options, the socket and its messages).
 """

@@ -23,7 +23,7 @@ from paxoskv.client_config.secret import node_files
 from paxoskv.embedded import addresses, memory_warning, split_brain_fencing, upgrading
 from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json
 from paxoskv.embedded.identity import Replica, former_address
-from paxoskv.embedded.node_replacement import features_of
+from paxoskv.embedded.restart_on_deploy import features_of
 from paxoskv.embedded.worker_connections import Workers
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig, unset_limits

@@ -31,7 +31,7 @@ from paxoskv.embedded.control import (
     from_json,
     to_json,
 )
-from paxoskv.embedded.node_replacement import is_downgrade, successor
+from paxoskv.embedded.restart_on_deploy import is_downgrade, successor
 from paxoskv.launcher.detached_nodes import lives
 from paxoskv.node.runtime.exits import BUG
 

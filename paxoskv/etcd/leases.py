@@ -11,9 +11,9 @@ from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.ranges import Scan
 from paxoskv.grpc.protobuf import MASK_64, Part, decode, encode, signed
 from paxoskv.grpc.status import RpcError
+from paxoskv.kv.command_schema import KeepAlive
 from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
-from paxoskv.kv.records import is_deadline
-from paxoskv.kv.schema import KeepAlive
+from paxoskv.kv.key_records import is_deadline
 from paxoskv.net import protocol
 from paxoskv.node.read_executor import REFERENCE_BYTES, WINDOW_BYTES
 

@@ -22,8 +22,8 @@ from paxoskv.etcd.watch import Watcher
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import operations as ops
 from paxoskv.kv.history.recent_changes import Event
+from paxoskv.kv.key_records import CREATED, MODIFIED, VALUE
 from paxoskv.kv.permissions import READ, WRITE
-from paxoskv.kv.records import CREATED, MODIFIED, VALUE
 from paxoskv.kv.replies import APPLIED
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.net import protocol

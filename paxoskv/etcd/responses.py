@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from paxoskv.grpc.protobuf import Part, delimited, delimited_parts, varint
 from paxoskv.kv.history.recent_changes import Event
-from paxoskv.kv.records import Record, is_deadline
+from paxoskv.kv.key_records import Record, is_deadline
 
 Found = tuple[bytes, Record]
 

@@ -16,7 +16,7 @@ from paxoskv.grpc.protobuf import MASK_64, Deferred
 from paxoskv.grpc.protojson import transcode
 from paxoskv.internal.memory_budget import RELAYED_BYTES, MemoryBudget, Reservation
 from paxoskv.kv.history.recent_changes import Event
-from paxoskv.kv.records import Record, is_deadline
+from paxoskv.kv.key_records import Record, is_deadline
 from paxoskv.node.api import Events
 
 SLICE_BYTES = 128 << 10

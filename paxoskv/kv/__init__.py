@@ -13,16 +13,16 @@ the same log hold the same keys, the same sessions and the same digest, whatever
 This package does no I/O, reads no clock, uses no randomness, never calls `hash()` and never iterates over a set. It
 never skips a batch or command that it cannot read. It raises an error, and the node stops (P35).
 
-Where to start reading: `schema` (one class per command), `commands` and `operations` (their numbers and encoding),
-`validation` (which commands may enter the log), `state_machine` (applies each command once).
+Where to start reading: `command_schema` (one class per command), `commands` and `operations` (their numbers and
+encoding), `validation` (which commands may enter the log), `state_machine` (applies each command once).
 
 - `apply` runs one command on the `state`, which holds the keys, leases and sessions.
 - `history` keeps recent changes, and `snapshots` saves the whole state. Replicas compare states by their `digest`.
-- `estimates` predicts the time and memory of a command, and `formatting` describes one for a person.
+- `estimates` predicts the time and memory of a command, and `log_entry_formatting` describes one for a person.
 
 Clients use these modules too:
 
-- `records`, `replies`, `limits`, `quota_usage`, `members` and `permissions`.
+- `key_records`, `replies`, `limits`, `quota_usage`, `members` and `permissions`.
 - Locks: `wait_queues` (their keys, and whose turn it is) and `lock_holders` (their description).
 - Jobs: `jobs`, `job_runs`, `job_reports` and `backup_job`.
 """

@@ -1,6 +1,7 @@
 """The contents of the log: commands as clients encode them, and the batches that make up a slot's value.
 
-A command is the msgpack array `[op, session, seq, acked, field, ...]`; `paxoskv.kv.schema` describes the fields.
+A command is the msgpack array `[op, session, seq, acked, field, ...]`; `paxoskv.kv.command_schema` describes the
+fields.
 
 session: the id from `open_session`. seq: the client's number of the write in its session, from 1, the same on
 every retry. acked: the client settled all its writes up to this number, so their replies may be forgotten (P25).

@@ -6,8 +6,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.replies import Number, Unsigned
-from paxoskv.kv.schema import Origin
 
 VALUE_BYTES = 160
 """A longer value is cut after one more byte, which shows that it is longer."""

@@ -1,6 +1,6 @@
 """The numbers of all commands, the options of operations on keys, and functions that build operations for sending.
 
-An operation is `(op, field, ...)`. `paxoskv.kv.schema` describes the fields and the result of each.
+An operation is `(op, field, ...)`. `paxoskv.kv.command_schema` describes the fields and the result of each.
 
 A compare is `(target, relation, start, end, operand)`. If `end` is None, it compares the key `start`. Otherwise it must
 hold for every key of start <= key < end, where b"" means no upper bound. An empty interval counts as one absent key.
@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 Operation = tuple[Any, ...]
-"""`(op, argument, ...)`, as a client encodes it. A node decodes it into a struct of `schema`."""
+"""`(op, argument, ...)`, as a client encodes it. A node decodes it into a struct of `command_schema`."""
 Compare = tuple[int, int, bytes, bytes | None, Any]
 
 # Operations and the other commands share these numbers. Logs contain them, so a number is never changed or reused.

@@ -2,7 +2,7 @@
 
 A reply is `(code, revision, slot, ...)`; more fields may follow in later versions.
 
-    (APPLIED, revision, slot, ...)              followed by the `reply` of the command in `paxoskv.kv.schema`
+    (APPLIED, revision, slot, ...)              followed by the `reply` of the command in `paxoskv.kv.command_schema`
     (COMPARE_FAILED, revision, slot, record)    record: the present one, None if the key is absent
     (code, revision, slot)                      a refusal: nothing was changed
     (code, revision, slot, index)               a refused transaction; index: of the operation, -1 for the compares
@@ -19,7 +19,10 @@ from msgspec import Meta, Struct
 from paxoskv.kv import operations
 
 Reply = tuple[Any, ...]
-"""Each command has its own fields, which `schema` lists. Sessions and snapshots keep replies as these arrays."""
+"""Each command has its own fields, which `command_schema` lists.
+
+Sessions and snapshots keep replies as these arrays.
+"""
 Result = Reply
 """A part of a reply: the result of one operation, or the code and the fields after the slot."""
 Number = Annotated[int, Meta(ge=0, le=operations.NUMBER_MAX)]
@@ -31,7 +34,7 @@ BARE_ITEMS = 3
 
 
 class Record(Struct, array_like=True, gc=False):
-    """A record in a reply; see `paxoskv.kv.records`. Later versions may append fields."""
+    """A record in a reply; see `paxoskv.kv.key_records`. Later versions may append fields."""
 
     value: bytes
     created: Number

@@ -13,10 +13,11 @@ from typing import Any
 
 from zlib_ng.zlib_ng import crc32
 
-from paxoskv.kv import digest, schema, wait_queues
+from paxoskv.kv import command_schema, digest, wait_queues
 from paxoskv.kv.apply import permission_checks
 from paxoskv.kv.apply.atomic_change import StoreChange
 from paxoskv.kv.apply.execution import cas, execute, plain_transaction
+from paxoskv.kv.command_schema import Command
 from paxoskv.kv.commands import EXTEND, KEEP_ALIVE, PUT, RESUME, SHARED
 from paxoskv.kv.limits import Caps
 from paxoskv.kv.operations import LARGE_STORE, PUT_WITH, STRICT_EXPIRY
@@ -36,7 +37,6 @@ from paxoskv.kv.replies import (
     Reply,
     Result,
 )
-from paxoskv.kv.schema import Command
 from paxoskv.kv.snapshots import past_digests
 from paxoskv.kv.state.machine_state import MachineState
 from paxoskv.kv.state.store import EXPIRY_KEYS_MAX
@@ -227,7 +227,7 @@ class Machine(MachineState):
 
     # Permissions
 
-    def _govern(self, command: schema.AuthCommand) -> Reply:
+    def _govern(self, command: command_schema.AuthCommand) -> Reply:
         return self._reply(self.rights.change(command.user, command.action))
 
     def _open_session(self, command: Command) -> Reply:
@@ -246,7 +246,7 @@ class Machine(MachineState):
 
     # The writes
 
-    def _put(self, command: schema.Put) -> Reply:
+    def _put(self, command: command_schema.Put) -> Reply:
         """Set a key, and return the reply: the code APPLIED, the new revision and the slot.
 
         A put with a lease goes to `_operate`, which runs all kinds of operation, and checks that the lease exists.
@@ -256,11 +256,11 @@ class Machine(MachineState):
         self._store.put(command.key, command.value)
         return (APPLIED, self._store.revision, self.applied_slot)
 
-    def _delete(self, command: schema.Delete) -> Reply:
+    def _delete(self, command: command_schema.Delete) -> Reply:
         deleted = self._store.delete(command.key)
         return self._reply(APPLIED, int(deleted))
 
-    def _cas(self, command: schema.Cas) -> Reply:
+    def _cas(self, command: command_schema.Cas) -> Reply:
         return self._reply(*cas(self._store, command))
 
     def _close_session(self, command: Command) -> Reply:
@@ -268,9 +268,9 @@ class Machine(MachineState):
         self._sessions.close(command.session)
         return self._reply(APPLIED)
 
-    def _operate(self, command: schema.Operation) -> Reply:
+    def _operate(self, command: command_schema.Operation) -> Reply:
         """Execute an operation or a transaction of `paxoskv.kv.operations`."""
-        if isinstance(command, schema.Txn):
+        if isinstance(command, command_schema.Txn):
             self.unsaved_operations += len(command.compares) + len(command.then or command.otherwise)
             if outcome := plain_transaction(self._store, command):
                 return self._reply(*outcome)
@@ -282,19 +282,19 @@ class Machine(MachineState):
             self._store.seal({})
         return self._reply(APPLIED)
 
-    def _compact(self, command: schema.Compact) -> Reply:
+    def _compact(self, command: command_schema.Compact) -> Reply:
         if command.revision > self._store.revision:
             return self._reply(FUTURE_REVISION)
         self._store.history.compact(command.revision)
         return self._reply(APPLIED)
 
-    def _raise_revision(self, command: schema.RaiseRevision) -> Reply:
+    def _raise_revision(self, command: command_schema.RaiseRevision) -> Reply:
         if command.revision > self._store.revision:
             self._store.revision = command.revision
             self._store.history.restart(command.revision)
         return self._reply(APPLIED)
 
-    def _set_limit(self, command: schema.SetLimit) -> Reply:
+    def _set_limit(self, command: command_schema.SetLimit) -> Reply:
         if command.limit == "quota_bytes":
             self.set_quota_bytes = command.value
         else:
@@ -303,8 +303,10 @@ class Machine(MachineState):
 
     # Leases
 
-    def _grant(self, command: schema.GrantLease) -> Reply:
-        chosen, options = (command.lease, command.options) if isinstance(command, schema.GrantLeaseWith) else (0, 0)
+    def _grant(self, command: command_schema.GrantLease) -> Reply:
+        chosen, options = (
+            (command.lease, command.options) if isinstance(command, command_schema.GrantLeaseWith) else (0, 0)
+        )
         if chosen in self._leases:
             return self._reply(LEASE_EXISTS)
         if self._has_most_leases():
@@ -313,7 +315,7 @@ class Machine(MachineState):
         self.rights.own(None if options & SHARED else command.user, LEASE, lease)
         return self._reply(APPLIED, lease, command.ttl_ms)
 
-    def _acquire(self, command: schema.Acquire) -> Reply:
+    def _acquire(self, command: command_schema.Acquire) -> Reply:
         if command.lease in self._leases:
             return self._reply(LEASE_EXISTS)
         if self._has_most_leases():
@@ -338,23 +340,25 @@ class Machine(MachineState):
             return None
         return self._leases.short_line(directory)
 
-    def _release(self, command: schema.Release) -> Reply:
+    def _release(self, command: command_schema.Release) -> Reply:
         code, *values = self._transact(command)
         if code == APPLIED and values[0] and self.may_use_lease(command.user, command.lease):
             self._leases.revoke(command.lease)
         return self._reply(code, *values)
 
-    def _transact(self, command: schema.Txn) -> Result:
+    def _transact(self, command: command_schema.Txn) -> Result:
         """Execute only the transaction of a command that also changes a lease."""
         change = StoreChange(self._store, self._leases, self._limits, self.now_ms, self.caps.are_lifted)
-        return execute(change, schema.Txn(compares=command.compares, then=command.then, otherwise=command.otherwise))
+        return execute(
+            change, command_schema.Txn(compares=command.compares, then=command.then, otherwise=command.otherwise)
+        )
 
-    def _keep_alive(self, command: schema.KeepAlive) -> Reply:
+    def _keep_alive(self, command: command_schema.KeepAlive) -> Reply:
         allowed = [lease for lease in dict.fromkeys(command.leases) if self.may_use_lease(command.user, lease)]
         ttls_ms = {lease: self._leases.renew(lease, self.now_ms) for lease in allowed}
         return self._reply(APPLIED, tuple([ttls_ms.get(lease, 0) for lease in command.leases]))
 
-    def _revoke(self, command: schema.Revoke) -> Reply:
+    def _revoke(self, command: command_schema.Revoke) -> Reply:
         deleted = self._leases.revoke(command.lease) if self.may_use_lease(command.user, command.lease) else None
         if deleted is None:
             return self._reply(LEASE_NOT_FOUND)
@@ -363,7 +367,7 @@ class Machine(MachineState):
     def _extend(self, command: Command) -> Reply:
         return self._reply(APPLIED, self._leases.renew_all(self.now_ms))
 
-    def _resume(self, command: schema.Resume) -> Reply:
+    def _resume(self, command: command_schema.Resume) -> Reply:
         self.has_resumed = True
         if command.slot == self.batch_slot:
             self.batch_slot = self.applied_slot
@@ -373,7 +377,7 @@ class Machine(MachineState):
                 self._expire_keys()
         return self._reply(APPLIED, self._leases.keep_remainders(self.now_ms, self.caps.are_lifted))
 
-    def _change_members(self, command: schema.ChangeMembers) -> Reply:
+    def _change_members(self, command: command_schema.ChangeMembers) -> Reply:
         counts = self._members.change(self.applied_slot, command.follows, command.phase2, command.members)
         return self._reply(APPLIED if counts else MEMBERS_CHANGED)
 
@@ -383,28 +387,28 @@ class Machine(MachineState):
 
 
 _WRITES: dict[int, Callable[[Machine, Any], Reply]] = {
-    **dict.fromkeys(schema.OPERATIONS, Machine._operate),  # the three most frequent ones have shortcuts
-    schema.Put.op: Machine._put,
-    schema.Delete.op: Machine._delete,
-    schema.Cas.op: Machine._cas,
-    schema.CloseSession.op: Machine._close_session,
-    schema.GrantLease.op: Machine._grant,
-    schema.GrantLeaseWith.op: Machine._grant,
-    schema.Acquire.op: Machine._acquire,
-    schema.Release.op: Machine._release,
-    schema.Revoke.op: Machine._revoke,
-    schema.Compact.op: Machine._compact,
-    schema.RaiseRevision.op: Machine._raise_revision,
-    schema.SetLimit.op: Machine._set_limit,
-    schema.AuthCommand.op: Machine._govern,
+    **dict.fromkeys(command_schema.OPERATIONS, Machine._operate),  # the three most frequent ones have shortcuts
+    command_schema.Put.op: Machine._put,
+    command_schema.Delete.op: Machine._delete,
+    command_schema.Cas.op: Machine._cas,
+    command_schema.CloseSession.op: Machine._close_session,
+    command_schema.GrantLease.op: Machine._grant,
+    command_schema.GrantLeaseWith.op: Machine._grant,
+    command_schema.Acquire.op: Machine._acquire,
+    command_schema.Release.op: Machine._release,
+    command_schema.Revoke.op: Machine._revoke,
+    command_schema.Compact.op: Machine._compact,
+    command_schema.RaiseRevision.op: Machine._raise_revision,
+    command_schema.SetLimit.op: Machine._set_limit,
+    command_schema.AuthCommand.op: Machine._govern,
 }
 _WITHOUT_SESSION: dict[int, Callable[[Machine, Any], Reply]] = {
-    schema.OpenSession.op: Machine._open_session,
-    schema.KeepAlive.op: Machine._keep_alive,
-    schema.FirstRevision.op: Machine._first_revision,
-    schema.Extend.op: Machine._extend,
-    schema.Resume.op: Machine._resume,
-    schema.ChangeMembers.op: Machine._change_members,
+    command_schema.OpenSession.op: Machine._open_session,
+    command_schema.KeepAlive.op: Machine._keep_alive,
+    command_schema.FirstRevision.op: Machine._first_revision,
+    command_schema.Extend.op: Machine._extend,
+    command_schema.Resume.op: Machine._resume,
+    command_schema.ChangeMembers.op: Machine._change_members,
 }
 
 

@@ -22,6 +22,18 @@ from msgspec.msgpack import Decoder
 from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.internal.untrusted_input import Fields, shown, unpack
 from paxoskv.kv import permissions
+from paxoskv.kv.command_schema import (
+    KINDS,
+    OPERATIONS,
+    Acquire,
+    Command,
+    GrantLease,
+    KeepAlive,
+    OnBehalf,
+    OpenSession,
+    Positive,
+    Txn,
+)
 from paxoskv.kv.commands import CAS, ON_BEHALF, PUT, UnknownCommand, decode_batch
 from paxoskv.kv.limits import ITEMS_MAX, KvLimits
 from paxoskv.kv.operations import (
@@ -37,18 +49,6 @@ from paxoskv.kv.operations import (
     CommandTooLarge,
 )
 from paxoskv.kv.replies import Number
-from paxoskv.kv.schema import (
-    KINDS,
-    OPERATIONS,
-    Acquire,
-    Command,
-    GrantLease,
-    KeepAlive,
-    OnBehalf,
-    OpenSession,
-    Positive,
-    Txn,
-)
 
 FEATURES: Final = frozenset(
     {

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.internal.untrusted_input import Fields, prose, shown
-from paxoskv.net.error_phrases import WRONG_LENGTH
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.wire_error_strings import WRONG_LENGTH
 
 NUMBER_MAX = (1 << 63) - 1
 

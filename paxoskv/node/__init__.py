@@ -25,7 +25,7 @@ The path of `paxoskv put`, by file below paxoskv/:
    net/peer_link.py passes it to `Lane.send` in net/flow_control.py, which sends only as fast as the follower reads. On
    the follower, it passes through `Inbound.on_payload` in node/peers/inbound.py, `Mesh.on_payload`, `Mesh._deliver` and
    `Engine.on_message` to `Replica.on_message`. The leader's own copy needs no network: `Replica` inherits
-   `_vote_for_own` from `Roles` in paxos/roles.py.
+   `_vote_for_own` from `Roles` in paxos/role_transitions.py.
 9. paxos/acceptor.py: on every node, `Acceptor.on_accept` votes. `JournalWriter.submit` in storage/writer.py queues the
    vote. The writer's own task, `_write_all`, passes it to `Journal.write` in storage/journal.py, whose `_save_votes`
    commits it to SQLite. The commit syncs the disk, because storage/sqlite_connection.py sets `synchronous=FULL`.
@@ -35,9 +35,9 @@ The path of `paxoskv put`, by file below paxoskv/:
     the core returns.
 11. `Engine._carry_out` finds the chosen slot there, and calls `Engine._apply`. `Machine.apply` in kv/state_machine.py
     then changes the key in memory and returns the reply.
-12. node/service.py: `Service.on_applied` gets the reply from the engine, and `Proposals.on_applied` sends it with
-    `ClientStream.answer`. In the client, `Connection.on_payload` decodes the answer, and `Channel.on_checked` wakes the
-    call that waits for it. A `Connection` is a `FrameStream`.
+12. node/client_services.py: `Service.on_applied` gets the reply from the engine, and `Proposals.on_applied` sends it
+    with `ClientStream.answer`. In the client, `Connection.on_payload` decodes the answer, and `Channel.on_checked`
+    wakes the call that waits for it. A `Connection` is a `FrameStream`.
 13. The client does not wait for the followers to apply the put. The leader's next Accept or heartbeat tells them up to
     which slot the log is chosen. `Learner.on_commit` takes that in, and each follower then runs step 11 too.
 
@@ -60,7 +60,7 @@ Each line imports only lines below it:
 - `api`: the interface that all ports use, with `admin` (for administrators) and `metrics`.
 - `read_executor` (when a read runs), `lock_holder_lookup`, `job_lookup`, `lease_notifications`, `ls_and_history`
   (folders) and `read_view` (what a caller may read): the reads of that interface.
-- `service`: the parts behind it.
+- `client_services`: the parts behind it.
 - `status`: what a node reports about itself.
 - `access`: logins and the audit log.
 - `members`: changes of members and of the leader.

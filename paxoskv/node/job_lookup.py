@@ -11,7 +11,7 @@ from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.job_reports import LINE, StoredJob
 from paxoskv.kv.job_runs import FOLDER, RECORD_BYTES_MAX
 from paxoskv.kv.jobs import State
-from paxoskv.kv.records import CREATED, header, value_head
+from paxoskv.kv.key_records import CREATED, header, value_head
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.ls_and_history import SEEK_KEYS

@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Protocol
 from weakref import WeakValueDictionary
 
-from paxoskv.kv.records import CREATED, header
+from paxoskv.kv.key_records import CREATED, header
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.callers_and_replies import Caller

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv import wait_queues
+from paxoskv.kv.key_records import CREATED, HEADER_BYTES, LEASE, header, is_deadline, value_head
 from paxoskv.kv.lock_holders import VALUE_BYTES, HolderOrWaiter, WaitQueueInfo
-from paxoskv.kv.records import CREATED, HEADER_BYTES, LEASE, header, is_deadline, value_head
 from paxoskv.kv.state.range_queries import PAGE_BYTES_MAX
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.ls_and_history import Listing

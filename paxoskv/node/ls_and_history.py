@@ -10,9 +10,9 @@ from typing import NamedTuple
 from paxoskv.internal.memory_budget import SMALL_BYTES
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.history.recent_changes import KeptEvent
+from paxoskv.kv.key_records import LEASE, MODIFIED, VALUE, Record, has_expired, lend
 from paxoskv.kv.permissions import READ, Interval, Permissions
 from paxoskv.kv.quota_usage import KEY_BYTES
-from paxoskv.kv.records import LEASE, MODIFIED, VALUE, Record, has_expired, lend
 from paxoskv.kv.state.range_queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX
 from paxoskv.kv.state.store import Store
 from paxoskv.net.protocol import prefix_end

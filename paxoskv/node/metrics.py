@@ -18,10 +18,10 @@ from paxoskv.kv.jobs import State
 from paxoskv.net import protocol
 from paxoskv.net.peer_link import PeerLink
 from paxoskv.node import job_lookup
+from paxoskv.node.client_services import Service
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.runtime.certificate_reload import Credentials
-from paxoskv.node.service import Service
 from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.status.activity_samples import ActivitySamples, Footprint, footprint
 from paxoskv.storage.writer import JournalWriter

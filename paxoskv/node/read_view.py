@@ -16,12 +16,12 @@ from paxoskv.internal.memory_budget import SMALL_BYTES, MemoryBudget
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv import wait_queues
 from paxoskv.kv.apply.execution import holds, holds_for
+from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.history.recent_changes import Compacted
 from paxoskv.kv.history.unchanged_revisions import STEP_KEYS_MAX, GapSearch
+from paxoskv.kv.key_records import DEADLINE, Record, is_deadline, lend
 from paxoskv.kv.operations import Compare
 from paxoskv.kv.permissions import READ, Interval, Need
-from paxoskv.kv.records import DEADLINE, Record, is_deadline, lend
-from paxoskv.kv.schema import Origin
 from paxoskv.kv.state.leases import LeaseView
 from paxoskv.kv.state.range_queries import (
     PAGE_BYTES_MAX,

@@ -4,8 +4,8 @@ The runtime is the code that does the I/O (`node/replication/engine.py`). A step
 `out`, an `Effects`, what the runtime has to send, store and apply. The commit slot is the slot up to which this node
 knows all slots to be chosen. Codes such as P17 name rules in `docs/rules.md`.
 
-`Replica` inherits its changes of role, and helpers such as `_vote_for_own`, from `roles.py`, and its fields from
-`state.py`. `_leader` holds the state of this node's own leadership, and is None unless this node leads.
+`Replica` inherits its changes of role, and helpers such as `_vote_for_own`, from `role_transitions.py`, and its fields
+from `replica_base.py`. `_leader` holds the state of this node's own leadership, and is None unless this node leads.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from paxoskv.paxos.messages import (
     ValueNeeded,
 )
 from paxoskv.paxos.older_peers import FULL_REPORT
-from paxoskv.paxos.roles import Roles
+from paxoskv.paxos.role_transitions import Roles
 from paxoskv.paxos.settings import Role, Settings
 
 __all__ = ["Replica", "Role", "Settings"]

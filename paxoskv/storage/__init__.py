@@ -39,7 +39,7 @@ Where to start reading: `journal` (the interface) and `writer` (the only task th
 - Startup, in order: `lockfile`, `data_directory` (and quarantine), `startup_checks` (before SQLite opens the files),
   `journal_creation`, `clean_stop` (recognizes a log from another copy), `identity`, `recovery` and `vote_scan` (reading
   and verifying).
-- While running: `scrubbing` (rereading), `files` (reserved space, vanished files).
+- While running: `scrubbing` (rereading), `file_safeguards` (reserved space, vanished files).
 - Checkpoints: `checkpoints`, `checkpoint_framing`, `async_files`.
 - Damaged disks: `salvage` (reads what remains), `bad_sectors` (finds unreadable parts), `temp_directory` (room for
   copies).

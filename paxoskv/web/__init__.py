@@ -5,11 +5,11 @@ permissions. An error in this package fails one request, and never stops the nod
 
 Where to start reading: `server` (the port) and `routes`.
 
-- Access to the node: `allowed_hosts`, `node_view` (this node and the other members), `health_while_joining` (the port
-  before the node has joined).
+- Access to the node: `allowed_hosts`, `cluster_overview` (this node and the other members), `health_while_joining` (the
+  port before the node has joined).
 - Monitoring: `health`, `metrics`.
 - The page: `page` (its API), `files` (HTML and scripts).
-- Its reads: `read_requests` (parsing), `state_reads` (permissions), `history`, `lock_and_lease_lists`.
+- Its reads: `read_requests` (parsing), `local_reads` (permissions), `history`, `lock_and_lease_lists`.
 - Formatting: `entry_encoding`.
 - Logins and changes: `logins`, `key_edits`.
 

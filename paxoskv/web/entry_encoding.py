@@ -14,8 +14,8 @@ from binascii import Error as BadBase64
 from typing import Any
 
 from paxoskv.kv import wait_queues
-from paxoskv.kv.records import CREATED, LEASE, MODIFIED, VALUE, VERSION, Record, is_deadline
-from paxoskv.web.state_reads import State
+from paxoskv.kv.key_records import CREATED, LEASE, MODIFIED, VALUE, VERSION, Record, is_deadline
+from paxoskv.web.local_reads import State
 
 PREVIEW_BYTES = 160
 VALUE_BYTES_SHOWN = 64 << 10

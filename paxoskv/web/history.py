@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.internal.time_budget import Steps
-from paxoskv.kv.records import LEASE, VALUE
+from paxoskv.kv.key_records import LEASE, VALUE
 from paxoskv.node.ls_and_history import KeyChange
 from paxoskv.web.entry_encoding import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.key_edits import may_change
-from paxoskv.web.state_reads import State, Work
+from paxoskv.web.local_reads import State, Work
 
 CHANGES = 50
 _REVISIONS = 1000

@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.internal.time_budget import Steps
+from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.job_runs import LAST, JobRun
 from paxoskv.kv.lock_holders import VALUE_BYTES, HolderOrWaiter
 from paxoskv.kv.permissions import Permissions
-from paxoskv.kv.schema import Origin
 from paxoskv.kv.state.leases import LeaseView
 from paxoskv.node import job_lookup as stored_jobs
 from paxoskv.node.lock_holder_lookup import HolderLookup
 from paxoskv.web.entry_encoding import identity, name, readable, to_id, unrounded
 from paxoskv.web.key_edits import may_change
+from paxoskv.web.local_reads import State, Work
 from paxoskv.web.logins import LEASE_MS as LOGIN_LEASE_MS
-from paxoskv.web.state_reads import State, Work
 
 LOCKS = 50
 LEASES = 100

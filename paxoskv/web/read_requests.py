@@ -12,7 +12,7 @@ from paxoskv.net.protocol import prefix_end
 from paxoskv.node.ls_and_history import Sized
 from paxoskv.web import history, lock_and_lease_lists
 from paxoskv.web.entry_encoding import PREVIEW_BYTES, entry, from_id, identity, name, to_id
-from paxoskv.web.state_reads import ReadRequest, State, Work
+from paxoskv.web.local_reads import ReadRequest, State, Work
 
 TEXT_CHARS_MAX = 1024
 _NUMBER = re.compile(r"[0-9]{1,20}")

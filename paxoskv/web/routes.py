@@ -16,9 +16,9 @@ from paxoskv.internal import memory_budget
 from paxoskv.internal.upload_budget import Uploads
 from paxoskv.node.api import NodeApi
 from paxoskv.web import grpc_over_http1, health, metrics, websocket
+from paxoskv.web.cluster_overview import NodeView
 from paxoskv.web.etcd_calls import token_in
 from paxoskv.web.etcd_json_gateway import Gateway, failure, json_response
-from paxoskv.web.node_view import NodeView
 from paxoskv.web.page import Page
 
 

@@ -13,7 +13,7 @@ from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.connection import Connection
 from paxoskv.client.transport.request_multiplexer import Channel
 from paxoskv.errors import PaxoskvError
-from paxoskv.kv.schema import KINDS
+from paxoskv.kv.command_schema import KINDS
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from scripts.fuzz import samples

@@ -17,9 +17,9 @@ from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import BadRequest
 from paxoskv.kv import commands
-from paxoskv.kv.formatting import value_in_words
+from paxoskv.kv.command_schema import KINDS
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.schema import KINDS
+from paxoskv.kv.log_entry_formatting import value_in_words
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import admit
 from paxoskv.net import codec, protocol

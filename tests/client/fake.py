@@ -12,10 +12,10 @@ from typing import Any
 import msgpack
 
 from paxoskv.kv import replies
+from paxoskv.kv.command_schema import KINDS
 from paxoskv.kv.commands import CLOSE_SESSION, OPEN_SESSION, encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import PUT_WITH, TXN
-from paxoskv.kv.schema import KINDS
 from paxoskv.kv.state.wait_queue_index import WaitQueueIndex
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import admit, as_tuple, decode_command

@@ -4,7 +4,7 @@ import asyncio
 
 from paxoskv.etcd import leases, messages as m, methods
 from paxoskv.kv import operations as ops
-from paxoskv.kv.records import LEASE
+from paxoskv.kv.key_records import LEASE
 from paxoskv.net import protocol
 from tests.etcd.direct import ready
 from tests.node.live import BUDGET_BYTES, idle

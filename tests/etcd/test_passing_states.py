@@ -7,7 +7,7 @@ import pytest
 from paxoskv.etcd import api, methods
 from paxoskv.etcd.call_context import Context
 from paxoskv.kv.history.unchanged_revisions import GapSearch
-from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.replies import DENIED
 from paxoskv.kv.snapshots import snapshot
 from paxoskv.net import protocol

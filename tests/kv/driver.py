@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from paxoskv.kv import commands
 from paxoskv.kv.history.recent_changes import RevisionEvents
+from paxoskv.kv.key_records import Record, unpack
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import Operation
-from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.replies import Reply
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.kv.state_machine import Machine

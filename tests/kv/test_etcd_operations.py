@@ -7,8 +7,8 @@ import pytest
 from paxoskv.kv import commands, operations as ops, permissions, replies
 from paxoskv.kv.apply import atomic_change, execution
 from paxoskv.kv.commands import GRANT_WITH, SHARED, BadCommand
+from paxoskv.kv.key_records import DEADLINE, HAS_EXPIRED
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import DEADLINE, HAS_EXPIRED
 from paxoskv.kv.state.range_queries import Query, Shape, select
 from paxoskv.kv.validation import admit, features_needed
 from tests.backup.making import sent, write

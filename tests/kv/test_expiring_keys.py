@@ -9,9 +9,9 @@ import pytest
 
 from paxoskv.kv import commands, operations as ops
 from paxoskv.kv.commands import BadCommand
+from paxoskv.kv.key_records import DEADLINE, HAS_EXPIRED, LEASE, VALUE, VERSION, has_expired
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import EXPIRES, IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, TTL_MS_MAX
-from paxoskv.kv.records import DEADLINE, HAS_EXPIRED, LEASE, VALUE, VERSION, has_expired
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.kv.state_machine import Machine

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.inspect import type_info
 
-from paxoskv.kv import commands, operations as ops, permissions, schema, validation
+from paxoskv.kv import command_schema, commands, operations as ops, permissions, validation
 from paxoskv.kv.commands import CLOSE_SESSION, BadCommand, UnknownCommand, encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.snapshots.snapshot import BadSnapshot
@@ -25,9 +25,9 @@ FIRST_TARGETS, FIRST_RELATIONS = range(6), range(4)
 
 def nameless() -> list[str]:
     """Return what 0.1.0 does not know, and what names no feature all the same."""
-    found = [kind.name for op, kind in schema.KINDS.items() if op not in FIRST_KINDS and not kind.feature]
+    found = [kind.name for op, kind in command_schema.KINDS.items() if op not in FIRST_KINDS and not kind.feature]
     for op, known in FIRST_OPTIONS.items():
-        kind = schema.OPERATIONS[op]
+        kind = command_schema.OPERATIONS[op]
         (bounds,) = [field.type for field in type_info(kind).fields if field.name == "options"]
         if unknown := (bounds.le or bounds.lt - 1) & ~known & ~sum(kind.newer_options):
             found.append(f"options {unknown} of {kind.name}")
@@ -67,17 +67,17 @@ def test_every_operation_newer_than_the_first_release_names_its_feature() -> Non
 
 
 def test_a_new_operation_or_option_without_a_feature_is_found(monkeypatch):
-    monkeypatch.setattr(schema.RangeWith, "feature", "")
-    monkeypatch.setattr(schema.DeleteRange, "newer_options", {})
+    monkeypatch.setattr(command_schema.RangeWith, "feature", "")
+    monkeypatch.setattr(command_schema.DeleteRange, "newer_options", {})
     assert nameless() == ["sorted range", "options 2 of delete range"]
 
 
 @pytest.fixture
 def newer(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let some of what there is be newer than the first release."""
-    monkeypatch.setattr(schema.Append, "feature", "texts")
-    monkeypatch.setattr(schema.PutWith, "newer_options", {ops.IF_ABSENT: "absence"})
-    monkeypatch.setattr(schema.Compact, "feature", "forgetting")
+    monkeypatch.setattr(command_schema.Append, "feature", "texts")
+    monkeypatch.setattr(command_schema.PutWith, "newer_options", {ops.IF_ABSENT: "absence"})
+    monkeypatch.setattr(command_schema.Compact, "feature", "forgetting")
     for module in (validation, machine_state):
         monkeypatch.setattr(module, "FEATURES", frozenset({"texts", "absence", ops.ETCD, "forgetting"}))
 
@@ -113,7 +113,7 @@ def test_an_operation_needs_the_features_of_all_its_nested_operations(
 def test_other_commands_need_the_feature_that_their_schema_names() -> None:
     assert features_needed(decode_command(commands.compact(1, 1, 0, 0))) == {"forgetting"}
     assert features_needed(decode_command(commands.revoke(1, 1, 0, 1))) == frozenset()
-    assert not any(schema.KINDS[op].feature for op in (1, 2, 3, 4, CLOSE_SESSION)), "they are never looked at"
+    assert not any(command_schema.KINDS[op].feature for op in (1, 2, 3, 4, CLOSE_SESSION)), "they are never looked at"
 
 
 def pieces_of(filled: Machine) -> list[Any]:

@@ -15,6 +15,7 @@ from paxoskv.cli.data.txn.operation_syntax import OPERATIONS as FORMS
 from paxoskv.client import ops as client_ops
 from paxoskv.kv import commands, operations as ops
 from paxoskv.kv.apply import execution
+from paxoskv.kv.command_schema import OPERATIONS, Key, Operation, Step, register
 from paxoskv.kv.commands import COMPACT, EXTEND, GRANT, KEEP_ALIVE, REVOKE, BadCommand
 from paxoskv.kv.estimates.command_cost import WEIGHTY
 from paxoskv.kv.estimates.memory_growth import GrowthEstimator
@@ -33,7 +34,6 @@ from paxoskv.kv.operations import (
     VALUE,
     VERSION,
 )
-from paxoskv.kv.schema import OPERATIONS, Key, Operation, Step, register
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import admit, as_tuple, decode_command
 from paxoskv.verification.simulator.reference import model_operations, permissions
@@ -67,7 +67,7 @@ def test_every_operation_is_known_to_the_schema_the_model_the_clients_and_the_cl
     steps = [kind for op, kind in OPERATIONS.items() if op not in (commands.CAS, TXN)]
     calls = [kind.name.replace(" ", "_") for kind in steps if kind.op not in (PUT_WITH, ops.INCR_WITH)]
     lacking = {
-        "Step in paxoskv/kv/schema.py": [one.name for one in steps if one not in get_args(Step)],
+        "Step in paxoskv/kv/command_schema.py": [one.name for one in steps if one not in get_args(Step)],
         "paxoskv/kv/apply/execution.py": [one.name for one in steps if one.op not in execution._OPERATIONS],
         "the simulator's model_operations.py": [one.name for one in steps if one.op not in model_operations.OPERATIONS],
         "paxoskv/client/ops.py": [name for name in calls if not hasattr(client_ops, name)],
@@ -140,7 +140,9 @@ def test_every_operation_has_the_effect_that_it_declares() -> None:
         observed.setdefault(type(decoded), set()).add(observed_effect(operation, decoded))
     for kind, effects in observed.items():
         # A write looks like a read if it is refused, or if its condition fails.
-        assert effects | {"read"} == {kind.effect, "read"}, f"correct `effect` of {kind.name} in paxoskv/kv/schema.py"
+        assert effects | {"read"} == {kind.effect, "read"}, (
+            f"correct `effect` of {kind.name} in paxoskv/kv/command_schema.py"
+        )
 
 
 def test_the_schema_and_the_model_agree_on_the_permissions_that_an_operation_needs() -> None:
@@ -148,7 +150,7 @@ def test_the_schema_and_the_model_agree_on_the_permissions_that_an_operation_nee
         touched = permissions._touched(operation)
         in_model = {(access, start, start + b"\0" if end is None else end) for access, start, end in touched}
         assert set(decoded.needs()) == in_model, (
-            f"{decoded.name} differs between paxoskv/kv/schema.py and the simulator's model_operations.py"
+            f"{decoded.name} differs between paxoskv/kv/command_schema.py and the simulator's model_operations.py"
         )
 
 

@@ -11,12 +11,12 @@ import pytest
 
 from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations as ops, permissions
+from paxoskv.kv.command_schema import OPERATIONS
 from paxoskv.kv.commands import BadCommand, encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import Member
 from paxoskv.kv.operations import NUMBER_MAX, TXN
 from paxoskv.kv.permissions import NAME_CHARS_MAX, SECRET_BYTES_MAX
-from paxoskv.kv.schema import OPERATIONS
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import Decoded, Entry, admit, admit_own, decode_command
 

@@ -11,8 +11,8 @@ from paxoskv.cli.app import run
 from paxoskv.kv import operations
 from paxoskv.kv.commands import encode_batch, grant, open_session, write
 from paxoskv.kv.estimates import command_cost
+from paxoskv.kv.key_records import header
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import header
 from paxoskv.kv.state import leases, store
 from paxoskv.kv.validation import admit
 from paxoskv.net import protocol

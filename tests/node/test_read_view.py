@@ -6,8 +6,8 @@ import pytest
 
 from paxoskv.internal.memory_budget import SMALL_BYTES
 from paxoskv.kv import operations as ops, permissions
+from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import DEADLINE
 from paxoskv.kv.state.range_queries import PAGE_KEYS_MAX, Query, Shape
 from paxoskv.net import protocol
 from paxoskv.node import ls_and_history, read_view as views

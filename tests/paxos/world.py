@@ -186,7 +186,7 @@ class Cluster:
     # The wire
 
     def intercept(self, *kinds: type[Message], to: NodeId | None = None, frm: NodeId | None = None) -> list[Packet]:
-        """Remove matching packets from the wire, so that the test can `inject` them late; at least one has to be there."""
+        """Remove matching packets from the wire, to `inject` them later. At least one has to be there."""
         taken = self.on_wire(*kinds, to=to, frm=frm)
         assert taken, f"no {[kind.__name__ for kind in kinds]} from {frm} to {to} on the wire: {self.wire}"
         for packet in taken:

@@ -22,7 +22,7 @@ import paxoskv
 from paxoskv.backup.reader import open_backup
 from paxoskv.backup.restore import found_node
 from paxoskv.cli.app import run
-from paxoskv.kv import commands, permissions, schema, validation
+from paxoskv.kv import command_schema, commands, permissions, validation
 from paxoskv.kv.limits import Settable
 from paxoskv.kv.operations import LARGE_STORE, SET_QUOTA
 from paxoskv.kv.state_machine import Machine
@@ -65,7 +65,7 @@ class LivedIn:
     config: NodeConfig
     replies: Replies
     seen: dict[str, Any]
-    log: list[schema.Command]
+    log: list[command_schema.Command]
 
     async def with_members_of(self, endpoint: str) -> LivedIn:
         """Return what to expect after a test has changed the members."""
@@ -118,9 +118,9 @@ def fresh(tmp_path, ports) -> NodeConfig:
 # The fixture leaves nothing out
 
 
-def with_steps(command: schema.Command) -> Iterator[schema.Command]:
+def with_steps(command: command_schema.Command) -> Iterator[command_schema.Command]:
     yield command
-    if isinstance(command, schema.Txn):
+    if isinstance(command, command_schema.Txn):
         for step in command.then + command.otherwise:
             yield from with_steps(step)
 
@@ -128,9 +128,13 @@ def with_steps(command: schema.Command) -> Iterator[schema.Command]:
 def test_the_log_has_every_kind_of_command(lived):
     kinds = {step.op for command in lived.log for step in with_steps(command)}
     kinds |= {commands.ON_BEHALF for command in lived.log if command.user}
-    assert schema.KINDS.keys() - kinds == {commands.EXTEND}, "only a cluster with a member of the first release logs it"
-    assert {one.action[0] for one in lived.log if isinstance(one, schema.AuthCommand)} == permissions._ACTIONS.keys()
-    assert {one.limit for one in lived.log if isinstance(one, schema.SetLimit)} == set(get_args(Settable))
+    assert command_schema.KINDS.keys() - kinds == {commands.EXTEND}, (
+        "only a cluster with a member of the first release logs it"
+    )
+    assert {
+        one.action[0] for one in lived.log if isinstance(one, command_schema.AuthCommand)
+    } == permissions._ACTIONS.keys()
+    assert {one.limit for one in lived.log if isinstance(one, command_schema.SetLimit)} == set(get_args(Settable))
 
 
 def unused_fields(used: Any, new: Any) -> Iterator[str]:

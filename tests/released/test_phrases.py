@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.net import error_phrases
+from paxoskv.net import wire_error_strings
 from paxoskv.node.process.obsolete_directory import is_obsolete
 
 HERE = Path(__file__).parent
 
 
 def test_no_phrase_has_changed() -> None:
-    present = {name: words for name, words in vars(error_phrases).items() if name.isupper()}
+    present = {name: words for name, words in vars(wire_error_strings).items() if name.isupper()}
     assert present == json.loads((HERE / "phrases.json").read_text())
 
 

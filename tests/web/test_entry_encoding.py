@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.key_records import DEADLINE
 from paxoskv.web.entry_encoding import BadId, exact, from_id, is_holder, name, readable, to_id
 
 

@@ -24,7 +24,7 @@ from tests.web.served import port
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
-    monkeypatch.setattr("paxoskv.web.state_reads.SEARCH_S", 600)  # real seconds
+    monkeypatch.setattr("paxoskv.web.local_reads.SEARCH_S", 600)  # real seconds
     monkeypatch.setitem(passwords._COST, "n", 2)
 
 
@@ -295,7 +295,7 @@ async def test_recent_changes_are_searched_in_steps_back_to_the_oldest_one(monke
         assert await recent() == [7, 6, 3]
         monkeypatch.setattr(history, "CHANGES", 2)
         assert await recent() == [7, 6]
-        monkeypatch.setattr("paxoskv.web.state_reads.SEARCH_S", -600)
+        monkeypatch.setattr("paxoskv.web.local_reads.SEARCH_S", -600)
         assert await recent() == []
 
 

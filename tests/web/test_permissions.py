@@ -17,7 +17,7 @@ from paxoskv.etcd.api import ROUTES
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.kv import commands, permissions, schema
+from paxoskv.kv import command_schema, commands, permissions
 from paxoskv.kv.replies import DENIED
 from paxoskv.net import passwords, protocol
 from paxoskv.net.frames import FrameReader, frame
@@ -159,8 +159,8 @@ class HttpPort:
 
 def test_every_call_has_a_row():
     assert OWN.keys() == protocol.KINDS.keys() == Requests(Mock())._handlers.keys()
-    of_nodes = {commands.ON_BEHALF, *(op for op, kind in schema.KINDS.items() if kind.is_for_leaders)}
-    assert COMMANDS.keys() == schema.KINDS.keys() - of_nodes
+    of_nodes = {commands.ON_BEHALF, *(op for op, kind in command_schema.KINDS.items() if kind.is_for_leaders)}
+    assert COMMANDS.keys() == command_schema.KINDS.keys() - of_nodes
     assert {*ETCD, *methods.NOT_OFFERED} == {route.method for route in ROUTES.values()}
     of_etcd = grpc_over_http1.ROUTE, "/{version:v3|v3beta}/{method:.*}"
     assert HTTP.keys() == {f"{one.method} {one.path}" for one in Site(None).routes() if one.path not in of_etcd}

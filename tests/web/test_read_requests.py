@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv.web import history, lock_and_lease_lists, read_requests, state_reads
+from paxoskv.web import history, local_reads, lock_and_lease_lists, read_requests
 from paxoskv.web.entry_encoding import ESCAPED_BYTES_MAX, VALUE_BYTES_SHOWN, to_id
 from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, running
@@ -116,7 +116,7 @@ async def test_a_search_looks_at_names_and_says_how_far_it_came(
         await kv.put_many({f"n/{number}": "x" for number in range(first, first + 100)})
     await kv.put_many({"n/Färbe": "x", "m": "färbe"})
     assert called((await ask("keys", text="RBE"))["rows"]) == ["n/Färbe"]
-    monkeypatch.setattr(state_reads, "SEARCH_S", 0)
+    monkeypatch.setattr(local_reads, "SEARCH_S", 0)
     parts = [await ask("keys", text="färbe")]
     while parts[-1]["next"] is not None:
         assert parts[-1]["is_partial"]

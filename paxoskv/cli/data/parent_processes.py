@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from paxoskv.kv.schema import HOST_BYTES_MAX, Origin
+from paxoskv.kv.command_schema import HOST_BYTES_MAX, Origin
 
 
 def is_ancestor(holder: Origin) -> bool:

@@ -10,7 +10,7 @@ from paxoskv.client.transport import reply_validation
 from paxoskv.errors import BadRequest
 from paxoskv.kv.commands import NUMBER_MAX
 from paxoskv.net import protocol
-from paxoskv.net.error_phrases import UNKNOWN_REQUEST
+from paxoskv.net.wire_error_strings import UNKNOWN_REQUEST
 
 
 class Child(NamedTuple):

@@ -14,7 +14,7 @@ from paxoskv.net.field_validation import items, number, text, words
 from paxoskv.net.protocol import ProtocolError
 
 ADD, PROMOTE, REMOVE, MOVE, QUORUM = range(1, 6)
-"""The kinds of changes, as in `paxoskv.node.replication.membership`."""
+"""The kinds of changes, as in `paxoskv.node.replication.reconfiguration_planner`."""
 
 PARTS = {VOTER: "voter", LEARNER: "learner", FORMER: "removed"}
 

@@ -13,8 +13,8 @@ from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import BadRequest, GuardFailed, Unavailable
 from paxoskv.internal.untrusted_input import Fields, shown
 from paxoskv.kv import commands, operations, replies
+from paxoskv.kv.command_schema import OPERATIONS
 from paxoskv.kv.operations import Compare, Operation
-from paxoskv.kv.schema import OPERATIONS
 from paxoskv.net import protocol
 from paxoskv.net.field_validation import NUMBER_MAX, items
 

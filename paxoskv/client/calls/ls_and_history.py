@@ -11,8 +11,8 @@ from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest
 from paxoskv.net import protocol
-from paxoskv.net.error_phrases import UNKNOWN_REQUEST
 from paxoskv.net.field_validation import NUMBER_MAX
+from paxoskv.net.wire_error_strings import UNKNOWN_REQUEST
 
 
 class BrowsingCalls(Calls):

@@ -1,7 +1,7 @@
 """Checks the answers of nodes before a caller sees them (H1), and turns refusals into errors.
 
-`paxoskv.net.protocol` describes the answers, and `paxoskv.kv.schema` the replies to writes. Checks raise ProtocolError.
-Later versions may append fields, so extra ones are accepted.
+`paxoskv.net.protocol` describes the answers, and `paxoskv.kv.command_schema` the replies to writes. Checks raise
+ProtocolError. Later versions may append fields, so extra ones are accepted.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from paxoskv.errors import (
 )
 from paxoskv.internal.untrusted_input import Fields, prose, shown
 from paxoskv.kv import replies
+from paxoskv.kv.command_schema import KINDS
 from paxoskv.kv.commands import ACQUIRE
 from paxoskv.kv.limits import LIFT, KvLimits
 from paxoskv.kv.operations import PUT, PUT_WITH
 from paxoskv.kv.replies import Found, Number, Record, Unsigned
-from paxoskv.kv.schema import KINDS
 from paxoskv.net import protocol
 from paxoskv.net.fast_decoding import Columns
 from paxoskv.net.field_validation import number, words

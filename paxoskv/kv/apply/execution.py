@@ -1,4 +1,4 @@
-"""Carries out operations and transactions (see `paxoskv.kv.schema`) within one change."""
+"""Carries out operations and transactions (see `paxoskv.kv.command_schema`) within one change."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from dataclasses import replace
 from itertools import islice, takewhile
 from typing import Any
 
-from paxoskv.kv import commands, schema
+from paxoskv.kv import command_schema, commands
 from paxoskv.kv.apply.atomic_change import Found, StoreChange
+from paxoskv.kv.key_records import DEADLINE, LEASE, MODIFIED, VALUE, Record, header, lend, unpack_bare, value_head
 from paxoskv.kv.limits import BULK_KEYS_MAX, SORTED_BYTES_PER_KEY
 from paxoskv.kv.operations import (
     ABSENT,
@@ -36,7 +37,6 @@ from paxoskv.kv.operations import (
     TXN,
     Compare,
 )
-from paxoskv.kv.records import DEADLINE, LEASE, MODIFIED, VALUE, Record, header, lend, unpack_bare, value_head
 from paxoskv.kv.replies import (
     APPLIED,
     COMPARE_FAILED,
@@ -57,12 +57,12 @@ COUNTER_MIN = -(1 << 63)
 _DIGITS_MAX = len(b"%d" % COUNTER_MIN)
 
 _PLACES = (0, 3, 1, 2, 4, 0)
-"""The index in `records.header` of each compare target, or 0 if the target is not a number in the header."""
+"""The index in `key_records.header` of each compare target, or 0 if the target is not a number in the header."""
 
 _RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (operator.eq, operator.ne, operator.lt, operator.gt)
 
 
-def execute(change: StoreChange, operation: schema.Operation) -> Result:
+def execute(change: StoreChange, operation: command_schema.Operation) -> Result:
     """Carry out an operation or a transaction atomically. A refused one changes nothing.
 
     Returns the reply's code, and its fields after revision and slot.
@@ -76,7 +76,7 @@ def execute(change: StoreChange, operation: schema.Operation) -> Result:
     return operation.outcome(result)
 
 
-def is_met(packed: bytes | None, command: schema.Cas) -> bool:
+def is_met(packed: bytes | None, command: command_schema.Cas) -> bool:
     """Whether the condition of a cas holds for a packed record."""
     condition, operand = command.condition, command.operand
     if packed is None or condition == commands.ABSENT:
@@ -86,7 +86,7 @@ def is_met(packed: bytes | None, command: schema.Cas) -> bool:
     return bool(header(packed)[MODIFIED] == operand)
 
 
-def cas(store: Store, command: schema.Cas) -> Result:
+def cas(store: Store, command: command_schema.Cas) -> Result:
     """Carry out a cas. Returns the reply's code, and its fields after revision and slot."""
     if not is_met(store.packed(command.key), command):
         return COMPARE_FAILED, store.lend(command.key)
@@ -97,7 +97,7 @@ def cas(store: Store, command: schema.Cas) -> Result:
 # Transactions
 
 
-def plain_transaction(store: Store, txn: schema.Txn) -> Result | None:
+def plain_transaction(store: Store, txn: command_schema.Txn) -> Result | None:
     """Carry out the commonest transaction: compares of single keys, then puts without a lease.
 
     It cannot be refused, so it needs no `StoreChange`. Return None for any other, and change nothing.
@@ -113,7 +113,7 @@ def plain_transaction(store: Store, txn: schema.Txn) -> Result | None:
     branch = txn.then if succeeded else txn.otherwise
     last_puts = {}
     for one in branch:
-        if type(one) is not schema.Put or one.lease:
+        if type(one) is not command_schema.Put or one.lease:
             return None
         last_puts[one.key] = one
     if last_puts:
@@ -125,12 +125,12 @@ _Decided = tuple[int, list[Any]]
 """Whether the compares held, and the chosen branch. Its nested transactions are also decided."""
 
 
-def _transaction(change: StoreChange, operation: schema.Txn) -> tuple[int, Result]:
+def _transaction(change: StoreChange, operation: command_schema.Txn) -> tuple[int, Result]:
     """Evaluate every compare on the state before the transaction, as etcd does. Then run the chosen branch."""
     return _carry_out(change, _decide(change, operation))
 
 
-def _decide(change: StoreChange, operation: schema.Txn) -> _Decided:
+def _decide(change: StoreChange, operation: command_schema.Txn) -> _Decided:
     succeeded = 1
     for compare in operation.compares:
         if compare[3] is not None and compare[0] != ABSENT:
@@ -143,7 +143,7 @@ def _decide(change: StoreChange, operation: schema.Txn) -> _Decided:
             succeeded = 0
             break
     branch = operation.then if succeeded else operation.otherwise
-    return succeeded, [_decide(change, one) if type(one) is schema.Txn else one for one in branch]
+    return succeeded, [_decide(change, one) if type(one) is command_schema.Txn else one for one in branch]
 
 
 def _carry_out(change: StoreChange, decided: _Decided) -> tuple[int, Result]:
@@ -223,25 +223,25 @@ def _number(value: bytes) -> int:
 # The operations
 
 
-def _delete(change: StoreChange, operation: schema.Delete) -> int:
+def _delete(change: StoreChange, operation: command_schema.Delete) -> int:
     return int(change.delete(operation.key))
 
 
-def _get(change: StoreChange, operation: schema.Get) -> Record | None:
+def _get(change: StoreChange, operation: command_schema.Get) -> Record | None:
     key = operation.key
     return change.give(key, change.get(key))
 
 
-def _incr(change: StoreChange, operation: schema.Incr) -> int:
+def _incr(change: StoreChange, operation: command_schema.Incr) -> int:
     key, delta = operation.key, operation.delta
     record = change.get(key)
     number = incremented(record[VALUE] if record else None, delta)
-    deadline = DEADLINE + change.now_ms + operation.ttl_ms if isinstance(operation, schema.IncrWith) else 0
+    deadline = DEADLINE + change.now_ms + operation.ttl_ms if isinstance(operation, command_schema.IncrWith) else 0
     change.write(key, b"%d" % number, record[LEASE] if record else deadline)
     return number
 
 
-def _append(change: StoreChange, operation: schema.Append) -> int:
+def _append(change: StoreChange, operation: command_schema.Append) -> int:
     key, suffix = operation.key, operation.value
     record = change.get(key)
     value = appended(bytes(record[VALUE]) if record else None, suffix, change.limits.grown_value_bytes_max)
@@ -249,7 +249,7 @@ def _append(change: StoreChange, operation: schema.Append) -> int:
     return len(value)
 
 
-def _put_with(change: StoreChange, operation: schema.PutWith) -> tuple[int, Record | None]:
+def _put_with(change: StoreChange, operation: command_schema.PutWith) -> tuple[int, Record | None]:
     key, value, lease, options = operation.key, operation.value, operation.lease, operation.options
     record = change.get(key)
     if options & MUST_EXIST and record is None:
@@ -264,11 +264,11 @@ def _put_with(change: StoreChange, operation: schema.PutWith) -> tuple[int, Reco
     elif options & KEEP_LEASE and record is not None:
         change.write(key, value, record[LEASE])
     else:
-        change.put(schema.Put(key=key, value=value, lease=lease))
+        change.put(command_schema.Put(key=key, value=value, lease=lease))
     return 1, change.give(key, record) if options & PREVIOUS else None
 
 
-def _delete_range(change: StoreChange, operation: schema.DeleteRange) -> Result:
+def _delete_range(change: StoreChange, operation: command_schema.DeleteRange) -> Result:
     start, end, limit, options = operation.start, operation.end, operation.limit, operation.options
     total = change.store.count(start, end)
     is_page = limit and options == PREVIOUS  # it stops early, so that its records fit in the reply
@@ -285,7 +285,7 @@ def _delete_range(change: StoreChange, operation: schema.DeleteRange) -> Result:
     return len(keys), int(total > len(keys)), previous
 
 
-def _range(change: StoreChange, operation: schema.Range) -> tuple[int, int, tuple[Found, ...]]:
+def _range(change: StoreChange, operation: command_schema.Range) -> tuple[int, int, tuple[Found, ...]]:
     query = Query.of(operation, scan_max=change.keys_left)
     if query.shape is Shape.COUNT:
         return change.store.count(operation.start, operation.end), 0, ()
@@ -295,7 +295,7 @@ def _range(change: StoreChange, operation: schema.Range) -> tuple[int, int, tupl
     return len(records), int(following is not None or len(records) < len(found)), records
 
 
-def _range_with(change: StoreChange, operation: schema.RangeWith) -> Result:
+def _range_with(change: StoreChange, operation: command_schema.RangeWith) -> Result:
     total = change.store.count(operation.start, operation.end)
     query = Query.of(operation, scan_max=total)
     if query.shape is Shape.COUNT:

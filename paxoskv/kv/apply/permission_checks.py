@@ -8,10 +8,10 @@ from itertools import groupby, takewhile
 from operator import attrgetter
 from typing import Any, NamedTuple, cast
 
+from paxoskv.kv.command_schema import AuthCommand, Command, Compact, RaiseRevision, Revoke, SetLimit
 from paxoskv.kv.commands import PUT
 from paxoskv.kv.operations import EXPIRES, PUT_WITH
 from paxoskv.kv.permissions import WRITE, Need, Permissions
-from paxoskv.kv.schema import AuthCommand, Command, Compact, RaiseRevision, Revoke, SetLimit
 from paxoskv.kv.state.leases import Leases
 
 _FOR_ADMINS = frozenset({Compact.op, RaiseRevision.op, SetLimit.op})

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
 from typing import Any
 
-from paxoskv.kv import schema
+from paxoskv.kv import command_schema
 from paxoskv.kv.commands import ACQUIRE, GOVERN, KEEP_ALIVE, RELEASE, REVOKE
 from paxoskv.kv.operations import (
     DELETE_RANGE,
@@ -38,19 +38,19 @@ RENEWALS_PER_MS = 1_000
 GOVERN_MS = 1.0
 """The time for a change to thousands of users and roles, including the recomputation of permissions."""
 
-_WITH_VALUE = frozenset(op for op, kind in schema.OPERATIONS.items() if kind.effect in ("set", "extend"))
+_WITH_VALUE = frozenset(op for op, kind in command_schema.OPERATIONS.items() if kind.effect in ("set", "extend"))
 
 
 class CostEstimator:
     """Weighs the commands of one batch, in their order. proposed: the commands that will be applied before it."""
 
-    def __init__(self, store: Store, proposed: Iterable[schema.Command]) -> None:
+    def __init__(self, store: Store, proposed: Iterable[command_schema.Command]) -> None:
         self.store = store
         self._proposed = iter(proposed)
-        self._weighed: list[schema.Command] = []
+        self._weighed: list[command_schema.Command] = []
         self._written: dict[bytes, int] = {}
 
-    def weight_ms(self, command: schema.Command) -> float:
+    def weight_ms(self, command: command_schema.Command) -> float:
         """Return the time that the next command takes because of the data that it touches. It is 0 for most."""
         self._weighed.append(command)
         weigh = _WEIGHTS.get(command.op)
@@ -66,20 +66,24 @@ class CostEstimator:
         for one in commands:
             if one.op in _WITH_VALUE:
                 self._written[one.key] = self._written.get(one.key, 0) + len(one.value)
-            elif isinstance(one, schema.Txn):
+            elif isinstance(one, command_schema.Txn):
                 self._count(one.then + one.otherwise)
 
 
-def skips_too_many(store: Store, command: schema.Command) -> bool:
+def skips_too_many(store: Store, command: command_schema.Command) -> bool:
     """Whether a write should wait, because it might have to skip too many overdue keys."""
     overdue = store.overdue_count()
     return sum(min(overdue, store.stored_count(*bounds)) for bounds in _intervals(command)) > SKIPPED_KEYS_MAX
 
 
-def _intervals(command: schema.Command) -> list[tuple[bytes, bytes]]:
+def _intervals(command: command_schema.Command) -> list[tuple[bytes, bytes]]:
     """Return the intervals that a command may visit, in any branch."""
-    if not isinstance(command, schema.Txn):
-        return [(command.start, command.end)] if isinstance(command, schema.Range | schema.DeleteRange) else []
+    if not isinstance(command, command_schema.Txn):
+        return (
+            [(command.start, command.end)]
+            if isinstance(command, command_schema.Range | command_schema.DeleteRange)
+            else []
+        )
     found = [(start, end) for _, _, start, end, _ in command.compares if end is not None]
     for step in command.then + command.otherwise:
         if step.op in _WEIGHTS:
@@ -92,30 +96,30 @@ def _copying(scale: CostEstimator, operation: Any) -> float:
     return scale.value_bytes(operation.key) / BYTES_PER_MS
 
 
-def _put_with(scale: CostEstimator, put: schema.PutWith) -> float:
+def _put_with(scale: CostEstimator, put: command_schema.PutWith) -> float:
     return _copying(scale, put) if put.options & KEEP_VALUE else 0.0
 
 
-def _interval(scale: CostEstimator, operation: schema.Range | schema.DeleteRange) -> float:
+def _interval(scale: CostEstimator, operation: command_schema.Range | command_schema.DeleteRange) -> float:
     found = scale.store.stored_count(operation.start, operation.end)
     skipped = found if scale.store.cutoff else 0
     return min(found, operation.limit or found) / VISITS_PER_MS + skipped / COMPARES_PER_MS
 
 
-def _range(scale: CostEstimator, operation: schema.Range) -> float:
+def _range(scale: CostEstimator, operation: command_schema.Range) -> float:
     scanned = scale.store.stored_count(operation.start, operation.end) if Query.of(operation).scans_all else 0
     return _interval(scale, operation) + scanned / COMPARES_PER_MS
 
 
-def _revoke(scale: CostEstimator, command: schema.Revoke | schema.Release) -> float:
+def _revoke(scale: CostEstimator, command: command_schema.Revoke | command_schema.Release) -> float:
     return len(scale.store.leased(command.lease)) / VISITS_PER_MS
 
 
-def _keep_alive(_: CostEstimator, command: schema.KeepAlive) -> float:
+def _keep_alive(_: CostEstimator, command: command_schema.KeepAlive) -> float:
     return len(command.leases) / RENEWALS_PER_MS
 
 
-def _transaction(scale: CostEstimator, txn: schema.Txn) -> float:
+def _transaction(scale: CostEstimator, txn: command_schema.Txn) -> float:
     """Count the longer branch, because it is not yet known which one will run."""
     compared = 0
     for _, _, start, end, _ in txn.compares:
@@ -127,12 +131,12 @@ def _transaction(scale: CostEstimator, txn: schema.Txn) -> float:
     return compared / COMPARES_PER_MS + weight
 
 
-def _acquire(scale: CostEstimator, command: schema.Acquire) -> float:
+def _acquire(scale: CostEstimator, command: command_schema.Acquire) -> float:
     """Count the longest line that a reply lists. Finding the real length would take longer than most lines do."""
     return _transaction(scale, command) + AHEAD_MAX / COMPARES_PER_MS
 
 
-def _branch(scale: CostEstimator, branch: Sequence[schema.Step]) -> float:
+def _branch(scale: CostEstimator, branch: Sequence[command_schema.Step]) -> float:
     """Count one key for each operation, plus the weight of those that cost more."""
     weight = len(branch) / VISITS_PER_MS
     for operation in branch:
@@ -142,7 +146,7 @@ def _branch(scale: CostEstimator, branch: Sequence[schema.Step]) -> float:
 
 
 _WEIGHTS: dict[int, Callable[[CostEstimator, Any], float]] = {
-    **{op: _copying for op, kind in schema.OPERATIONS.items() if kind.effect == "extend"},
+    **{op: _copying for op, kind in command_schema.OPERATIONS.items() if kind.effect == "extend"},
     PUT_WITH: _put_with,
     DELETE_RANGE: _interval,
     RANGE: _range,

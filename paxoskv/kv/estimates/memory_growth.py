@@ -6,12 +6,12 @@ from collections import ChainMap
 from itertools import islice
 from typing import Any
 
-from paxoskv.kv import schema, wait_queues
+from paxoskv.kv import command_schema, wait_queues
 from paxoskv.kv.apply.execution import holds_for, is_met
+from paxoskv.kv.key_records import HEADER_BYTES, LEASE, header
 from paxoskv.kv.operations import IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, MUST_EXIST
 from paxoskv.kv.permissions import ADMIN, ALLOW, GIVE, WRITE, Action, Permissions
 from paxoskv.kv.quota_usage import INDEX_BYTES, KEY_BYTES, LEASE_BYTES, MEMBERSHIP_BYTES, OWNER_BYTES, PERMISSION_BYTES
-from paxoskv.kv.records import HEADER_BYTES, LEASE, header
 from paxoskv.kv.state.leases import origin_bytes
 from paxoskv.kv.state.store import Store
 
@@ -36,39 +36,39 @@ _ESSENTIAL_DIRECTORIES = (
 _Sizes = ChainMap[bytes, int]
 
 
-def is_essential(command: schema.Command) -> bool:
+def is_essential(command: command_schema.Command) -> bool:
     """Whether a command may use the reserve of a full store.
 
     The programs that would empty the store first have to claim an item, take a lock or win an election. An operator may
     have to change permissions. etcd grants no lease in a full store, so its clients get none here.
     """
     match command:
-        case schema.AuthCommand():
+        case command_schema.AuthCommand():
             return True
-        case schema.GrantLease():
-            return not isinstance(command, schema.GrantLeaseWith)
-        case schema.Operation(effect="set" | "count"):
+        case command_schema.GrantLease():
+            return not isinstance(command, command_schema.GrantLeaseWith)
+        case command_schema.Operation(effect="set" | "count"):
             write: Any = command
             return any(directory in write.key for directory in _ESSENTIAL_DIRECTORIES)
-        case schema.Txn():
+        case command_schema.Txn():
             return all(map(is_essential, command.then + command.otherwise))
         case _:
-            return isinstance(command, schema.Operation) and command.effect in ("delete", "read")
+            return isinstance(command, command_schema.Operation) and command.effect in ("delete", "read")
 
 
-def is_long_grant(command: schema.Command) -> bool:
+def is_long_grant(command: command_schema.Command) -> bool:
     """Whether a command grants a long lease without taking a lock. A leak of such leases may have filled the store."""
-    return isinstance(command, schema.GrantLease) and command.ttl_ms > LONG_TTL_MS
+    return isinstance(command, command_schema.GrantLease) and command.ttl_ms > LONG_TTL_MS
 
 
-def is_small_change(command: schema.Command, size_bytes: int) -> bool:
+def is_small_change(command: command_schema.Command, size_bytes: int) -> bool:
     """Whether a command that adds so many bytes only edits keys, as switching a flag off does.
 
     Extending a value does not count, because each repetition would use more of the reserve.
     """
-    if isinstance(command, schema.Txn):
+    if isinstance(command, command_schema.Txn):
         return all(is_small_change(one, size_bytes) for one in command.then + command.otherwise)
-    extends = isinstance(command, schema.Operation) and command.effect == "extend"
+    extends = isinstance(command, command_schema.Operation) and command.effect == "extend"
     return size_bytes <= SMALL_CHANGE_BYTES and not extends
 
 
@@ -87,7 +87,7 @@ class GrowthEstimator:
         self._written: set[bytes] = set()  # by the earlier commands
         self._has_deleted_range = False
 
-    def of(self, command: schema.Command) -> int:
+    def of(self, command: command_schema.Command) -> int:
         """Return the most that the next command adds, in bytes. It is 0 for one that cannot grow the state."""
         size_bytes = self._estimate(command)
         for access, start, end in command.needs():
@@ -104,16 +104,16 @@ class GrowthEstimator:
             return False
         return key not in self._written
 
-    def _is_futile(self, command: schema.Command) -> bool:
+    def _is_futile(self, command: command_schema.Command) -> bool:
         """Whether a conditional write is sure to fail."""
-        if not isinstance(command, schema.Cas | schema.PutWith) or not self._is_settled(command.key):
+        if not isinstance(command, command_schema.Cas | command_schema.PutWith) or not self._is_settled(command.key):
             return False
         packed = self._store.packed(command.key)
-        if isinstance(command, schema.Cas):
+        if isinstance(command, command_schema.Cas):
             return not is_met(packed, command)
         return bool(command.options & (IF_PRESENT | MUST_EXIST if packed is None else IF_ABSENT))
 
-    def _branches(self, txn: schema.Txn) -> tuple[tuple[schema.Step, ...], ...]:
+    def _branches(self, txn: command_schema.Txn) -> tuple[tuple[command_schema.Step, ...], ...]:
         """Return the branches that a transaction may take."""
         is_sure = True
         for target, relation, key, end, operand in txn.compares:
@@ -123,16 +123,16 @@ class GrowthEstimator:
                 return (txn.otherwise,)
         return (txn.then,) if is_sure else (txn.then, txn.otherwise)
 
-    def _estimate(self, command: schema.Command) -> int:
+    def _estimate(self, command: command_schema.Command) -> int:
         if self._is_futile(command):
             return 0
-        if isinstance(command, schema.GrantLease):
+        if isinstance(command, command_schema.GrantLease):
             return _lease_size(command)
-        if isinstance(command, schema.Acquire):
+        if isinstance(command, command_schema.Acquire):
             return _lease_size(command) + origin_bytes(command.origin) + max(0, self._change(command, self._sizes))
-        if isinstance(command, schema.AuthCommand):
+        if isinstance(command, command_schema.AuthCommand):
             return self._govern(command.action)
-        if isinstance(command, schema.DeleteRange):  # it frees all that a later put of the same keys takes
+        if isinstance(command, command_schema.DeleteRange):  # it frees all that a later put of the same keys takes
             return 0
         return max(0, self._change(command, self._sizes))
 
@@ -151,31 +151,33 @@ class GrowthEstimator:
             return 0 if role == ADMIN else MEMBERSHIP_BYTES
         return 0
 
-    def _change(self, operation: schema.Command, sizes: _Sizes) -> int:
+    def _change(self, operation: command_schema.Command, sizes: _Sizes) -> int:
         """Return the most that an operation adds. It is negative if the operation is sure to free memory."""
         write: Any = operation  # its effect says which fields it has
         match operation:
-            case schema.Put():
+            case command_schema.Put():
                 return self._resize(operation.key, _size(operation.key, len(operation.value), operation.lease), sizes)
-            case schema.PutWith():
+            case command_schema.PutWith():
                 return self._put_with(operation, sizes)
-            case schema.Operation(effect="set"):
+            case command_schema.Operation(effect="set"):
                 return self._resize(write.key, _size(write.key, len(write.value), _is_leased(write)), sizes)
-            case schema.Operation(effect="extend"):
+            case command_schema.Operation(effect="extend"):
                 return len(write.value) + self._create(write.key, _is_leased(write), sizes)
-            case schema.Operation(effect="count"):  # a counter has at most twenty digits, so only a new one counts
+            case command_schema.Operation(
+                effect="count"
+            ):  # a counter has at most twenty digits, so only a new one counts
                 return self._create(write.key, _is_leased(write), sizes)
-            case schema.Delete():
+            case command_schema.Delete():
                 return self._resize(operation.key, 0, sizes)
-            case schema.DeleteRange() if not operation.limit:
+            case command_schema.DeleteRange() if not operation.limit:
                 keys = islice(self._store.stored_keys(operation.start, operation.end), _CREDITED_KEYS_MAX)
                 return sum(self._resize(key, 0, sizes) for key in keys)
-            case schema.Txn():
+            case command_schema.Txn():
                 return self._transaction(operation, sizes)
             case _:
                 return 0
 
-    def _put_with(self, put: schema.PutWith, sizes: _Sizes) -> int:
+    def _put_with(self, put: command_schema.PutWith, sizes: _Sizes) -> int:
         packed, value_bytes, lease = self._store.packed(put.key), len(put.value), put.lease
         if packed is not None and put.options & KEEP_VALUE:
             value_bytes = len(packed) - HEADER_BYTES
@@ -184,7 +186,7 @@ class GrowthEstimator:
         change = self._resize(put.key, _size(put.key, value_bytes, lease), sizes)
         return max(0, change) if put.options & (IF_ABSENT | IF_PRESENT | MUST_EXIST) else change
 
-    def _transaction(self, txn: schema.Txn, sizes: _Sizes) -> int:
+    def _transaction(self, txn: command_schema.Txn, sizes: _Sizes) -> int:
         branches = [(branch, sizes.new_child()) for branch in self._branches(txn)]
         most = max(sum(self._change(one, own) for one in branch) for branch, own in branches)
         for _, own in branches:
@@ -211,12 +213,12 @@ class GrowthEstimator:
         return 0 if packed is None else _size(key, len(packed) - HEADER_BYTES, header(packed)[LEASE])
 
 
-def _is_leased(operation: schema.Operation) -> bool:
+def _is_leased(operation: command_schema.Operation) -> bool:
     """Whether an operation may give its key a lease or a TTL."""
     return operation.starts_a_ttl() or any(operation.attaches_to())
 
 
-def _lease_size(command: schema.Command) -> int:
+def _lease_size(command: command_schema.Command) -> int:
     return LEASE_BYTES + (OWNER_BYTES if command.user else 0)
 
 

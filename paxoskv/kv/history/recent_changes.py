@@ -17,9 +17,9 @@ from sortedcontainers import SortedDict
 
 from paxoskv.kv.history.deleted_ranges import Deletions, spans_of
 from paxoskv.kv.history.revision_segments import EVENT_BYTES, KeyIndex, Segment, is_large
+from paxoskv.kv.key_records import MODIFIED, Record, as_it_was, header, unpack
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.quota_usage import Usage
-from paxoskv.kv.records import MODIFIED, Record, as_it_was, header, unpack
 from paxoskv.kv.state.bulk_deletes import BulkEvents, KeptEvent as KeptEvent, Removed
 
 SMALL_STORE_BYTES = 192 << 20

@@ -6,7 +6,7 @@ from heapq import merge
 from itertools import islice
 
 from paxoskv.kv.history.recent_changes import KeptEvent
-from paxoskv.kv.records import MODIFIED, header
+from paxoskv.kv.key_records import MODIFIED, header
 from paxoskv.kv.state_machine import Machine
 
 STEP_KEYS_MAX = 256

@@ -3,7 +3,7 @@
 Each piece is a msgpack array that begins with its kind; the first one is HEAD, the last one END:
 
     [HEAD, FORMAT, {name: number}]                           what the machine counts, its digest, and `Forgotten`
-    [LEASES, [lease, ttl_ms, expires_ms], ...]               may go on: 1 if shared, else 0; `schema.Origin`
+    [LEASES, [lease, ttl_ms, expires_ms], ...]               may go on: 1 if shared, else 0; `command_schema.Origin`
     [SESSIONS, [session, acked, active_ms, [seq, reply], ...], ...]       the one that was idle for longest first
     [REPLIES, part or [session, seq, packed, number, ...], ...]           those with keys or records: see `sessions`
     [EVENTS, [revision, [[key, packed, before], ...]], ...]  the newest changes, for watches that are behind
@@ -35,9 +35,9 @@ from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv import digest
 from paxoskv.kv.history.recent_changes import Forgotten
+from paxoskv.kv.key_records import header
 from paxoskv.kv.members import Members
 from paxoskv.kv.permissions import Permissions
-from paxoskv.kv.records import header
 from paxoskv.kv.state.leases import Leases
 from paxoskv.kv.state.reply_cache import opened
 from paxoskv.kv.state.sessions import Sessions

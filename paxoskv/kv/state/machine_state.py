@@ -9,13 +9,13 @@ from typing import Any, NoReturn
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv import digest
 from paxoskv.kv.apply import permission_checks
+from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.history.recent_changes import Compacted, RevisionEvents, unpack_event
+from paxoskv.kv.key_records import Record
 from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Members, MembersChange
 from paxoskv.kv.permissions import Permissions
 from paxoskv.kv.quota_usage import LEASE_BYTES, OWNER_BYTES, Usage, UsersSize
-from paxoskv.kv.records import Record
-from paxoskv.kv.schema import Origin
 from paxoskv.kv.snapshots import past_digests
 from paxoskv.kv.snapshots.snapshot import (
     EVENT_BYTES_MAX,

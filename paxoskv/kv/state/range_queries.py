@@ -16,17 +16,8 @@ from itertools import accumulate, chain, islice
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from paxoskv.kv.operations import (
-    BY_CREATED,
-    BY_KEY,
-    BY_MODIFIED,
-    BY_VALUE,
-    BY_VERSION,
-    COUNT_ONLY,
-    DESCENDING,
-    KEYS_ONLY,
-)
-from paxoskv.kv.records import (
+from paxoskv.kv.command_schema import Range, RangeWith
+from paxoskv.kv.key_records import (
     CREATED,
     HEADER_BYTES,
     MODIFIED,
@@ -39,7 +30,16 @@ from paxoskv.kv.records import (
     value_head,
     value_of,
 )
-from paxoskv.kv.schema import Range, RangeWith
+from paxoskv.kv.operations import (
+    BY_CREATED,
+    BY_KEY,
+    BY_MODIFIED,
+    BY_VALUE,
+    BY_VERSION,
+    COUNT_ONLY,
+    DESCENDING,
+    KEYS_ONLY,
+)
 from paxoskv.kv.state.bulk_deletes import BulkEvents
 from paxoskv.kv.state.store import Store
 

@@ -88,8 +88,8 @@ def opened(packed: bytes, shared: tuple[bytes, ...]) -> Reply:
 def identity(part: Any) -> tuple[type, Any]:
     """Return a dict key that identifies a shared part without reading it.
 
-    A view refers to a record in the store (`records.lend`). The type is included because a client may have created a
-    key with the same bytes as that record.
+    A view refers to a record in the store (`key_records.lend`). The type is included because a client may have created
+    a key with the same bytes as that record.
     """
     return type(part), part.obj if type(part) is memoryview else part
 

@@ -9,12 +9,11 @@ from typing import Any, TypeVar
 
 from sortedcontainers import SortedList
 
+from paxoskv.kv.command_schema import Put, PutWith
 from paxoskv.kv.digest import MASK, of_record
 from paxoskv.kv.history.recent_changes import History
 from paxoskv.kv.job_runs import FOLDER
-from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
-from paxoskv.kv.quota_usage import GROUP_BYTES, INDEX_BYTES, KEY_BYTES, shrink
-from paxoskv.kv.records import (
+from paxoskv.kv.key_records import (
     DEADLINE,
     HEADER_BYTES,
     LEASE,
@@ -27,7 +26,8 @@ from paxoskv.kv.records import (
     pack,
     unpack,
 )
-from paxoskv.kv.schema import Put, PutWith
+from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
+from paxoskv.kv.quota_usage import GROUP_BYTES, INDEX_BYTES, KEY_BYTES, shrink
 from paxoskv.kv.snapshots.record_iterator import RecordIterator
 from paxoskv.kv.state.bulk_deletes import Removed
 from paxoskv.kv.wait_queues import etcd_lock_name
@@ -142,7 +142,7 @@ class Store:
         return None if packed is None else unpack(packed)
 
     def lend(self, key: bytes) -> Record | None:
-        """Return the record of `key` for a reply, None if it is absent: see `paxoskv.kv.records.lend`."""
+        """Return the record of `key` for a reply, None if it is absent: see `paxoskv.kv.key_records.lend`."""
         packed = self.packed(key)
         return None if packed is None else lend(packed)
 

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from paxoskv.kv.records import unpack
+from paxoskv.kv.key_records import unpack
 from paxoskv.net import protocol
 from paxoskv.net.fast_decoding import Messages
 from paxoskv.net.stream import BUNDLED_BYTES, Act

@@ -13,11 +13,11 @@ from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv import backup_job
 from paxoskv.kv.permissions import HARD_PASSWORDS
 from paxoskv.net import protocol
-from paxoskv.net.error_phrases import UNKNOWN_REQUEST
 from paxoskv.net.field_validation import blob, items, number, text
 from paxoskv.net.passwords import VERIFIER_BYTES
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act
+from paxoskv.net.wire_error_strings import UNKNOWN_REQUEST
 from paxoskv.node.admin import Backup, ChangeRequest, MemberList
 from paxoskv.node.api import Login, NodeApi
 from paxoskv.node.callers_and_replies import Done, Refusal, Waiter

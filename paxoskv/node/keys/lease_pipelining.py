@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
 
+from paxoskv.kv.command_schema import Acquire, Command, KeepAlive, Txn
 from paxoskv.kv.commands import CLOSE_SESSION, GOVERN, GRANT_WITH, keep_alive
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.permissions import Permissions
-from paxoskv.kv.schema import Acquire, Command, KeepAlive, Txn
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import Entry, admit
 from paxoskv.node.keys.proposal_queues import Submitted

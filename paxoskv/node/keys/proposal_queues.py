@@ -9,10 +9,10 @@ from itertools import takewhile
 
 from msgspec import Struct
 
+from paxoskv.kv.command_schema import Command
 from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.kv.estimates.command_cost import CostEstimator
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.schema import Command
 from paxoskv.kv.state_machine import Machine
 from paxoskv.node.callers_and_replies import Waiter
 from paxoskv.paxos.ballot import Slot

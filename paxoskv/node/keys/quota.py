@@ -11,13 +11,13 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from paxoskv.kv.command_schema import Command
 from paxoskv.kv.commands import NUMBER_MAX, close_session
 from paxoskv.kv.estimates.memory_growth import GROWTH_MAX, GrowthEstimator, is_essential, is_long_grant, is_small_change
 from paxoskv.kv.limits import QUOTA_BYTES_MAX
 from paxoskv.kv.members import VOTER
 from paxoskv.kv.permissions import Permissions
 from paxoskv.kv.quota_usage import WARNING_SHARE, Usage, is_too_small, megabytes
-from paxoskv.kv.schema import Command
 from paxoskv.kv.validation import Entry, admit
 from paxoskv.net import protocol
 from paxoskv.node.callers_and_replies import Refusal, Waiter

@@ -38,7 +38,7 @@ class WriteResult(Struct):
     code: int
     revision: int
     slot: int
-    values: Sequence[Any]  # the `reply` of the command in `paxoskv.kv.schema`
+    values: Sequence[Any]  # the `reply` of the command in `paxoskv.kv.command_schema`
 
 
 class Retries:

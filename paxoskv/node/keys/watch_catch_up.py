@@ -9,7 +9,7 @@ from functools import partial
 from paxoskv.internal.memory_budget import Reservation
 from paxoskv.kv.history.recent_changes import unpack_event
 from paxoskv.kv.history.unchanged_revisions import GapSearch
-from paxoskv.kv.records import VERSION
+from paxoskv.kv.key_records import VERSION
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.keys.watch_groups import Position, Subscription, Watch, WatchCohort

@@ -16,7 +16,7 @@ from paxoskv.net.in_flight_limit import ByteLimit
 from paxoskv.node.callers_and_replies import Waiter, bytes_allowed
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import WAIT_S_MAX, WAITED_RETRY_MS, Proposals
-from paxoskv.node.keys.retry_times import RETRY_S_MAX, RetryTimes
+from paxoskv.node.keys.retry_after import RETRY_S_MAX, RetryTimes
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Forwarded, Marked
 from paxoskv.node.replication.engine import Engine

@@ -14,11 +14,11 @@ from typing import Protocol
 
 from paxoskv.kv.apply import permission_checks
 from paxoskv.kv.apply.permission_checks import MissingPermission
+from paxoskv.kv.command_schema import Command, KeepAlive
 from paxoskv.kv.commands import CLOSE_SESSION, KEEP_ALIVE, OPEN_SESSION, BadCommand, CommandTooLarge, keep_alive
+from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.permissions import Permissions
-from paxoskv.kv.records import DEADLINE
-from paxoskv.kv.schema import Command, KeepAlive
 from paxoskv.kv.validation import Entry, admit, admit_puts
 from paxoskv.net import protocol
 from paxoskv.net.fast_decoding import Messages

@@ -15,9 +15,9 @@ import msgspec
 from paxoskv.kv.members import FORMER, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
-from paxoskv.net.error_phrases import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN
-from paxoskv.net.join_offers import digest_token, is_other_token
+from paxoskv.net.join_request_messages import digest_token, is_other_token
 from paxoskv.net.peer_handshake import PEER_MAGIC, REJOIN, Refused
+from paxoskv.net.wire_error_strings import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN
 from paxoskv.node import features
 from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.config import NodeConfig
@@ -40,7 +40,7 @@ from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Disconnected, JoinOffer, Mesh
 from paxoskv.node.peers.messages import Listing
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.replication.membership import ADD, MOVE, PROMOTE, REMOVE, ChangeRequest
+from paxoskv.node.replication.reconfiguration_planner import ADD, MOVE, PROMOTE, REMOVE, ChangeRequest
 from paxoskv.node.replication.staleness import Freshness
 from paxoskv.node.runtime.exits import Quarantined
 from paxoskv.node.runtime.supervisor import Supervisor

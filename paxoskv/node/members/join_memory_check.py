@@ -12,7 +12,7 @@ from paxoskv.node.keys.quota import Quota
 from paxoskv.node.peers.mesh import Mesh, Newcomer
 from paxoskv.node.peers.messages import Applicant
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.replication.membership import ADD, CLAIM, PROMOTE, ChangeRequest, Membership
+from paxoskv.node.replication.reconfiguration_planner import ADD, CLAIM, PROMOTE, ChangeRequest, Membership
 from paxoskv.paxos.ballot import NodeId
 
 HEARD_S = 30.0

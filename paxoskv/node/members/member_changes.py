@@ -18,7 +18,7 @@ from paxoskv.kv.members import FORMER, LEARNER, VOTER, Member, MembersChange
 from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
-from paxoskv.net.error_phrases import REMOVED
+from paxoskv.net.wire_error_strings import REMOVED
 from paxoskv.node import features
 from paxoskv.node.callers_and_replies import Callback, Done, Refusal, Waiter
 from paxoskv.node.config import NodeConfig
@@ -29,7 +29,7 @@ from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Mesh, Newcomer
 from paxoskv.node.peers.messages import Claim, CopyProgress, Settled
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.replication.membership import (
+from paxoskv.node.replication.reconfiguration_planner import (
     ADD,
     CLAIM,
     MOVE,

@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member
-from paxoskv.node.replication.membership import (
+from paxoskv.node.replication.reconfiguration_planner import (
     ADD,
     MOVE,
     PROMOTE,

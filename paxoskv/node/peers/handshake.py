@@ -11,8 +11,8 @@ from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv.state.initial_state import Founding
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net.dialling import retrieve_error
-from paxoskv.net.error_phrases import COPY, OTHER_CLUSTER, OTHER_INCARNATION, REMOVED, SAME_NUMBER
 from paxoskv.net.peer_handshake import Hello, Incarnation, InitialState, Refused, RosterSnapshot
+from paxoskv.net.wire_error_strings import COPY, OTHER_CLUSTER, OTHER_INCARNATION, REMOVED, SAME_NUMBER
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.features import FEATURES
 from paxoskv.node.peers.announced_features import Announcements

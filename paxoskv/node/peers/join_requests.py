@@ -15,8 +15,8 @@ from typing import Any, Protocol
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import is_wildcard
-from paxoskv.net.error_phrases import NO_MEMBER
 from paxoskv.net.peer_handshake import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, Request
+from paxoskv.net.wire_error_strings import NO_MEMBER
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound
 from paxoskv.paxos.ballot import NodeId

@@ -24,13 +24,13 @@ from typing import Any, NamedTuple
 from paxoskv.kv.members import VOTER
 from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.error_phrases import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN, WRONG_LENGTH
 from paxoskv.net.field_validation import items, number, text, words
-from paxoskv.net.join_offers import Offer, digest_token, is_other_token
+from paxoskv.net.join_request_messages import Offer, digest_token, is_other_token
 from paxoskv.net.one_shot_request import exchange
 from paxoskv.net.peer_handshake import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
 from paxoskv.net.protocol import MAGIC, ProtocolError, decode, encode
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
+from paxoskv.net.wire_error_strings import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN, WRONG_LENGTH
 from paxoskv.node.config_fields import REJOIN_DELAY_S
 from paxoskv.node.peers.roster import JOINED_NAME, Joined, read_joined, save_joined
 from paxoskv.node.process.obsolete_directory import FOLDER_NAME, is_obsolete, set_aside

@@ -8,7 +8,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from paxoskv.net.error_phrases import OTHER_INCARNATION, REMOVED
+from paxoskv.net.wire_error_strings import OTHER_INCARNATION, REMOVED
 from paxoskv.storage.data_directory import QUARANTINE_NAME, make_directory, reason_of_quarantine, sync, usable
 from paxoskv.storage.startup_checks import JOURNAL_NAME
 

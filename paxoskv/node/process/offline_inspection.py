@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from paxoskv.kv.commands import BadBatch
-from paxoskv.kv.formatting import value_in_words
+from paxoskv.kv.log_entry_formatting import value_in_words
 from paxoskv.kv.snapshots.snapshot import BadSnapshot, SnapshotReader, translated
 from paxoskv.kv.state.initial_state import digest_of_rules
 from paxoskv.kv.state_machine import Machine
@@ -26,7 +26,7 @@ from paxoskv.storage.bad_sectors import copy_readable
 from paxoskv.storage.checkpoints import NEWEST, OLDER, CheckpointDamaged, Checkpoints
 from paxoskv.storage.data_directory import check_finished, reason_of_quarantine
 from paxoskv.storage.errors import JournalCorrupt, StorageError
-from paxoskv.storage.files import BALLAST_NAME
+from paxoskv.storage.file_safeguards import BALLAST_NAME
 from paxoskv.storage.identity import Identity, decode_identity
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import holder

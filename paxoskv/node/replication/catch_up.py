@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from paxoskv.net.read_ahead import ReadAhead
+from paxoskv.net.transfer_send_window import ReadAhead
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Marked
 from paxoskv.node.replication.engine import Engine

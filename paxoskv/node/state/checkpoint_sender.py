@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
-from paxoskv.net.read_ahead import ReadAhead
+from paxoskv.net.transfer_send_window import ReadAhead
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Marked, StatePart, StateRequest
-from paxoskv.node.state.checkpoint_receivers import Receivers
+from paxoskv.node.state.checkpoint_transfer_pacing import Receivers
 from paxoskv.node.state.digests import HEARD_S, Digests
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.storage.checkpoints import CheckpointDamaged, Checkpoints

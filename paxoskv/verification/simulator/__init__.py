@@ -14,7 +14,7 @@ Where to start reading: `world` (time) and `run` (one run), which puts these par
 - `plans`: what happens in a run, drawn from its seed.
 - `machines`: processes, network and disks, and the nodes on them.
 - `workloads`: the clients and operators.
-- `faults`: what goes wrong. They act on the `fault_targets`.
+- `faults`: what goes wrong. They act on the `fault_context`.
 - `checks`: what must hold. They compare the nodes with the state machine in `reference`.
 - `tracing`: traces, the coverage of rare events, diagrams and stories.
 

@@ -23,7 +23,7 @@ from paxoskv.verification.simulator.checks.expiry import ExpiryCheck
 from paxoskv.verification.simulator.checks.final_liveness import FinalPhase, excesses
 from paxoskv.verification.simulator.checks.linearizable_reads import ReadCheck
 from paxoskv.verification.simulator.checks.safety_invariants import Oracle
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults import CATALOGUE
 from paxoskv.verification.simulator.machines.cluster import PEER_PORT, Cluster
 from paxoskv.verification.simulator.machines.links import LinkFaults

@@ -9,7 +9,7 @@ changes nothing.
 import runpy
 from typing import Final
 
-from paxoskv.kv import schema
+from paxoskv.kv import command_schema
 from paxoskv.kv.apply import execution
 from paxoskv.kv.apply.atomic_change import StoreChange
 from paxoskv.kv.operations import INCR
@@ -18,21 +18,21 @@ TALLY: Final = 250
 FEATURE: Final = "tallies of the testbed"
 
 
-class Tally(schema.Operation, tag=TALLY, kw_only=True):
+class Tally(command_schema.Operation, tag=TALLY, kw_only=True):
     """Add 1 to the number that a key holds. Reply: the sum."""
 
-    name, effect, reply, feature = "tally", "count", (schema.Signed,), FEATURE
-    key: schema.Key
+    name, effect, reply, feature = "tally", "count", (command_schema.Signed,), FEATURE
+    key: command_schema.Key
 
 
 def _tally(change: StoreChange, operation: Tally) -> int:
-    number: int = execution._OPERATIONS[INCR](change, schema.Incr(key=operation.key, delta=1))
+    number: int = execution._OPERATIONS[INCR](change, command_schema.Incr(key=operation.key, delta=1))
     return number
 
 
 def main() -> None:
     """Run the command line of this process, with that operation in every table."""
-    vars(schema)["Step"] |= schema.register(Tally)
+    vars(command_schema)["Step"] |= command_schema.register(Tally)
     execution._OPERATIONS[TALLY] = _tally
     runpy.run_module("paxoskv", run_name="__main__", alter_sys=True)  # it imports the rest, which reads the tables
 

@@ -10,7 +10,7 @@ from paxoskv.cli.common import member_changes
 from paxoskv.client.admin.members import CopyStatus, Member, Membership
 from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.net import protocol
-from paxoskv.node.replication.membership import ADD, PROMOTE
+from paxoskv.node.replication.reconfiguration_planner import ADD, PROMOTE
 from tests.cli.conftest import Shell
 from tests.cli.statuses import reports
 from tests.client.fake import raw, refuse

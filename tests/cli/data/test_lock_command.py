@@ -16,7 +16,7 @@ import paxoskv.testing
 from paxoskv.cli.common import failures
 from paxoskv.cli.data import locked_subprocess, supervise
 from paxoskv.cli.data.parent_processes import is_ancestor
-from paxoskv.kv.schema import Origin
+from paxoskv.kv.command_schema import Origin
 from tests.cli.conftest import PATIENCE_S, ending
 
 pytestmark = pytest.mark.core

@@ -15,7 +15,7 @@ from paxoskv.client.admin import cluster_status
 from paxoskv.client.admin.diagnosis import problems
 from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import dialling
-from paxoskv.web.node_view import Members
+from paxoskv.web.cluster_overview import Members
 from tests.cli.statuses import reports
 from tests.client.admin.backups import give
 from tests.client.fake import hold

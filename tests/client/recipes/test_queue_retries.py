@@ -9,7 +9,7 @@ from paxoskv import client
 from paxoskv.client import Queue, ops
 from paxoskv.client.recipes import queue as queues
 from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, TooLarge
-from paxoskv.kv import schema
+from paxoskv.kv import command_schema
 from paxoskv.kv.estimates import memory_growth
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
@@ -183,7 +183,7 @@ async def test_the_counter_of_a_waiting_item_is_not_removed(node, kv, monkeypatc
 async def test_new_keys_are_outside_the_watch_of_released_consumers_and_fit_a_full_store(kv):
     keys = Queue(kv, "name")._keys
     assert min(keys.attempts(1), keys.parked(1)) >= protocol.prefix_end(keys.items)
-    assert memory_growth.is_essential(schema.Put(key=keys.attempts(1), value=b"", lease=0))
+    assert memory_growth.is_essential(command_schema.Put(key=keys.attempts(1), value=b"", lease=0))
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ import pytest
 
 from paxoskv.kv import operations as ops
 from paxoskv.kv.history.recent_changes import Compacted, FutureRevision
+from paxoskv.kv.key_records import Record, header, unpack
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import Record, header, unpack
 from paxoskv.kv.replies import APPLIED, FUTURE_REVISION, Reply
 from tests.kv.driver import Driver, record_at
 

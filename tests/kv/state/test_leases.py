@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from paxoskv.kv import commands, operations as ops
+from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.commands import BadCommand, CommandTooLarge
+from paxoskv.kv.key_records import DEADLINE, pack
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.quota_usage import ORIGIN_BYTES
-from paxoskv.kv.records import DEADLINE, pack
 from paxoskv.kv.replies import APPLIED, LEASE_NOT_FOUND, SESSION_EXPIRED, TOO_MANY_LEASES
-from paxoskv.kv.schema import Origin
 from paxoskv.kv.state.leases import LeaseView
 from paxoskv.kv.validation import admit, as_tuple, decode_command
 from tests.kv.driver import Driver

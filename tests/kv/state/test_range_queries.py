@@ -11,8 +11,8 @@ from hypothesis import given, settings, strategies as st
 
 from paxoskv.kv import operations as ops
 from paxoskv.kv.history.recent_changes import Compacted, FutureRevision
+from paxoskv.kv.key_records import Record
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import Record
 from paxoskv.kv.state import range_queries
 from paxoskv.kv.state.range_queries import Matches, Page, Query, Shape, select
 from paxoskv.kv.state.store import Store

@@ -7,8 +7,8 @@ from hypothesis import given, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from paxoskv.kv import digest
+from paxoskv.kv.key_records import Record
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import Record
 from paxoskv.kv.state.range_queries import Query, Shape, read as read_page
 from paxoskv.kv.state.store import Store
 

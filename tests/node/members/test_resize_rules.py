@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member
-from paxoskv.net.join_offers import OFFER, Offer, decode_offer, digest_token, is_other_token
+from paxoskv.net.join_request_messages import OFFER, Offer, decode_offer, digest_token, is_other_token
 from paxoskv.net.peer_handshake import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError, encode
 from paxoskv.node.members import resize_rules
@@ -26,7 +26,7 @@ from paxoskv.node.members.resize_rules import (
     Record,
     Report,
 )
-from paxoskv.node.replication.membership import ADD, MOVE, PROMOTE, REMOVE, ChangeRequest, Membership, plan
+from paxoskv.node.replication.reconfiguration_planner import ADD, MOVE, PROMOTE, REMOVE, ChangeRequest, Membership, plan
 from paxoskv.paxos.messages import DiskState
 
 pytestmark = pytest.mark.core

@@ -10,7 +10,7 @@ from paxoskv.kv.members import FORMER, LEARNER, VOTER, Member, MembersChange
 from paxoskv.net import protocol
 from paxoskv.node.members.member_changes import MemberChanges
 from paxoskv.node.peers.messages import Settled
-from paxoskv.node.replication.membership import REMOVE, ChangeRequest
+from paxoskv.node.replication.reconfiguration_planner import REMOVE, ChangeRequest
 from paxoskv.node.runtime.exits import NodeFailure, Quarantined, Removed
 from tests.node.lab import FakeMesh, configured
 

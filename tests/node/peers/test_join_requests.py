@@ -10,7 +10,7 @@ from paxoskv.node.config import NodeConfig, settings
 from paxoskv.node.peers.join_requests import JoinDecision, next_step
 from paxoskv.node.process import joining
 from paxoskv.node.process.joining import JoinRequest
-from paxoskv.node.replication.membership import CLAIM, ChangeRequest, Membership, plan
+from paxoskv.node.replication.reconfiguration_planner import CLAIM, ChangeRequest, Membership, plan
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.journal_creation import next_incarnation, reserve_incarnation
 from tests.node.peers.handshakes import TWO, HandshakeHarness

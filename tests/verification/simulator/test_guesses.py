@@ -14,7 +14,7 @@ from paxoskv.embedded.found_or_join import Outcome
 from paxoskv.kv.members import VOTER
 from paxoskv.node.members import cluster_resizer, resize_rules, waits
 from paxoskv.node.members.waits import State
-from paxoskv.node.replication.membership import ADD, ChangeRequest
+from paxoskv.node.replication.reconfiguration_planner import ADD, ChangeRequest
 from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.machines import loop
 from paxoskv.verification.simulator.workloads.rolling_deploys import Machine, Orchestrator

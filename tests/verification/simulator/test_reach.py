@@ -6,7 +6,7 @@ import pytest
 
 from paxoskv.kv import permissions
 from paxoskv.kv.apply import permission_checks
-from paxoskv.kv.schema import KeepAlive
+from paxoskv.kv.command_schema import KeepAlive
 from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.keys.lease_pipelining import EarlyRenewals
 from paxoskv.node.keys.read_barriers import RevisionWaits

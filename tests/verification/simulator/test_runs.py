@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from paxoskv import paxos
-from paxoskv.net import read_ahead
-from paxoskv.node.state import checkpoint_receivers, checkpoint_sender
+from paxoskv.net import transfer_send_window
+from paxoskv.node.state import checkpoint_sender, checkpoint_transfer_pacing
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds
 from paxoskv.verification.simulator.checks.client_replies import Judge
 from paxoskv.verification.simulator.checks.final_liveness import FinalPhase
@@ -58,8 +58,8 @@ def test_a_forced_queue_holds_all_that_a_transfer_sends_ahead():
     assert plans
     for plan in plans:
         with turned(plan.knobs, plan.limits, World(plan.seed)):
-            largest_part_bytes = checkpoint_sender.PART_BYTES_MAX * checkpoint_receivers.PART_SCALE_MAX
-            assert read_ahead.AHEAD_BYTES_MAX + largest_part_bytes < plan.forced["peer_queue_bytes_max"]
+            largest_part_bytes = checkpoint_sender.PART_BYTES_MAX * checkpoint_transfer_pacing.PART_SCALE_MAX
+            assert transfer_send_window.AHEAD_BYTES_MAX + largest_part_bytes < plan.forced["peer_queue_bytes_max"]
 
 
 @pytest.mark.usefixtures("short_lives")

@@ -26,8 +26,8 @@ from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
 from paxoskv.kv import commands
+from paxoskv.kv.command_schema import RaiseRevision
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.schema import RaiseRevision
 
 POLL_S = 0.1
 POLLS_PER_LEASE_LIST = 10

@@ -7,7 +7,7 @@ from random import Random
 
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.identity import Identity
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES, Disk
 from paxoskv.verification.simulator.machines.node import SimulatedNode

@@ -12,7 +12,7 @@ from paxoskv.net import codec
 from paxoskv.node.callers_and_replies import Callback, Caller, Waiter
 from paxoskv.paxos.messages import Accepted, Learn, Prepare, PreVote, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.faults.disks import flipped
 from paxoskv.verification.simulator.machines.links import Link

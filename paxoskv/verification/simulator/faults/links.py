@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from paxoskv.net.frames import frame
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.links import Link
 

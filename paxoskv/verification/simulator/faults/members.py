@@ -12,7 +12,7 @@ from paxoskv.net import protocol
 from paxoskv.node.callers_and_replies import Callback, Waiter
 from paxoskv.node.server import Node
 from paxoskv.paxos.ballot import NodeId
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.plans.changing_members import MEMBERS, REJOIN, REPLACEMENT

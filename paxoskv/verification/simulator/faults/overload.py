@@ -11,7 +11,7 @@ from paxoskv.client.client import Client
 from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.kv import operations
 from paxoskv.kv.limits import LARGE_BYTES
-from paxoskv.verification.simulator.fault_targets import DEMANDING_HOST, FaultTargets
+from paxoskv.verification.simulator.fault_context import DEMANDING_HOST, FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.plans.large_values import UPLOAD_BYTES, WAITING_WRITE_BYTES, scaled_knobs

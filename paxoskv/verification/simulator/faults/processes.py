@@ -8,7 +8,7 @@ from random import Random
 
 from paxoskv.node.replication.engine import LONG_SLOT_S
 from paxoskv.storage.checkpoints import DRAFT, FETCHED
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.machines.process import Process

@@ -8,7 +8,7 @@ from random import Random
 from paxoskv.net import codec
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import Accept, Prepare
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.faults.members import propose
 from paxoskv.verification.simulator.machines.links import Link

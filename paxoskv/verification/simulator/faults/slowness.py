@@ -10,7 +10,7 @@ from statistics import median
 
 from paxoskv.client.client import Client
 from paxoskv.errors import PaxoskvError
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES

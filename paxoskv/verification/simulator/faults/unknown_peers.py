@@ -22,7 +22,7 @@ from paxoskv.net.peer_handshake import (
 )
 from paxoskv.net.protocol import MAGIC, PROTOCOL, encode
 from paxoskv.node.features import FEATURES
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT, PEER_PORT
 from paxoskv.verification.simulator.machines.process import Process

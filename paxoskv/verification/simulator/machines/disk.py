@@ -20,7 +20,7 @@ from paxoskv.storage.async_files import Folder, HeldFile, Unreadable
 from paxoskv.storage.checkpoint_framing import HEAD_BYTES, head_of
 from paxoskv.storage.checkpoints import DRAFT, FETCHED, OLDER
 from paxoskv.storage.errors import DiskFull
-from paxoskv.storage.files import Ballast
+from paxoskv.storage.file_safeguards import Ballast
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.journal_creation import create_tables
 from paxoskv.storage.records import (

@@ -23,7 +23,7 @@ _QUOTAS_BYTES = (5_000, 8_000)
 
 QUOTA_KNOBS = {
     "paxoskv.node.config.QUOTA_BYTES_MIN": 1,
-    "paxoskv.kv.schema.QUOTA_BYTES_MIN": 1,
+    "paxoskv.kv.command_schema.QUOTA_BYTES_MIN": 1,
     "paxoskv.kv.state.sessions.SESSION_BYTES": 38,
     "paxoskv.kv.state.sessions.REPLY_BYTES": 16,
 }

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Any
 
-from paxoskv.kv import commands, operations as ops, quota_usage, replies, schema
+from paxoskv.kv import command_schema, commands, operations as ops, quota_usage, replies
+from paxoskv.kv.key_records import HEADER_BYTES
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import HEADER_BYTES
 from paxoskv.kv.validation import as_tuple, decode_command
 from paxoskv.verification.simulator.reference.key_leases import KeyLeases
 from paxoskv.verification.simulator.reference.membership import MembershipHistory
@@ -182,13 +182,13 @@ class Model:
         has_keys = any(record[4] in self._overdue for record in self._keys.values())
         return has_keys or any(lease.expires_ms < self.now_ms for lease in self.leases.alive.values())
 
-    def _save_leases(self, batch: list[schema.Command]) -> None:
+    def _save_leases(self, batch: list[command_schema.Command]) -> None:
         """Renew the leases that this batch keeps alive, before any lease ends."""
         for command in batch:
             if command.op == commands.RESUME:
                 self.leases.keep(self.now_ms, self.applied_slot)
             if command.op in (commands.KEEP_ALIVE, commands.EXTEND):
-                self._renew(self._own(command) if isinstance(command, schema.KeepAlive) else self.leases.alive)
+                self._renew(self._own(command) if isinstance(command, command_schema.KeepAlive) else self.leases.alive)
 
     def _end_leases(self, ended_max: int) -> None:
         """End overdue leases. Those beyond a limit of leases and keys end later."""
@@ -219,7 +219,7 @@ class Model:
 
     # Exactly once
 
-    def _execute(self, command: schema.Command) -> Reply:
+    def _execute(self, command: command_schema.Command) -> Reply:
         op, number, seq, acked = command.op, command.session, command.seq, command.acked
         if not number:
             return self._without_session(command)
@@ -246,7 +246,7 @@ class Model:
         size = sum(_bytes_in(reply) for reply in session.kept.values() if len(reply) > 3)
         return len(session.kept) >= self.limits.session_replies_max or size >= self.limits.session_reply_bytes_max
 
-    def _without_session(self, command: schema.Command) -> Reply:
+    def _without_session(self, command: command_schema.Command) -> Reply:
         if command.op == commands.OPEN_SESSION:
             return self._open(command.user)
         if command.op == commands.FIRST_REVISION:
@@ -256,16 +256,16 @@ class Model:
         if command.op == commands.EXTEND:
             self.extended += len(self.leases.alive)
             return self._reply(replies.APPLIED, len(self._renew(self.leases.alive)))
-        if isinstance(command, schema.Resume):
+        if isinstance(command, command_schema.Resume):
             return self._resume(command.slot, command.elapsed_ms)
         if command.op == commands.MEMBERS:
             return self._reply(self.electorate.change(self.applied_slot, *as_tuple(command)[4:]))
-        assert isinstance(command, schema.KeepAlive), f"the model lacks the command {command.name}"
+        assert isinstance(command, command_schema.KeepAlive), f"the model lacks the command {command.name}"
         own = self._own(command)
         renewed = dict(zip(own, self._renew(own), strict=True))
         return self._reply(replies.APPLIED, tuple([renewed.get(lease, 0) for lease in command.leases]))
 
-    def _own(self, command: schema.KeepAlive) -> list[int]:
+    def _own(self, command: command_schema.KeepAlive) -> list[int]:
         """Return the leases of a keep-alive that its user may renew."""
         user = command.user
         return [lease for lease in command.leases if self.permissions.may_end(user, lease)]

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from paxoskv.kv.formatting import value_in_words
+from paxoskv.kv.log_entry_formatting import value_in_words
 from paxoskv.paxos import messages as m
 from paxoskv.paxos.ballot import NO_BALLOT, Slot, Value, Vote
 from paxoskv.verification.simulator.tracing.rare_events import Marks

@@ -12,11 +12,11 @@ from collections.abc import Callable, Collection
 from random import Random
 
 from paxoskv.kv.members import VOTER
-from paxoskv.net.error_phrases import REMOVED
+from paxoskv.net.wire_error_strings import REMOVED
 from paxoskv.node.members import resize_rules
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
-from paxoskv.node.replication.membership import ADD, PROMOTE, REMOVE, ChangeRequest
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.node.replication.reconfiguration_planner import ADD, PROMOTE, REMOVE, ChangeRequest
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.machines.process import Process
 from paxoskv.verification.simulator.workloads.restricted_users import OPERATOR

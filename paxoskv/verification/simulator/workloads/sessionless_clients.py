@@ -20,7 +20,7 @@ from paxoskv.node.keys.retries import Write
 from paxoskv.node.read_executor import Reading
 from paxoskv.node.read_view import NoRoom
 from paxoskv.verification.simulator.checks.client_replies import PendingOperation
-from paxoskv.verification.simulator.fault_targets import FaultTargets
+from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.reference.model_history import Interval, Question
 from paxoskv.verification.simulator.workloads.calls.context import ANY
 from paxoskv.verification.simulator.workloads.restricted_users import FICKLE_KEY, PROGRAM

@@ -17,7 +17,7 @@ from random import Random
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.runtime.exits import NOT_YET, QUARANTINED
-from paxoskv.storage.files import BALLAST_NAME
+from paxoskv.storage.file_safeguards import BALLAST_NAME
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import LOCK_NAME
 from paxoskv.verification.verifier.cluster_under_test import ANSWER_TIMEOUT_S, CATCH_UP_TIMEOUT_S, ClusterUnderTest

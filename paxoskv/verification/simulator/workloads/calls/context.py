@@ -12,8 +12,8 @@ from paxoskv.client.client import Client
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.errors import PermissionDenied, Refused, TooLarge
 from paxoskv.kv import operations as raw
+from paxoskv.kv.command_schema import OPERATIONS
 from paxoskv.kv.replies import Result
-from paxoskv.kv.schema import OPERATIONS
 from paxoskv.verification.simulator.checks.client_replies import Judge, PendingOperation
 from paxoskv.verification.simulator.reference.model_history import Record
 

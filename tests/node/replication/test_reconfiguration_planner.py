@@ -7,7 +7,7 @@ import pytest
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member, MembersChange
 from paxoskv.net.peer_handshake import RosterSnapshot
 from paxoskv.node.peers.roster import Roster
-from paxoskv.node.replication.membership import (
+from paxoskv.node.replication.reconfiguration_planner import (
     ADD,
     MOVE,
     PROMOTE,

@@ -16,7 +16,7 @@ from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage import writer as writer_module
 from paxoskv.storage.errors import DiskFull, JournalCorrupt, JournalFailed, StorageError
-from paxoskv.storage.files import BALLAST_NAME, Ballast, guard
+from paxoskv.storage.file_safeguards import BALLAST_NAME, Ballast, guard
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.startup_checks import JOURNAL_NAME
 from tests.disks import empty, fill, mounted

@@ -17,7 +17,7 @@ from hypothesis import given, strategies as st
 import paxoskv
 from paxoskv.embedded import control, node_supervisor
 from paxoskv.embedded.control import Generation, Hello, to_json, to_options
-from paxoskv.embedded.node_replacement import is_downgrade, successor
+from paxoskv.embedded.restart_on_deploy import is_downgrade, successor
 from paxoskv.embedded.worker_connections import _to_hello
 from paxoskv.storage.lockfile import holder
 from scripts.upgrade import UNFINISHED_RELEASE

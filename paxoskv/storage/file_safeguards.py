@@ -18,7 +18,7 @@ _BLOCK_BYTES = 512
 """Unit of `st_blocks`."""
 _PIECE_BYTES = 1 << 20
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("paxoskv.storage.files")  # Users filter logs by this name.
 
 LOOK_S = 1.0
 

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv.client.admin.cluster_status import Survey
-from paxoskv.web import node_view
-from paxoskv.web.node_view import FRESH_S, Members, _duration, overview
+from paxoskv.web import cluster_overview
+from paxoskv.web.cluster_overview import FRESH_S, Members, _duration, overview
 from tests.client.admin.rows import answering, gone
 from tests.virtual_time import on_virtual_time
 
@@ -60,7 +60,7 @@ async def test_visitors_share_one_survey_which_outlasts_those_who_leave(monkeypa
         await asyncio.sleep(answer_s)
         return gone(2)
 
-    monkeypatch.setattr(node_view, "ask_one", ask_one)
+    monkeypatch.setattr(cluster_overview, "ask_one", ask_one)
     node = SimpleNamespace(members=[SimpleNamespace(node=2)], endpoints={2: "two"}, config=SimpleNamespace(node=1))
     members, asked, answer_s = Members(node, "tls"), [], 2 * FRESH_S
     leaving = asyncio.create_task(members.survey())

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from paxoskv.node.peers.messages import StatePart
-from paxoskv.node.state.checkpoint_receivers import KEPT_S, PART_SCALE_MAX, QUICK_S, Receivers
+from paxoskv.node.state.checkpoint_transfer_pacing import KEPT_S, PART_SCALE_MAX, QUICK_S, Receivers
 
 
 def sending():

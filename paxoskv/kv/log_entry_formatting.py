@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import asdict
 
-from paxoskv.kv import operations as ops, permissions, schema
+from paxoskv.kv import command_schema, operations as ops, permissions
 from paxoskv.kv.commands import BadBatch, BadCommand, decode_batch
 from paxoskv.kv.validation import decode_command
 
@@ -50,23 +50,23 @@ def _command(encoded: bytes, with_session: bool) -> str:
     return _phrase(command) + user + (f" ({command.session}/{command.seq})" if with_session else "")
 
 
-def _phrase(command: schema.Command) -> str:
+def _phrase(command: command_schema.Command) -> str:
     match command:
-        case schema.Put(key=key, value=value, lease=lease):
+        case command_schema.Put(key=key, value=value, lease=lease):
             return f"{_shown(key)} = {_shown(value)}" + (f", lease {lease}" if lease else "")
-        case schema.PutWith(key=key, value=value, lease=lease, options=options):
+        case command_schema.PutWith(key=key, value=value, lease=lease, options=options):
             words = [f"{_shown(key)} {'keeps its value' if options & ops.KEEP_VALUE else '= ' + _shown(value)}"]
             if lease:
                 words.append(f"for {lease} ms" if options & ops.EXPIRES else f"lease {lease}")
             return ", ".join([*words, *(text for bits, text in _PUT_OPTIONS.items() if options & bits)])
-        case schema.Cas(key=key, value=value, condition=condition, operand=operand):
+        case command_schema.Cas(key=key, value=value, condition=condition, operand=operand):
             target = (ops.VALUE, ops.ABSENT, ops.MODIFIED)[condition]
             return f"{_shown(key)} = {_shown(value)}, if {_compare(target, ops.EQUAL, key, None, operand)}"
-        case schema.Txn(compares=compares, then=then, otherwise=otherwise):
+        case command_schema.Txn(compares=compares, then=then, otherwise=otherwise):
             tests = " and ".join(_compare(*compare) for compare in compares)
             steps = f"if {tests} then {_steps(then)} else {_steps(otherwise)}" if compares else _steps(then)
             return f"{command.name}: {steps}"
-        case schema.AuthCommand(action=(kind, *fields)):
+        case command_schema.AuthCommand(action=(kind, *fields)):
             return _ACTIONS[kind].format(*map(_shown, fields))
     named = {name: field for name, field in asdict(command).items() if field and name not in _UNTOLD}
     subject = f"{command.name} {_shown(named.pop('key'))}" if "key" in named else command.name
@@ -80,7 +80,7 @@ def _compare(target: int, relation: int, start: bytes, end: bytes | None, operan
     return f"{_TARGETS[target]} of {keys} {_RELATIONS[relation]} {_shown(operand)}"
 
 
-def _steps(steps: tuple[schema.Step, ...]) -> str:
+def _steps(steps: tuple[command_schema.Step, ...]) -> str:
     return f"({'; '.join(map(_phrase, steps))})"
 
 

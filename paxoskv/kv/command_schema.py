@@ -14,10 +14,10 @@ from msgspec import Meta, Raw, Struct
 
 from paxoskv.internal.untrusted_input import shown, unpack
 from paxoskv.kv import commands, operations as ops, permissions
+from paxoskv.kv.key_records import DEADLINE, is_deadline
 from paxoskv.kv.limits import COUNT_MAX, DEPTH_MAX, ITEMS_MAX, QUOTA_BYTES_MAX, QUOTA_BYTES_MIN, Settable
 from paxoskv.kv.members import MemberList, check_members
 from paxoskv.kv.operations import ETCD, EXPIRING, NUMBER_MAX, BadCommand
-from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED, Found, Number, Record, Result, Unsigned
 
 HOST_BYTES_MAX = 255

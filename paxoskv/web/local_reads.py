@@ -14,7 +14,7 @@ from paxoskv.node.api import NodeApi
 from paxoskv.node.callers_and_replies import Caller
 from paxoskv.node.ls_and_history import Listing, Readable
 from paxoskv.node.read_view import View
-from paxoskv.web.node_view import NodeView
+from paxoskv.web.cluster_overview import NodeView
 
 SEARCH_S = 1.0
 """After this time, a search returns what it has found so far."""

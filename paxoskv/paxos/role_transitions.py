@@ -2,7 +2,7 @@
 
 A configuration is a set of members, with the first slot that they decide. The commit slot of a node is the slot up to
 which it knows all slots to be chosen. `out` collects what the runtime, which does the I/O, has to send and store. The
-fields are described in `state.py`, and codes such as P17 name rules in `docs/rules.md`.
+fields are described in `replica_base.py`, and codes such as P17 name rules in `docs/rules.md`.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from paxoskv.paxos.messages import (
     TimeoutNow,
 )
 from paxoskv.paxos.reads import Group, LeaderReads
+from paxoskv.paxos.replica_base import State
 from paxoskv.paxos.settings import Role
-from paxoskv.paxos.state import State
 
 
 class Roles(State):

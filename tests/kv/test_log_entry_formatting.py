@@ -4,7 +4,7 @@ import pytest
 
 from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations as ops, permissions
-from paxoskv.kv.formatting import value_in_words
+from paxoskv.kv.log_entry_formatting import value_in_words
 
 pytestmark = pytest.mark.core
 
