@@ -76,7 +76,10 @@ def test_a_node_is_able_to_lead_if_it_reaches_enough_working_disks_for_both_phas
     ],
 )
 def test_a_node_is_unable_to_lead_if_its_own_disk_is_bad_or_bad_disks_leave_no_quorum(own, peers, phase2):
-    """Such a node has to know that, or it would stand in the way of one that can get values chosen."""
+    """Such a node has to know that, or it would stand in the way of one that can get values chosen.
+
+    Peers that are not listed are unreachable. A value needs `phase2` votes, and an election `6 - phase2` promises.
+    """
     view = view_of_node_1(own, peers, phase2)
     assert view.is_unable(NOW)
     assert not view.is_able(NOW, is_campaigning=False)

@@ -46,7 +46,8 @@ def test_a_damaged_chosen_record_is_fetched_and_the_rest_read_from_the_journal()
     cluster = Cluster()
     elect_node_1_and_fill_slots_1_to_9(cluster)
 
-    # A follower records a slot as chosen only with a later vote, so its journal is two slots behind here.
+    # A follower records a slot as chosen only with a later vote, so its journal is two slots behind here: its last
+    # vote, in slot 9, was stored before it learned from the same Accept that slot 8 is chosen.
     last_recorded_as_chosen = 7
     restart_with_damaged_slots(cluster, node=3, slots=[4, 5])
     assert cluster.replica(3).log.known_slot == last_recorded_as_chosen
