@@ -79,6 +79,7 @@ class ByteLimit:
 
     def on_refused(self, now_s: float) -> None:
         """A node had no room for an open write. Refusals count as one until a later write is answered."""
+        self._distance_s = 0.0  # What looked like distance may have been this node's queue.
         if not (self.is_recovering and self._is_reduced):
             self._reduce(min(self.size_bytes, self.open_bytes) / 2, now_s)
         self.is_recovering, self._growth = self.open_bytes > 0, _CAUTIOUS_GROWTH

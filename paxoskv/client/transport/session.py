@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
@@ -168,7 +169,7 @@ class Writer:
         self._session: Session | None = None
         self._unused: Session | None = None  # a new session, which is not used until the leftovers have ended
         self._leftovers = list(leftovers)
-        self._opening = asyncio.Lock()
+        self._openers: deque[asyncio.Event] = deque()  # the writes that need a session; the first one opens it
         self._window = Window(UNFINISHED_MAX)
         channel.on_overloaded, channel.is_served = self._window.on_overloaded, self._window.is_served
 
@@ -196,7 +197,9 @@ class Writer:
         try:
             if place is not None and place.sent_s is None:
                 command = b""
-                await self._wait_for_turn(place)
+                await self._window.wait(place)
+                if self._channel.closed_because:
+                    raise Unavailable(f"not applied: {self._channel.closed_because}")
             if self._session is not None and self._clock() - self._heard_s > SILENT_S_MAX:
                 command = b""
                 await self._prove_connection(deadline_s)
@@ -242,12 +245,6 @@ class Writer:
         if len(command) > CLIENT_FRAME_BYTES_MAX:
             raise too_large(len(command))
         return self._window.join(len(command), deadline_s)
-
-    async def _wait_for_turn(self, place: Place) -> None:
-        """Wait in the window. Raises: Unavailable."""
-        await self._window.wait(place)
-        if self.is_closed:
-            raise Unavailable(f"not applied: {self._channel.closed_because}")
 
     async def write_freely(self, deadline_s: float, parse: Parse, command: bytes) -> WriteAnswer:
         """Send a command that needs no session because it is harmless to run twice, and return its answer.
@@ -353,13 +350,9 @@ class Writer:
         Concurrent callers take turns, so only the first opens it. If that caller fails, the next one tries.
         Raises: Unavailable, if another caller is still opening it at the deadline; PaxoskvError.
         """
+        self._openers.append(woken := asyncio.Event())
         try:
-            with self._window.paused():
-                async with asyncio.timeout_at(deadline_s):
-                    await self._opening.acquire()
-        except TimeoutError:
-            raise Unavailable("not sent in time: the session of this client is still being opened") from None
-        try:
+            await self._wait_for_earlier_openers(woken, deadline_s)
             # Each round takes one step: open a session, end one leftover, or start to use the new session. Leftovers
             # are old sessions of this client with unanswered writes, and usually there are none. They are ended first,
             # so that an old write cannot be applied after a new one. The new session waits in `_unused` meanwhile.
@@ -374,9 +367,25 @@ class Writer:
                     self._session, self._unused = self._unused, None
                     if not self.first_opened_s:
                         self.first_opened_s = self._clock()
+                    # A lock would let only one write pass in each turn of the loop, which takes seconds on a busy one.
+                    for opener in self._openers:
+                        opener.set()
             return self._session
         finally:
-            self._opening.release()
+            self._openers.remove(woken)
+            if self._openers:
+                self._openers[0].set()
+
+    async def _wait_for_earlier_openers(self, woken: asyncio.Event, deadline_s: float) -> None:
+        """Wait until one of them has opened the session, or all have failed. Raises: Unavailable."""
+        try:
+            with self._window.paused():
+                async with asyncio.timeout_at(deadline_s):
+                    while self._session is None and self._openers[0] is not woken:
+                        await woken.wait()
+                        woken.clear()
+        except TimeoutError:
+            raise Unavailable("not sent in time: the session of this client is still being opened") from None
 
     async def _open_session(self, deadline_s: float) -> None:
         """Ask the cluster for a new session, and keep it in `_unused`. Raises: PaxoskvError.
@@ -385,6 +394,7 @@ class Writer:
         their ids may now belong to other clients. So only those that `precedes` finds to be of this cluster are kept.
         """
         parse = reply_validation.reply_to(commands.OPEN_SESSION)
+        await asyncio.sleep(0)  # The other writes of a burst are encoded first, or their time would count as distance.
         began_s = self._loop.time()
         _ballot, reply = await self.write_freely(deadline_s, parse, commands.open_session())
         self._window.set_distance(self._loop.time() - began_s)

@@ -14,6 +14,7 @@ import math
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager
+from heapq import heappop, heappush
 from itertools import count
 
 from msgspec import Struct
@@ -35,7 +36,10 @@ _HOPELESS_BACKLOG = 4
 
 
 class Place(Struct, eq=False):
-    """A write that waits or is open. turn: its result is whether the write may be sent. sent_s: None until it may."""
+    """A write that waits or is open.
+
+    size_bytes: 0 if it is tiny. turn: its result is whether the write may be sent. sent_s: None until it may.
+    """
 
     number: int
     size_bytes: int
@@ -70,11 +74,13 @@ class Lane:
 
     def on_answered(self, now_s: float) -> None:
         """Note overload if the queue grows by several writes at each answer. After a stall, answers come together."""
-        self.answered_s = now_s
-        self.answers = self.answers + 1 if self.waiting else 0
-        earlier, latest = self._lengths
-        self.limit.is_overloaded |= min(latest - earlier, len(self.waiting) - latest) > 1
-        self._lengths = latest, len(self.waiting)
+        (earlier, latest), length = self._lengths, len(self.waiting)
+        self.answered_s, self._lengths = now_s, (latest, length)
+        self.answers += 1
+        if not length:
+            self.answers, self.limit.is_overloaded = 0, False
+        elif length - latest > 1 and latest - earlier > 1:
+            self.limit.is_overloaded = True
 
     def on_timed_out(self, place: Place, now_s: float) -> None:
         """A write has reached its deadline. That says nothing about writes with longer timeouts."""
@@ -103,6 +109,42 @@ class Lane:
         return place.timeout_s < self.missed_s * _TIMEOUT_TOLERANCE
 
 
+class Deadlines:
+    """Ends the waits of writes with one timer. A timer for each write would be the largest cost of its wait."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._heap: list[tuple[float, int, asyncio.Future[bool]]] = []
+        self._timer: asyncio.TimerHandle | None = None
+        self._due_s = math.inf
+
+    def add(self, place: Place, turn: asyncio.Future[bool]) -> None:
+        """Set `turn` to False at the write's deadline, unless it is done by then."""
+        while self._heap and self._heap[0][2].done():
+            heappop(self._heap)
+        heappush(self._heap, (place.deadline_s, place.number, turn))
+        if place.deadline_s < self._due_s:
+            self._set_timer()
+
+    def clear(self) -> None:
+        """Stop the timer, because no write waits."""
+        self._heap.clear()
+        self._set_timer()
+
+    def _set_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._due_s = self._heap[0][0] if self._heap else math.inf
+        self._timer = self._loop.call_at(self._due_s, self._expire) if self._heap else None
+
+    def _expire(self) -> None:
+        now_s = max(self._due_s, self._loop.time())  # A timer may run a little early.
+        while self._heap and (self._heap[0][0] <= now_s or self._heap[0][2].done()):
+            if not (turn := heappop(self._heap)[2]).done():
+                turn.set_result(False)
+        self._set_timer()
+
+
 class Window:
     """Gives each write its turn. A tiny write tries `try_acquire`. Any other calls `join`, and then `wait` if told to.
 
@@ -114,6 +156,7 @@ class Window:
         self._loop = asyncio.get_running_loop()
         self._small, self._large = Lane(), Lane()
         self._numbers = count()
+        self._deadlines = Deadlines(self._loop)
         self._waiters = 0  # includes the writes that have got their turn, until their tasks run again
         self._pauses = 0
 
@@ -132,6 +175,7 @@ class Window:
 
     def join(self, size_bytes: int, deadline_s: float) -> Place:
         """Return a write's place, which it must `leave` in the end. Unless `sent_s` is set, it has to `wait`."""
+        size_bytes = 0 if size_bytes < TINY_BYTES else size_bytes
         place = Place(next(self._numbers), size_bytes, self._loop.time(), deadline_s, self._lane_of(size_bytes))
         if not self._waiters and self._free and self._fits(place):
             self._open(place)
@@ -142,31 +186,35 @@ class Window:
         place.turn = self._loop.create_future()
         place.lane.waiting[place] = None
         self._waiters += 1
-        timer = self._loop.call_at(place.deadline_s, _wake, place, False)
+        self._deadlines.add(place, place.turn)
         try:
-            self._admit()
+            if self._free:
+                self._admit()
             if place.turn.done():
                 await asyncio.sleep(0)  # Earlier writes may have got their turn, but not have run yet.
             if not await place.turn:
                 earlier = self._writes_max - self._free
                 raise Unavailable(f"not sent in time: {earlier} earlier writes of this client are not done")
         finally:
-            timer.cancel()
             self._waiters -= 1
+            if not self._waiters:
+                self._deadlines.clear()
 
     def leave(self, place: Place, ballot: Ballot | None) -> None:
         """Give up a place, whether or not its write was sent. ballot: that of the answer, if there was one."""
         lane, now_s = place.lane, self._loop.time()
         lane.waiting.pop(place, None)
-        if ballot is None and now_s + TIMER_RESOLUTION_S >= place.deadline_s:
+        if ballot is not None:
+            lane.on_answered(now_s)
+        elif now_s + TIMER_RESOLUTION_S >= place.deadline_s:
             lane.on_timed_out(place, now_s)
         if place.sent_s is not None:
-            if ballot is not None:
-                lane.on_answered(now_s)
-                lane.limit.set_leader(ballot)
-                lane.limit.on_answered(place.size_bytes, place.sent_s, now_s, bool(lane.waiting))
-            lane.limit.on_ended(place.size_bytes, now_s)
             self._free += 1
+            if place.size_bytes:
+                if ballot is not None:
+                    lane.limit.set_leader(ballot)
+                    lane.limit.on_answered(place.size_bytes, place.sent_s, now_s, bool(lane.waiting))
+                lane.limit.on_ended(place.size_bytes, now_s)
         if lane.missed_s and not lane.waiting:
             lane.missed_s = 0.0
             if not lane.limit.open_bytes:  # The cause may have been an outage, which must not slow down the next burst.
@@ -210,6 +258,8 @@ class Window:
         return self._small if size_bytes < LARGE_BYTES else self._large
 
     def _fits(self, place: Place) -> bool:
+        if not place.size_bytes:
+            return True
         limit, now_s = place.lane.limit, self._loop.time()
         # A refused write pauses before it is sent again, and a further large one would take the room that it waits for.
         if place.lane is self._large and limit.is_recovering:
@@ -222,21 +272,24 @@ class Window:
     def _open(self, place: Place) -> None:
         self._free -= 1
         place.sent_s = self._loop.time()
-        place.lane.limit.on_sent(place.size_bytes, place.sent_s)
+        if place.size_bytes:
+            place.lane.limit.on_sent(place.size_bytes, place.sent_s)
 
     def _admit(self) -> None:
         """Give waiting writes their turn, for as long as there is room."""
         while self._free and not self._pauses and (place := self._next()):
-            if place.lane.is_too_late(place, self._loop.time()):
-                place.lane.missed_s = max(place.lane.missed_s, place.timeout_s)
+            lane = place.lane
+            if (lane.missed_s or lane.limit.is_overloaded) and lane.is_too_late(place, self._loop.time()):
+                lane.missed_s = max(lane.missed_s, place.timeout_s)
                 _wake(place, False)
             elif _wake(place, True):
                 self._open(place)
-            del place.lane.waiting[place]
+            del lane.waiting[place]
 
     def _next(self) -> Place | None:
         """Return the waiting write that is next, if its bytes fit."""
-        small, large = next(iter(self._small.waiting), None), next(iter(self._large.waiting), None)
+        small = next(iter(self._small.waiting), None)
+        large = next(iter(self._large.waiting)) if self._large.waiting else None
         if large and (not small or large.number < small.number) and self._fits(large):
             return large
         return small if small and self._fits(small) else None

@@ -195,3 +195,32 @@ async def test_overloaded_says_nothing_about_an_earlier_copy(kv: Client, node: F
     with pytest.raises(OutcomeUnknown):
         await kv.put("key", bytes(MB))
     assert len(node.store.applied) == len(set(node.received("put"))) == 1
+
+
+async def test_each_waiting_write_ends_at_its_own_deadline() -> None:
+    model, began_s = Model(10.0, writes_max=1), now_s()
+
+    async def duration_s(timeout_s: float) -> float:
+        await model.write(1, timeout_s)
+        return now_s() - began_s
+
+    assert await asyncio.gather(*map(duration_s, (60, 5, 1, 3, 1))) == pytest.approx([10, 5, 1, 3, 1], abs=0.05)
+
+
+async def test_the_writes_that_wait_for_a_new_session_go_on_together(kv: Client) -> None:
+    """If each needed its own turn of the loop, the last ones would time out in a busy program."""
+    puts, turns = asyncio.gather(*(kv.put("key", "value") for _ in range(500))), 0
+    while not puts.done():
+        turns += 1
+        await asyncio.sleep(0)
+    await puts
+    assert turns < 250
+
+
+def test_a_refusal_shows_that_a_slow_first_answer_was_not_caused_by_distance() -> None:
+    limit = in_flight_limit.ByteLimit()
+    limit.set_distance(1.0)
+    assert limit.size_bytes == in_flight_limit.BYTES_MAX
+    limit.on_refused(now_s=0.0)
+    limit.reset()
+    assert limit.size_bytes == in_flight_limit.BYTES_START
