@@ -129,7 +129,7 @@ def test_the_core_and_the_state_machine_are_pure(path: Path) -> None:
         ("paxos", "from random import random"),
         ("kv", "from random import Random"),
         ("kv", "import os.path"),
-        ("kv", "from paxoskv.internal import sockets"),
+        ("kv", "from paxoskv.internal import tcp_progress"),
         ("kv", "import paxoskv"),
         ("kv", "from datetime import datetime"),
         ("paxos", "import msgpack"),

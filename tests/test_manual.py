@@ -15,8 +15,8 @@ import pytest
 import paxoskv
 from paxoskv.cli import app
 from paxoskv.cli.common import failures
+from paxoskv.cli.local.create_and_preflight import check_ports
 from paxoskv.cli.local.directory_layout import plan
-from paxoskv.cli.local.startup import check_ports
 from paxoskv.client import recipes
 from paxoskv.client_config.choices import HOST
 from paxoskv.node.runtime import exits

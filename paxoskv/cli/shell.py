@@ -14,7 +14,7 @@ from paxoskv.cli.common import failures
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.options import ClientOptions, client_options, standard_input
 from paxoskv.cli.common.output import print_message
-from paxoskv.internal.textfiles import TYPOGRAPHIC_QUOTES, NotText, check_quotes, utf8_lines
+from paxoskv.internal.text_encoding import TYPOGRAPHIC_QUOTES, NotText, check_quotes, utf8_lines
 
 _LEAVING = ("exit", "quit")
 _EXIT_CODE_MAX = 255

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
-from paxoskv.client import ops, recipe_support
+from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.arguments import Interval
 from paxoskv.client.calls.base import to_ttl_ms
 from paxoskv.client.calls.keys import txn_parser
@@ -167,7 +167,9 @@ class LeasedKey:
         if not self.lease.is_entered:
             return True
         was_lost = self.lease.is_lost
-        is_hopeless = timeout_s and (recipe_support.why_closed(self._kv) or recipe_support.is_down(self._kv))
+        is_hopeless = timeout_s and (
+            internals_for_recipes.why_closed(self._kv) or internals_for_recipes.is_down(self._kv)
+        )
         if await self.lease.end(0 if is_hopeless else timeout_s):
             return True
         if self.lease._entered().stage is LeaseStage.LOST_KEY and not self._kv._state.keeper.is_closed:
@@ -180,7 +182,7 @@ class LeasedKey:
     async def abandon(self) -> None:
         """End the lease, and wait only briefly for that."""
         if self.lease.is_entered:
-            await self.lease.end(0 if recipe_support.is_down(self._kv) else GIVE_UP_S)
+            await self.lease.end(0 if internals_for_recipes.is_down(self._kv) else GIVE_UP_S)
 
     def _new_lease(self, existing: Lease | None = None) -> Lease:
         lease = self._kv.lease(self._ttl_s, existing=existing)
@@ -198,7 +200,7 @@ class LeasedKey:
 
         The lease is entered first. So it is also revoked after an unknown outcome, when its key might block others.
         """
-        if recipe_support.is_down(self._kv):
+        if internals_for_recipes.is_down(self._kv):
             await self._kv.sync()  # Otherwise every attempt of a long outage would leave a revocation to be retried.
         sent_s = self.lease._now_s_at_entry()
         state = self._kv._state

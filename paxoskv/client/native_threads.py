@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from paxoskv.client.caller_identity import BLOCKED
-from paxoskv.client.logs import share_log_locks
+from paxoskv.client.safe_logging import share_log_locks
 
 T = TypeVar("T")
 Start = Callable[[Callable[[], None]], object]

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Self
 
-from paxoskv.client import recipe_support
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.arguments import to_bytes, to_timeout_s
 from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.cluster import ClusterCalls
@@ -45,7 +45,7 @@ class Store(View, BrowsingCalls, LeaseCalls, ClusterCalls):
         client._view_blocks += 1
         try:
             async with client._view_lock:
-                if self._state.loop is None or recipe_support.why_closed(self):
+                if self._state.loop is None or internals_for_recipes.why_closed(self):
                     await client.__aenter__()
                     client._is_opened_by_view = True
         except BaseException:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.client_config.access import Access, BadEnvironment
-from paxoskv.internal.textfiles import to_utf8
+from paxoskv.internal.text_encoding import to_utf8
 
 if TYPE_CHECKING:
     from pathlib import Path

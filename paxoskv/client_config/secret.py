@@ -27,7 +27,7 @@ from paxoskv.net.certificate_names import ANY, node_name
 from paxoskv.net.tls import Files, LiveClient, client_side
 
 if TYPE_CHECKING:
-    from paxoskv.client_config.certificates import Pair, Validity
+    from paxoskv.client_config.certificate_issuing import Pair, Validity
 
 CHARS_MIN = 32
 _DISTINCT_CHARS_MIN = 6
@@ -62,7 +62,7 @@ def to_secrets(given: str | Iterable[str], name: str = "secret") -> tuple[str, .
 @cache
 def authority_of(secret: str) -> Pair:
     """Return the CA of a secret. scrypt slows down guessing, which one certificate would otherwise allow offline."""
-    from paxoskv.client_config.certificates import for_authority, new_key
+    from paxoskv.client_config.certificate_issuing import for_authority, new_key
 
     # 64 bits more than the key make the remainder uniform (FIPS 186-5, A.2.1).
     derived = hashlib.scrypt(secret.encode(errors="surrogatepass"), salt=_SALT, n=1 << 14, r=8, p=1, dklen=40)
@@ -77,7 +77,7 @@ def client_context(secrets: tuple[str, ...]) -> ssl.SSLContext:
 @contextmanager
 def node_files(secrets: tuple[str, ...], hosts: Sequence[str]) -> Iterator[Files]:
     """Yield the files of a node. hosts: its names, for clients that have a certificate instead of the secret."""
-    from paxoskv.client_config.certificates import for_node
+    from paxoskv.client_config.certificate_issuing import for_node
 
     with _files(secrets, for_node(authority_of(secrets[0]), ANY, hosts, _for_ever())) as files:
         yield files
@@ -87,7 +87,7 @@ class _ClientSide:
     """Returns the same context at every call. Unlike a context, it can be pickled."""
 
     def __init__(self, secrets: tuple[str, ...]) -> None:
-        from paxoskv.client_config.certificates import for_client
+        from paxoskv.client_config.certificate_issuing import for_client
 
         self._secrets = secrets
         with _files(secrets, for_client(authority_of(secrets[0]), None, _for_ever())) as files:
@@ -102,7 +102,7 @@ class _ClientSide:
 
 def _for_ever() -> Validity:
     """The end is RFC 5280's date for no expiry. The beginning suits a machine whose clock is not set."""
-    from paxoskv.client_config.certificates import Validity
+    from paxoskv.client_config.certificate_issuing import Validity
 
     return Validity(datetime(1970, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC))
 

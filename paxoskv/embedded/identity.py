@@ -29,9 +29,9 @@ from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.members.waits import State, Unready, reminding
 from paxoskv.node.peers.roster import read_joined
 from paxoskv.node.process.founding_record import RESTORED_NAME, FoundingRecord, read_charter, save_charter
+from paxoskv.node.process.join_preflight import check_settings
 from paxoskv.node.process.joining import completed, join
 from paxoskv.node.process.obsolete_directory import is_obsolete
-from paxoskv.node.process.preflight import check_settings
 from paxoskv.node.runtime.certificate_reload import check_certificates
 from paxoskv.node.runtime.exits import NOT_YET, QUARANTINED, NodeFailure
 from paxoskv.node.settings import ConfigError
@@ -167,7 +167,7 @@ class Replica:
             log.log(level, f"founded a new, empty cluster. {advice}", extra=fields)
 
     async def _decide(self) -> Outcome | None:
-        from paxoskv.embedded.peer_discovery import FoundingPort  # most starts need none of this
+        from paxoskv.embedded.bootstrap_peer_port import FoundingPort  # most starts need none of this
 
         port = FoundingPort(
             self._founder, lambda nonce: self._with_nonce(nonce).cluster_id, self._saved_pledge(), self._pledge

@@ -33,7 +33,7 @@ from paxoskv.embedded.control import (
     socket_path,
     to_json,
 )
-from paxoskv.embedded.master_process import master_pid, refuse_uwsgi_master
+from paxoskv.embedded.master_pid_lookup import master_pid, refuse_uwsgi_master
 from paxoskv.internal.launch_method import SERVE, STARTER_VARIABLE
 from paxoskv.internal.python_command import module_command, search_path, why_no_python
 from paxoskv.launcher.process import Child, NodeProcess

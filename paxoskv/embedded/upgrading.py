@@ -9,7 +9,7 @@ import time
 from paxoskv.embedded.worker_connections import Workers
 from paxoskv.kv.validation import FEATURES
 from paxoskv.node.api import NodeApi
-from paxoskv.node.callers_and_replies import Refusal, result_of
+from paxoskv.node.request_types import Refusal, result_of
 
 log = logging.getLogger(__name__)
 

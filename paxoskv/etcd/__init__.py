@@ -20,7 +20,7 @@ To add a method:
 
 Where to start reading: `methods` and `messages` (the API), `api` (the way of a call to its handler), `call_context` (a
 call, and `paxoskv.node.api` in etcd's terms), `deadlines`, `errors` and `responses` (what clients receive). The
-handlers: `keys`, `ranges` and `txn`, `watch` (with `watch_event_encoding` and `watch_send_queue`), `leases`, `locks`
-(and elections), `auth`, `maintenance`, `snapshot`. `client` is the other side. The JSON gateway is in
+handlers: `put_delete_compact`, `ranges` and `txn`, `watch` (with `watch_event_encoding` and `watch_send_queue`),
+`leases`, `locks` (and elections), `auth`, `maintenance`, `snapshot`. `client` is the other side. The JSON gateway is in
 `paxoskv.web.etcd_json_gateway`.
 """

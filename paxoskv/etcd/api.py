@@ -8,7 +8,19 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from paxoskv.etcd import auth, errors, keys, leases, locks, maintenance, methods, ranges, snapshot, txn, watch
+from paxoskv.etcd import (
+    auth,
+    errors,
+    leases,
+    locks,
+    maintenance,
+    methods,
+    put_delete_compact,
+    ranges,
+    snapshot,
+    txn,
+    watch,
+)
 from paxoskv.etcd.call_context import FIELDS_MAX, Backend, Call, Context
 from paxoskv.etcd.deadlines import Deadlines
 from paxoskv.etcd.messages import Response
@@ -20,7 +32,7 @@ from paxoskv.kv.commands import FIRST_REVISION
 from paxoskv.kv.operations import ETCD
 from paxoskv.net import protocol
 from paxoskv.node.api import NodeApi
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 
 REQUEST_BYTES_MAX = 3 << 19
 LEADERLESS_S = 3.0
@@ -56,10 +68,10 @@ ROUTES = {
     route.method.path.encode(): route
     for route in (
         Route(methods.RANGE, ranges.read, kind=protocol.GET),
-        Route(methods.PUT, keys.put),
-        Route(methods.DELETE_RANGE, keys.delete_range),
+        Route(methods.PUT, put_delete_compact.put),
+        Route(methods.DELETE_RANGE, put_delete_compact.delete_range),
         Route(methods.TXN, txn.transact),
-        Route(methods.COMPACT, keys.compact),
+        Route(methods.COMPACT, put_delete_compact.compact),
         # Each watch of the stream is refused by itself.
         Route(methods.WATCH, watch.watch, needs_login=False, kind=protocol.WATCH),
         Route(methods.GRANT, leases.grant),

@@ -19,7 +19,7 @@ from paxoskv.net import protocol
 from paxoskv.net.passwords import make_verifier
 from paxoskv.node.admin import CHANGES
 from paxoskv.node.api import SECRET_CHARS_MAX, TOKEN_PREFIX, Login
-from paxoskv.node.callers_and_replies import Caller, Refusal, result_of
+from paxoskv.node.request_types import Caller, Refusal, result_of
 
 ROOT = "root"
 _ACCESS = (READ, WRITE, READ | WRITE)

@@ -20,7 +20,7 @@ from paxoskv.kv.operations import Operation
 from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.net import protocol
 from paxoskv.node.api import NodeApi, WriteResult
-from paxoskv.node.callers_and_replies import Caller, Done, Refusal, result_of
+from paxoskv.node.request_types import Caller, Done, Refusal, result_of
 
 log = logging.getLogger("paxoskv.etcd.context")  # Users filter logs by this name.
 

@@ -15,7 +15,7 @@ from functools import partial
 
 from paxoskv.etcd import errors, leases, messages as m, responses
 from paxoskv.etcd.call_context import Context
-from paxoskv.etcd.keys import put_command, refusal
+from paxoskv.etcd.put_delete_compact import put_command, refusal
 from paxoskv.etcd.ranges import Scan, interval
 from paxoskv.etcd.responses import Found
 from paxoskv.etcd.watch import Watcher
@@ -28,7 +28,7 @@ from paxoskv.kv.replies import APPLIED
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.net import protocol
 from paxoskv.node.api import Events, WriteResult
-from paxoskv.node.callers_and_replies import Caller, Refusal
+from paxoskv.node.request_types import Caller, Refusal
 
 log = logging.getLogger(__name__)
 

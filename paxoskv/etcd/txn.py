@@ -8,8 +8,8 @@ from typing import Any, cast
 
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.call_context import Context
-from paxoskv.etcd.keys import delete_command, put_command, read_deleted, refusal
 from paxoskv.etcd.messages import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
+from paxoskv.etcd.put_delete_compact import delete_command, put_command, read_deleted, refusal
 from paxoskv.etcd.ranges import Scan, interval, is_plain_get, overtaken, query_of
 from paxoskv.grpc.protobuf import MASK_64, Part
 from paxoskv.grpc.status import Code
@@ -21,7 +21,7 @@ from paxoskv.kv.state.range_queries import Query
 from paxoskv.kv.validation import decode_command
 from paxoskv.net import protocol
 from paxoskv.node.api import WriteResult
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 
 OPERATIONS_MAX = 128
 """In the longest list of a transaction. A nested transaction has what is left."""

@@ -21,7 +21,7 @@ from paxoskv.internal.memory_budget import SMALL_BYTES
 from paxoskv.kv.permissions import BOUND_BYTES_MAX, READ
 from paxoskv.net import protocol
 from paxoskv.node.api import Events, Subscriber
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 
 PROGRESS_S = 5.0
 """A watch that asked for it hears the revision after this long without an event."""

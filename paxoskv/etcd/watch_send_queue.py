@@ -13,7 +13,7 @@ from paxoskv.etcd.messages import WatchResponse
 from paxoskv.etcd.watch_event_encoding import JSON, PROTOBUF, Block, Encoding
 from paxoskv.grpc.protobuf import Deferred, Part, Parts, encode
 from paxoskv.internal import memory_budget
-from paxoskv.internal.sockets import unacknowledged_bytes
+from paxoskv.internal.tcp_progress import unacknowledged_bytes
 
 log = logging.getLogger("paxoskv.etcd.outbox")  # Users filter logs by this name.
 

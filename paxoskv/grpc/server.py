@@ -15,7 +15,7 @@ from paxoskv.grpc.receive_buffer import Inbox
 from paxoskv.grpc.stalls import Stalls
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.memory_budget import SMALL_BYTES, MemoryBudget
-from paxoskv.internal.sockets import STUCK_S, StallTimer
+from paxoskv.internal.tcp_progress import STUCK_S, StallTimer
 from paxoskv.internal.time_budget import Budget
 
 MESSAGE_BYTES_MAX = 2 << 20

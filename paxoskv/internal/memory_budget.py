@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from operator import itemgetter
 
-from paxoskv.internal.sockets import unacknowledged_bytes
+from paxoskv.internal.tcp_progress import unacknowledged_bytes
 
 log = logging.getLogger("paxoskv.backlog")  # Users filter logs by this name.
 

@@ -14,7 +14,7 @@ import ssl
 from collections.abc import Callable, Hashable, Sequence
 from typing import Protocol
 
-from paxoskv.internal.sockets import repeat_packets_soon
+from paxoskv.internal.tcp_progress import repeat_packets_soon
 from paxoskv.net.certificate_names import PeerNames
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, retrieve_error
 from paxoskv.net.flow_control import PIECE_BYTES, Lane

@@ -70,7 +70,7 @@ Each line imports only lines below it:
 - `peers`: the connections between nodes.
 - `config`: loads and checks the settings, which `config_fields` lists.
 - `runtime`: tasks, timers, logs, ports and certificates.
-- `settings` (how a setting is parsed), `features` (what a version supports) and `callers_and_replies`.
+- `settings` (how a setting is parsed), `features` (what a version supports) and `request_types`.
 """
 
 from __future__ import annotations

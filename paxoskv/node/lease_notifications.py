@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 from paxoskv.kv.key_records import CREATED, header
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Caller
+from paxoskv.node.request_types import Caller
 
 SEARCHED_KEYS_MAX = 16
 """At most this many keys of a lease are compared with a token (P42). A client checks a count of 0 by itself."""

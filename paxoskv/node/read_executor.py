@@ -22,12 +22,12 @@ from paxoskv.kv.key_records import CREATED, Record, header, unpack
 from paxoskv.kv.permissions import READ, Interval
 from paxoskv.kv.state.range_queries import PAGE_KEYS_MAX, Query, Selection, Shape
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Call, Caller, Done, Receiver, Refusal, Waiter, result_of
 from paxoskv.node.client_services import Service
 from paxoskv.node.keys.read_barriers import queue_scan
 from paxoskv.node.lease_notifications import LeaseSubscribers
 from paxoskv.node.ls_and_history import Listing
 from paxoskv.node.read_view import NoRoom, Source, View
+from paxoskv.node.request_types import Call, Caller, Done, Receiver, Refusal, Waiter, result_of
 
 READINGS_MAX = 4
 """Large readings at the same time, and as many small ones."""

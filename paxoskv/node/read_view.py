@@ -18,7 +18,7 @@ from paxoskv.kv import wait_queues
 from paxoskv.kv.apply.execution import holds, holds_for
 from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.history.recent_changes import Compacted
-from paxoskv.kv.history.unchanged_revisions import STEP_KEYS_MAX, GapSearch
+from paxoskv.kv.history.watch_skippable_revisions import STEP_KEYS_MAX, GapSearch
 from paxoskv.kv.key_records import DEADLINE, Record, is_deadline, lend
 from paxoskv.kv.operations import Compare
 from paxoskv.kv.permissions import READ, Interval, Need
@@ -36,9 +36,9 @@ from paxoskv.kv.state.range_queries import (
 from paxoskv.kv.state.wait_queue_index import WaitQueueIndex
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Caller, Refusal
 from paxoskv.node.keys.revision_times import Timekeeper
 from paxoskv.node.replication.staleness import Freshness
+from paxoskv.node.request_types import Caller, Refusal
 
 KEY_BYTES = PAGE_BYTES_MAX // PAGE_KEYS_MAX
 """Sending this many bytes costs about as much as scanning one key."""

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, NoReturn
 
 from paxoskv.errors import PaxoskvError
 from paxoskv.internal.durations import parse_seconds
-from paxoskv.internal.textfiles import NotText, to_utf8, toml_hint
+from paxoskv.internal.text_encoding import NotText, to_utf8, toml_hint
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.members import NODE_MAX
 from paxoskv.net.addresses import split_address

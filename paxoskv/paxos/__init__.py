@@ -9,10 +9,10 @@ candidate and leader), `replica_base` (the parts of a replica), `effects`.
 
 - Paxos: `acceptor` (promises and votes), `candidate` (phase 1), `leader` (phase 2), `learner` (chosen values).
 - Leadership: `election` (the pre-vote), `connectivity`, `leader_eligibility` (who should lead beside bad disks),
-  `older_peers`, `leadership_transfer`.
+  `legacy_leader_eligibility`, `leadership_transfer`.
 - Reads: `reads` (the read index, confirmed by a quorum), `lease` (answered locally).
-- Faults: `record_repair` (of damaged records), `disk_health` (detects a stalled disk), `process_pauses` (pauses of this
-  node), `message_validation` (rejects impossible messages).
+- Faults: `record_repair` (of damaged records), `disk_health` (detects a stalled disk), `pause_aware_timeouts` (pauses
+  of this node), `message_validation` (rejects impossible messages).
 - Shared types: `ballot`, `log`, `quorum`, `configurations` (the members for each slot), `settings`, `timing`.
 
 The invariants follow. docs/rules.md lists every code that a comment cites.

@@ -229,7 +229,7 @@ class Eligibility(Struct, frozen=True):
 class NoDiskSpace(Struct, frozen=True):
     """The sender's disk is full, so it does not vote for `ballot` (P9). Repeated for as long as that lasts.
 
-    It is exchanged only with nodes that do not know `Eligibility`; see `paxoskv.paxos.older_peers`.
+    It is exchanged only with nodes that do not know `Eligibility`; see `paxoskv.paxos.legacy_leader_eligibility`.
     """
 
     ballot: Ballot

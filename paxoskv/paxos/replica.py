@@ -17,6 +17,7 @@ from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Value
 from paxoskv.paxos.configurations import Configurations
 from paxoskv.paxos.effects import Effects, SaveCompaction
 from paxoskv.paxos.leadership_transfer import Transfer
+from paxoskv.paxos.legacy_leader_eligibility import FULL_REPORT
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import (
     Accept,
@@ -43,7 +44,6 @@ from paxoskv.paxos.messages import (
     TimeoutNow,
     ValueNeeded,
 )
-from paxoskv.paxos.older_peers import FULL_REPORT
 from paxoskv.paxos.role_transitions import Roles
 from paxoskv.paxos.settings import Role, Settings
 

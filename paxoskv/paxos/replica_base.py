@@ -16,11 +16,11 @@ from paxoskv.paxos.leader_eligibility import LeaderEligibility
 from paxoskv.paxos.leadership_transfer import Transfer
 from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.lease import Hold, LeaderLease
+from paxoskv.paxos.legacy_leader_eligibility import OlderPeers
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.message_validation import MessageValidator
 from paxoskv.paxos.messages import DiskState, Eligibility
-from paxoskv.paxos.older_peers import OlderPeers
-from paxoskv.paxos.process_pauses import Stalls
+from paxoskv.paxos.pause_aware_timeouts import Stalls
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, Group, LeaderReads
 from paxoskv.paxos.record_repair import Repairer

@@ -34,8 +34,8 @@ recreates a lost journal (P3).
 
 Where to start reading: `journal` (the interface) and `writer` (the only task that writes).
 
-- Below them: `sqlite_connection` (SQLite settings and errors), `records` (tables and checksums), `peer_table` (what is
-  known of peers), `wal` (the format of SQLite's log), `hashing`, `errors` (classified by remedy).
+- Below them: `sqlite_connection` (SQLite settings and errors), `records` (tables and checksums), `peer_incarnations`
+  (what is known of peers), `sqlite_wal_check` (the format of SQLite's log), `hashing`, `errors` (classified by remedy).
 - Startup, in order: `lockfile`, `data_directory` (and quarantine), `startup_checks` (before SQLite opens the files),
   `journal_creation`, `clean_stop` (recognizes a log from another copy), `identity`, `recovery` and `vote_scan` (reading
   and verifying).

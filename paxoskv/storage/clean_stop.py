@@ -32,7 +32,7 @@ from paxoskv.storage.records import (
     encode_compaction,
     encode_promise,
 )
-from paxoskv.storage.wal import Cycle
+from paxoskv.storage.sqlite_wal_check import Cycle
 
 STOPS_MAX = 16
 """How many stops the record lists. All rows of `meta` have to fit into one page."""

@@ -28,6 +28,7 @@ from paxoskv.storage.records import (
     decode_vote,
 )
 from paxoskv.storage.sqlite_connection import existing_uri
+from paxoskv.storage.sqlite_wal_check import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 from paxoskv.storage.startup_checks import (
     JOURNAL_NAME,
     MARK_NAME,
@@ -37,7 +38,6 @@ from paxoskv.storage.startup_checks import (
     find_leftovers,
     has_lost_log,
 )
-from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 
 BLANK_MAX = 4096
 """Reading stops after this many consecutive unreadable slots, because SQLite cannot determine the last slot."""

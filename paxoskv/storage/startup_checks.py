@@ -23,7 +23,7 @@ from paxoskv.storage.data_directory import (
     usable,
 )
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed, NotBootstrapped, SQLiteTooOld, StorageError
-from paxoskv.storage.wal import (
+from paxoskv.storage.sqlite_wal_check import (
     FRAME_HEADER_BYTES,
     REMEDY,
     Log,

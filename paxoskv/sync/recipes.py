@@ -15,8 +15,8 @@ from paxoskv import client as aio
 from paxoskv.client.calls.base import Text
 from paxoskv.client.native_threads import RealLock
 from paxoskv.client.ops import Compare
-from paxoskv.client.recipes.job_attempts import Outcome, outcome_of
-from paxoskv.client.recipes.lock_ownership import Holders
+from paxoskv.client.recipes.acquisitions_by_caller import Holders
+from paxoskv.client.recipes.job_attempt_runner import Outcome, outcome_of
 from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
 from paxoskv.client.recipes.periodic_job import function_of, has_run
@@ -37,7 +37,7 @@ from paxoskv.sync.facade import (
     leaving,
     making,
 )
-from paxoskv.sync.jobs import KEPT, Kept, LentThread, stop_at_exit
+from paxoskv.sync.job_threads import KEPT, Kept, LentThread, stop_at_exit
 from paxoskv.sync.loop_thread import Acquisition, LoopThread, left
 from paxoskv.sync.mirrors import Cache as Cache  # a released import path
 from paxoskv.sync.store import Lost, Store, asyncio_store

@@ -11,13 +11,13 @@ from typing import Self
 from paxoskv import client as aio
 from paxoskv.client import process_hooks
 from paxoskv.client.calls.base import Text
-from paxoskv.client.logs import Log
 from paxoskv.client.native_threads import Start, in_thread, start_real_thread, start_thread, work_starter
 from paxoskv.client.recipes.timetable import STOP_S, Timetable
 from paxoskv.client.recipes.work import Call, Ending, Work, check_work, failure_of, followed_by
+from paxoskv.client.safe_logging import Log
 from paxoskv.sync.daemon_thread_exit import staying_awake
 from paxoskv.sync.facade import Part, direct
-from paxoskv.sync.jobs import KEPT, Kept, deferred, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
+from paxoskv.sync.job_threads import KEPT, Kept, deferred, ending_of, on_main_thread_end, stop_at_exit, wait_for_ending
 from paxoskv.sync.recipes import Holding, PeriodicJob
 from paxoskv.sync.store import Store, asyncio_store
 

@@ -13,7 +13,7 @@ from paxoskv.client.arguments import Endpoint, parse_endpoints
 from paxoskv.client.client import OPENED, REDIRECTIONS, Client
 from paxoskv.client.recipes.rate_limiter import _WINDOWS
 from paxoskv.client.transport.login import PLAIN, Security
-from paxoskv.client_config.defaults import ENDPOINTS_VARIABLE
+from paxoskv.client_config.access_fallbacks import ENDPOINTS_VARIABLE
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.sync.client import _OPEN
 from paxoskv.testing.faces import RUNNING, AsyncCluster, AsyncNode, Cluster, Node, node

@@ -14,9 +14,9 @@ Where to start reading: `server` (the port) and `routes`.
 - Logins and changes: `logins`, `key_edits`.
 
 The port also serves `paxoskv.etcd`: `server` finds the gRPC connections, and `etcd_json_gateway` translates JSON.
-`websocket` and `grpc_over_http1` are further ways to the same `etcd_calls`.
+`etcd_gateway_websocket` and `grpc_over_http1` are further ways to the same `etcd_calls`.
 
-aiohttp (`http1`, `connection`) and the site are imported for the first HTTP/1 request.
+aiohttp (`http1`, `budgeted_connection`) and the site are imported for the first HTTP/1 request.
 """
 
 from __future__ import annotations

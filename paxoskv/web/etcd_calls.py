@@ -14,7 +14,7 @@ from paxoskv.etcd.watch_send_queue import SharedParts
 from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.server import SENT_BYTE_S, Server
 from paxoskv.grpc.status import RpcError
-from paxoskv.internal.sockets import STUCK_S, StallTimer
+from paxoskv.internal.tcp_progress import STUCK_S, StallTimer
 
 QUEUED_BYTES_MAX = 256 << 10
 STREAMED_BYTES_MAX = 256 << 10

@@ -23,7 +23,7 @@ from paxoskv.grpc.protojson import from_json, transcode
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.memory_budget import SMALL_BYTES
 from paxoskv.internal.time_budget import Budget
-from paxoskv.web.connection import connection_of
+from paxoskv.web.budgeted_connection import connection_of
 from paxoskv.web.etcd_calls import QUEUED_BYTES_MAX, HttpCall
 
 BODY_BYTES_MAX = 3 << 20

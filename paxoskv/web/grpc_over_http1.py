@@ -19,7 +19,7 @@ from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.receive_buffer import Inbox
 from paxoskv.grpc.server import MESSAGE_BYTES_MAX
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.web.connection import connection_of
+from paxoskv.web.budgeted_connection import connection_of
 from paxoskv.web.etcd_calls import STREAMED_BYTES_MAX, HttpCall
 from paxoskv.web.etcd_json_gateway import Gateway, disconnecting
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from paxoskv.node.api import NodeApi
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 
 READ_TIMEOUT_S = 0.8
 """Shorter than the default probe timeout of Kubernetes, one second, so that the probe receives the reason."""

@@ -14,7 +14,7 @@ from paxoskv.etcd import errors
 from paxoskv.grpc.status import Code
 from paxoskv.web import grpc_over_http1
 from paxoskv.web.allowed_hosts import AllowedHosts
-from paxoskv.web.connection import MALFORMED, Connection, Host, connection_of
+from paxoskv.web.budgeted_connection import MALFORMED, Connection, Host, connection_of
 from paxoskv.web.etcd_json_gateway import failure
 
 log = logging.getLogger(__name__)

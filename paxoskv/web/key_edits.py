@@ -31,7 +31,7 @@ from paxoskv.kv.replies import APPLIED, DENIED, TOO_MANY_KEYS
 from paxoskv.net import protocol
 from paxoskv.node import job_lookup
 from paxoskv.node.api import NodeApi, WriteResult
-from paxoskv.node.callers_and_replies import Caller, Refusal, ShortCall, result_of
+from paxoskv.node.request_types import Caller, Refusal, ShortCall, result_of
 
 TIMEOUT_S = 7.5
 """Longer than the node repeats a write, because its refusal says more than a timeout."""

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 from paxoskv.internal.time_budget import Steps
 from paxoskv.node.api import NodeApi
-from paxoskv.node.callers_and_replies import Caller
 from paxoskv.node.ls_and_history import Listing, Readable
 from paxoskv.node.read_view import View
+from paxoskv.node.request_types import Caller
 from paxoskv.web.cluster_overview import NodeView
 
 SEARCH_S = 1.0

@@ -21,7 +21,7 @@ from aiohttp import web
 
 from paxoskv.kv.permissions import Permissions
 from paxoskv.node.api import NodeApi, sign, verified
-from paxoskv.node.callers_and_replies import Caller
+from paxoskv.node.request_types import Caller
 
 LOGIN_S = 12 * 3600
 LEASE_MS = LOGIN_S * 1000 + 137

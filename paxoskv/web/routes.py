@@ -15,7 +15,7 @@ from paxoskv.etcd.messages import AlarmType
 from paxoskv.internal import memory_budget
 from paxoskv.internal.upload_budget import Uploads
 from paxoskv.node.api import NodeApi
-from paxoskv.web import grpc_over_http1, health, metrics, websocket
+from paxoskv.web import etcd_gateway_websocket, grpc_over_http1, health, metrics
 from paxoskv.web.cluster_overview import NodeView
 from paxoskv.web.etcd_calls import token_in
 from paxoskv.web.etcd_json_gateway import Gateway, failure, json_response
@@ -101,7 +101,11 @@ class Site:
         return failure(errors.stopped()) if self.gateway is None else await self.gateway.answer(request)
 
     async def _websocket(self, request: web.Request) -> web.StreamResponse:
-        return failure(errors.stopped()) if self.gateway is None else await websocket.answer(self.gateway, request)
+        return (
+            failure(errors.stopped())
+            if self.gateway is None
+            else await etcd_gateway_websocket.answer(self.gateway, request)
+        )
 
     async def _grpc(self, request: web.Request) -> web.StreamResponse:
         if self.gateway is None:

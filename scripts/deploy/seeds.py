@@ -28,7 +28,7 @@ def draw_deploys(seed: int, replacements: int) -> Plan:
         TICK: max(TICKS_S),
         "paxoskv.kv.members.ALPHA": rng.choice((2, 4)),
         "paxoskv.node.process.joining.RETRY_S": 0.05,
-        "paxoskv.node.members.resize_rules.GONE_S": 2.0,
+        "paxoskv.node.members.auto_resize_rules.GONE_S": 2.0,
         "paxoskv.node.state.checkpoint_schedule.GROWTH_BYTES_MIN": 2_000,
     }
     return Plan(

@@ -9,8 +9,8 @@ from pathlib import Path
 from random import Random
 
 from paxoskv.storage.errors import JournalCorrupt
+from paxoskv.storage.sqlite_wal_check import check_wal, read_log
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, can_replace_log, has_lost_log
-from paxoskv.storage.wal import check_wal, read_log
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.target import REFUSED, TAKEN, Tally, demand
 

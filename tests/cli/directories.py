@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from paxoskv.cli.local.create_and_preflight import create, prepare
 from paxoskv.cli.local.directory_layout import Layout
-from paxoskv.cli.local.startup import create, prepare
 
 
 def born(directory: Path, environ: dict[str, str], **given: Any) -> Layout:

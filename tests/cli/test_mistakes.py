@@ -114,7 +114,7 @@ def test_a_command_that_finds_no_node_at_the_default_addresses_suggests_cluster_
     call: Call, ports: PortLease, monkeypatch: pytest.MonkeyPatch, line: str
 ) -> None:
     default, named = (f"{LOOPBACK}:{port}" for port in ports.take(2))
-    monkeypatch.setattr("paxoskv.client_config.defaults.LOCAL_ENDPOINTS", default)
+    monkeypatch.setattr("paxoskv.client_config.access_fallbacks.LOCAL_ENDPOINTS", default)
     outcome = call("--timeout", "0.3", *line.split())
     assert (outcome.code, "`paxoskv cluster up`" in outcome.err) == (3, True), outcome
     assert "paxoskv" not in call("--timeout", "0.3", "--endpoints", named, *line.split()).err.removeprefix("paxoskv")

@@ -14,8 +14,8 @@ import pytest
 from paxoskv.cli import app
 from paxoskv.cli.app import root
 from paxoskv.cli.common import failures, typo_suggestions
-from paxoskv.cli.common.envfiles import check_variables
 from paxoskv.cli.common.output import asks_for_json, blob_field, table
+from paxoskv.cli.common.stray_env_characters import check_variables
 from paxoskv.storage.startup_checks import JOURNAL_NAME
 from tests.cli.conftest import Call, Shell
 

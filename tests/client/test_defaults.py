@@ -7,7 +7,7 @@ import pytest
 
 from paxoskv import BadRequest, LoginFailed, client, sync
 from paxoskv.cli.local import directory_layout
-from paxoskv.client_config.defaults import remember
+from paxoskv.client_config.access_fallbacks import remember
 
 pytestmark = pytest.mark.core
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from paxoskv import Unavailable, client
-from paxoskv.client.recipe_support import why_closed
+from paxoskv.client.internals_for_recipes import why_closed
 
 pytestmark = pytest.mark.core
 

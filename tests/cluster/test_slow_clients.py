@@ -27,8 +27,8 @@ from paxoskv.grpc.protojson import to_json
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
-from paxoskv.node.runtime.connection_admission import SPARE_PLACES
 from paxoskv.node.runtime.memory import sizes
+from paxoskv.node.runtime.tls_memory_admission import SPARE_PLACES
 from paxoskv.web.entry_encoding import to_id
 from scripts.fuzz.grpc import framed, request_headers
 from tests.certificates import Certificates

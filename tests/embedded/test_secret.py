@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 import paxoskv
 from paxoskv.client_config import secret
 from paxoskv.client_config.access import Access
-from paxoskv.client_config.defaults import completed
+from paxoskv.client_config.access_fallbacks import completed
 from paxoskv.net.certificate_names import client_name, names_a_node
 from paxoskv.net.tls import BadCertificates, certificate_of, server_side
 from paxoskv.storage.lockfile import holder

@@ -6,7 +6,7 @@
 import kubernetes_validate
 import pytest
 
-from paxoskv.node.members.resize_rules import ABSENCE_WAIT_S
+from paxoskv.node.members.auto_resize_rules import ABSENCE_WAIT_S
 from paxoskv.node.server import DRAIN_TIMEOUT_S, HAND_OVER_TIMEOUT_S
 from tests.embedded.templates import RESOURCES, pod, service
 

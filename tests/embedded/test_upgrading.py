@@ -13,7 +13,7 @@ from paxoskv.embedded import upgrading
 from paxoskv.embedded.control import Hello
 from paxoskv.kv.validation import FEATURES, FEATURES_OF_0_3
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 from tests.support import Clock
 
 TURNS = 100

@@ -14,11 +14,11 @@ import paxoskv
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.embedded import (
     __main__ as process,
+    bootstrap_peer_port,
     client,
     client_routing,
     identity,
     node_supervisor,
-    peer_discovery,
     readiness,
 )
 from paxoskv.embedded.control import Greeting, to_options
@@ -53,8 +53,8 @@ def test_a_state_that_lasts_gets_a_warning_every_minute(state, caplog):
 
 
 async def test_a_founder_that_cannot_reach_a_replica_is_named_by_that_replica(members, monkeypatch, caplog):
-    monkeypatch.setattr(peer_discovery, "reminding", partial(waits.reminding, quiet_s=0))
-    port = peer_discovery.FoundingPort(to_options("d", members[1], members[:2], {}).provisional(), str, "", Mock())
+    monkeypatch.setattr(bootstrap_peer_port, "reminding", partial(waits.reminding, quiet_s=0))
+    port = bootstrap_peer_port.FoundingPort(to_options("d", members[1], members[:2], {}).provisional(), str, "", Mock())
     await asyncio.wait_for(port.decide(Mock(), lambda: not caplog.messages), PATIENCE_S)
     assert caplog.messages[0].endswith(f"{members[0]} needs all members to found a cluster. {State.FOUNDING.value}")
 

@@ -6,7 +6,7 @@ from paxoskv.etcd import methods
 from paxoskv.kv import replies
 from paxoskv.net import protocol
 from paxoskv.node.api import WriteResult
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 from tests.etcd.direct import put, ready
 from tests.virtual_time import on_virtual_time
 

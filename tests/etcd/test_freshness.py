@@ -5,8 +5,8 @@ import pytest
 from paxoskv.etcd import client, messages as m, methods
 from paxoskv.grpc.status import RpcError
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Refusal
-from paxoskv.node.keys.retries import Retries
+from paxoskv.node.keys.failover_retries import Retries
+from paxoskv.node.request_types import Refusal
 
 STRICT, LOCAL = (m.RequestOp(m.RangeRequest(b"k", serializable=flag)) for flag in (False, True))
 PAST, PUT = m.RequestOp(m.RangeRequest(b"k", revision=2)), m.RequestOp(request_put=m.PutRequest(b"other"))

@@ -6,16 +6,16 @@ import pytest
 
 from paxoskv.etcd import api, methods
 from paxoskv.etcd.call_context import Context
-from paxoskv.kv.history.unchanged_revisions import GapSearch
+from paxoskv.kv.history.watch_skippable_revisions import GapSearch
 from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.replies import DENIED
 from paxoskv.kv.snapshots import snapshot
 from paxoskv.net import protocol
 from paxoskv.node import read_view
 from paxoskv.node.api import WriteResult
-from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.keys.watches import Watches
 from paxoskv.node.replication.engine import LOADING
+from paxoskv.node.request_types import Refusal
 from tests.etcd.conftest import error_of
 from tests.kv.driver import restored
 from tests.support import eventually

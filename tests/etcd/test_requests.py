@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxoskv.etcd import keys, messages as m, ranges
+from paxoskv.etcd import messages as m, put_delete_compact, ranges
 from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE, GRANT, PUT, RANGE, TXN
 from paxoskv.grpc.protobuf import decode
@@ -196,7 +196,9 @@ async def test_a_follower_catches_up_with_a_delete_before_it_reads_the_records()
     node = await filled()
     regain, context = node.lose_quorum(), Context(node.etcd._backend, await node.watch(b"k"), 0)
     with ranges.Scan(context) as scan:
-        reading = asyncio.create_task(keys.read_deleted(scan, 7, [m.DeleteRangeRequest(b"b", prev_kv=True)]))
+        reading = asyncio.create_task(
+            put_delete_compact.read_deleted(scan, 7, [m.DeleteRangeRequest(b"b", prev_kv=True)])
+        )
         await idle()
         await node(PUT, b"b", b"newest")
         await node(DELETE_RANGE, b"b")
@@ -212,7 +214,7 @@ def test_a_delete_returns_exactly_the_keys_that_earlier_ones_have_left():
     intervals = [(start, end) for start, end in product((b"a", b"b", b"c"), (b"b", b"c", b"")) if start < (end or b"z")]
     for bounds, *earlier in product(intervals, repeat=3):
         left = [key for key in keys_in(bounds) if key not in keys_in(*earlier)]
-        assert keys_in(*keys._without(bounds, earlier)) == left
+        assert keys_in(*put_delete_compact._without(bounds, earlier)) == left
 
 
 @on_virtual_time

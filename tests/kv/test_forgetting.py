@@ -7,10 +7,10 @@ import msgpack
 import pytest
 
 from paxoskv.kv import commands, operations as ops
-from paxoskv.kv.history import deleted_ranges, recent_changes, revision_segments, unchanged_revisions
+from paxoskv.kv.history import deleted_ranges, recent_changes, revision_segments, watch_skippable_revisions
 from paxoskv.kv.history.deleted_ranges import Deletions, Span, spans_of
 from paxoskv.kv.history.recent_changes import RETENTION_MS, Compacted, unpack_event
-from paxoskv.kv.history.unchanged_revisions import GapSearch
+from paxoskv.kv.history.watch_skippable_revisions import GapSearch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.snapshots import snapshot
 from paxoskv.kv.snapshots.snapshot import BadSnapshot
@@ -55,7 +55,7 @@ def trim(kv, needed=NO_WATCH):
 @pytest.mark.parametrize("seed", seeds(12))
 def test_the_gaps_between_changes_agree_with_the_model(seed, monkeypatch):
     """Through deletes, expiry, large revisions, compactions and restarts. The reads of the past agree as well."""
-    monkeypatch.setattr(unchanged_revisions, "STEP_KEYS_MAX", 2)
+    monkeypatch.setattr(watch_skippable_revisions, "STEP_KEYS_MAX", 2)
     monkeypatch.setattr(snapshot, "EVENTS_MAX", 5)
     monkeypatch.setattr(revision_segments, "BULK_KEYS_MAX", 1 if seed % 2 else 1000)
     limits, random = replace(LIMITS, history_events_max=16 << seed % 3), Random(seed)

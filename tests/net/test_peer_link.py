@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from paxoskv.internal.sockets import TCP_RTO_MAX_MS
+from paxoskv.internal.tcp_progress import TCP_RTO_MAX_MS
 from paxoskv.net import dialling, protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from paxoskv.net.peer_handshake import Hello, Incarnation, Refused, decode_hello, encode_refusal

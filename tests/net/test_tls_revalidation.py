@@ -16,7 +16,7 @@ import uvloop
 
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import Files, LiveServer, client_side, explain, server_side
-from paxoskv.net.tls_listener import TlsServer
+from paxoskv.net.tls_handshake_throttle import TlsServer
 from paxoskv.net.tls_revalidation import CLOSED_AT_ONCE_MIN, TlsConnections
 from tests.certificates import Certificates
 from tests.support import LOOPBACK, eventually

@@ -6,7 +6,7 @@ import pytest
 
 from paxoskv.kv import commands, operations as ops
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Caller
+from paxoskv.node.request_types import Caller
 from tests.node.lab import Answers
 from tests.node.live import LiveNode
 from tests.virtual_time import on_virtual_time

@@ -16,7 +16,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state import leases, store
 from paxoskv.kv.validation import admit
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Waiter
+from paxoskv.node.request_types import Waiter
 from paxoskv.paxos.messages import Heartbeat
 from tests.node.lab import Answers, Lab, serve
 from tests.node.watching import WatchHarness

@@ -10,9 +10,9 @@ from paxoskv.kv import commands, operations as ops
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state.range_queries import Query, Total
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.read_executor import LARGE_KEYS, READINGS_MAX, WINDOW_BYTES, Reading
 from paxoskv.node.read_view import Unchanged
+from paxoskv.node.request_types import Refusal
 from tests.node.lab import OPEN, Answers, Lab, do, serve
 
 pytestmark = pytest.mark.core

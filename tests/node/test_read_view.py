@@ -11,13 +11,13 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state.range_queries import PAGE_KEYS_MAX, Query, Shape
 from paxoskv.net import protocol
 from paxoskv.node import ls_and_history, read_view as views
-from paxoskv.node.callers_and_replies import Caller, Refusal, Waiter
 from paxoskv.node.client_port.batched_requests import Bundles
 from paxoskv.node.client_port.reads import ReadRequests
 from paxoskv.node.lock_holder_lookup import HolderLookup
 from paxoskv.node.ls_and_history import Listing, Readable
 from paxoskv.node.read_executor import Reading
 from paxoskv.node.read_view import View
+from paxoskv.node.request_types import Caller, Refusal, Waiter
 from tests.node.access.harness import RightsHarness
 from tests.node.lab import Answers
 from tests.node.live import BUDGET_BYTES, LiveNode, idle

@@ -14,8 +14,8 @@ from paxoskv.storage.clean_stop import SAVE_STOP, STOPS_MAX, CleanStop, Origin, 
 from paxoskv.storage.errors import DirectoryUnusable, JournalCorrupt
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import NOTES
+from paxoskv.storage.sqlite_wal_check import Cycle
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, find_leftovers
-from paxoskv.storage.wal import Cycle
 from paxoskv.verification.verifier.exhaustive.power_failure import read_files, torn, write_files
 from tests.storage.journals import (
     B2,

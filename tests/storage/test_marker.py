@@ -14,8 +14,8 @@ from paxoskv.storage import startup_checks
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.salvage import SalvagedJournal
+from paxoskv.storage.sqlite_wal_check import FRAME_HEADER_BYTES, HEADER_BYTES
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, mark_open
-from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES
 from tests.storage.journals import CLUSTER, NODE, opened, opened_by_0_8, salvaged, slots_in, vote, written
 
 pytestmark = pytest.mark.core

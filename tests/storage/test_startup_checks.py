@@ -13,7 +13,7 @@ import pytest
 from paxoskv.storage import bad_sectors
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.wal import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
+from paxoskv.storage.sqlite_wal_check import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
 from tests.storage.journals import CLUSTER, NODE, opened, salvaged, slots_in, vote, written
 
 pytestmark = pytest.mark.core

@@ -14,8 +14,8 @@ pytestmark = pytest.mark.parametrize("library", ["gevent", "eventlet"])
 
 PROGRAM = """
 import logging.config, os, sys, threading, time, paxoskv
-from paxoskv.client.logs import _shared, share_log_locks
-from paxoskv.client.logs import Log
+from paxoskv.client.safe_logging import _shared, share_log_locks
+from paxoskv.client.safe_logging import Log
 from paxoskv.client.native_threads import start_real_thread
 
 green = sys.modules[sys.argv[2]]

@@ -26,7 +26,7 @@ from paxoskv.internal import memory_budget
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.node.api import NodeApi
-from paxoskv.node.keys import retries
+from paxoskv.node.keys import failover_retries
 from paxoskv.node.settings import parse_address
 from paxoskv.web import server
 from scripts.fuzz.grpc import framed, request_headers
@@ -264,7 +264,7 @@ async def test_requests_of_etcd_that_are_refused_early_are_counted(config, http,
 @pytest.mark.parametrize(("kind", "node_timeout_s"), [(ClientPort, 0), (Grpc, 0), (Json, 0), (Grpc, 60), (Json, 60)])
 async def test_requests_that_fail_without_a_quorum_are_counted(tmp_path, ports, monkeypatch, kind, node_timeout_s):
     """With the long timeout, the client gives up before the node does."""
-    monkeypatch.setattr(retries, "TIMEOUT_S", node_timeout_s)
+    monkeypatch.setattr(failover_retries, "TIMEOUT_S", node_timeout_s)
     monkeypatch.setattr(NodeApi, "has_been_current", True)  # it has lost its quorum later
     config, port = config_in(tmp_path, ports, members=3), kind()
     async with running(config, is_ready=False) as visitor, AsyncExitStack() as stack:

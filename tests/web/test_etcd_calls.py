@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv.grpc.protobuf import Parts
 from paxoskv.internal.memory_budget import MemoryBudget
-from paxoskv.web import etcd_calls, websocket
+from paxoskv.web import etcd_calls, etcd_gateway_websocket
 from paxoskv.web.etcd_calls import QUEUED_BYTES_MAX, HttpCall
 
 
@@ -77,6 +77,6 @@ async def test_a_client_that_reads_nothing_is_given_up(call, monkeypatch):
 async def test_each_fragment_of_a_websocket_message_has_the_shortest_head(call):
     """RFC 6455, 5.2."""
     heads = {125: "017d", 126: "007e007e", 65_535: "007effff", 65_536: "807f0000000000010000"}
-    await websocket._send_fragments(call, writer := AsyncMock(), Parts([*map(bytes, heads), b""]))
+    await etcd_gateway_websocket._send_fragments(call, writer := AsyncMock(), Parts([*map(bytes, heads), b""]))
     frames = [one.args[0] for one in writer.write.await_args_list]
     assert frames == [bytes.fromhex(head) + bytes(size_bytes) for size_bytes, head in heads.items()]

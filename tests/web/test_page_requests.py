@@ -11,7 +11,7 @@ from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.kv import commands, job_runs, operations as ops, permissions as rights, replies
 from paxoskv.net import passwords, protocol
 from paxoskv.node.api import SECRET_CHARS_MAX, WriteResult
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 from paxoskv.web import history, key_edits, lock_and_lease_lists, page, read_requests
 from paxoskv.web.entry_encoding import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SHOWN, to_id
 from paxoskv.web.logins import LEASE_MS

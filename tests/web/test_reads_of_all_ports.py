@@ -161,7 +161,7 @@ async def test_a_key_is_read_at_a_forgotten_revision_only_if_it_has_not_changed(
 
 @of_ranges
 async def test_a_range_is_read_at_a_forgotten_revision_only_if_it_has_not_changed(port, monkeypatch):
-    monkeypatch.setattr("paxoskv.kv.history.unchanged_revisions.STEP_KEYS_MAX", 3)
+    monkeypatch.setattr("paxoskv.kv.history.watch_skippable_revisions.STEP_KEYS_MAX", 3)
     same = {b"same/%02d" % number: b"old" for number in range(20)}
     revision = (await port.kv.put_many({**same, "fewer/1": "", "more/1": ""})).revision
     await port.kv.delete("fewer/1")

@@ -16,7 +16,7 @@ from paxoskv.client.admin import users
 from paxoskv.internal.time_budget import Budget, Steps
 from paxoskv.kv import operations, permissions
 from paxoskv.net import passwords, protocol
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 from paxoskv.web import key_edits
 from paxoskv.web.entry_encoding import to_id
 from paxoskv.web.logins import LOGIN_S

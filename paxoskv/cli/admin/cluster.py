@@ -17,7 +17,7 @@ from paxoskv.cli.common.options import TIMEOUT_S, as_user, output_option
 from paxoskv.cli.common.output import OutputLost, print_message, print_result
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.diagnose import status
-from paxoskv.cli.local import directory_layout as files, members, processes, startup
+from paxoskv.cli.local import create_and_preflight, directory_layout as files, members, processes
 from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.local.foreground import EventPrinter, follow
 from paxoskv.cli.local.processes import Started, with_processes
@@ -25,7 +25,7 @@ from paxoskv.client.admin import cluster_status
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config.access import Access
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
-from paxoskv.launcher import detached_nodes
+from paxoskv.launcher import node_process_lookup
 from paxoskv.node.config import ConfigError
 
 _directory_option = click.option(
@@ -96,20 +96,20 @@ def up_command(
     """
     _make(directory)
     with files.locked(directory):
-        startup.check_complete(directory)
-        layout = startup.prepare(directory, nodes, base_port, phase2_quorum, lease_reads, os.environ, tls)
+        create_and_preflight.check_complete(directory)
+        layout = create_and_preflight.prepare(directory, nodes, base_port, phase2_quorum, lease_reads, os.environ, tls)
         runs = processes.running(layout)
         missing = [node for node in layout.nodes if node not in runs]
         if runs and not detach:
             raise UsageFailure(f"{_already(layout, runs)}: `paxoskv cluster down` stops them")
-        startup.check_ports(layout, missing)
-        layout = startup.create(layout)
+        create_and_preflight.check_ports(layout, missing)
+        layout = create_and_preflight.create(layout)
         _warn_ignored(layout)
         if runs:
             print_message(_already(layout, runs))
         with _reporting_survivors(layout) as started:
             for node in missing:  # one by one, so that a failure does not hide the nodes that were started before it
-                started.append(processes.start(layout, node, startup.http_address(layout, node)))
+                started.append(processes.start(layout, node, create_and_preflight.http_address(layout, node)))
             if detach:
                 found = asyncio.run(processes.wait_for_leader(layout, started))
                 return _end_of_detached(layout, found, as_json)
@@ -136,13 +136,13 @@ def start_command(node: int, directory: Path, as_json: bool) -> int:
     with files.locked(directory):
         pid = processes.pid_of(layout, node)
         if pid is None:
-            startup.check_complete(directory)
+            create_and_preflight.check_complete(directory)
             if not layout.choices.is_born:
                 raise UsageFailure(f"the cluster in {directory} was never up: start it with `cluster up`")
-            startup.check_ports(layout, [node])
+            create_and_preflight.check_ports(layout, [node])
             files.write_configs(layout)
             _warn_ignored(layout)
-            started = processes.start(layout, node, startup.http_address(layout, node))
+            started = processes.start(layout, node, create_and_preflight.http_address(layout, node))
             asyncio.run(processes.wait_for_answer(layout, started))
     return _report(as_json, node, "already runs" if pid else "started", pid or processes.pid_of(layout, node))
 
@@ -295,13 +295,13 @@ def _warn_ignored(layout: Layout) -> None:
     for node in layout.nodes:
         with suppress(ConfigError):  # the node reports errors in its own file
             configs.append(layout.config(node))
-    for line in startup.ignored(os.environ, layout.directory, configs):
+    for line in create_and_preflight.ignored(os.environ, layout.directory, configs):
         print_message(line)
 
 
 def _send(layout: Layout, node: int, signal_number: int) -> int:
     """Signal a node and return its pid. Raises: Failure if it does not run."""
-    pid = detached_nodes.send(layout.data(node), signal_number)
+    pid = node_process_lookup.send(layout.data(node), signal_number)
     if pid is None:
         raise Failure(NOT_MET, "not_running", f"node {node} does not run: `paxoskv cluster start {node}` starts it")
     return pid

@@ -9,7 +9,7 @@ import click
 
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE
-from paxoskv.cli.common.member_changes import PATIENCE_S, adding, change, promote
+from paxoskv.cli.common.member_change_waits import PATIENCE_S, adding, change, promote
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import print_document, table
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from paxoskv import node
-from paxoskv.cli.common.envfiles import check_variables
 from paxoskv.cli.common.failures import Failure, UsageFailure
 from paxoskv.cli.common.output import print_message
+from paxoskv.cli.common.stray_env_characters import check_variables
 from paxoskv.node.config import ConfigError, NodeConfig, given, made, misspelt, settings, unset_limits
+from paxoskv.node.process.join_preflight import check_settings, wait_for_certificates
 from paxoskv.node.process.joining import join, must_rejoin
-from paxoskv.node.process.preflight import check_settings, wait_for_certificates
 from paxoskv.node.process.systemd_notify import announced
 from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure, as_failure
 from paxoskv.node.settings import Setting

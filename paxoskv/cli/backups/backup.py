@@ -21,7 +21,7 @@ from paxoskv.cli.common.failures import CORRUPT, DONE, USAGE, Failure, UsageFail
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.client import Client, recipe_support
+from paxoskv.client import Client, internals_for_recipes
 from paxoskv.client.results import BackupResult
 from paxoskv.errors import DiskFull, NoAnswer, PaxoskvError
 from paxoskv.net import protocol
@@ -121,7 +121,7 @@ async def _recorded(kv: Client, backup: Awaitable[BackupResult], warn: Callable[
     async def record(error: str) -> None:
         duration_ms = round((time.monotonic() - began_s) * 1000)
         try:
-            await recipe_support.read(
+            await internals_for_recipes.read(
                 kv, tuple, protocol.RECORD_BACKUP, duration_ms, socket.gethostname(), os.getpid(), error
             )
         except PaxoskvError as problem:

@@ -19,7 +19,7 @@ from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.signals import interruptible
 from paxoskv.kv.snapshots.snapshot import SnapshotKind
-from paxoskv.node.process.disaster_recovery import NothingLeft, Rescued, rescue
+from paxoskv.node.process.state_salvage import NothingLeft, Rescued, rescue
 from paxoskv.storage.checkpoint_framing import Framer, Head
 from paxoskv.storage.data_directory import check_finished
 

@@ -20,7 +20,7 @@ from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document, print_message
 from paxoskv.cli.common.signals import interruptible
-from paxoskv.cli.local import directory_layout as files, startup
+from paxoskv.cli.local import create_and_preflight, directory_layout as files
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.process.founding_record import RESTORED_NAME, save_charter
@@ -106,7 +106,7 @@ def restore_command(
             following = "when all nodes are restored, start them without --bootstrap"
         else:
             layout = _local(directory or Path(DEFAULT_DIRECTORY), nodes, base_port, found)
-            config = startup.read_config(layout, 1)
+            config = create_and_preflight.read_config(layout, 1)
             count = len(layout.nodes)
             made, what = {"directory": str(layout.directory), "nodes": count}, count_text(count, "node")
             following = f"start {'it' if count == 1 else 'them'} with: paxoskv cluster up --dir {layout.directory}"
@@ -144,8 +144,8 @@ def _local(
     directory: Path, nodes: int | None, base_port: int | None, found: Callable[[NodeConfig], Coroutine[Any, Any, None]]
 ) -> files.Layout:
     with whole_or_nothing(directory, COMMAND), files.locked(directory):
-        layout = startup.prepare(directory, nodes, base_port, None, False, os.environ)
-        return startup.found_with_state(layout, found)
+        layout = create_and_preflight.prepare(directory, nodes, base_port, None, False, os.environ)
+        return create_and_preflight.found_with_state(layout, found)
 
 
 def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) -> NodeConfig:

@@ -18,7 +18,7 @@ import click
 
 from paxoskv.cli.common.output import format_value
 from paxoskv.client_config.access import VARIABLES, Access
-from paxoskv.client_config.defaults import ENDPOINTS_VARIABLE, LOCAL_ENDPOINTS, completed, remembered
+from paxoskv.client_config.access_fallbacks import ENDPOINTS_VARIABLE, LOCAL_ENDPOINTS, completed, remembered
 from paxoskv.errors import OutcomeUnknown, TooLarge, Unavailable
 from paxoskv.internal.durations import FORMS, parse_seconds
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX

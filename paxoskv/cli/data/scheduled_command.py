@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from paxoskv.cli.common.async_runner import take_signals_for_interrupt
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
-from paxoskv.client import PeriodicJob, recipe_support
+from paxoskv.client import PeriodicJob, internals_for_recipes
 from paxoskv.client.recipes.periodic_job import Held
 from paxoskv.client.recipes.work import Ending
 from paxoskv.errors import LeaseLost, Unavailable
@@ -41,7 +41,7 @@ class CommandJob:
     async def run_forever(self) -> int:
         """Run the command in each period, until a signal arrives. If that ends a run, return its exit code."""
         await self._timetable.run()
-        if why := recipe_support.why_closed(self._job._kv):
+        if why := internals_for_recipes.why_closed(self._job._kv):
             raise Unavailable(why)
         return self._code
 

@@ -15,7 +15,7 @@ from paxoskv.cli.common.output import place, print_document, print_message
 from paxoskv.cli.data.txn import json_parser, results, text_parser
 from paxoskv.cli.data.txn.operation_syntax import Plan
 from paxoskv.errors import BadRequest, TooLarge
-from paxoskv.internal.textfiles import NotText, to_utf8, utf8_lines
+from paxoskv.internal.text_encoding import NotText, to_utf8, utf8_lines
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
 _JSON = re.compile(rb"\s*+(?:(?:#|//|```).*+\s*+)*+\{")

@@ -11,7 +11,7 @@ After that, a node without its directory refuses to start, because its promises 
 Process state is never stored. A node is running if its directory is locked, and the lock names its process. So a
 reused process ID is never signalled, and every command works from any terminal.
 
-Where to start reading: `directory_layout` (files and certificates), `startup` (creating a cluster), `processes`,
-`foreground` (until Ctrl-C), `members` (membership changes). Clients read cluster.json too, so
+Where to start reading: `directory_layout` (files and certificates), `create_and_preflight` (creating a cluster),
+`processes`, `foreground` (until Ctrl-C), `members` (membership changes). Clients read cluster.json too, so
 `paxoskv.client_config.choices` describes it.
 """

@@ -8,9 +8,9 @@ from typing import TypeVar
 
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import UsageFailure
-from paxoskv.cli.common.member_changes import PATIENCE_S, adding, change, promote
+from paxoskv.cli.common.member_change_waits import PATIENCE_S, adding, change, promote
 from paxoskv.cli.common.options import ClientOptions
-from paxoskv.cli.local import directory_layout as files, processes, startup
+from paxoskv.cli.local import create_and_preflight, directory_layout as files, processes
 from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.client import Client
 from paxoskv.client.admin import members
@@ -34,13 +34,13 @@ def add(layout: Layout, access: Access, old: int = 0) -> tuple[Layout, int]:
     known = _ask(layout, access, members.known, LEADER_PATIENCE_S)
     node = _next(layout, known)
     if node not in layout.nodes:
-        startup.check_ports(layout, [node])
+        create_and_preflight.check_ports(layout, [node])
         _ask(layout, access, lambda kv: members.change(kv, ADD, node, _address(layout, node), old))
         layout = files.add_node(layout, node)
     with adding(node, "cluster"):
         files.write_configs(layout)
         if processes.pid_of(layout, node) is None:
-            started = processes.start(layout, node, startup.http_address(layout, node))
+            started = processes.start(layout, node, create_and_preflight.http_address(layout, node))
             asyncio.run(processes.wait_for_answer(layout, started))
         _ask(layout, access, lambda kv: promote(kv, node, old, PATIENCE_S))
     return (layout if not old else _retire(layout, old)), node

@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, NamedTuple
 from paxoskv.cli.migration import import_formats
 from paxoskv.cli.migration.import_formats import CONSUL, ETCD, NOTHING, OURS
 from paxoskv.errors import BadRequest
-from paxoskv.internal.textfiles import json_hint, unique_fields, utf8_lines
+from paxoskv.internal.text_encoding import json_hint, unique_fields, utf8_lines
 from paxoskv.internal.untrusted_input import shown
 
 LINE_BYTES_MAX = 256 << 20

@@ -20,7 +20,7 @@ from paxoskv.client.recipes.settings import key_layout
 from paxoskv.client.results import Entry
 from paxoskv.client.typed import is_data
 from paxoskv.errors import PermissionDenied, TooLarge
-from paxoskv.internal.textfiles import NotText, json_hint, to_utf8, toml_hint, unique_fields
+from paxoskv.internal.text_encoding import NotText, json_hint, to_utf8, toml_hint, unique_fields
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.limits import ITEMS_MAX
 

@@ -29,7 +29,7 @@ from paxoskv.client.admin.change_outcomes import in_steps
 from paxoskv.client.ops import Operation
 from paxoskv.client.recipes.settings import key_layout
 from paxoskv.errors import BadRequest, TooLarge
-from paxoskv.internal.textfiles import NotText
+from paxoskv.internal.text_encoding import NotText
 
 BATCH_KEYS = 60
 """Keys per transaction. A transaction has at most 128 operations, and each key needs two."""

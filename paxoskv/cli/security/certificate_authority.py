@@ -23,8 +23,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from paxoskv.cli.common.failures import UsageFailure, unwritable
-from paxoskv.client_config import certificates
-from paxoskv.client_config.certificates import Key, Pair, Validity
+from paxoskv.client_config import certificate_issuing
+from paxoskv.client_config.certificate_issuing import Key, Pair, Validity
 
 AUTHORITY = "ca"
 _CLUSTER = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
@@ -63,7 +63,7 @@ class Authority:
             raise UsageFailure(
                 f"{cluster!r} is not a valid cluster name: use up to 40 lowercase letters, digits and dashes"
             )
-        pair = certificates.for_authority(key or certificates.new_key(), cluster, _validity(days))
+        pair = certificate_issuing.for_authority(key or certificate_issuing.new_key(), cluster, _validity(days))
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
@@ -82,7 +82,9 @@ class Authority:
         number: `ANY` for a certificate that is valid for all nodes.
         """
         try:
-            pair = certificates.for_node(self._pair, number, list(hosts), _validity(days, self._pair.certificate))
+            pair = certificate_issuing.for_node(
+                self._pair, number, list(hosts), _validity(days, self._pair.certificate)
+            )
         except ValueError as error:
             raise UsageFailure(str(error)) from None
         return self._save(f"node-{number}", pair)
@@ -91,7 +93,7 @@ class Authority:
         """Make the certificate of a client. Raises: Failure."""
         if not _CLIENT.fullmatch(name):
             raise UsageFailure(f"{name!r} is not a valid client name: use up to 48 letters, digits and _ . @ -")
-        pair = certificates.for_client(self._pair, name, _validity(days, self._pair.certificate))
+        pair = certificate_issuing.for_client(self._pair, name, _validity(days, self._pair.certificate))
         return self._save(f"client-{name}", pair)
 
     def renew(self, name: str, days: int) -> Certificate:

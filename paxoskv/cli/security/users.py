@@ -16,7 +16,7 @@ from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.client import Client
 from paxoskv.client.admin import users
 from paxoskv.client_config.access import PASSWORD_VARIABLE
-from paxoskv.client_config.defaults import forget, remember
+from paxoskv.client_config.access_fallbacks import forget, remember
 from paxoskv.errors import LoginFailed
 from paxoskv.kv import permissions
 from paxoskv.kv.permissions import Action

@@ -17,7 +17,7 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, USAGE, Failure, UsageFail
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import print_document, print_result, table
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.internal.textfiles import to_utf8
+from paxoskv.internal.text_encoding import to_utf8
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds
 from paxoskv.verification.simulator.plans import plan_files
 from paxoskv.verification.simulator.plans.random_plans import draw_small

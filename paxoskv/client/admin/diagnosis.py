@@ -10,7 +10,7 @@ from statistics import median
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import astuple
 
-from paxoskv.client.admin import quota
+from paxoskv.client.admin import quota_usage
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client.admin.member_diagnosis import (
     BEHIND_SLOTS,
@@ -29,7 +29,7 @@ from paxoskv.client.admin.member_diagnosis import (
     numbers,
     tolerated,
 )
-from paxoskv.client.admin.quota import quota_use
+from paxoskv.client.admin.quota_usage import quota_use
 from paxoskv.client.admin.suggested_commands import Row, named, with_restart
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv.operations import LARGE_STORE
@@ -86,7 +86,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_rivals(survey),
         *_different(survey),
         *_shut_out(survey),
-        *quota.problems(survey),
+        *quota_usage.problems(survey),
         *_limits(survey),
         *_versions(survey),
         *_certificates(survey),
@@ -109,7 +109,7 @@ def verdict(survey: Survey, found: list[Problem], has_bad_jobs: bool = False) ->
         return "It is unknown whether the cluster accepts writes"
     if not survey.serves:
         return "The cluster takes no writes"
-    if quota.is_full(survey):
+    if quota_usage.is_full(survey):
         return "The store is full"
     if not found:
         return "The cluster is well, but not every job" if has_bad_jobs else "All is well"

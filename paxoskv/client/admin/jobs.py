@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from paxoskv.client import ops, recipe_support
+from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.arguments import interval
 from paxoskv.client.calls.watches import read_all
 from paxoskv.client.client import Client
@@ -26,7 +26,7 @@ class _Page(reply_validation.Read):
 
 async def job_names(kv: Client, prefix: bytes) -> list[bytes]:
     """Return the names with a prefix. Raises: PermissionDenied; BadRequest if an old node has too many keys."""
-    if not recipe_support.features(kv).supports(JOBS):
+    if not internals_for_recipes.features(kv).supports(JOBS):
         if (await kv.count(prefix)).keys > SCANNED_KEYS_MAX:
             raise BadRequest(f"this node finds jobs only among {SCANNED_KEYS_MAX} keys: upgrade it, or give a prefix")
         keys = [entry.key async for entry in kv.scan(prefix, keys_only=True)]
@@ -34,7 +34,7 @@ async def job_names(kv: Client, prefix: bytes) -> list[bytes]:
     names: list[bytes] = []
     start = b""
     while True:
-        page: _Page = await recipe_support.read(
+        page: _Page = await internals_for_recipes.read(
             kv, lambda answer: reply_validation.checked(answer, _Page), protocol.JOBS, prefix, start
         )
         names += page.names

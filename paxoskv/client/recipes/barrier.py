@@ -8,12 +8,12 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
-from paxoskv.client import ops, recipe_support
+from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.arguments import to_int, to_limit_s, to_patience_s
 from paxoskv.client.caller_identity import acting_holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S
-from paxoskv.client.recipes.lock_ownership import Holders
+from paxoskv.client.recipes.acquisitions_by_caller import Holders
 from paxoskv.client.recipes.retry import asking, is_over, through_outages, unless_lost, until
 from paxoskv.client.recipes.wait_queue import (
     QueuePosition,
@@ -117,7 +117,7 @@ class Barrier:
 
     async def _leave(self, place: QueuePosition | None, timeout_s: float | None) -> None:
         patience_s = to_patience_s(timeout_s)
-        recipe_support.check_loop(self._kv)
+        internals_for_recipes.check_loop(self._kv)
         if place is None:
             raise RuntimeError(f"the barrier is not entered: enter {self._what} first")
         until_s = until(patience_s)

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol
 
-from paxoskv.client.logs import Log
 from paxoskv.client.recipes.retry import RETRY_S, WAIT_ERRORS
 from paxoskv.client.recipes.work import UnusableWork
+from paxoskv.client.safe_logging import Log
 
 log = Log("paxoskv.client.recipes.terms")  # Users filter logs by this name.
 

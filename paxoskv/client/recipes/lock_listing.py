@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 
 from msgspec.structs import replace
 
-from paxoskv.client import recipe_support
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.client import Client
-from paxoskv.client.recipes.lock_waiters import waiters_now
 from paxoskv.client.recipes.wait_queue import directory
+from paxoskv.client.recipes.waiter_lookup import waiters_now
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.cluster_features import FOLLOW_AND_HOLDERS
 from paxoskv.errors import BadRequest, PermissionDenied
@@ -26,7 +26,7 @@ class _Page(reply_validation.Read):
 
 async def lines_below(kv: Client, prefix: bytes) -> AsyncIterator[WaitQueueInfo]:
     """Yield the lines whose names begin with a prefix. Raises: BadRequest if the node is too old."""
-    if not recipe_support.features(kv).supports(FOLLOW_AND_HOLDERS):
+    if not internals_for_recipes.features(kv).supports(FOLLOW_AND_HOLDERS):
         raise BadRequest("the node runs a version that cannot list locks: upgrade it, or use `paxoskv lock --who NAME`")
     async for line in _ask(kv, prefix, is_name=False):
         yield line
@@ -35,7 +35,7 @@ async def lines_below(kv: Client, prefix: bytes) -> AsyncIterator[WaitQueueInfo]
 async def lines_of(kv: Client, name: bytes) -> list[WaitQueueInfo]:
     """Return the lines of a name, of every kind, with all their waiters and whole values."""
     directory(name, "lock")  # refuses a name that no recipe can have
-    if recipe_support.features(kv).supports(FOLLOW_AND_HOLDERS):
+    if internals_for_recipes.features(kv).supports(FOLLOW_AND_HOLDERS):
         found = [line async for line in _ask(kv, name, is_name=True)]
         return [
             await _read(kv, line) if line.is_cut and line.kind.encode() in wait_queues.KINDS else line for line in found
@@ -55,7 +55,7 @@ async def lines_of(kv: Client, name: bytes) -> list[WaitQueueInfo]:
 async def _ask(kv: Client, text: bytes, is_name: bool) -> AsyncIterator[WaitQueueInfo]:
     start = b""
     while True:
-        page: _Page = await recipe_support.read(kv, _page_answer, protocol.HOLDERS, text, start, int(is_name))
+        page: _Page = await internals_for_recipes.read(kv, _page_answer, protocol.HOLDERS, text, start, int(is_name))
         for line in page.lines:
             yield line
         if page.resume is None or page.resume <= start:

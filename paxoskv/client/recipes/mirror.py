@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 
-from paxoskv.client import recipe_support
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.arguments import interval
 from paxoskv.client.calls.watches import read_all, retried
 from paxoskv.client.events import Batch
@@ -92,7 +92,7 @@ class Mirror:
             if not self._task.cancelled():
                 self._task.result()
             raise RuntimeError(f"the {self._what} is closed")
-        recipe_support.refuse_fork(self._kv)
+        internals_for_recipes.refuse_fork(self._kv)
 
     async def refresh(self) -> None:
         """Wait until it includes every write that completed before this call. Raises: Unavailable."""

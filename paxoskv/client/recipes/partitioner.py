@@ -8,7 +8,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Generic, NamedTuple, Self, TypeVar
 
-from paxoskv.client import ops, recipe_support
+from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.arguments import to_items, to_key, to_limit_s
 from paxoskv.client.caller_identity import acting_holder
 from paxoskv.client.lease import GIVE_UP_S, Lease
@@ -120,7 +120,7 @@ class Partitioner(Generic[NameT]):
     def guard(self, part: NameT) -> ops.Compare:
         """Return a comparison like a lock's `guard`. It is true while this member owns the part. Raises: NotHeld."""
         name = to_key(part)
-        recipe_support.refuse_fork(self._kv)
+        internals_for_recipes.refuse_fork(self._kv)
         if name not in self._ours:
             raise NotHeld(f"{part!r:.80} is not in our share of {self._what}")
         return ops.guard(self._kv.whole_key(self._parts + name), self._ours[name])
@@ -173,7 +173,7 @@ class Partitioner(Generic[NameT]):
     def _entered(self) -> QueuePosition:
         if self._place is None:
             raise RuntimeError(f"{self._what} is not entered: use it in a block")
-        recipe_support.refuse_fork(self._kv)
+        internals_for_recipes.refuse_fork(self._kv)
         return self._place
 
 

@@ -7,7 +7,7 @@ import secrets
 from types import TracebackType
 from typing import Self
 
-from paxoskv.client import recipe_support
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.arguments import to_bytes, to_key
 from paxoskv.client.caller_identity import BLOCKED
 from paxoskv.client.calls.base import Text
@@ -99,5 +99,5 @@ async def _stay_listed(
         finally:
             await leased.abandon()
         await asyncio.sleep(RETRY_S)
-        if listed.done() and recipe_support.why_closed(kv):
+        if listed.done() and internals_for_recipes.why_closed(kv):
             return

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
-from paxoskv.client import recipe_support
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import Lease
 from paxoskv.client.store import Store
@@ -59,7 +59,7 @@ async def through_outages(
         try:
             return await work()
         except WAIT_ERRORS as error:
-            if reason := recipe_support.why_closed(kv):
+            if reason := internals_for_recipes.why_closed(kv):
                 raise Unavailable(reason) from None
             if has_left() or (is_over(until_s) and not isinstance(error, LeaseLost)):
                 raise
@@ -118,7 +118,7 @@ async def _time_limit(kv: Store, what: str, until_s: float) -> AsyncIterator[Non
 
     def end_if_down() -> None:
         nonlocal timer
-        if not recipe_support.is_down(kv):
+        if not internals_for_recipes.is_down(kv):
             timer = loop.call_later(_LOOK_S, end_if_down)
         elif not limit.expired():
             limit.reschedule(loop.time())
@@ -130,7 +130,7 @@ async def _time_limit(kv: Store, what: str, until_s: float) -> AsyncIterator[Non
     except TimeoutError:
         if not limit.expired():
             raise
-        recipe_support.mark_down(kv)  # The caller's cleanup must not wait any longer.
+        internals_for_recipes.mark_down(kv)  # The caller's cleanup must not wait any longer.
         raise NoAnswer(f"{what}: no node answered in time. Check that a majority is running") from None
     finally:
         timer.cancel()

@@ -8,7 +8,7 @@ from contextvars import Context
 from datetime import tzinfo
 from typing import Self, TypeVar
 
-from paxoskv.client import process_hooks, recipe_support
+from paxoskv.client import internals_for_recipes, process_hooks
 from paxoskv.client.arguments import to_key, to_limit_s
 from paxoskv.client.calls.base import Text, to_ttl_ms
 from paxoskv.client.recipes.periodic_job import PeriodicJob
@@ -99,12 +99,12 @@ class Scheduler:
 
     async def start(self) -> None:
         """Keep the schedules in the background. This waits for no node, and does nothing if it has started."""
-        recipe_support.check_loop(self._kv)
+        internals_for_recipes.check_loop(self._kv)
         if not self._is_started():
             self._timetable = Timetable(self._kv, self._timed)
             # The jobs must not inherit the locks or the request of the code that happens to start them.
             self._task = asyncio.create_task(_keep(self._timetable), name="paxoskv scheduler", context=Context())
-            recipe_support.stop_before_closing(self._kv, self._task, self.__aexit__)
+            internals_for_recipes.stop_before_closing(self._kv, self._task, self.__aexit__)
 
     async def stop(self, timeout_s: float | None = None) -> bool:
         """Begin no further run, and wait until running work has ended and is recorded. Return whether it has.
@@ -138,7 +138,7 @@ class Scheduler:
 
     def _is_ending(self) -> bool:
         """Whether the client or the event loop ends, which a hung thread must not prevent."""
-        return bool(recipe_support.why_closed(self._kv) or (self._task is not None and self._task.cancelling()))
+        return bool(internals_for_recipes.why_closed(self._kv) or (self._task is not None and self._task.cancelling()))
 
 
 async def _keep(timetable: Timetable) -> None:

@@ -11,17 +11,17 @@ from contextvars import ContextVar
 from random import Random
 from typing import NamedTuple
 
-from paxoskv.client import recipe_support
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.caller_identity import BLOCKED
-from paxoskv.client.logs import Log
 from paxoskv.client.recipes import clock_periods
-from paxoskv.client.recipes.job_attempts import Outcome
+from paxoskv.client.recipes.job_attempt_runner import Outcome
 from paxoskv.client.recipes.job_decisions import Caller, JobDecision, decide
 from paxoskv.client.recipes.job_records import Records
 from paxoskv.client.recipes.job_schedules import Schedule
 from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.client.recipes.wait_queue import described, directory, line_now, next_change
 from paxoskv.client.recipes.work import UnusableWork
+from paxoskv.client.safe_logging import Log
 from paxoskv.client.store import Store
 from paxoskv.kv.job_runs import FOLDER
 
@@ -80,7 +80,7 @@ class Timetable:
 
     async def run(self) -> BaseException | None:
         """Keep the jobs until they are stopped or the client closes. Return the error that has ended one, if any."""
-        recipe_support.check_loop(self._kv)
+        internals_for_recipes.check_loop(self._kv)
         within = _WITHIN.set(self)
         self._tasks = {asyncio.create_task(follower.follow()): follower for follower in self._followers}
         _WITHIN.reset(within)
@@ -126,7 +126,7 @@ class Timetable:
         return not self.is_cut_off and not any(follower.is_busy for follower in self._followers)
 
     async def _tick(self) -> None:
-        while not recipe_support.why_closed(self._kv):
+        while not internals_for_recipes.why_closed(self._kv):
             now_s = clock_periods.now_s()
             for follower in self._followers:
                 follower.on_tick(now_s)
@@ -183,7 +183,7 @@ class _Follower:
             self._watching.cancel()
 
     def _is_over(self) -> bool:
-        return self._stopping.is_set() or bool(recipe_support.why_closed(self._kv))
+        return self._stopping.is_set() or bool(internals_for_recipes.why_closed(self._kv))
 
     async def _take_step(self) -> FinishedAttempt | None:
         records = await Records.read(self._kv, self.job.name)

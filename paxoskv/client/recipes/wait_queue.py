@@ -13,8 +13,8 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.watches import read_all
 from paxoskv.client.key_loss_detection import may_watch
 from paxoskv.client.leased_key import LeasedKey
-from paxoskv.client.recipes.lock_waiters import waiters_now
 from paxoskv.client.recipes.retry import is_over, through_outages
+from paxoskv.client.recipes.waiter_lookup import waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.transport.lease_keepalive import LeaseOwner

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from paxoskv.client import native_threads
-from paxoskv.client.logs import Log
+from paxoskv.client.safe_logging import Log
 
 log = Log(__name__)
 

@@ -15,7 +15,7 @@ from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.login import PLAIN, Login, Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import AnotherCluster, BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
-from paxoskv.internal.sockets import progress
+from paxoskv.internal.tcp_progress import progress
 from paxoskv.internal.untrusted_input import Fields, shown
 from paxoskv.net import fast_decoding, protocol
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, StallAwareTimeout

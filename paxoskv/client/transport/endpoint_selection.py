@@ -7,7 +7,7 @@ from contextlib import suppress
 from random import Random
 
 from paxoskv.client.arguments import Endpoint
-from paxoskv.client.logs import Log
+from paxoskv.client.safe_logging import Log
 from paxoskv.client.transport.connection import Connection, LoginDoubted, Silence, check_cluster, dial
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client.transport.request import backoff_s

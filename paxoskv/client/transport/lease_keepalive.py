@@ -13,7 +13,7 @@ from enum import Enum, auto
 from functools import partial
 
 from paxoskv.client.caller_identity import has_exited
-from paxoskv.client.logs import Log, printing_errors
+from paxoskv.client.safe_logging import Log, printing_errors
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.background_tasks import FOREVER_S, BackgroundTasks, Cleanups
 from paxoskv.client.transport.session import Writer

@@ -8,7 +8,7 @@ from paxoskv.kv.command_schema import Put
 from paxoskv.kv.key_records import MODIFIED, VALUE, Record, header
 from paxoskv.kv.limits import BULK_KEYS_MAX, STORE_PASSES_MAX, KvLimits
 from paxoskv.kv.replies import LEASE_NOT_FOUND, REPLY_TOO_LARGE, TOO_MANY_KEYS, TOO_MANY_LEASE_KEYS, Refused
-from paxoskv.kv.state.bulk_deletes import Removed
+from paxoskv.kv.state.bulk_event_columns import Removed
 from paxoskv.kv.state.leases import Leases
 from paxoskv.kv.state.store import Store
 

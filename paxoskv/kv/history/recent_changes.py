@@ -20,7 +20,7 @@ from paxoskv.kv.history.revision_segments import EVENT_BYTES, KeyIndex, Segment,
 from paxoskv.kv.key_records import MODIFIED, Record, as_it_was, header, unpack
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.quota_usage import Usage
-from paxoskv.kv.state.bulk_deletes import BulkEvents, KeptEvent as KeptEvent, Removed
+from paxoskv.kv.state.bulk_event_columns import BulkEvents, KeptEvent as KeptEvent, Removed
 
 SMALL_STORE_BYTES = 192 << 20
 """The most history of a small store. A node beside an application must not take gigabytes for one busy key."""

@@ -12,7 +12,7 @@ from typing import Any
 
 from paxoskv.kv.history.deleted_ranges import Deletions, Span, spans_of
 from paxoskv.kv.limits import BULK_KEYS_MAX
-from paxoskv.kv.state.bulk_deletes import KeptEvent
+from paxoskv.kv.state.bulk_event_columns import KeptEvent
 
 EVENT_BYTES = 110
 """The memory of an event besides its key and its previous record."""

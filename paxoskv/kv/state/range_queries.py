@@ -40,7 +40,7 @@ from paxoskv.kv.operations import (
     DESCENDING,
     KEYS_ONLY,
 )
-from paxoskv.kv.state.bulk_deletes import BulkEvents
+from paxoskv.kv.state.bulk_event_columns import BulkEvents
 from paxoskv.kv.state.store import Store
 
 PAGE_KEYS_MAX = 2_000

@@ -29,7 +29,7 @@ from paxoskv.kv.key_records import (
 from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.quota_usage import GROUP_BYTES, INDEX_BYTES, KEY_BYTES, shrink
 from paxoskv.kv.snapshots.record_iterator import RecordIterator
-from paxoskv.kv.state.bulk_deletes import Removed
+from paxoskv.kv.state.bulk_event_columns import Removed
 from paxoskv.kv.wait_queues import etcd_lock_name
 
 EXPIRY_KEYS_MAX = 1024

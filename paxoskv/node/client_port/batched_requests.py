@@ -18,8 +18,8 @@ from paxoskv.net import protocol
 from paxoskv.net.fast_decoding import Messages
 from paxoskv.net.stream import BUNDLED_BYTES, Act
 from paxoskv.node.api import NodeApi
-from paxoskv.node.callers_and_replies import Callback, Caller, Waiter
 from paxoskv.node.client_port.reads import Connection, ReadRequests
+from paxoskv.node.request_types import Callback, Caller, Waiter
 
 
 class BundleConnection(Connection, Protocol):

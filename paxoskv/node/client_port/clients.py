@@ -13,7 +13,7 @@ from paxoskv.grpc.http2 import PREFACE
 from paxoskv.grpc.server import Server, ServerConnection
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.msgpack_encoder import pack
-from paxoskv.internal.sockets import STUCK_S, keep_queue_short
+from paxoskv.internal.tcp_progress import STUCK_S, keep_queue_short
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.commands import is_renewal
 from paxoskv.kv.limits import LARGE_BYTES
@@ -25,12 +25,12 @@ from paxoskv.net.peer_handshake import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import HELLO_TIMEOUT_S, Act, FrameStream, act_on_all
 from paxoskv.node.api import Events, NodeApi
-from paxoskv.node.callers_and_replies import Caller, Refusal, Waiter
 from paxoskv.node.client_port.batched_requests import Bundles
 from paxoskv.node.client_port.large_writes import LargeWrites
 from paxoskv.node.client_port.reads import Request
 from paxoskv.node.client_port.request_reader import RequestReader
 from paxoskv.node.client_port.requests import Requests
+from paxoskv.node.request_types import Caller, Refusal, Waiter
 
 log = logging.getLogger(__name__)
 

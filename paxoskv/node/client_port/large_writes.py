@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol
 from paxoskv.internal.upload_budget import Uploads
 from paxoskv.net import protocol
 from paxoskv.node.api import RetryTimes
-from paxoskv.node.callers_and_replies import Waiter
+from paxoskv.node.request_types import Waiter
 
 WAIT_S_MAX = 1.0
 """Then a write is refused. It may wait again at the leader, and should be answered before its client gives up."""

@@ -20,8 +20,8 @@ from paxoskv.net.stream import Act
 from paxoskv.net.wire_error_strings import UNKNOWN_REQUEST
 from paxoskv.node.admin import Backup, ChangeRequest, MemberList
 from paxoskv.node.api import Login, NodeApi
-from paxoskv.node.callers_and_replies import Done, Refusal, Waiter
 from paxoskv.node.client_port.reads import Connection, ReadRequests, Request, fields_of
+from paxoskv.node.request_types import Done, Refusal, Waiter
 
 T = TypeVar("T")
 

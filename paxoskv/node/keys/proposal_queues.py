@@ -14,7 +14,7 @@ from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.kv.estimates.command_cost import CostEstimator
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state_machine import Machine
-from paxoskv.node.callers_and_replies import Waiter
+from paxoskv.node.request_types import Waiter
 from paxoskv.paxos.ballot import Slot
 
 LARGE_SHARE = 0.3

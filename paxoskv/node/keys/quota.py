@@ -20,11 +20,11 @@ from paxoskv.kv.permissions import Permissions
 from paxoskv.kv.quota_usage import WARNING_SHARE, Usage, is_too_small, megabytes
 from paxoskv.kv.validation import Entry, admit
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Refusal, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.replication.engine import Engine
+from paxoskv.node.request_types import Refusal, Waiter
 from paxoskv.paxos.ballot import NodeId
 
 CLOSED_SESSIONS_MAX = 2000

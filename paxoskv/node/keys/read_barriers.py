@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from paxoskv.internal.histogram import Histogram
 from paxoskv.internal.time_budget import SLICE_S, Budget, Loop
-from paxoskv.node.callers_and_replies import Callback, Waiter
 from paxoskv.node.replication.engine import Engine
+from paxoskv.node.request_types import Callback, Waiter
 
 Serve = Callable[[Waiter], object]
 

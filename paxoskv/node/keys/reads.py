@@ -8,9 +8,9 @@ from paxoskv.internal.time_budget import Budget
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.state.range_queries import PAGE_KEYS_MAX
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Waiter
 from paxoskv.node.keys.read_barriers import ReadGate, RevisionWaits, Scan, Serve, queue_scan
 from paxoskv.node.replication.engine import Engine
+from paxoskv.node.request_types import Waiter
 
 LEASES_ARE_OFF = (
     "this cluster does not support lease reads: use linearizable or stale reads. Lease reads need a cluster created"

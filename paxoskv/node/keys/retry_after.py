@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from paxoskv.kv.limits import LARGE_BYTES
-from paxoskv.node.callers_and_replies import RETRY_AFTER_MS
+from paxoskv.node.request_types import RETRY_AFTER_MS
 
 RETRY_S_MAX = 2.0
 """A client with the default timeout can still make two more attempts."""

@@ -8,7 +8,7 @@ from functools import partial
 
 from paxoskv.internal.memory_budget import Reservation
 from paxoskv.kv.history.recent_changes import unpack_event
-from paxoskv.kv.history.unchanged_revisions import GapSearch
+from paxoskv.kv.history.watch_skippable_revisions import GapSearch
 from paxoskv.kv.key_records import VERSION
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol

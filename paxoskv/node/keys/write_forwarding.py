@@ -12,14 +12,14 @@ from msgspec import Struct
 from paxoskv.internal.time_budget import Loop
 from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.net import protocol
-from paxoskv.net.in_flight_limit import ByteLimit
-from paxoskv.node.callers_and_replies import Waiter, bytes_allowed
+from paxoskv.net.write_bytes_limit import ByteLimit
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import WAIT_S_MAX, WAITED_RETRY_MS, Proposals
 from paxoskv.node.keys.retry_after import RETRY_S_MAX, RetryTimes
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Forwarded, Marked
 from paxoskv.node.replication.engine import Engine
+from paxoskv.node.request_types import Waiter, bytes_allowed
 from paxoskv.paxos.ballot import NodeId, Slot
 
 _QUEUED_S_MAX = 3.0

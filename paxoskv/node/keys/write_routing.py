@@ -23,11 +23,11 @@ from paxoskv.kv.validation import Entry, admit, admit_puts
 from paxoskv.net import protocol
 from paxoskv.net.fast_decoding import Messages
 from paxoskv.net.stream import Act
-from paxoskv.node.callers_and_replies import Refusal, Sink, Waiter
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.keys.reads import Reads
 from paxoskv.node.keys.write_forwarding import Forwards
 from paxoskv.node.replication.engine import Engine
+from paxoskv.node.request_types import Refusal, Sink, Waiter
 
 FORWARDED_MAX = 4096
 """How many of the latest numbers of forwarded writes are remembered. Each process starts its numbers at random."""

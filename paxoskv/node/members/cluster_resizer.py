@@ -1,4 +1,4 @@
-"""Carries out the rules of `resize_rules`: exchanges the member lists, changes the members, and gates a deploy (P61).
+"""Carries out `auto_resize_rules`: exchanges the member lists, changes the members, and gates a deploy (P61).
 
 In a cluster of ordinary nodes no member has a list, and this part does nothing.
 """
@@ -19,12 +19,9 @@ from paxoskv.net.join_request_messages import digest_token, is_other_token
 from paxoskv.net.peer_handshake import PEER_MAGIC, REJOIN, Refused
 from paxoskv.net.wire_error_strings import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN
 from paxoskv.node import features
-from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.members import resize_rules
-from paxoskv.node.members.fault_tolerance import disk_of, is_heard, keeps_up
-from paxoskv.node.members.member_changes import MemberChanges, MemberList
-from paxoskv.node.members.resize_rules import (
+from paxoskv.node.members import auto_resize_rules
+from paxoskv.node.members.auto_resize_rules import (
     STAYS,
     STOPS,
     WANTS_TO_STOP,
@@ -35,6 +32,8 @@ from paxoskv.node.members.resize_rules import (
     Report,
     ResizeStep,
 )
+from paxoskv.node.members.fault_tolerance import disk_of, is_heard, keeps_up
+from paxoskv.node.members.member_changes import MemberChanges, MemberList
 from paxoskv.node.members.waits import LOOK_S, Reminder, State, Unready
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Disconnected, JoinOffer, Mesh
@@ -42,6 +41,7 @@ from paxoskv.node.peers.messages import Listing
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.reconfiguration_planner import ADD, MOVE, PROMOTE, REMOVE, ChangeRequest
 from paxoskv.node.replication.staleness import Freshness
+from paxoskv.node.request_types import Refusal
 from paxoskv.node.runtime.exits import Quarantined
 from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.state.health import Health
@@ -109,7 +109,7 @@ class Resizer:
         self._silent_s: dict[NodeId, float] = {}
         self._checked_s = self._sent_s = self._looked_s = engine.clock()
         self._sent: tuple[Report, list[NodeId]] | None = None  # with its recipients
-        changes.is_invited = lambda address: resize_rules.is_invited(self._records, address)
+        changes.is_invited = lambda address: auto_resize_rules.is_invited(self._records, address)
         mesh.handshake.roster.on_changed.append(self._note_removals)
         mesh.on(Listing, self._on_listing)
         mesh.on(Disconnected, lambda peer, _: self._reports.pop(peer, None))
@@ -139,7 +139,7 @@ class Resizer:
             self._reminder.note(self.unready(), self._checked_s)
         if self._engine.leads and not self._is_asking and self._changes.has_settled:
             picture = self._picture()
-            if (step := resize_rules.next_step(picture, self._address)) is not None:
+            if (step := auto_resize_rules.next_step(picture, self._address)) is not None:
                 self._take(picture, step)
 
     # What the members say
@@ -187,7 +187,7 @@ class Resizer:
 
     def _presence(self, member: Member) -> MemberView:
         node = member.node
-        was_listed = resize_rules.was_listed(self._records, member)
+        was_listed = auto_resize_rules.was_listed(self._records, member)
         disk = disk_of(self._engine, node)
         if node == self._node:
             return MemberView(self._own, runs=True, is_able=True, silent_s=0.0, was_listed=was_listed, disk=disk)
@@ -199,20 +199,20 @@ class Resizer:
     # Records
 
     def _note_listed(self, listed: frozenset[str]) -> None:
-        self._remember(resize_rules.listings(self._records, self._mesh.handshake.roster.members, listed))
+        self._remember(auto_resize_rules.listings(self._records, self._mesh.handshake.roster.members, listed))
 
     def _note_removals(self) -> None:
         if not self._is_active:
             return
         latest = self._mesh.handshake.roster.latest
         members = [Member._make(member) for member in latest.members]
-        self._remember(resize_rules.bars(members))
+        self._remember(auto_resize_rules.bars(members))
         if self._node <= latest.highest and all(member.node != self._node for member in members):
             # Until one more change, its peers neither refuse it nor send it the log.
             self._supervisor.fail(Quarantined(f"node {self._node} is no member any more: {REMOVED_REMEDY}"))
 
     def _remember(self, records: Records) -> None:
-        if records != self._records and (merged := resize_rules.merged(self._records, records)) != self._records:
+        if records != self._records and (merged := auto_resize_rules.merged(self._records, records)) != self._records:
             self._records = merged
             self._is_unsaved.set()
 
@@ -235,7 +235,7 @@ class Resizer:
         inbound, (address, has_been_member, token_digest) = volunteer
         roster, picture = self._mesh.handshake.roster, self._picture()
         added = roster.find(0, address)
-        why_not = why_no_address(address) or resize_rules.why_not_welcome(picture, address, has_been_member)
+        why_not = why_no_address(address) or auto_resize_rules.why_not_welcome(picture, address, has_been_member)
         if stranger := inbound.is_not(added.node if added else roster.latest.highest + 1):
             inbound.refuse_peer(stranger)
         elif token_digest != self._given_digest and is_other_token(token_digest, self._token):
@@ -253,9 +253,13 @@ class Resizer:
         """Return how far the admission of a replica is."""
         if not self._engine.leads:
             return "only the leader adds a replica"
-        if self._is_asking or not picture.has_settled or resize_rules.next_step(picture, self._address) is not None:
+        if (
+            self._is_asking
+            or not picture.has_settled
+            or auto_resize_rules.next_step(picture, self._address) is not None
+        ):
             return "a change of members is under way"
-        step = resize_rules.admission(picture, address)
+        step = auto_resize_rules.admission(picture, address)
         if isinstance(step, str):
             return step
         self._take(picture, step)
@@ -263,7 +267,7 @@ class Resizer:
 
     def _take(self, picture: ClusterView, step: ResizeStep) -> None:
         """Spread the records of a step, or make its change if the members have them."""
-        if resize_rules.is_prepared(picture, step):
+        if auto_resize_rules.is_prepared(picture, step):
             self._ask(step.request)
         else:
             self._remember(step.records)
@@ -318,7 +322,7 @@ class Resizer:
             yield Unready(State.BEHIND, f"this node has not taken the place of node {lost} yet")
         picture = self._picture()
         if self._node not in picture.voters:
-            is_invited = resize_rules.is_invited(self._records, self._address)
+            is_invited = auto_resize_rules.is_invited(self._records, self._address)
             yield Unready(State.BEHIND if is_invited else State.LEARNER, "this node has no vote")
         # A list that shrinks the cluster has no new address. This one may have misspelled the replica's own.
         if self._is_surplus and (unknown := self._listed - {member.address for member in picture.members}):
@@ -339,9 +343,9 @@ class Resizer:
             return None
         picture = self._picture()
         if self._node not in picture.voters:
-            is_invited = resize_rules.is_invited(self._records, self._address)
+            is_invited = auto_resize_rules.is_invited(self._records, self._address)
             return "this replica is catching up, and has no vote yet" if is_invited else None
-        why_not = self._why_not_current() or resize_rules.why_not_arrived(picture)
+        why_not = self._why_not_current() or auto_resize_rules.why_not_arrived(picture)
         self._has_arrived = why_not is None
         return why_not
 
@@ -359,7 +363,7 @@ class Resizer:
 
     async def _linger(self, leaving: asyncio.Event) -> None:
         began_s, told = self._engine.clock(), ""
-        while not leaving.is_set() and (wait := resize_rules.why_not_stop(self._picture())) is not None:
+        while not leaving.is_set() and (wait := auto_resize_rules.why_not_stop(self._picture())) is not None:
             if self._engine.clock() - began_s >= wait.at_most_s:
                 log.warning("this replica stops although it is needed", extra={"reason": wait.reason or "no answer"})
                 break

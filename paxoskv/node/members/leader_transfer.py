@@ -17,10 +17,10 @@ from typing import NamedTuple
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.net import protocol
 from paxoskv.node import features
-from paxoskv.node.callers_and_replies import Done, Refusal
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import TransferAnswer, TransferRequest
 from paxoskv.node.replication.engine import Engine
+from paxoskv.node.request_types import Done, Refusal
 from paxoskv.paxos.ballot import Ballot, NodeId
 
 log = logging.getLogger(__name__)

@@ -20,7 +20,6 @@ from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
 from paxoskv.net.wire_error_strings import REMOVED
 from paxoskv.node import features
-from paxoskv.node.callers_and_replies import Callback, Done, Refusal, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.members.fault_tolerance import disk_of, is_heard, keeps_up
@@ -43,6 +42,7 @@ from paxoskv.node.replication.reconfiguration_planner import (
     tidying,
     why_not_able,
 )
+from paxoskv.node.request_types import Callback, Done, Refusal, Waiter
 from paxoskv.node.runtime.exits import Quarantined, Removed
 from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.paxos.ballot import NodeId, Slot

@@ -16,7 +16,7 @@ from paxoskv.net.wire_error_strings import COPY, OTHER_CLUSTER, OTHER_INCARNATIO
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.features import FEATURES
 from paxoskv.node.peers.announced_features import Announcements
-from paxoskv.node.peers.founding_members import FoundingMembers
+from paxoskv.node.peers.founding_state_check import FoundingMembers
 from paxoskv.node.peers.roster import Roster
 from paxoskv.node.runtime.exits import Quarantined
 from paxoskv.node.runtime.supervisor import Supervisor

@@ -137,7 +137,7 @@ class CopyProgress(PeerMessage, tag=37):
 
 
 class Listing(PeerMessage, tag=38):
-    """The sender's `Report`; see `paxoskv.node.members.resize_rules`. A record is [address, node, event]."""
+    """The sender's `Report`; see `paxoskv.node.members.auto_resize_rules`. A record is [address, node, event]."""
 
     feature = features.MEMBER_LISTS
     listed: Annotated[tuple[Address, ...], Meta(max_length=256)]

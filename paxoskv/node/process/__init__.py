@@ -2,8 +2,8 @@
 
 Where to start reading: `main` (event loop, signals and exit code), with `systemd_notify`.
 
-- A new member: `preflight` (checks), `joining` (asks for a number), `obsolete_directory` (directories of replaced
+- A new member: `join_preflight` (checks), `joining` (asks for a number), `obsolete_directory` (directories of replaced
   members).
-- A stopped node: `offline_inspection` (inspects a directory), `disaster_recovery` (recovers a state from it).
+- A stopped node: `offline_inspection` (inspects a directory), `state_salvage` (recovers a state from it).
 - A founding member without a configuration file: `founding_record`.
 """

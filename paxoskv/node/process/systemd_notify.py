@@ -128,7 +128,7 @@ async def _update_status_line(manager: ServiceManager, node: NodeApi, was_served
 
 async def _is_served(node: NodeApi) -> bool:
     """Wait for a linearizable read to succeed, and return whether one did within `ALONE_S`."""
-    from paxoskv.node.callers_and_replies import Refusal  # commands without a node import this module
+    from paxoskv.node.request_types import Refusal  # commands without a node import this module
 
     with suppress(TimeoutError):
         async with asyncio.timeout(ALONE_S):

@@ -2,5 +2,5 @@
 
 - The event loop: `supervisor` (tasks), `loop_lag` (stalls).
 - The host: `clock_and_file_limits`, `memory` and `cgroups` (its limits), `ports`,
-  `connection_admission` (memory for connections), `certificate_reload`, `logs`, `exits` (exit codes).
+  `tls_memory_admission` (memory for connections), `certificate_reload`, `logs`, `exits` (exit codes).
 """

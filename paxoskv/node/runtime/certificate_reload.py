@@ -25,11 +25,11 @@ from paxoskv.net.tls import (
     client_side,
     server_side,
 )
-from paxoskv.net.tls_listener import TlsServer
+from paxoskv.net.tls_handshake_throttle import TlsServer
 from paxoskv.net.tls_revalidation import TlsConnections
 from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.clock_and_file_limits import SPARE_OF_PEERS, has_files_left
-from paxoskv.node.runtime.connection_admission import Admission
+from paxoskv.node.runtime.tls_memory_admission import Admission
 
 log = logging.getLogger("paxoskv.node.runtime.credentials")  # Users filter logs by this name.
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from paxoskv.kv.snapshots.snapshot import BadSnapshot
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Caller, Done, Receiver, Refusal
+from paxoskv.node.request_types import Caller, Done, Receiver, Refusal
 from paxoskv.node.state.checkpoint_sender import PART_BYTES_MAX
 from paxoskv.storage.async_files import HeldFile, Unreadable
 from paxoskv.storage.checkpoints import CheckpointDamaged

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple, TextIO
 
-from paxoskv.internal.textfiles import NotText, utf8_lines
+from paxoskv.internal.text_encoding import NotText, utf8_lines
 from paxoskv.verification.checker.events import (
     CAS,
     DELETE,

@@ -19,9 +19,9 @@ from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
 from paxoskv.paxos.replica import Replica
 from paxoskv.storage.journal import Journal
 from paxoskv.verification.simulator.checks.client_replies import Judge
-from paxoskv.verification.simulator.checks.expiry import ExpiryCheck
 from paxoskv.verification.simulator.checks.final_liveness import FinalPhase, excesses
 from paxoskv.verification.simulator.checks.linearizable_reads import ReadCheck
+from paxoskv.verification.simulator.checks.overdue_expiry import ExpiryCheck
 from paxoskv.verification.simulator.checks.safety_invariants import Oracle
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults import CATALOGUE

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from hashlib import blake2b
 from random import Random
 
-from paxoskv.verification.simulator.checks.clock_drift import ClockGains
+from paxoskv.verification.simulator.checks.clock_drift_allowance import ClockGains
 
 Act = Callable[[], None]
 

@@ -12,7 +12,7 @@ once, and never reports a fault as passed if it could not be injected. Its check
 Where to start reading: `run` (the steps of a run).
 
 - Faults: `faults` (the kinds), `nemesis` (timing), `cluster_under_test` (their targets, and the status of the nodes).
-- Recording: `workload` (clients), `watch_recorder` (watches), `write_volume` (the writes that may leave a watch
+- Recording: `workload` (clients), `watch_recorder` (watches), `watch_lag_estimate` (the writes that may leave a watch
   behind).
 - Through etcd's API: `etcd_workload`. Through every port, for the fault of memory: `large_reply_workload`,
   `lock_holding_client`.

@@ -14,7 +14,7 @@ from paxoskv.verification.testbed.links.link_faults import CLIENTS
 from paxoskv.verification.testbed.links.network import Direction
 from paxoskv.verification.verifier.expiry_checks import Skew
 from paxoskv.verification.verifier.recipe_workload import RecipeWorkers
-from paxoskv.verification.verifier.write_volume import WriteVolume
+from paxoskv.verification.verifier.watch_lag_estimate import WriteVolume
 
 ANSWER_TIMEOUT_S = 120.0
 """A node must answer within this time after its start, however busy the machine is."""

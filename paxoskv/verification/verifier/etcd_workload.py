@@ -17,9 +17,9 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.verification.checker import Step, Txn, TxnOutcome
+from paxoskv.verification.verifier.watch_lag_estimate import WriteVolume
 from paxoskv.verification.verifier.watch_recorder import SETTLE_TIMEOUT_S, WatchEvent
 from paxoskv.verification.verifier.workload import OPERATION_TIMEOUTS_S, PAUSE_AFTER_ERROR_S, Workload, accounts_of
-from paxoskv.verification.verifier.write_volume import WriteVolume
 
 STEPS_PER_CONNECTION = 100
 LEASE_TTL_S = 1_000_000_000

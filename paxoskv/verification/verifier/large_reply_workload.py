@@ -27,7 +27,7 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.node.settings import parse_address
 from paxoskv.verification.testbed.cluster import Cluster
-from paxoskv.verification.testbed.store_filling import PREFIX
+from paxoskv.verification.testbed.quota_exhaustion import PREFIX
 
 WATCHERS = 2
 """For each node and protocol. All but the first watch a range of their own, so that they can share nothing."""

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from paxoskv import Client, Compacted, PaxoskvError
 from paxoskv.verification.checker import Operation
-from paxoskv.verification.verifier.write_volume import WriteVolume
+from paxoskv.verification.verifier.watch_lag_estimate import WriteVolume
 
 SETTLE_TIMEOUT_S = 60.0
 _POLL_S = 0.05

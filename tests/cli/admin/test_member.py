@@ -6,7 +6,7 @@ import pytest
 from msgpack import unpackb
 
 from paxoskv.cli.admin.member import _how_to_start
-from paxoskv.cli.common import member_changes
+from paxoskv.cli.common import member_change_waits
 from paxoskv.client.admin.members import CopyStatus, Member, Membership
 from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.net import protocol
@@ -61,8 +61,8 @@ def with_learner(behind, *copies):
 
 async def test_add_shows_the_progress_of_the_copy_and_waits_for_its_end(shell, monkeypatch):
     """A short log does not mean that the node has the state."""
-    monkeypatch.setattr(member_changes, "_POLL_S", 0)
-    monkeypatch.setattr(member_changes, "_PRINT_S", 0)
+    monkeypatch.setattr(member_change_waits, "_POLL_S", 0)
+    monkeypatch.setattr(member_change_waits, "_PRINT_S", 0)
     node = shell.nodes[0]
     node.always["change"] = node.always["members"] = with_learner(0)
     steps = [(1_000_000, 0), (3_000_000, 0), (4_000_000, 1), (4_000_000, 2)]
@@ -90,8 +90,8 @@ async def test_add_gives_up_on_a_learner_whose_lag_only_goes_up_and_down(shell, 
     async def known(kv):
         return Membership(4, 0, True, (Member(4, "learner", "a:4", "", next(lags)),))
 
-    monkeypatch.setattr(member_changes, "_POLL_S", 0.005)
-    monkeypatch.setattr(member_changes.members, "known", known)
+    monkeypatch.setattr(member_change_waits, "_POLL_S", 0.005)
+    monkeypatch.setattr(member_change_waits.members, "known", known)
     node = shell.nodes[0]
     node.always["change"] = with_learner(900)
     done = await shell("member", "add", "a:4", "--wait", "0.1", "--endpoints", node.endpoint)
@@ -100,7 +100,7 @@ async def test_add_gives_up_on_a_learner_whose_lag_only_goes_up_and_down(shell, 
 
 
 def test_only_a_lag_below_all_since_the_last_copy_is_progress():
-    progress = member_changes._Progress()
+    progress = member_change_waits._Progress()
     lags = (900, 700, 900, 800, None, 700, 699)
     assert [lag for lag in lags if progress.advances(lag, None)] == [900, 700, 699]
     assert progress.advances(5_000, CopyStatus(4, 100, 10, 0))
@@ -108,12 +108,12 @@ def test_only_a_lag_below_all_since_the_last_copy_is_progress():
 
 
 def test_a_copy_that_keeps_starting_over_is_progress_only_where_it_gets_further():
-    progress = member_changes._Progress()
+    progress = member_change_waits._Progress()
 
     def attempt(*received):
         return [progress.advances(900, CopyStatus(4, 100, one, 0)) for one in received]
 
-    for _ in range(member_changes.COPIES_MAX):
+    for _ in range(member_change_waits.COPIES_MAX):
         assert attempt(10, 20, 20) == [True, True, False]
     assert attempt(10, 20, 30) == [False, False, True]
     assert "has started to copy the state 6 times" in progress.advice(900, None)
@@ -137,8 +137,8 @@ async def test_replace_names_the_old_node_when_it_adds_the_new_one_and_when_it_p
 
 
 async def test_add_waits_until_the_other_voters_report_that_they_reach_the_new_one(shell, monkeypatch):
-    monkeypatch.setattr(member_changes, "_LINKS_S", 30)
-    monkeypatch.setattr(member_changes, "_POLL_S", 0)
+    monkeypatch.setattr(member_change_waits, "_LINKS_S", 30)
+    monkeypatch.setattr(member_change_waits, "_POLL_S", 0)
     node = shell.nodes[0]
     node.always["change"] = node.always["members"] = with_learner(0)
     node.plan["status"].extend([reports(gaps=[[2, 4], [3, 4]]), reports(gaps=[[3, 4]])])
@@ -149,7 +149,7 @@ async def test_add_waits_until_the_other_voters_report_that_they_reach_the_new_o
 
 @pytest.mark.parametrize("status", [reports(gaps=[[3, 4]]), refuse(protocol.BAD_REQUEST)], ids=["dead voter", "error"])
 async def test_add_succeeds_although_the_links_of_the_new_voter_are_never_reported(shell, monkeypatch, status):
-    monkeypatch.setattr(member_changes, "_LINKS_S", 0.1)
+    monkeypatch.setattr(member_change_waits, "_LINKS_S", 0.1)
     node = shell.nodes[0]
     node.always["change"] = node.always["members"] = with_learner(0)
     node.always["status"] = status

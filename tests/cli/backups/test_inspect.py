@@ -18,8 +18,8 @@ from paxoskv import testing
 from paxoskv.backup.reader import open_backup
 from paxoskv.backup.restore import GAP, found_node
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.process.disaster_recovery import rescue
 from paxoskv.node.process.offline_inspection import identity_of
+from paxoskv.node.process.state_salvage import rescue
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage import bad_sectors

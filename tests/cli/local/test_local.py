@@ -14,10 +14,10 @@ import pytest
 
 from paxoskv.cli.common.failures import DONE, UNAVAILABLE, USAGE, Failure
 from paxoskv.cli.local import processes
+from paxoskv.cli.local.create_and_preflight import create, http_address, ignored, prepare
 from paxoskv.cli.local.directory_layout import Layout, plan, read, wipe
 from paxoskv.cli.local.foreground import EventPrinter, Watcher
 from paxoskv.cli.local.processes import Started
-from paxoskv.cli.local.startup import create, http_address, ignored, prepare
 from paxoskv.client.admin import cluster_status
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.launcher.process import NodeProcess

@@ -13,7 +13,7 @@ import paxoskv.testing
 from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.local import members, processes
 from paxoskv.client_config.access import Access
-from paxoskv.client_config.defaults import forget, remember, remembered
+from paxoskv.client_config.access_fallbacks import forget, remember, remembered
 from paxoskv.net import passwords
 from tests.cli.conftest import Call, Outcome
 from tests.cli.directories import born

@@ -5,7 +5,7 @@ from itertools import combinations
 
 import pytest
 
-from paxoskv.client.admin import diagnosis, quota, suggested_commands
+from paxoskv.client.admin import diagnosis, quota_usage, suggested_commands
 from paxoskv.client.admin.cluster_status import Survey
 from tests.client.admin.worlds import CUT_OFF, DEAD, FULL, WELL, World, endpoint
 
@@ -85,7 +85,7 @@ def test_a_higher_quota_is_advised_as_far_as_the_memory_holds_it():
     survey = survey_of(World({1: WELL, 2: WELL, 3: DEAD}), "memory for a higher quota")
     survey.rows[1]["quota_safe_bytes"] = 12_500_000
     assert "`paxoskv limit set quota_bytes 12MB`. Check first that node 3" in diagnosis.problems(survey)[0].remedy
-    assert [doubt[:20] for doubt in quota.doubts(survey, 13_000_000)] == [
+    assert [doubt[:20] for doubt in quota_usage.doubts(survey, 13_000_000)] == [
         "The memory of node 2",
         "Node 3 does not repo",
     ]

@@ -1,4 +1,4 @@
-"""When a run gets the warning that it blocks the other greenlets. tests/sync/test_jobs.py has real greenlets."""
+"""When a run gets the warning that it blocks the other greenlets. tests/sync/test_job_threads.py has real greenlets."""
 
 import asyncio
 

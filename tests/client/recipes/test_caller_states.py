@@ -1,4 +1,4 @@
-"""What a shared object tells a caller in each of its states, as the table in `recipes.lock_ownership` says."""
+"""What a shared object tells a caller in each of its states, as the table in `recipes.acquisitions_by_caller` says."""
 
 from __future__ import annotations
 

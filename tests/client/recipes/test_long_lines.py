@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from paxoskv import Lock, RWLock, Semaphore, ops
-from paxoskv.client.recipes.lock_waiters import waiters_now
+from paxoskv.client.recipes.waiter_lookup import waiters_now
 from paxoskv.kv import wait_queues
 from paxoskv.kv.state import wait_queue_index
 from tests.kv.driver import Driver

@@ -1,4 +1,4 @@
-"""Recipes reach the client through its public calls, `recipe_support` and `LeasedKey`."""
+"""Recipes reach the client through its public calls, `internals_for_recipes` and `LeasedKey`."""
 
 import ast
 from pathlib import Path

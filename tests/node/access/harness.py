@@ -7,7 +7,7 @@ from typing import Any
 from paxoskv.kv import commands, permissions
 from paxoskv.kv.permissions import ADMIN, READ, WRITE, Action
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Caller
+from paxoskv.node.request_types import Caller
 from tests.node.client_port.harness import RequestsHarness
 from tests.node.lab import Answers
 

@@ -12,7 +12,7 @@ from paxoskv.kv.permissions import SET_USER
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 from paxoskv.node.runtime.logs import fields_of, render_json, render_text
 from tests.kv.users import LIMITS, Client as Admin
 from tests.node.lab import Answers

@@ -7,8 +7,8 @@ from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
-from paxoskv.node.callers_and_replies import Caller, Refusal, ShortCall
 from paxoskv.node.read_executor import Reading
+from paxoskv.node.request_types import Caller, Refusal, ShortCall
 from tests.node.access.harness import RightsHarness, Somebody
 from tests.node.lab import do
 

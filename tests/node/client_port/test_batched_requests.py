@@ -12,9 +12,9 @@ from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.net.stream import BUNDLED_BYTES
-from paxoskv.node.callers_and_replies import Caller
 from paxoskv.node.client_port.batched_requests import Puts
 from paxoskv.node.client_port.clients import ClientStream
+from paxoskv.node.request_types import Caller
 from tests.cluster.wire import plain_client, wire
 from tests.node.client_port.ports import REQUESTS_MAX, fill, port as port
 from tests.support import LOOPBACK

@@ -8,9 +8,9 @@ import pytest
 from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Caller
 from paxoskv.node.client_port.batched_requests import Bundles
 from paxoskv.node.client_port.clients import ClientStream
+from paxoskv.node.request_types import Caller
 from tests.cluster.wire import wire
 from tests.kv.logs import FOUNDING, KEYS, new_permissions
 from tests.node.client_port.ports import Port

@@ -14,10 +14,10 @@ from paxoskv.net import protocol
 from paxoskv.net.field_validation import NUMBER_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
 from paxoskv.net.protocol import OK, OVERLOADED, WRITE
-from paxoskv.node.callers_and_replies import RETRY_AFTER_MS, Caller
 from paxoskv.node.client_port.clients import Clients, ClientStream
 from paxoskv.node.client_port.large_writes import WAIT_S_MAX
 from paxoskv.node.client_port.request_reader import RequestReader, kind_and_number
+from paxoskv.node.request_types import RETRY_AFTER_MS, Caller
 from tests.cluster.wire import PlainClient
 from tests.node.live import LiveNode, idle
 from tests.virtual_time import on_virtual_time

@@ -3,7 +3,7 @@
 import pytest
 
 from paxoskv.kv import commands, operations
-from paxoskv.kv.history import unchanged_revisions
+from paxoskv.kv.history import watch_skippable_revisions
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.snapshots import snapshot
 from paxoskv.net import protocol
@@ -32,7 +32,7 @@ def wait(node, seconds):
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_watch_resumes_exactly_if_its_keys_did_not_change_in_what_is_forgotten(is_restarted, monkeypatch):
-    monkeypatch.setattr(unchanged_revisions, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(watch_skippable_revisions, "STEP_KEYS_MAX", 1)
     monkeypatch.setattr(snapshot, "EVENTS_MAX", 5)
     node, client = WatchHarness(SHORT), Watcher()
     for key in (b"p/a", b"p/b", b"p/c"):
@@ -144,7 +144,7 @@ def test_a_watch_from_long_ago_does_not_hold_up_one_that_reconnects(monkeypatch)
 
 
 def test_a_long_search_takes_many_turns_and_delays_no_other_watch(monkeypatch):
-    monkeypatch.setattr(unchanged_revisions, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(watch_skippable_revisions, "STEP_KEYS_MAX", 1)
     node, client = WatchHarness(SHORT), Watcher()
     first = node.operate(operations.txn([], [operations.put(b"p/%d" % n, b"") for n in range(100)]))[1] + 1
     flood(node)

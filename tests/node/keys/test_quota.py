@@ -13,12 +13,12 @@ from paxoskv.kv.permissions import Permissions
 from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
 from paxoskv.net.peer_handshake import Announcement
-from paxoskv.node.callers_and_replies import Waiter
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.keys.quota import LOG_S
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.peers.roster import Roster, RosterSnapshot
 from paxoskv.node.replication.upgrade import Upgrade
+from paxoskv.node.request_types import Waiter
 from tests.kv.restored_machines import reloaded
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 

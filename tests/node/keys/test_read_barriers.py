@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Waiter
 from paxoskv.node.keys.read_barriers import ReadGate
+from paxoskv.node.request_types import Waiter
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.messages import Accepted, Heartbeat, ReadIndex
 from tests.node.lab import Answers, Lab

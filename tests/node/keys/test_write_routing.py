@@ -6,7 +6,7 @@ from paxoskv.kv import commands, permissions
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Caller
+from paxoskv.node.request_types import Caller
 from tests.node.lab import OPEN, Answers, Lab, do, serve
 
 pytestmark = pytest.mark.core

@@ -6,10 +6,10 @@ from unittest.mock import Mock
 import pytest
 
 from paxoskv.kv.members import LEARNER, VOTER, Member
-from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.members.cluster_resizer import Resizer
 from paxoskv.node.members.member_changes import MemberChanges
 from paxoskv.node.replication.reconfiguration_planner import ADD, PROMOTE, QUORUM, REMOVE, ChangeRequest
+from paxoskv.node.request_types import Refusal
 from paxoskv.paxos.timing import Timing
 from tests.node.lab import FakeMesh, configured
 from tests.paxos.world import Cluster

@@ -15,9 +15,9 @@ from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.kv.state_machine import Machine
-from paxoskv.node.callers_and_replies import Refusal
 from paxoskv.node.peers.messages import CopyProgress, StatePart, StateRequest
 from paxoskv.node.replication.engine import LOADING
+from paxoskv.node.request_types import Refusal
 from paxoskv.node.state import state_transfer
 from paxoskv.node.state.state_transfer import StateTransfer
 from paxoskv.storage.async_files import Folder

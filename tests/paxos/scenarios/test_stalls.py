@@ -11,7 +11,7 @@ import pytest
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.lease import LeaseTerms
 from paxoskv.paxos.messages import Heartbeat
-from paxoskv.paxos.process_pauses import ALLOWED_TIMEOUTS_MAX, REMEMBERED_TIMEOUTS, Stalls
+from paxoskv.paxos.pause_aware_timeouts import ALLOWED_TIMEOUTS_MAX, REMEMBERED_TIMEOUTS, Stalls
 from paxoskv.paxos.timing import Timing
 from tests.paxos.world import TICK_S, TIMEOUT_S, Cluster
 

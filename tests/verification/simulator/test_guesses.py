@@ -8,11 +8,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from paxoskv.embedded import peer_discovery
+from paxoskv.embedded import bootstrap_peer_port
 from paxoskv.embedded.control import to_options
 from paxoskv.embedded.found_or_join import Outcome
 from paxoskv.kv.members import VOTER
-from paxoskv.node.members import cluster_resizer, resize_rules, waits
+from paxoskv.node.members import auto_resize_rules, cluster_resizer, waits
 from paxoskv.node.members.waits import State
 from paxoskv.node.replication.reconfiguration_planner import ADD, ChangeRequest
 from paxoskv.verification.simulator import run_plan
@@ -145,7 +145,7 @@ def test_a_replica_that_stops_while_the_quorum_is_lost_keeps_its_disk(play):
 
 def test_an_ordinary_node_stays_a_member_while_it_is_down(play, monkeypatch):
     assert play(lambda self: self._reboot(True)) == ""
-    monkeypatch.setattr(resize_rules, "was_listed", lambda *_: True)
+    monkeypatch.setattr(auto_resize_rules, "was_listed", lambda *_: True)
     assert "no list has ever named" in play(lambda self: self._reboot(True))
 
 
@@ -183,7 +183,7 @@ def test_an_empty_replica_that_nobody_reaches_founds_unless_it_is_told_of_its_cl
 ):
     async def decide_and_join(machine):
         config = to_options("d", machine.address, [machine.address], {}).provisional()
-        port = peer_discovery.FoundingPort(config, str, "", lambda nonce: None)
+        port = bootstrap_peer_port.FoundingPort(config, str, "", lambda nonce: None)
         if cluster_exists:
             port.forbid_founding()
         outcomes.append(await port.decide(lambda: None, lambda: True))
@@ -206,7 +206,9 @@ def test_an_empty_replica_that_nobody_reaches_founds_unless_it_is_told_of_its_cl
     monkeypatch.setattr(
         loop.Loop, "create_server", lambda self, make, sock, **_: listen(self, make, sock=sock, backlog=0)
     )
-    monkeypatch.setattr(peer_discovery, "bind", AsyncMock(side_effect=lambda at, _: nullcontext(int(at.split(":")[1]))))
+    monkeypatch.setattr(
+        bootstrap_peer_port, "bind", AsyncMock(side_effect=lambda at, _: nullcontext(int(at.split(":")[1])))
+    )
     monkeypatch.setattr(Machine, "_join", decide_and_join)
     assert (play(story), outcomes) == ("", [Outcome.JOIN if cluster_exists else Outcome.FOUND])
 
@@ -269,7 +271,7 @@ def test_a_replica_that_an_operator_has_added_without_a_vote_says_so(play, warns
     [
         (State.UNHEALTHY, "paxoskv.node.state.health.Health.error", "the disk is full"),
         (State.BEHIND, "paxoskv.node.replication.staleness.Freshness.age_ms", None),
-        (State.RESIZING, "paxoskv.node.members.resize_rules.why_not_arrived", "a change of members is under way"),
+        (State.RESIZING, "paxoskv.node.members.auto_resize_rules.why_not_arrived", "a change of members is under way"),
     ],
     ids=["unhealthy", "behind", "resizing"],
 )

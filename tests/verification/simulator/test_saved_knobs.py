@@ -50,4 +50,4 @@ def test_a_plan_of_0_8_opens_after_its_modules_were_renamed() -> None:
 
 def test_a_plan_of_0_7_opens_with_a_knob_that_is_no_longer_drawn() -> None:
     saved = Plan(seed=1, nodes=3, safety_s=1.0, knobs={"paxoskv.node.members.resizing.GONE_S": 2.0})
-    assert read_plan(saved.to_json()).knobs == {"paxoskv.node.members.resize_rules.GONE_S": 2.0}
+    assert read_plan(saved.to_json()).knobs == {"paxoskv.node.members.auto_resize_rules.GONE_S": 2.0}

@@ -104,8 +104,8 @@ def with_time_behind_open_slots(patch: pytest.MonkeyPatch) -> None:
 
 def with_ttls_that_do_not_wait_for_the_time(patch: pytest.MonkeyPatch) -> None:
     """P26."""
-    patch.setattr("paxoskv.node.keys.lease_pipelining.BatchTime.must_wait", lambda *_: False)
-    patch.setattr("paxoskv.node.keys.lease_pipelining.EarlyRenewals.add", lambda self, commands: None)
+    patch.setattr("paxoskv.node.keys.pipelined_lease_time.BatchTime.must_wait", lambda *_: False)
+    patch.setattr("paxoskv.node.keys.pipelined_lease_time.EarlyRenewals.add", lambda self, commands: None)
 
 
 def with_bytes_that_stay_in_flight(patch: pytest.MonkeyPatch) -> None:

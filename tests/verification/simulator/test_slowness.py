@@ -28,7 +28,7 @@ def test_a_slow_cluster_serves_as_fast_as_it_can(monkeypatch, round_trip_s, sync
     [
         ("paxoskv.paxos.leader.LINK_SHARE_MIN", 9, "usually takes"),
         ("paxoskv.paxos.reads.LONG_LINK_S", 9, "a get usually takes"),
-        ("paxoskv.node.keys.lease_pipelining.OWED_BYTES_MAX", 0, "usually takes"),
+        ("paxoskv.node.keys.pipelined_lease_time.OWED_BYTES_MAX", 0, "usually takes"),
     ],
 )
 def test_a_rule_that_ignores_the_cost_of_waiting_is_noticed(monkeypatch, constant, value, complaint):
@@ -68,7 +68,7 @@ def test_a_full_node_that_campaigns_for_ever_is_noticed(monkeypatch, makes_way):
 
 
 def test_an_early_renewal_that_is_not_repeated_is_noticed(monkeypatch):
-    monkeypatch.setattr("paxoskv.node.keys.lease_pipelining.EarlyRenewals.add", lambda *_: None)
+    monkeypatch.setattr("paxoskv.node.keys.pipelined_lease_time.EarlyRenewals.add", lambda *_: None)
     assert run(monkeypatch, 0.15, 0.0).rule == "I8"
 
 

@@ -8,11 +8,11 @@ import pytest
 
 from paxoskv.cli.app import run
 from paxoskv.etcd import messages as m
-from paxoskv.verification.testbed.store_filling import Written
+from paxoskv.verification.testbed.quota_exhaustion import Written
 from paxoskv.verification.verifier import etcd_workload
 from paxoskv.verification.verifier.etcd_workload import EtcdWatch
+from paxoskv.verification.verifier.watch_lag_estimate import WriteVolume
 from paxoskv.verification.verifier.watch_recorder import WatchEvent
-from paxoskv.verification.verifier.write_volume import WriteVolume
 
 
 @pytest.mark.cluster

@@ -6,11 +6,11 @@ import pytest
 
 from paxoskv import connect
 from paxoskv.etcd import messages as m
-from paxoskv.verification.testbed.store_filling import LARGE_VALUES, WAYS, Written
+from paxoskv.verification.testbed.quota_exhaustion import LARGE_VALUES, WAYS, Written
 from paxoskv.verification.verifier.etcd_workload import EtcdWatch
 from paxoskv.verification.verifier.faults.base import in_background
+from paxoskv.verification.verifier.watch_lag_estimate import WriteVolume
 from paxoskv.verification.verifier.watch_recorder import WatchRecorder
-from paxoskv.verification.verifier.write_volume import WriteVolume
 from tests.support import eventually
 from tests.web.nodes import config_in, running
 

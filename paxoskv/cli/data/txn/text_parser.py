@@ -16,7 +16,7 @@ from paxoskv.cli.data.txn.operation_syntax import Plan, TxnStep
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.internal.durations import parse_seconds
-from paxoskv.internal.textfiles import check_quotes
+from paxoskv.internal.text_encoding import check_quotes
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.net.protocol import prefix_end
 

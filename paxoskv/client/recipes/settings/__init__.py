@@ -5,7 +5,7 @@
 - `last_valid_values` decides which stored values are in use, and which are held back.
 - `invalid_value_pruning` takes the rejected parts out of a JSON value.
 - `fields` builds the object from keys and values, with `plain` for dataclasses and structs, and `models` for pydantic.
-- `defaults` copies defaults, and `key_layout` has the rules for keys that all writers share.
+- `copy_defaults` copies defaults, and `key_layout` has the rules for keys that all writers share.
 - `value_encoding` converts between stored text and JSON values, and `scalar_parsing` knows how people type numbers and
   times.
 - `shapes` describes a type in the same way for all kinds of class.

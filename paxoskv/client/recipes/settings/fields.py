@@ -9,7 +9,7 @@ from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 from paxoskv.client.codecs import name_of
 from paxoskv.client.recipes.settings import key_layout, models, plain, value_encoding
-from paxoskv.client.recipes.settings.defaults import fresh
+from paxoskv.client.recipes.settings.copy_defaults import fresh
 from paxoskv.client.recipes.settings.shapes import MISSING, Default, Folder, Path, Problem, Rejected, Shape
 from paxoskv.internal.untrusted_input import prose, shown
 

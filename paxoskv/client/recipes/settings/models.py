@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from paxoskv.client.recipes.settings.defaults import fresh
+from paxoskv.client.recipes.settings.copy_defaults import fresh
 from paxoskv.client.recipes.settings.shapes import (
     Default,
     Field,

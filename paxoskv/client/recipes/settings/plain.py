@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import msgspec
 
 from paxoskv.client.recipes.settings import models
-from paxoskv.client.recipes.settings.defaults import fresh
+from paxoskv.client.recipes.settings.copy_defaults import fresh
 from paxoskv.client.recipes.settings.scalar_parsing import FROM_TEXT, converted, respelled
 from paxoskv.client.recipes.settings.shapes import MISSING, Default, Field, Folder, Path, Problem, Rejected, Shape
 

@@ -13,7 +13,7 @@ from random import Random
 from paxoskv.node.replication import engine
 from paxoskv.node.replication.engine import BACKLOG_BYTES_MAX
 from paxoskv.storage.checkpoints import NEWEST, WRONG
-from paxoskv.verification.simulator.checks.expiry import deadlines
+from paxoskv.verification.simulator.checks.overdue_expiry import deadlines
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES
 from paxoskv.verification.simulator.machines.node import SimulatedNode

@@ -9,7 +9,7 @@ from random import Random
 from paxoskv.kv import commands
 from paxoskv.kv.validation import admit_own
 from paxoskv.net import codec
-from paxoskv.node.callers_and_replies import Callback, Caller, Waiter
+from paxoskv.node.request_types import Callback, Caller, Waiter
 from paxoskv.paxos.messages import Accepted, Learn, Prepare, PreVote, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role
 from paxoskv.verification.simulator.fault_context import FaultTargets

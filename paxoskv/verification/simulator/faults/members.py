@@ -9,7 +9,7 @@ from paxoskv.kv.commands import change_members
 from paxoskv.kv.members import LEARNER, VOTER, Member
 from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Callback, Waiter
+from paxoskv.node.request_types import Callback, Waiter
 from paxoskv.node.server import Node
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.verification.simulator.fault_context import FaultTargets

@@ -13,7 +13,7 @@ from random import Random
 
 from paxoskv.kv.members import VOTER
 from paxoskv.net.wire_error_strings import REMOVED
-from paxoskv.node.members import resize_rules
+from paxoskv.node.members import auto_resize_rules
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.replication.reconfiguration_planner import ADD, PROMOTE, REMOVE, ChangeRequest
 from paxoskv.verification.simulator.fault_context import FaultTargets
@@ -226,7 +226,7 @@ class Orchestrator:
         """A replica with another token has one address of this cluster in its list."""
         stranger = self._stranger
         stranger.start([stranger.address, self._rng.choice(self._addresses)])
-        if self._wait(lambda: stranger.address in self._members(), resize_rules.GONE_S):
+        if self._wait(lambda: stranger.address in self._members(), auto_resize_rules.GONE_S):
             self._world.fail("P61", "a replica with another token was added")
         stranger.kill()
 
@@ -236,7 +236,7 @@ class Orchestrator:
         machine.start(self._addresses)
         number = self._add(machine)
         machine.kill()
-        if self._wait(lambda: machine.address not in self._members(), 2 * resize_rules.GONE_S):
+        if self._wait(lambda: machine.address not in self._members(), 2 * auto_resize_rules.GONE_S):
             self._world.fail("P61", "a member that no list has ever named was removed")
         self._operate(ChangeRequest(REMOVE, number), lambda: machine.address not in self._members())
         machine.wipe()
@@ -344,7 +344,7 @@ class Orchestrator:
         machines = [*self._running, *unlisted]
         wanted = {machine.address: VOTER for machine in machines}
         self._demand(lambda: self._members() == wanted and all(one.is_ready for one in machines), f"not {wanted}")
-        if unlisted and self._wait(lambda: self._members() != wanted, 1.5 * resize_rules.GONE_S):
+        if unlisted and self._wait(lambda: self._members() != wanted, 1.5 * auto_resize_rules.GONE_S):
             self._world.fail("P61", f"a member that runs was removed: {self._members()} are left of {wanted}")
 
     def _demand(self, is_so: Callable[[], bool], complaint: str) -> None:

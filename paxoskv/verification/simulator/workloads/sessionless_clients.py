@@ -15,10 +15,10 @@ from paxoskv.kv.replies import APPLIED
 from paxoskv.kv.state.range_queries import Query, Selection
 from paxoskv.net import protocol
 from paxoskv.node.api import NodeApi, WriteResult
-from paxoskv.node.callers_and_replies import Caller, Refusal, ShortCall, Waiter
-from paxoskv.node.keys.retries import Write
+from paxoskv.node.keys.failover_retries import Write
 from paxoskv.node.read_executor import Reading
 from paxoskv.node.read_view import NoRoom
+from paxoskv.node.request_types import Caller, Refusal, ShortCall, Waiter
 from paxoskv.verification.simulator.checks.client_replies import PendingOperation
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.reference.model_history import Interval, Question

@@ -12,7 +12,7 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import Any, NamedTuple, cast
 
-from paxoskv.internal.sockets import set_option
+from paxoskv.internal.tcp_progress import set_option
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.net.dialling import hand_over
 from paxoskv.net.frames import HEADER, HEADER_BYTES

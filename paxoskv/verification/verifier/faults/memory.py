@@ -12,7 +12,7 @@ from paxoskv.errors import PaxoskvError
 from paxoskv.launcher.process import THIS
 from paxoskv.verification.testbed import member_changes
 from paxoskv.verification.testbed.node_versions import NEXT
-from paxoskv.verification.testbed.store_filling import (
+from paxoskv.verification.testbed.quota_exhaustion import (
     LARGE_VALUES,
     LEASE_TTL_S,
     PREFIX,

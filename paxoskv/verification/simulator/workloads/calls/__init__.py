@@ -6,17 +6,17 @@ l* are the line of a lock, and q* fill a small quota.
 
 To add a kind of call, write a function in one of these modules and list it in the table at the module's end.
 
-Where to start reading: `context` (what one call works with), `single_keys`, `writes`, `reads`, `leases`,
+Where to start reading: `context` (what one call works with), `single_keys`, `advanced_writes`, `reads`, `leases`,
 `locks`, `quota`.
 """
 
 from __future__ import annotations
 
-from paxoskv.verification.simulator.workloads.calls import leases, locks, quota, reads, single_keys, writes
+from paxoskv.verification.simulator.workloads.calls import advanced_writes, leases, locks, quota, reads, single_keys
 from paxoskv.verification.simulator.workloads.calls.context import Call, CallContext
 
 READS = single_keys.READS | reads.READS | leases.READS
-WRITES = single_keys.WRITES | writes.WRITES | leases.WRITES
+WRITES = single_keys.WRITES | advanced_writes.WRITES | leases.WRITES
 
 
 def draw(context: CallContext, reads_share: float, locks_share: float = 0.0, fills_share: float = 0.0) -> Call:

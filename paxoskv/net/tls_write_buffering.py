@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, cast
 
-from paxoskv.internal.sockets import STUCK_S, StallTimer
+from paxoskv.internal.tcp_progress import STUCK_S, StallTimer
 from paxoskv.net.tls_read_size import READ_BYTES
 
 PIECE_BYTES = 96 << 10

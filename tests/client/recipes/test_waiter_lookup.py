@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from paxoskv import Election, Lock, Registration
-from paxoskv.client.recipes.lock_waiters import waiters_now
+from paxoskv.client.recipes.waiter_lookup import waiters_now
 from paxoskv.net import protocol
 from tests.client import serving
 from tests.client.fake import raw, refuse, serve

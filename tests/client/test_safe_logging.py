@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from paxoskv.client.logs import Log
+from paxoskv.client.safe_logging import Log
 
 pytestmark = pytest.mark.core
 

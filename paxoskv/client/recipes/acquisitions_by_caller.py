@@ -47,8 +47,8 @@ from typing import NamedTuple
 from weakref import WeakKeyDictionary, ref
 
 from paxoskv.client.caller_identity import Holder, PoolCall, caller, present_holders
-from paxoskv.client.logs import Log
 from paxoskv.client.recipes.wait_queue import QueuePosition
+from paxoskv.client.safe_logging import Log
 
 log = Log("paxoskv.client.recipes.holders")  # Users filter logs by this name.
 

@@ -4,9 +4,9 @@ import socket
 
 import pytest
 
-from paxoskv.node.runtime import connection_admission
-from paxoskv.node.runtime.connection_admission import CONNECTION_BYTES, SPARE_PLACES, TURN_S, Admission, reserved_bytes
+from paxoskv.node.runtime import tls_memory_admission
 from paxoskv.node.runtime.memory import Gauge, Limit
+from paxoskv.node.runtime.tls_memory_admission import CONNECTION_BYTES, SPARE_PLACES, TURN_S, Admission, reserved_bytes
 
 
 class Connection:
@@ -47,7 +47,7 @@ class Port:
 
 @pytest.fixture
 def port(monkeypatch):
-    monkeypatch.setattr(connection_admission, "HTTP_SERVER_BYTES", 0)
+    monkeypatch.setattr(tls_memory_admission, "HTTP_SERVER_BYTES", 0)
     return Port()
 
 

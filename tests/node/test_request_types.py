@@ -6,7 +6,7 @@ import pytest
 
 from paxoskv.kv.permissions import READ, WRITE
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Callback, Refusal, Waiter
+from paxoskv.node.request_types import Callback, Refusal, Waiter
 
 pytestmark = pytest.mark.core
 

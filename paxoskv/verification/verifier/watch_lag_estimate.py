@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.verification.testbed.store_filling import Written
+from paxoskv.verification.testbed.quota_exhaustion import Written
 
 CHECKPOINT_CHANGES, CHECKPOINT_BYTES = 10_000, 8 << 20
 CHANGE_BYTES = 110  # the memory of a change, apart from its old value

@@ -9,7 +9,7 @@ from paxoskv.kv.state.leases import Leases
 from paxoskv.kv.state.machine_state import MachineState
 from paxoskv.node.replication import log_time
 from paxoskv.verification.simulator import Plan, draw, run_plan
-from paxoskv.verification.simulator.checks import expiry
+from paxoskv.verification.simulator.checks import overdue_expiry
 from paxoskv.verification.simulator.plans.knobs import TICK
 from paxoskv.verification.simulator.plans.plan import FaultEvent
 from paxoskv.verification.simulator.plans.slow_commands import LONG_SLOTS
@@ -53,7 +53,7 @@ def test_a_leader_that_sleeps_past_the_deadline_of_a_lease_is_seen(monkeypatch):
 
 def test_a_key_that_never_expires_is_seen_at_the_end(monkeypatch):
     monkeypatch.setattr(log_time.LogClock, "elapsed_ms", lambda self: 0)
-    monkeypatch.setattr(expiry, "IDLE_TICKS_MAX", math.inf)
+    monkeypatch.setattr(overdue_expiry, "IDLE_TICKS_MAX", math.inf)
     violation = run_plan(QUIET).violation
     assert violation.startswith("I13")
     assert "key b'" in violation.partition("have not expired")[2]

@@ -10,9 +10,9 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
-from paxoskv.node.callers_and_replies import Caller, Refusal
-from paxoskv.node.keys import retries
-from paxoskv.node.keys.retries import Retries, Write, WriteResult
+from paxoskv.node.keys import failover_retries
+from paxoskv.node.keys.failover_retries import Retries, Write, WriteResult
+from paxoskv.node.request_types import Caller, Refusal
 from tests.node.lab import Lab
 from tests.node.live import LiveNode
 
@@ -46,7 +46,7 @@ class Cluster:
     def answer(self, *fields):
         _, waiter = self.attempts.popleft()
         waiter.sink.answer(waiter.number, *fields)
-        self.lab.let_pass(retries.PAUSE_S_MAX)
+        self.lab.let_pass(failover_retries.PAUSE_S_MAX)
         self.lab.end_turn()
 
     @property
@@ -90,7 +90,7 @@ def test_a_write_that_may_have_run_is_never_reported_as_refused(cluster, answer)
 
 
 def test_a_write_gives_up_in_time(cluster):
-    cluster.lab.let_pass(retries.TIMEOUT_S)
+    cluster.lab.let_pass(failover_retries.TIMEOUT_S)
     cluster.refuse(protocol.UNAVAILABLE)
     assert (cluster.statuses, cluster.retries.is_idle) == ([protocol.UNAVAILABLE], True)
 
@@ -107,7 +107,7 @@ async def test_a_node_that_has_stopped_makes_no_attempt_at_a_write():
 def test_a_write_that_never_got_a_session_was_certainly_not_applied():
     cluster = Cluster()
     cluster.put()
-    cluster.lab.let_pass(retries.TIMEOUT_S)
+    cluster.lab.let_pass(failover_retries.TIMEOUT_S)
     cluster.apply(is_answered=False)
     assert cluster.statuses == [protocol.UNAVAILABLE]
 
@@ -129,7 +129,7 @@ def test_a_write_that_cannot_be_encoded_fails_alone():
 
 
 def test_writes_beyond_the_window_wait_and_cancelled_ones_are_dropped(cluster, monkeypatch):
-    monkeypatch.setattr(retries, "WINDOW", 2)
+    monkeypatch.setattr(failover_retries, "WINDOW", 2)
     for is_open in True, False, True:
         cluster.put(SimpleNamespace(is_open=is_open))
     assert len(cluster.attempts) == 2
@@ -139,7 +139,7 @@ def test_writes_beyond_the_window_wait_and_cancelled_ones_are_dropped(cluster, m
 
 
 def test_writes_that_wait_in_an_expired_session_move_to_the_next(cluster, monkeypatch):
-    monkeypatch.setattr(retries, "WINDOW", 1)
+    monkeypatch.setattr(failover_retries, "WINDOW", 1)
     cluster.put()
     for after_ms in EXPIRY_MS, 0, 0, 0:
         cluster.apply(after_ms)

@@ -13,7 +13,7 @@ from paxoskv.kv.snapshots.snapshot import BadSnapshot
 from paxoskv.kv.state.initial_state import Founding
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net.peer_handshake import Incarnation, InitialState, Refused, RosterSnapshot, decode_hello
-from paxoskv.node.peers.founding_members import FoundingMembers
+from paxoskv.node.peers.founding_state_check import FoundingMembers
 from paxoskv.node.peers.roster import Roster
 from tests.node.altered import reloaded
 from tests.node.lab import configured

@@ -5,7 +5,7 @@ import pytest
 from paxoskv.kv import commands, operations, permissions
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.validation import admit
-from paxoskv.node.keys import lease_pipelining
+from paxoskv.node.keys import pipelined_lease_time
 from paxoskv.node.keys.proposal_queues import Submitted
 from paxoskv.node.replication.log_time import LogClock
 from paxoskv.paxos.replica import Replica
@@ -84,7 +84,7 @@ def test_the_second_renewal_waits_for_the_time_and_takes_no_reply_of_a_client(bu
     ids=["unknown number", "key with a TTL", "permissions", "too large"],
 )
 def test_a_command_waits_if_a_second_renewal_could_fail(busy, command, monkeypatch):
-    monkeypatch.setattr(lease_pipelining, "OWED_BYTES_MAX", 100)
+    monkeypatch.setattr(pipelined_lease_time, "OWED_BYTES_MAX", 100)
     submit_after(busy, PAUSE_S, command)
     assert proposed(busy) == []
     busy.settle()
@@ -104,7 +104,7 @@ def test_a_user_renews_early_only_a_lease_that_is_not_shared(busy, owner, waits)
     machine = busy.lab.engine.machine
     machine.rights.is_enforced = True
     machine.rights.own(owner, machine.rights.LEASE, LEASE)
-    renewals = lease_pipelining.EarlyRenewals(machine, KvLimits())
+    renewals = pipelined_lease_time.EarlyRenewals(machine, KvLimits())
     queued = [Submitted(*admit(RENEWAL, KvLimits(), "ana"), None, 0.0)]
     assert renewals.must_wait(queued, is_distant=True) == waits
     renewals.add(queued)
@@ -119,10 +119,10 @@ def test_an_owner_waits_while_an_open_slot_may_give_the_number_to_a_shared_lease
     engine.machine.rights.own("ana", engine.machine.rights.LEASE, LEASE)
     clock = LogClock(engine, busy.lab.clock, IDLE_MS, 1.0)
     clock.is_running = True
-    renewals = lease_pipelining.EarlyRenewals(engine.machine, KvLimits())
+    renewals = pipelined_lease_time.EarlyRenewals(engine.machine, KvLimits())
     grant = commands.write(1, 3, 0, (commands.GRANT_WITH, TTL_MS, LEASE, commands.SHARED))
     open_slot = engine.machine.applied_slot + 1
-    lease_pipelining.BatchTime(clock, renewals).stamp(open_slot, [Submitted(*admit(grant, KvLimits()), None, 0.0)])
+    pipelined_lease_time.BatchTime(clock, renewals).stamp(open_slot, [Submitted(*admit(grant, KvLimits()), None, 0.0)])
     queued = [Submitted(*admit(RENEWAL, KvLimits(), "ana"), None, 0.0)]
     assert renewals.must_wait(queued, is_distant=True) == is_enforced
     engine.machine.applied_slot = open_slot
@@ -131,13 +131,13 @@ def test_an_owner_waits_while_an_open_slot_may_give_the_number_to_a_shared_lease
 
 def test_a_grant_waits_even_behind_a_put(busy):
     queued = [Submitted(*admit(one, KvLimits()), None, 0.0) for one in (PUT, commands.grant(1, 3, 0, TTL_MS))]
-    assert lease_pipelining.EarlyRenewals(busy.lab.engine.machine, KvLimits()).must_wait(queued, is_distant=True)
+    assert pipelined_lease_time.EarlyRenewals(busy.lab.engine.machine, KvLimits()).must_wait(queued, is_distant=True)
 
 
 def test_the_renewals_that_are_owed_share_one_limit(busy, monkeypatch):
-    renewals = lease_pipelining.EarlyRenewals(busy.lab.engine.machine, KvLimits())
+    renewals = pipelined_lease_time.EarlyRenewals(busy.lab.engine.machine, KvLimits())
     queued = [Submitted(*admit(RENEWAL, KvLimits()), None, 0.0)]
-    monkeypatch.setattr(lease_pipelining, "OWED_BYTES_MAX", 3 * len(queued[0].command))
+    monkeypatch.setattr(pipelined_lease_time, "OWED_BYTES_MAX", 3 * len(queued[0].command))
     assert renewals.must_wait(queued, is_distant=False)
     for _ in range(3):
         assert not renewals.must_wait(queued, is_distant=True)
@@ -164,6 +164,6 @@ def test_a_renewal_waits_until_the_first_batch_of_a_leader_is_applied(busy, is_f
     engine = busy.lab.engine
     clock = LogClock(engine, busy.lab.clock, IDLE_MS, 1.0)
     clock.is_running = not is_first
-    renewals = lease_pipelining.EarlyRenewals(engine.machine, KvLimits())
-    lease_pipelining.BatchTime(clock, renewals).stamp(engine.replica.next_slot, [])
+    renewals = pipelined_lease_time.EarlyRenewals(engine.machine, KvLimits())
+    pipelined_lease_time.BatchTime(clock, renewals).stamp(engine.replica.next_slot, [])
     assert renewals.must_wait([Submitted(*admit(RENEWAL, KvLimits()), None, 0.0)], is_distant=True) == is_first

@@ -6,11 +6,11 @@ from contextlib import suppress
 from typing import NamedTuple
 from weakref import WeakSet
 
-from paxoskv.client import recipe_support
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.arguments import Interval, interval
 from paxoskv.client.calls.watches import read_all
-from paxoskv.client.logs import Log
 from paxoskv.client.results import Entry
+from paxoskv.client.safe_logging import Log
 from paxoskv.client.steps import range_options
 from paxoskv.client.store import Store
 from paxoskv.client.transport import reply_validation
@@ -46,8 +46,8 @@ async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True, to
     except PermissionDenied:
         where = interval(directory, None, None)
         entries, revision = await read_all(kv, where, keys_only)
-        if recipe_support.identity(kv) not in _WARNED:
-            _WARNED.add(recipe_support.identity(kv))
+        if internals_for_recipes.identity(kv) not in _WARNED:
+            _WARNED.add(internals_for_recipes.identity(kv))
             prefix = kv.whole_key(split(directory)[0] + b"/").decode(errors="backslashreplace")
             log.warning("locks do not wait for etcd's clients unless the user may read all keys under %.80r", prefix)
     return Waiters(sorted(entries, key=lambda entry: entry.created), revision, where)
@@ -55,16 +55,16 @@ async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True, to
 
 async def _of_both_kinds(kv: Store, directory: bytes, options: int, token: int) -> tuple[list[Entry], int]:
     """Let the node leave out as much as it can. An old one even sends the data in the interval."""
-    recipe_support.check_loop(kv)
+    internals_for_recipes.check_loop(kv)
     only_line = options | (wait_queues.KINDS.index(split(directory)[1]) + 1) << protocol.LINE_SHIFT
     choices = [(TOKENS, only_line | protocol.BLOCKERS)] if token else []
     while True:
         with suppress(Compacted):  # between two pages
             for feature, narrow in (*choices, (LINE_READS, only_line)):
-                if recipe_support.features(kv).supports(feature):
+                if internals_for_recipes.features(kv).supports(feature):
                     with suppress(BadRequest):
                         return await _read(kv, directory, narrow, token)
-                    recipe_support.features(kv).on_refused(feature)
+                    internals_for_recipes.features(kv).on_refused(feature)
             return await _read(kv, directory, options, token)
 
 
@@ -72,18 +72,18 @@ async def _read(kv: Store, directory: bytes, options: int, token: int) -> tuple[
     """Return the entries of the waiters in key order, and the revision."""
     name, _ = split(directory)
     skips = options >> protocol.LINE_SHIFT
-    rest = interval(None, *wait_queues.interval_of(name), recipe_support.prefix(kv))
+    rest = interval(None, *wait_queues.interval_of(name), internals_for_recipes.prefix(kv))
     created = (0, token)
     mode, revision = protocol.LINEARIZABLE, 0
     found: list[Entry] = []
     while True:
         fields = (mode, *rest, _NO_LIMIT, options, revision, revision, *_ANY_REVISION, *created)
-        page: reply_validation.RangeAnswer = await recipe_support.read(
+        page: reply_validation.RangeAnswer = await internals_for_recipes.read(
             kv, reply_validation.range_answer, protocol.RANGE, *fields
         )
         found += [
             entry
-            for entry in reply_validation.entries(page.found, recipe_support.prefix(kv))
+            for entry in reply_validation.entries(page.found, internals_for_recipes.prefix(kv))
             if entry.key.startswith(directory)
             or (
                 wait_queues.etcd_lock_name(entry.key, entry.lease) == name

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxoskv.embedded import peer_discovery
+from paxoskv.embedded import bootstrap_peer_port
 from paxoskv.embedded.control import to_options
 from paxoskv.embedded.found_or_join import Outcome
 from paxoskv.kv.members import VOTER
@@ -27,11 +27,11 @@ def port_of(members, monkeypatch):
 
     def port_of(number, save=lambda nonce: None, **settings):
         config = to_options("d", members[number - 1], members[:2], settings).provisional()
-        return peer_discovery.FoundingPort(config, "0{:.8}".format, "", save)
+        return bootstrap_peer_port.FoundingPort(config, "0{:.8}".format, "", save)
 
     for name in ("LISTEN_S", "QUIET_S"):
-        monkeypatch.setattr(peer_discovery, name, 0)
-    monkeypatch.setattr(peer_discovery, "RETRY_S", 0.01)
+        monkeypatch.setattr(bootstrap_peer_port, name, 0)
+    monkeypatch.setattr(bootstrap_peer_port, "RETRY_S", 0.01)
     return port_of
 
 
@@ -67,7 +67,7 @@ async def test_an_empty_replica_joins_only_a_cluster_that_lists_its_address(port
 
 
 async def test_the_founder_first_listens_for_a_cluster_that_it_does_not_list(port_of, monkeypatch):
-    monkeypatch.setattr(peer_discovery, "LISTEN_S", PATIENCE_S)
+    monkeypatch.setattr(bootstrap_peer_port, "LISTEN_S", PATIENCE_S)
     founder = deciding(port_of(1), lambda: pytest.fail("it asks at once"))
     looks = iter([True] * 3)
     assert await deciding(port_of(2), lambda: next(looks, False)) is None
@@ -89,7 +89,7 @@ async def test_only_the_certificate_of_a_node_gets_an_answer(port_of, members, t
 
 
 async def test_a_member_that_starts_a_moment_later_gets_no_warning(port_of, monkeypatch, caplog):
-    monkeypatch.setattr(peer_discovery, "QUIET_S", PATIENCE_S)
+    monkeypatch.setattr(bootstrap_peer_port, "QUIET_S", PATIENCE_S)
     looks = iter([True] * 2)
     assert (await deciding(port_of(1), lambda: next(looks, False)), caplog.messages) == (None, [])
 

@@ -124,7 +124,7 @@ async def test_a_sort_on_disk_prints_the_same_as_one_in_memory(shell, monkeypatc
         return (await shell("range", "", "--sort-by", by, *options, *limit, "-o", "json")).document
 
     expected = [await printed("--limit", "2"), await printed("--limit", "9")]
-    monkeypatch.setattr("paxoskv.cli.data.ranges.PAGE_ENTRIES", 1)
+    monkeypatch.setattr("paxoskv.cli.data.range_command.PAGE_ENTRIES", 1)
     monkeypatch.delattr(RangeCalls, "sorted_range")
     assert [await printed("--limit", "2"), await printed()] == expected
 
@@ -137,7 +137,7 @@ async def test_a_sorted_range_is_printed_outside_the_event_loop_so_that_ctrl_c_e
         raise KeyboardInterrupt
 
     shell.seed({b"a": b"1"})
-    monkeypatch.setattr("paxoskv.cli.data.ranges.print_entries", interrupt)
+    monkeypatch.setattr("paxoskv.cli.data.range_command.print_entries", interrupt)
     assert (await shell("range", "", "--sort-by", "created", *limit)).code == 130
 
 

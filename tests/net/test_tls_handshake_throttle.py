@@ -11,9 +11,9 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from paxoskv.net import tls, tls_listener
+from paxoskv.net import tls, tls_handshake_throttle
 from paxoskv.net.tls import HANDSHAKE_TIMEOUT_S, Files, LiveServer, client_side, server_side
-from paxoskv.net.tls_listener import TlsServer
+from paxoskv.net.tls_handshake_throttle import TlsServer
 from tests.certificates import Certificates
 from tests.support import LOOPBACK, eventually
 
@@ -136,7 +136,7 @@ async def test_a_hello_may_come_in_parts(port: Port, connect: Callable[[], socke
 async def test_the_oldest_silent_connections_are_closed_at_the_limit(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tls_listener, "SILENT_MAX", 3)
+    monkeypatch.setattr(tls_handshake_throttle, "SILENT_MAX", 3)
     silent = [connect() for _ in range(5)]
     await eventually(lambda: [has_ended(stranger) for stranger in silent] == [True, True, False, False, False])
     _, writer = await asyncio.open_connection(*port.address, ssl=port.client)
@@ -189,8 +189,8 @@ async def test_the_number_of_unfinished_handshakes_is_limited(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client's last message costs as much as the first answer, and all clients may send it within one turn."""
-    monkeypatch.setattr(tls_listener, "UNFINISHED_MAX", 3)
-    monkeypatch.setattr(tls_listener, "SLOW_S", 60)
+    monkeypatch.setattr(tls_handshake_throttle, "UNFINISHED_MAX", 3)
+    monkeypatch.setattr(tls_handshake_throttle, "SLOW_S", 60)
     hello = port.hello()
     for stranger in [connect() for _ in range(CROWD)]:
         stranger.send(hello)

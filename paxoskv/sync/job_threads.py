@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from paxoskv.client import Store, process_hooks, recipe_support
+from paxoskv.client import Store, internals_for_recipes, process_hooks
 from paxoskv.client.caller_identity import acting_holder
 from paxoskv.client.native_threads import is_main_thread, patched_eventlet, patched_gevent
 from paxoskv.client.recipes.timetable import Timetable
@@ -52,7 +52,7 @@ def _is_from_signal(error: BaseException) -> bool:
 
 async def wait_for_ending(kv: Store, ending: asyncio.Future[Ending]) -> Ending:
     """Wait for work in another thread. Give up once the client is closed, because its loop has to end."""
-    await outwait(ending, partial(recipe_support.why_closed, kv))
+    await outwait(ending, partial(internals_for_recipes.why_closed, kv))
     return ending.result() if ending.done() else Ending(asyncio.CancelledError(), was_cut_short=True)
 
 

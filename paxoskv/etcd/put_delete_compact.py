@@ -18,7 +18,7 @@ from paxoskv.kv.limits import BULK_KEYS_MAX
 from paxoskv.kv.replies import APPLIED, DENIED, REPLY_TOO_LARGE
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.node.api import WriteResult
-from paxoskv.node.callers_and_replies import Refusal
+from paxoskv.node.request_types import Refusal
 
 
 def put_command(request: PutRequest) -> ops.Operation:

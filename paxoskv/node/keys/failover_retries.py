@@ -19,9 +19,9 @@ from paxoskv.kv.operations import Operation
 from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED, TOO_MANY_REPLIES
 from paxoskv.net import protocol
 from paxoskv.net.stream import Act
-from paxoskv.node.callers_and_replies import Call, Callback, Caller, Done, Refusal, Waiter
 from paxoskv.node.keys.reads import Reads
 from paxoskv.node.replication.engine import Engine
+from paxoskv.node.request_types import Call, Callback, Caller, Done, Refusal, Waiter
 
 TIMEOUT_S = 7.0
 """How long a request waits for a leader, as in etcd."""

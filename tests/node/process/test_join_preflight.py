@@ -7,8 +7,8 @@ import socket
 
 import pytest
 
-from paxoskv.node.process import preflight
-from paxoskv.node.process.preflight import check_settings, wait_for_certificates
+from paxoskv.node.process import join_preflight
+from paxoskv.node.process.join_preflight import check_settings, wait_for_certificates
 from paxoskv.node.runtime.exits import NOT_YET, NodeFailure
 from paxoskv.node.settings import ConfigError
 from tests.certificates import Certificates
@@ -68,7 +68,7 @@ async def test_an_unfit_certificate_is_refused(values, certificates, name, is_fo
 
 @pytest.mark.parametrize("more", [{}, {"node": 2}, {"node": 4, "rejoin": True}])
 async def test_a_missing_certificate_is_awaited(values, certificates, tmp_path, monkeypatch, more):
-    monkeypatch.setattr(preflight, "RETRY_S", 0.01)
+    monkeypatch.setattr(join_preflight, "RETRY_S", 0.01)
     files, late, told = certificates.settings(2), tmp_path / "late.pem", []
     waiting = asyncio.create_task(wait_for_certificates(values | files | more | {"tls_cert": late}, told.append))
     await eventually(lambda: told)

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 import paxoskv
-from paxoskv.internal.textfiles import NotText, to_utf8, utf8_lines
+from paxoskv.internal.text_encoding import NotText, to_utf8, utf8_lines
 
 TEXT = "put gruß „hallo“\nput b 2\n\nget a"
 MARKED = ["utf-8-sig", "utf-16", "utf-32"]

@@ -11,12 +11,12 @@ from contextlib import asynccontextmanager
 import pytest
 
 from paxoskv.internal.memory_budget import MemoryBudget
-from paxoskv.net import tls_transport
+from paxoskv.net import tls_write_buffering
 from paxoskv.net.frames import frame
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import Files, LiveServer, server_side
-from paxoskv.net.tls_listener import TlsServer
-from paxoskv.net.tls_transport import PIECE_BYTES
+from paxoskv.net.tls_handshake_throttle import TlsServer
+from paxoskv.net.tls_write_buffering import PIECE_BYTES
 from tests.certificates import Certificates
 from tests.support import LOOPBACK, eventually
 
@@ -125,7 +125,7 @@ def test_a_payload_that_is_not_copied_into_its_frame_keeps_its_place(run):
 
 
 def test_a_steady_reader_gets_everything_before_the_connection_closes(run, monkeypatch):
-    monkeypatch.setattr(tls_transport, "SHUTDOWN_S", 0.03)
+    monkeypatch.setattr(tls_write_buffering, "SHUTDOWN_S", 0.03)
 
     async def story(sender, client):
         sender.transport.write(DATA)
@@ -172,7 +172,7 @@ def test_a_client_that_shuts_down_its_side_counts_against_the_budget_until_it_is
 
 
 def test_a_closing_connection_ends_if_nothing_is_read(run, monkeypatch):
-    monkeypatch.setattr(tls_transport, "STUCK_S", 0.01)
+    monkeypatch.setattr(tls_write_buffering, "STUCK_S", 0.01)
 
     async def story(sender, client):
         sender.transport.write(DATA)

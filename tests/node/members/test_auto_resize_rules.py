@@ -9,8 +9,8 @@ from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member
 from paxoskv.net.join_request_messages import OFFER, Offer, decode_offer, digest_token, is_other_token
 from paxoskv.net.peer_handshake import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError, encode
-from paxoskv.node.members import resize_rules
-from paxoskv.node.members.resize_rules import (
+from paxoskv.node.members import auto_resize_rules
+from paxoskv.node.members.auto_resize_rules import (
     ABSENCE_WAIT_S,
     ARRIVAL_WAIT_S,
     BARRED,
@@ -49,7 +49,7 @@ def cluster(*seen: MemberView, node: int = 1, learners=(), records=None, phase2:
 
 
 def due(picture: ClusterView) -> ChangeRequest | None:
-    step = resize_rules.next_step(picture, "a:1")
+    step = auto_resize_rules.next_step(picture, "a:1")
     return step and step.request
 
 
@@ -58,11 +58,11 @@ def due(picture: ClusterView) -> ChangeRequest | None:
 
 def test_a_member_that_is_gone_and_that_nobody_lists_is_removed_once_the_others_know_why() -> None:
     picture = cluster(*3 * [lists(*THREE)], GONE, GONE)
-    step = resize_rules.next_step(picture, "a:1")
+    step = auto_resize_rules.next_step(picture, "a:1")
     assert step == (ChangeRequest(REMOVE, 5), {"a:5": Record(5, UNLISTED)})
     told = lists(*THREE, records=step.records)
-    assert not resize_rules.is_prepared(cluster(told, told, lists(*THREE), GONE, GONE), step)
-    assert resize_rules.is_prepared(cluster(told, told, told, GONE, GONE), step)
+    assert not auto_resize_rules.is_prepared(cluster(told, told, lists(*THREE), GONE, GONE), step)
+    assert auto_resize_rules.is_prepared(cluster(told, told, told, GONE, GONE), step)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_no_removal_is_due_for_a_member_that_is_still_needed(seen) -> None:
 
 def test_a_fixed_quorum_size_prevents_a_removal_but_no_deploy() -> None:
     picture = cluster(*3 * [lists(*THREE)], GONE, phase2=4)
-    assert (due(picture), resize_rules.why_not_arrived(picture)) == (None, None)
+    assert (due(picture), auto_resize_rules.why_not_arrived(picture)) == (None, None)
 
 
 def test_a_stop_that_would_cost_the_quorum_does_not_wait_for_the_silence_to_last() -> None:
@@ -99,7 +99,7 @@ def test_three_replicas_can_shrink_to_one() -> None:
     leaving = lists(*THREE, intent=WANTS_TO_STOP)
     assert due(cluster(lists(1), leaving, AWAY)) == ChangeRequest(REMOVE, 3)
     assert due(cluster(lists(1), leaving)) == ChangeRequest(REMOVE, 2)
-    assert resize_rules.why_not_stop(cluster(lists(1), leaving, node=2)) is not None
+    assert auto_resize_rules.why_not_stop(cluster(lists(1), leaving, node=2)) is not None
 
 
 def test_a_replaced_voter_is_removed_only_to_save_the_quorum() -> None:
@@ -113,7 +113,7 @@ def test_a_voter_that_is_cut_off_stays_if_its_removal_would_not_save_the_quorum(
     """Node 3 has taken the place of a fourth address, which the two others still list."""
     picture = cluster(lists(1, 2, 4, intent=WANTS_TO_STOP), lists(1, 2, 4), AWAY)
     assert due(picture) is None
-    assert "still counts on node 3" in resize_rules.why_not_stop(picture).reason
+    assert "still counts on node 3" in auto_resize_rules.why_not_stop(picture).reason
 
 
 def test_two_replicas_that_want_to_stop_do_not_prevent_a_removal() -> None:
@@ -157,14 +157,14 @@ def test_a_removal_never_picks_a_staying_member_or_one_listed_by_all(others) -> 
 
 def test_a_replica_is_added_at_its_own_request_and_the_next_one_waits_for_its_vote() -> None:
     old = 3 * [lists(*THREE)]
-    step = resize_rules.admission(cluster(*old), "a:4")
+    step = auto_resize_rules.admission(cluster(*old), "a:4")
     assert step == (ChangeRequest(ADD, 0, "a:4"), {"a:4": Record(4, INVITED)})
     behind = cluster(*old, lists(*FIVE, is_able=False), learners=[4], records=step.records)
     assert due(behind) is None
-    assert "one at a time" in resize_rules.admission(behind, "a:5")
+    assert "one at a time" in auto_resize_rules.admission(behind, "a:5")
     assert due(cluster(*old, lists(*FIVE), learners=[4], records=step.records)) == ChangeRequest(PROMOTE, 4)
     died = cluster(*old, GONE, learners=[4], records=step.records)
-    assert resize_rules.admission(died, "a:5").request == ChangeRequest(ADD, 0, "a:5")
+    assert auto_resize_rules.admission(died, "a:5").request == ChangeRequest(ADD, 0, "a:5")
 
 
 def test_a_learner_that_an_operator_has_added_stays_one() -> None:
@@ -172,7 +172,7 @@ def test_a_learner_that_an_operator_has_added_stays_one() -> None:
 
 
 def test_a_leader_adds_nobody_before_a_quorum_could_tell_it_of_a_bar() -> None:
-    assert "too few members" in resize_rules.admission(cluster(lists(*THREE), AWAY, AWAY), "a:4")
+    assert "too few members" in auto_resize_rules.admission(cluster(lists(*THREE), AWAY, AWAY), "a:4")
 
 
 @pytest.mark.parametrize(
@@ -188,16 +188,16 @@ def test_a_leader_adds_nobody_before_a_quorum_could_tell_it_of_a_bar() -> None:
 )
 def test_only_an_operator_undoes_the_removal_by_an_operator(event, has_been_member, is_welcome) -> None:
     picture = cluster(lists(1), records={} if event is None else {"a:2": Record(2, event)})
-    assert (resize_rules.why_not_welcome(picture, "a:2", has_been_member) is None) == is_welcome
+    assert (auto_resize_rules.why_not_welcome(picture, "a:2", has_been_member) is None) == is_welcome
 
 
 def test_ordinary_nodes_add_nobody() -> None:
-    assert resize_rules.why_not_welcome(cluster(lists(), lists()), "a:3", has_been_member=False) is not None
+    assert auto_resize_rules.why_not_welcome(cluster(lists(), lists()), "a:3", has_been_member=False) is not None
 
 
 def test_only_a_cluster_of_one_takes_a_new_address_by_itself() -> None:
-    assert resize_rules.next_step(cluster(lists(7, 8)), "a:7").request == ChangeRequest(MOVE, 1, "a:7")
-    assert resize_rules.next_step(cluster(lists(7, 2), lists(7, 2)), "a:7") is None
+    assert auto_resize_rules.next_step(cluster(lists(7, 8)), "a:7").request == ChangeRequest(MOVE, 1, "a:7")
+    assert auto_resize_rules.next_step(cluster(lists(7, 2), lists(7, 2)), "a:7") is None
     known = cluster(lists(1)).known
     assert plan(known, ChangeRequest(MOVE, 1, "a:1")).members == known.members, "an operator may repeat it"
 
@@ -207,34 +207,42 @@ def test_only_a_cluster_of_one_takes_a_new_address_by_itself() -> None:
 
 def test_a_list_leaves_a_record_of_its_members_and_keeps_their_invitations() -> None:
     members = cluster(*4 * [OLDER], learners=[3]).members
-    records = resize_rules.listings({"a:2": Record(1, INVITED)}, members, {"a:1", "a:2", "a:3", "a:9"})
+    records = auto_resize_rules.listings({"a:2": Record(1, INVITED)}, members, {"a:1", "a:2", "a:3", "a:9"})
     assert records == {"a:1": Record(1, LISTED), "a:3": Record(0, LISTED)}
 
 
 def test_a_member_counts_as_listed_unless_its_address_was_vacated_before_it_came() -> None:
     member = Member(5, VOTER, "a:1", "")
     records = [Record(1, LISTED), Record(1, INVITED), Record(5, UNLISTED), Record(4, UNLISTED), Record(6, BARRED)]
-    assert [resize_rules.was_listed({"a:1": record}, member) for record in records] == [True, True, True, False, False]
-    assert not resize_rules.was_listed({}, member)
+    assert [auto_resize_rules.was_listed({"a:1": record}, member) for record in records] == [
+        True,
+        True,
+        True,
+        False,
+        False,
+    ]
+    assert not auto_resize_rules.was_listed({}, member)
 
 
 def test_a_voter_can_be_removed_after_the_learner_that_was_to_replace_it() -> None:
-    step = resize_rules.ResizeStep(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
-    assert resize_rules.is_prepared(cluster(lists(1, records={"a:2": Record(3, UNLISTED)})), step)
-    assert not resize_rules.is_prepared(cluster(lists(1, records={"a:2": Record(2, LISTED)})), step)
+    step = auto_resize_rules.ResizeStep(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
+    assert auto_resize_rules.is_prepared(cluster(lists(1, records={"a:2": Record(3, UNLISTED)})), step)
+    assert not auto_resize_rules.is_prepared(cluster(lists(1, records={"a:2": Record(2, LISTED)})), step)
 
 
 def test_a_removal_bars_the_address_unless_it_was_announced_or_the_address_is_in_use() -> None:
-    bars = resize_rules.bars([Member(1, FORMER, "a:1", ""), Member(2, FORMER, "a:2", ""), Member(3, VOTER, "a:1", "")])
+    bars = auto_resize_rules.bars(
+        [Member(1, FORMER, "a:1", ""), Member(2, FORMER, "a:2", ""), Member(3, VOTER, "a:1", "")]
+    )
     assert bars == {"a:2": Record(2, BARRED)}
-    assert resize_rules.merged({"a:2": Record(2, INVITED)}, bars) == bars
-    assert resize_rules.merged({"a:2": Record(2, UNLISTED)}, bars) == {"a:2": Record(2, UNLISTED)}
+    assert auto_resize_rules.merged({"a:2": Record(2, INVITED)}, bars) == bars
+    assert auto_resize_rules.merged({"a:2": Record(2, UNLISTED)}, bars) == {"a:2": Record(2, UNLISTED)}
 
 
 def test_records_of_new_addresses_never_evict_a_barred_address() -> None:
     records = {"a:1": Record(1, BARRED)}
     for node in range(2, 300):
-        records = resize_rules.merged(records, {f"a:{node}": Record(node, UNLISTED)})
+        records = auto_resize_rules.merged(records, {f"a:{node}": Record(node, UNLISTED)})
     assert len(records) == MEMBERS_MAX + 1
     assert {"a:1", "a:299"} <= records.keys()
 
@@ -243,9 +251,9 @@ def test_records_of_new_addresses_never_evict_a_barred_address() -> None:
 
 
 def test_a_deploy_waits_for_the_removal_of_dead_voters_but_not_for_ones_that_are_still_listed() -> None:
-    assert "node 5 is gone" in resize_rules.why_not_arrived(cluster(*3 * [lists(*THREE)], AWAY, AWAY))
-    assert resize_rules.why_not_arrived(cluster(lists(*THREE), *2 * [lists(*FIVE)], AWAY, AWAY)) is None
-    assert resize_rules.why_not_arrived(cluster(*3 * [lists(*THREE)])._replace(has_settled=False)) is not None
+    assert "node 5 is gone" in auto_resize_rules.why_not_arrived(cluster(*3 * [lists(*THREE)], AWAY, AWAY))
+    assert auto_resize_rules.why_not_arrived(cluster(lists(*THREE), *2 * [lists(*FIVE)], AWAY, AWAY)) is None
+    assert auto_resize_rules.why_not_arrived(cluster(*3 * [lists(*THREE)])._replace(has_settled=False)) is not None
 
 
 @pytest.mark.parametrize(
@@ -263,19 +271,19 @@ def test_a_deploy_waits_for_the_removal_of_dead_voters_but_not_for_ones_that_are
     ],
 )
 def test_a_stop_waits_only_if_that_can_save_the_quorum(others, wait_s) -> None:
-    wait = resize_rules.why_not_stop(cluster(lists(*THREE, intent=WANTS_TO_STOP), *others))
+    wait = auto_resize_rules.why_not_stop(cluster(lists(*THREE, intent=WANTS_TO_STOP), *others))
     assert (wait and wait.at_most_s) == wait_s
 
 
 def test_only_the_lower_of_two_stopping_nodes_may_stop() -> None:
     seen = (lists(*THREE), *2 * [lists(*THREE, intent=WANTS_TO_STOP)])
-    assert [resize_rules.why_not_stop(cluster(*seen, node=node)) is None for node in (2, 3)] == [True, False]
+    assert [auto_resize_rules.why_not_stop(cluster(*seen, node=node)) is None for node in (2, 3)] == [True, False]
 
 
 def test_a_stop_waits_longer_for_a_replica_that_catches_up_unless_it_is_that_one() -> None:
     seen, records = (*4 * [lists(*FIVE)], lists(*FIVE, is_able=False)), {"a:5": Record(5, INVITED)}
-    assert resize_rules.why_not_stop(cluster(*seen, learners=[5], records=records)).at_most_s == ARRIVAL_WAIT_S
-    assert resize_rules.why_not_stop(cluster(*seen, node=5, learners=[5], records=records)) is None
+    assert auto_resize_rules.why_not_stop(cluster(*seen, learners=[5], records=records)).at_most_s == ARRIVAL_WAIT_S
+    assert auto_resize_rules.why_not_stop(cluster(*seen, node=5, learners=[5], records=records)) is None
 
 
 # The offer on the wire
@@ -329,15 +337,15 @@ def test_a_new_replica_with_a_full_disk_gets_no_vote() -> None:
 
 def test_a_stop_waits_for_a_full_disk_only_if_it_would_end_the_writes() -> None:
     staying, leaving = lists(*THREE), lists(*THREE, intent=WANTS_TO_STOP)
-    assert "still counts on node 3" in resize_rules.why_not_stop(cluster(leaving, staying, full(staying))).reason
-    assert resize_rules.why_not_stop(cluster(full(leaving), staying, staying)) is None
-    assert resize_rules.why_not_stop(cluster(leaving, full(staying), full(staying))) is None
+    assert "still counts on node 3" in auto_resize_rules.why_not_stop(cluster(leaving, staying, full(staying))).reason
+    assert auto_resize_rules.why_not_stop(cluster(full(leaving), staying, staying)) is None
+    assert auto_resize_rules.why_not_stop(cluster(leaving, full(staying), full(staying))) is None
 
 
 @given(st.lists(presences, min_size=1, max_size=4), st.sets(st.sampled_from(FIVE), min_size=1))
 def test_a_bad_disk_never_lets_a_stop_or_a_change_go_ahead_sooner(others, bad) -> None:
-    step = resize_rules.ResizeStep(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
+    step = auto_resize_rules.ResizeStep(ChangeRequest(REMOVE, 2), {"a:2": Record(2, UNLISTED)})
     good = cluster(lists(*THREE, intent=WANTS_TO_STOP, records=step.records), *others)
     worse = cluster(*(full(one) if node in bad else one for node, one in good.seen.items()))
-    assert resize_rules.why_not_stop(worse) or not resize_rules.why_not_stop(good)
-    assert resize_rules.is_prepared(worse, step) == resize_rules.is_prepared(good, step)
+    assert auto_resize_rules.why_not_stop(worse) or not auto_resize_rules.why_not_stop(good)
+    assert auto_resize_rules.is_prepared(worse, step) == auto_resize_rules.is_prepared(good, step)

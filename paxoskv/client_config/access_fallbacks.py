@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 
 from paxoskv.client_config import choices
 from paxoskv.client_config.access import PASSWORD_VARIABLE, SECRET_VARIABLE, Access, BadEnvironment
-from paxoskv.internal.textfiles import to_utf8
+from paxoskv.internal.text_encoding import to_utf8
 
 ENDPOINTS_VARIABLE = "PAXOSKV_ENDPOINTS"
 

@@ -17,7 +17,7 @@ from typing import Any
 
 from paxoskv.net import tls_read_size
 from paxoskv.net.tls import HANDSHAKE_TIMEOUT_S, LiveServer
-from paxoskv.net.tls_transport import TlsTransport
+from paxoskv.net.tls_write_buffering import TlsTransport
 
 log = logging.getLogger("paxoskv.net.handshakes")  # Users filter logs by this name.
 

@@ -6,11 +6,11 @@ import asyncio
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
-from paxoskv.client import recipe_support
-from paxoskv.client.logs import Log
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.recipes.retry import RETRY_S
 from paxoskv.client.recipes.wait_queue import QueuePosition
 from paxoskv.client.recipes.work import Call, Ending, failure_of
+from paxoskv.client.safe_logging import Log
 from paxoskv.client.store import Store
 from paxoskv.client.transport.lease_keepalive import RENEWALS_PER_TTL
 from paxoskv.errors import LeaseLost, LeaseNotFound, PaxoskvError
@@ -101,7 +101,7 @@ class RunningAttempt:
     def tell(self, reason: Exception) -> None:
         """Set `lost`, and cancel the work if that is possible."""
         if self.reason is None and not self._work.done():
-            if not recipe_support.is_exiting(self._kv):
+            if not internals_for_recipes.is_exiting(self._kv):
                 log.warning("%s is told to stop: %s", self._what, reason)
             self.reason = reason
             self.notice.set()
@@ -122,7 +122,7 @@ class RunningAttempt:
         lease = self._place.lease
         await lease.lost.wait()
         self.tell(self._loss())
-        while not recipe_support.why_closed(self._kv):
+        while not internals_for_recipes.why_closed(self._kv):
             pause_s = RETRY_S
             with suppress(PaxoskvError):  # The outage goes on.
                 try:
@@ -133,4 +133,4 @@ class RunningAttempt:
             await asyncio.sleep(pause_s)
 
     def _loss(self) -> LeaseLost:
-        return LeaseLost(f"{self._what} was lost: {recipe_support.why_closed(self._kv) or self._place.why_lost}")
+        return LeaseLost(f"{self._what} was lost: {internals_for_recipes.why_closed(self._kv) or self._place.why_lost}")
