@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 import click
 
 from paxoskv.cli.local import directory_layout, processes
-from paxoskv.launcher import node_process_lookup
+from paxoskv.launcher import node_process_signals
 from paxoskv.launcher.nodes import Status, try_status
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, LOOPBACK, PEER_PORT_OFFSET, why_taken
 from paxoskv.launcher.process import THIS, Build, NodeProcess
@@ -77,7 +77,7 @@ class Cluster:
     def stop(self, *nodes: int, signal_number: int = signal.SIGKILL) -> None:
         """Signal nodes at once, and wait until they have ended. Raises: ClickException."""
         for node in nodes:
-            if node_process_lookup.send(self.data(node), signal_number) is None:
+            if node_process_signals.send(self.data(node), signal_number) is None:
                 raise click.ClickException(f"node {node} has ended by itself")
         if left := processes.wait_gone(directory_layout.read(self.directory), nodes, PATIENCE_S):
             raise click.ClickException(f"nodes {left} still run {PATIENCE_S:g} s after the signal")
@@ -96,7 +96,7 @@ class Cluster:
             child.join()
         if directory_layout.exists(self.directory):
             for node in self.nodes():
-                node_process_lookup.send(self.data(node), signal.SIGKILL)
+                node_process_signals.send(self.data(node), signal.SIGKILL)
             processes.wait_gone(directory_layout.read(self.directory), self.nodes(), PATIENCE_S)
 
 

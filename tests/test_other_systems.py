@@ -18,7 +18,7 @@ import click
 import pytest
 
 from paxoskv.internal.tcp_progress import unacknowledged_bytes
-from paxoskv.launcher import node_process_lookup
+from paxoskv.launcher import node_process_signals
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.node.status.activity_samples import footprint
 from paxoskv.storage.data_directory import sync
@@ -37,11 +37,11 @@ def process() -> Iterator[subprocess.Popen[bytes]]:
 def test_a_node_is_paused_and_seen_as_paused_without_pidfds_or_proc(process, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(sys, "platform", "darwin")
     monkeypatch.delattr(os, "pidfd_open", raising=False)
-    monkeypatch.setattr(node_process_lookup, "holder", lambda directory: process.pid)
-    monkeypatch.setattr(node_process_lookup, "Path", lambda path: tmp_path / "missing")
-    assert node_process_lookup.state_of(process.pid) == "running"
-    assert node_process_lookup.send(tmp_path, signal.SIGSTOP) == process.pid
-    wait_for(lambda: node_process_lookup.state_of(process.pid) == "paused")
+    monkeypatch.setattr(node_process_signals, "holder", lambda directory: process.pid)
+    monkeypatch.setattr(node_process_signals, "Path", lambda path: tmp_path / "missing")
+    assert node_process_signals.state_of(process.pid) == "running"
+    assert node_process_signals.send(tmp_path, signal.SIGSTOP) == process.pid
+    wait_for(lambda: node_process_signals.state_of(process.pid) == "paused")
 
 
 def refusing(number: int):
@@ -54,8 +54,8 @@ def refusing(number: int):
 @pytest.mark.parametrize("number", [errno.ENOSYS, errno.EPERM])
 def test_a_node_is_stopped_where_the_kernel_refuses_pidfds(process, tmp_path, monkeypatch, number) -> None:
     monkeypatch.setattr(os, "pidfd_open", refusing(number), raising=False)
-    monkeypatch.setattr(node_process_lookup, "holder", lambda directory: process.pid)
-    assert node_process_lookup.send(tmp_path, signal.SIGTERM) == process.pid
+    monkeypatch.setattr(node_process_signals, "holder", lambda directory: process.pid)
+    assert node_process_signals.send(tmp_path, signal.SIGTERM) == process.pid
     assert process.wait(30) == -signal.SIGTERM
 
 
@@ -82,7 +82,7 @@ def test_macos_reports_its_send_queue_through_a_socket_option(monkeypatch) -> No
 
 
 def test_the_storage_has_one_way_to_flush() -> None:
-    package = Path(node_process_lookup.__file__).parents[1]
+    package = Path(node_process_signals.__file__).parents[1]
     files = [*package.glob("storage/*.py"), *package.glob("backup/*.py")]
     assert [file.name for file in files if "os.fsync(" in file.read_text()] == ["data_directory.py"]
 

@@ -32,7 +32,7 @@ from paxoskv.embedded.control import (
     to_json,
 )
 from paxoskv.embedded.restart_on_deploy import is_downgrade, successor
-from paxoskv.launcher.node_process_lookup import lives
+from paxoskv.launcher.node_process_signals import lives
 from paxoskv.node.runtime.exits import BUG
 
 log = logging.getLogger("paxoskv.embedded.workers")  # Users filter logs by this name.

@@ -4,5 +4,5 @@
 Each of them chooses its own directories and settings. Fault injection is in `paxoskv.verification.testbed`.
 
 Where to start reading: `process` (one run of a node), `nodes` (a node across restarts, and waiting for it),
-`node_process_lookup` (nodes that another command started), `ports`.
+`node_process_signals` (nodes that another command started), `ports`.
 """

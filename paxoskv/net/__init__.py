@@ -10,7 +10,7 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
 - Validation: `field_validation`, `fast_decoding` (a fast path for common messages).
 - Connections: `stream` (either side), `peer_link` (outgoing, to one peer), `one_shot_request` (one question),
   `dialling`, `addresses`, `flow_control` (for large values), `transfer_send_window` (keeps a long link busy),
-  `write_bytes_limit` (of open writes).
+  `in_flight_writes_limit` (of open writes).
 - Security: `tls`, `tls_handshake_throttle`, `certificate_names`, `tls_revalidation` (certificate expiry),
   `tls_write_buffering` (writing and closing), `tls_read_size`, `passwords`.
 """

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from paxoskv.launcher.node_process_lookup import state_of
+from paxoskv.launcher.node_process_signals import state_of
 from paxoskv.storage.lockfile import holder
 from tests.cli.conftest import Call, Outcome
 from tests.cluster.clusters import environment, wipe

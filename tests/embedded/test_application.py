@@ -18,7 +18,7 @@ import aiohttp
 import pytest
 
 import paxoskv
-from paxoskv.launcher.node_process_lookup import lives
+from paxoskv.launcher.node_process_signals import lives
 from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S, port_of
 from tests.manual import read

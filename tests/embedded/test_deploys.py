@@ -21,7 +21,7 @@ import pytest
 
 import paxoskv
 from paxoskv.kv.validation import PREVIOUS_VERSION
-from paxoskv.launcher.node_process_lookup import lives
+from paxoskv.launcher.node_process_signals import lives
 from paxoskv.storage.lockfile import holder
 from scripts.upgrade import PREVIOUS_RELEASE
 from tests.embedded.conftest import PATIENCE_S, SECRET, port_of

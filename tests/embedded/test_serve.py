@@ -22,7 +22,7 @@ import pytest
 import paxoskv
 from paxoskv.embedded import node_supervisor
 from paxoskv.embedded.worker_connections import RELOAD_S
-from paxoskv.launcher.node_process_lookup import lives
+from paxoskv.launcher.node_process_signals import lives
 from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S, port_of, serve
 from tests.support import eventually, only_threads, wait_for

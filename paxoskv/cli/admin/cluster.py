@@ -25,7 +25,7 @@ from paxoskv.client.admin import cluster_status
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config.access import Access
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
-from paxoskv.launcher import node_process_lookup
+from paxoskv.launcher import node_process_signals
 from paxoskv.node.config import ConfigError
 
 _directory_option = click.option(
@@ -301,7 +301,7 @@ def _warn_ignored(layout: Layout) -> None:
 
 def _send(layout: Layout, node: int, signal_number: int) -> int:
     """Signal a node and return its pid. Raises: Failure if it does not run."""
-    pid = node_process_lookup.send(layout.data(node), signal_number)
+    pid = node_process_signals.send(layout.data(node), signal_number)
     if pid is None:
         raise Failure(NOT_MET, "not_running", f"node {node} does not run: `paxoskv cluster start {node}` starts it")
     return pid

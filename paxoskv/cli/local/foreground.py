@@ -19,7 +19,7 @@ from paxoskv.cli.local.processes import Started, explain_exit
 from paxoskv.client.admin import cluster_status
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.internal.python_command import module_command
-from paxoskv.launcher import node_process_lookup
+from paxoskv.launcher import node_process_signals
 from paxoskv.storage.data_directory import reason_of_quarantine
 from paxoskv.storage.startup_checks import MARK_NAME
 
@@ -161,7 +161,7 @@ async def follow(layout: Layout, started: Collection[Started], narrator: EventPr
 def _kill_all(layout: Layout) -> None:
     layout = files.current(layout)
     for node in layout.nodes:
-        node_process_lookup.send(layout.data(node), signal.SIGKILL)
+        node_process_signals.send(layout.data(node), signal.SIGKILL)
 
 
 def _first_steps(layout: Layout) -> str:

@@ -17,7 +17,7 @@ from paxoskv.client.admin import cluster_status
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config.choices import HOST
 from paxoskv.internal.launch_method import CLUSTER, STARTER_VARIABLE
-from paxoskv.launcher.node_process_lookup import send, state_of
+from paxoskv.launcher.node_process_signals import send, state_of
 from paxoskv.launcher.nodes import poll
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.config import settings

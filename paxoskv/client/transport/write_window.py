@@ -23,7 +23,7 @@ from paxoskv.client.results import Ballot
 from paxoskv.client.transport.request_multiplexer import TIMER_RESOLUTION_S
 from paxoskv.errors import Unavailable
 from paxoskv.kv.limits import LARGE_BYTES
-from paxoskv.net.write_bytes_limit import IDLE_S, ByteLimit
+from paxoskv.net.in_flight_writes_limit import IDLE_S, ByteLimit
 
 TINY_BYTES = 6 << 10
 """The bytes of smaller writes need no counting, because the limit on their number keeps them below 6 MiB in all."""

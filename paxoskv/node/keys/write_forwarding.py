@@ -12,7 +12,7 @@ from msgspec import Struct
 from paxoskv.internal.time_budget import Loop
 from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.net import protocol
-from paxoskv.net.write_bytes_limit import ByteLimit
+from paxoskv.net.in_flight_writes_limit import ByteLimit
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import WAIT_S_MAX, WAITED_RETRY_MS, Proposals
 from paxoskv.node.keys.retry_after import RETRY_S_MAX, RetryTimes

@@ -11,7 +11,7 @@ import pytest
 import paxoskv
 from paxoskv import client
 from paxoskv.client import Election, PeriodicJob
-from paxoskv.client.recipes import election_terms
+from paxoskv.client.recipes import election_retry
 from paxoskv.kv import replies
 from tests.client.fake import FakeNode, reply
 from tests.support import Clock, eventually
@@ -150,12 +150,12 @@ async def test_leading_ends_with_the_client_also_in_the_pause_after_a_failure(no
         leading = asyncio.create_task(Election(kv, "name").lead(work))
         await failed.wait()
         await eventually(lambda: node.store.machine.keys == 0, PATIENCE_S)
-    await asyncio.wait_for(leading, election_terms.FIRST_S / 2)
+    await asyncio.wait_for(leading, election_retry.FIRST_S / 2)
 
 
 def test_pauses_grow_while_the_work_fails() -> None:
     clock = Clock()
-    one = election_terms.Terms("it", lambda: False, clock)
+    one = election_retry.Terms("it", lambda: False, clock)
 
     def pauses(lasted_s: float) -> Iterator[float]:
         for _ in range(8):
@@ -193,7 +193,7 @@ async def test_the_blocking_client_leads_for_ever_too(
 
 
 async def test_work_that_returns_at_once_gets_a_warning(kv: client.Client, caplog: pytest.LogCaptureFixture) -> None:
-    await Election(kv, "name").lead(lambda: asyncio.sleep(2 * election_terms.AT_ONCE_S))
+    await Election(kv, "name").lead(lambda: asyncio.sleep(2 * election_retry.AT_ONCE_S))
     assert not caplog.text
     await Election(kv, "name").lead(list)
     assert "call `lead(start, stop)`" in caplog.text

@@ -12,7 +12,7 @@ from paxoskv import Client, Lock, client
 from paxoskv.client.transport.write_window import Window
 from paxoskv.errors import OutcomeUnknown, TooLarge, Unavailable
 from paxoskv.kv.limits import LARGE_BYTES
-from paxoskv.net import protocol, write_bytes_limit
+from paxoskv.net import in_flight_writes_limit, protocol
 from tests.client.fake import FakeNode, apply_and_drop, hold, refuse
 from tests.client.serving import BALLOT
 from tests.support import eventually
@@ -97,7 +97,7 @@ async def test_only_small_writes_overtake_and_they_overtake_only_large_ones(writ
         assert all(sizes[number] < LARGE_BYTES <= sizes[other] for other in model.sent[at:] if other < number)
 
 
-@pytest.mark.parametrize(("distance_s", "most_open"), [(0.0, 8), (0.3, write_bytes_limit.BYTES_MAX // MB)])
+@pytest.mark.parametrize(("distance_s", "most_open"), [(0.0, 8), (0.3, in_flight_writes_limit.BYTES_MAX // MB)])
 async def test_the_window_grows_with_the_distance_and_not_with_the_queue(distance_s: float, most_open: int) -> None:
     model, began_s = Model(0.015, distance_s), now_s()
     await asyncio.gather(*(model.write() for _ in range(400)))
@@ -184,7 +184,7 @@ async def test_a_waiting_large_write_does_not_overtake_a_refused_one(kv: Client,
 
 
 async def test_a_write_that_exceeds_the_window_is_sent_alone(kv: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(write_bytes_limit, "BYTES_START", 1000)
+    monkeypatch.setattr(in_flight_writes_limit, "BYTES_START", 1000)
     assert all(await asyncio.gather(*(kv.put("key", bytes(MB)) for _ in range(2))))
 
 
@@ -218,9 +218,9 @@ async def test_the_writes_that_wait_for_a_new_session_go_on_together(kv: Client)
 
 
 def test_a_refusal_shows_that_a_slow_first_answer_was_not_caused_by_distance() -> None:
-    limit = write_bytes_limit.ByteLimit()
+    limit = in_flight_writes_limit.ByteLimit()
     limit.set_distance(1.0)
-    assert limit.size_bytes == write_bytes_limit.BYTES_MAX
+    assert limit.size_bytes == in_flight_writes_limit.BYTES_MAX
     limit.on_refused(now_s=0.0)
     limit.reset()
-    assert limit.size_bytes == write_bytes_limit.BYTES_START
+    assert limit.size_bytes == in_flight_writes_limit.BYTES_START

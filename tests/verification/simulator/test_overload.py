@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.net.write_bytes_limit import ByteLimit
+from paxoskv.net.in_flight_writes_limit import ByteLimit
 from paxoskv.verification.simulator import run_seed
 from paxoskv.verification.simulator.faults import overload
 

@@ -38,9 +38,9 @@ _SCALES = (16, 16, 64)
 SCALED = (
     "paxoskv.client.transport.session.TINY_BYTES",
     "paxoskv.client.transport.write_window.LARGE_BYTES",
-    "paxoskv.net.write_bytes_limit.BYTES_MIN",
-    "paxoskv.net.write_bytes_limit.BYTES_START",
-    "paxoskv.net.write_bytes_limit.BYTES_MAX",
+    "paxoskv.net.in_flight_writes_limit.BYTES_MIN",
+    "paxoskv.net.in_flight_writes_limit.BYTES_START",
+    "paxoskv.net.in_flight_writes_limit.BYTES_MAX",
     "paxoskv.net.flow_control.PIECE_BYTES",
     "paxoskv.net.flow_control.WHOLE_BYTES_MAX",
     "paxoskv.net.flow_control.WINDOW_BYTES_MIN",

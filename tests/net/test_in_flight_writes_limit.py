@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.net.write_bytes_limit import BYTES_MIN, BYTES_START, IDLE_S, ByteLimit
+from paxoskv.net.in_flight_writes_limit import BYTES_MIN, BYTES_START, IDLE_S, ByteLimit
 
 MB = 1_000_000
 
