@@ -395,6 +395,8 @@ class Writer:
         """
         parse = reply_validation.reply_to(commands.OPEN_SESSION)
         await asyncio.sleep(0)  # The other writes of a burst are encoded first, or their time would count as distance.
+        if self.is_closed:
+            raise Unavailable(f"not applied: {self._channel.closed_because}")
         began_s = self._loop.time()
         _ballot, reply = await self.write_freely(deadline_s, parse, commands.open_session())
         self._window.set_distance(self._loop.time() - began_s)

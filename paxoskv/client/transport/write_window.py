@@ -14,7 +14,7 @@ import math
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from itertools import count
 
 from msgspec import Struct
@@ -117,11 +117,14 @@ class Deadlines:
         self._heap: list[tuple[float, int, asyncio.Future[bool]]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._due_s = math.inf
+        self._prune_above = 0
 
     def add(self, place: Place, turn: asyncio.Future[bool]) -> None:
         """Set `turn` to False at the write's deadline, unless it is done by then."""
-        while self._heap and self._heap[0][2].done():
-            heappop(self._heap)
+        if len(self._heap) > self._prune_above:  # A finished wait with a long timeout may never reach the top.
+            self._heap = [entry for entry in self._heap if not entry[2].done()]
+            heapify(self._heap)
+            self._prune_above = 2 * len(self._heap)
         heappush(self._heap, (place.deadline_s, place.number, turn))
         if place.deadline_s < self._due_s:
             self._set_timer()

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import math
 from random import Random
+from weakref import WeakSet
 
 import pytest
 
 from paxoskv import Client, Lock, client
-from paxoskv.client.transport.write_window import Window
+from paxoskv.client.transport.write_window import Deadlines, Window
 from paxoskv.errors import OutcomeUnknown, TooLarge, Unavailable
 from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.net import in_flight_writes_limit, protocol
@@ -224,3 +225,29 @@ def test_a_refusal_shows_that_a_slow_first_answer_was_not_caused_by_distance() -
     limit.on_refused(now_s=0.0)
     limit.reset()
     assert limit.size_bytes == in_flight_writes_limit.BYTES_START
+
+
+@pytest.mark.core
+@pytest.mark.parametrize("turns", range(3))
+async def test_writes_that_wait_for_a_session_are_unavailable_when_the_client_closes(node: FakeNode, turns):
+    node.always["open"] = hold
+    async with client.connect(node.endpoint) as kv:
+        await kv.get("key")
+        puts = asyncio.gather(kv.put("a", "1"), kv.put("b", "2"), return_exceptions=True)
+        for _ in range(turns):
+            await asyncio.sleep(0)
+    assert [type(end) for end in await puts] == [Unavailable, Unavailable]
+
+
+@pytest.mark.core
+async def test_finished_waits_are_forgotten_behind_an_earlier_deadline():
+    loop, window = asyncio.get_running_loop(), Window(0)
+    deadlines, first = Deadlines(loop), loop.create_future()
+    deadlines.add(window.join(0, now_s() + 0.1), first)
+    kept = WeakSet()
+    for _ in range(1000):
+        kept.add(turn := loop.create_future())
+        deadlines.add(window.join(0, math.inf), turn)
+        turn.set_result(True)
+    assert len(kept) < 10
+    assert await asyncio.wait_for(first, 1) is False
