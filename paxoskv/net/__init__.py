@@ -5,8 +5,8 @@ It transports and validates messages, and makes no decisions about them.
 Where to start reading: `frames` (message boundaries), then `protocol` (client messages).
 
 - Peer messages: `peer_handshake`, `founding_messages` (before a cluster exists), `join_request_messages` (a replica
-  asks to be added), `split_brain_messages` (whether two nodes belong together), `codec`, `wire_error_strings` (words of
-  refusals that others parse).
+  asks to be added), `split_brain_messages` (whether two nodes belong together), `paxos_codec`, `wire_error_strings`
+  (words of refusals that others parse).
 - Validation: `field_validation`, `fast_decoding` (a fast path for common messages).
 - Connections: `stream` (either side), `peer_link` (outgoing, to one peer), `one_shot_request` (one question),
   `dialling`, `addresses`, `flow_control` (for large values), `transfer_send_window` (keeps a long link busy),

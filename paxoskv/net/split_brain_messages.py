@@ -15,7 +15,7 @@ from msgspec import Meta, Struct, ValidationError, convert
 from msgspec.structs import astuple
 
 from paxoskv.internal.untrusted_input import prose
-from paxoskv.net.codec import Number
+from paxoskv.net.paxos_codec import Number
 from paxoskv.net.peer_handshake import ENDPOINT_CHARS_MAX, NAME_CHARS_MAX, PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError, decode, encode
 

@@ -14,7 +14,7 @@ Where to start reading: `server` (the port) and `routes`.
 - Logins and changes: `logins`, `key_edits`.
 
 The port also serves `paxoskv.etcd`: `server` finds the gRPC connections, and `etcd_json_gateway` translates JSON.
-`etcd_gateway_websocket` and `grpc_over_http1` are further ways to the same `etcd_calls`.
+`etcd_gateway_websocket` and `grpc_over_http1` are further ways to the same `etcd_call_transport`.
 
 aiohttp (`http1`, `budgeted_connection`) and the site are imported for the first HTTP/1 request.
 """

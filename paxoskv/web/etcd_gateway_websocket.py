@@ -16,7 +16,7 @@ from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.time_budget import Budget
 from paxoskv.web.budgeted_connection import connection_of
-from paxoskv.web.etcd_calls import BEARER, STREAMED_BYTES_MAX, HttpCall, subprotocol_token
+from paxoskv.web.etcd_call_transport import BEARER, STREAMED_BYTES_MAX, HttpCall, subprotocol_token
 from paxoskv.web.etcd_json_gateway import METHODS, Gateway, disconnecting, documents, failure, parse, stream_failure
 
 _BYTE_S = 1e-6

@@ -24,7 +24,7 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.internal.memory_budget import SMALL_BYTES
 from paxoskv.internal.time_budget import Budget
 from paxoskv.web.budgeted_connection import connection_of
-from paxoskv.web.etcd_calls import QUEUED_BYTES_MAX, HttpCall
+from paxoskv.web.etcd_call_transport import QUEUED_BYTES_MAX, HttpCall
 
 BODY_BYTES_MAX = 3 << 20
 """The largest request fits, in base64."""

@@ -20,7 +20,7 @@ from paxoskv.grpc.receive_buffer import Inbox
 from paxoskv.grpc.server import MESSAGE_BYTES_MAX
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.web.budgeted_connection import connection_of
-from paxoskv.web.etcd_calls import STREAMED_BYTES_MAX, HttpCall
+from paxoskv.web.etcd_call_transport import STREAMED_BYTES_MAX, HttpCall
 from paxoskv.web.etcd_json_gateway import Gateway, disconnecting
 
 ROUTE = r"/{service:\w+\.[\w.]+}/{call:\w+}"

@@ -17,7 +17,7 @@ from paxoskv.internal.upload_budget import Uploads
 from paxoskv.node.api import NodeApi
 from paxoskv.web import etcd_gateway_websocket, grpc_over_http1, health, metrics
 from paxoskv.web.cluster_overview import NodeView
-from paxoskv.web.etcd_calls import token_in
+from paxoskv.web.etcd_call_transport import token_in
 from paxoskv.web.etcd_json_gateway import Gateway, failure, json_response
 from paxoskv.web.page import Page
 

@@ -22,7 +22,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.log_entry_formatting import value_in_words
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import admit
-from paxoskv.net import codec, protocol
+from paxoskv.net import paxos_codec, protocol
 from paxoskv.net.frames import HEADER_BYTES, HELLO_FRAME_BYTES_MAX, FrameError, FrameReader, frame
 from paxoskv.net.peer_handshake import Refused, decode_hello
 from paxoskv.net.protocol import ProtocolError
@@ -76,8 +76,8 @@ def _frames(noise: Noise, inputs: int, tally: Tally) -> None:
 
 def _take_message(payload: bytes) -> None:
     """A decoded message must encode to the same message again."""
-    message, seq = codec.decode(payload)
-    again = codec.decode(codec.encode(message, *([seq] if type(message) in codec.ANNOUNCING else [])))
+    message, seq = paxos_codec.decode(payload)
+    again = paxos_codec.decode(paxos_codec.encode(message, *([seq] if type(message) in paxos_codec.ANNOUNCING else [])))
     demand(again == (message, seq), f"{message} with {seq} is encoded as {again}", payload)
 
 

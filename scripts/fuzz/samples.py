@@ -7,7 +7,7 @@ from random import Random
 from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations
 from paxoskv.kv.validation import FEATURES
-from paxoskv.net import codec, peer_handshake, protocol
+from paxoskv.net import paxos_codec, peer_handshake, protocol
 from paxoskv.net.flow_control import MARK, MARKED, PIECE
 from paxoskv.net.peer_handshake import Incarnation
 from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, StateDigests
@@ -144,7 +144,7 @@ def peer_payloads(rng: Random, ballot: Ballot = BALLOT, slot: Slot = 1) -> list[
 
 def payload(message: Message, rng: Random) -> bytes:
     """Return `message` as a node sends it: some kinds announce the sequence number of the sender's journal."""
-    return codec.encode(message, *([rng.randrange(1, 99)] if type(message) in codec.ANNOUNCING else []))
+    return paxos_codec.encode(message, *([rng.randrange(1, 99)] if type(message) in paxos_codec.ANNOUNCING else []))
 
 
 def requests(rng: Random) -> list[Tree]:

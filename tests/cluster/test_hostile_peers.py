@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from paxoskv.kv import commands
-from paxoskv.net import codec, protocol
+from paxoskv.net import paxos_codec, protocol
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, frame
 from paxoskv.net.peer_handshake import PEER_MAGIC, PEER_PROTOCOL, Hello, encode_refusal
 from paxoskv.paxos.ballot import Ballot, Vote
@@ -130,7 +130,7 @@ async def test_a_forged_member_does_not_push_out_the_real_one(prey: Prey) -> Non
 
 async def test_a_peer_that_sends_before_the_welcome_is_refused(prey: Prey) -> None:
     async with wire(prey.victim.peer_port) as connection:
-        connection.write(frame(prey.hello().encode()) + frame(codec.encode(PreVote(1))))
+        connection.write(frame(prey.hello().encode()) + frame(paxos_codec.encode(PreVote(1))))
         said = await connection.until_closed()
     assert [items[1] for items in said] == [0]
     assert "must wait for the welcome" in said[0][2]
@@ -224,8 +224,8 @@ async def test_bytes_that_are_no_message_cost_the_connection(prey: Prey, raw: by
 async def test_an_invalid_peer_message_closes_the_connection(prey: Prey, message: Message, reason: str) -> None:
     """H14: a forged round must not use up the numbers."""
     async with prey.member() as member:
-        announced = [1] if isinstance(message, codec.ANNOUNCING) else []
-        member.write(frame(codec.encode(message, *announced)))
+        announced = [1] if isinstance(message, paxos_codec.ANNOUNCING) else []
+        member.write(frame(paxos_codec.encode(message, *announced)))
         ((_, _, told, _),) = await member.until_closed()
     assert reason in told
     assert (await prey.victim.status())["promised"][0] < 1 << 62
@@ -247,7 +247,7 @@ async def test_an_accept_from_the_far_future_is_not_kept(prey: Prey) -> None:
     async with prey.member() as member:
         promised = (await prey.victim.status())["promised"]
         for slot in (FAR_SLOT, 1 << 40, 1 << 21):
-            member.write(frame(codec.encode(Accept(Ballot(promised[0] + 1, MEMBER), slot, VALUE, 0))))
+            member.write(frame(paxos_codec.encode(Accept(Ballot(promised[0] + 1, MEMBER), slot, VALUE, 0))))
         await eventually(lambda: _has_promised(prey, promised[0] + 1), 60)
     leader = await prey.cluster.leader([node.number for node in prey.real])
     assert (await leader.status())["commit_slot"] < 1 << 20
@@ -266,8 +266,8 @@ async def test_messages_about_far_future_slots_are_ignored(prey: Prey) -> None:
             PreVote(FAR_SLOT),
             Heartbeat(Ballot(0, 0), FAR_SLOT, 1, True),
         ):
-            member.write(frame(codec.encode(message)))
-        member.write(frame(codec.encode(Accepted(Ballot(1, 1), FAR_SLOT), 1)))
+            member.write(frame(paxos_codec.encode(message)))
+        member.write(frame(paxos_codec.encode(Accepted(Ballot(1, 1), FAR_SLOT), 1)))
         member.send(FORWARDED, FAR_SLOT, 0, (1, 1), (0, 1, 1))
         member.send(FORWARD, 1, b"\x91" * 100)
         member.send(FORWARD, 2, commands.put(1, 1, 0, b"k" * 5_000, b"v"))
@@ -277,7 +277,7 @@ async def test_messages_about_far_future_slots_are_ignored(prey: Prey) -> None:
 async def test_old_messages_come_again_and_again(prey: Prey) -> None:
     """P31: late and repeated messages of a connection, or of one before, are harmless."""
     storm = b"".join(
-        frame(codec.encode(message))
+        frame(paxos_codec.encode(message))
         for message in (Prepare(Ballot(0, MEMBER), 1), Accept(Ballot(0, MEMBER), 1, VALUE, 0), PreVote(1), ReadIndex(1))
     )
     for _ in range(3):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.net import codec
+from paxoskv.net import paxos_codec
 from paxoskv.net.peer_handshake import decode_hello
 from paxoskv.net.protocol import decode
 from paxoskv.node.peers import messages
@@ -42,9 +42,11 @@ HELLOS = {release: WORDS.pop((release, "Card")) for release in RELEASES}
 
 @pytest.mark.parametrize(("release", "name"), WORDS)
 def test_a_message_is_what_it_was(release: str, name: str) -> None:
-    message, announced = codec.decode(WORDS[release, name])
+    message, announced = paxos_codec.decode(WORDS[release, name])
     assert type(message).__name__ == RENAMED.get(name, name)
-    assert codec.encode(message, *[announced] * isinstance(message, codec.ANNOUNCING)) == WORDS[release, name]
+    assert (
+        paxos_codec.encode(message, *[announced] * isinstance(message, paxos_codec.ANNOUNCING)) == WORDS[release, name]
+    )
 
 
 NODE_MESSAGES = {

@@ -17,7 +17,7 @@ from typing import Any
 
 import paxoskv
 from paxoskv.internal.msgpack_encoder import pack
-from paxoskv.net import codec, protocol
+from paxoskv.net import paxos_codec, protocol
 from paxoskv.net.peer_handshake import Hello, Incarnation, InitialState, RosterSnapshot
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import PeerSink
@@ -80,7 +80,9 @@ def words() -> dict[str, str]:
     roll = RosterSnapshot(40, 3, ((1, 0, "127.0.0.1:7401", "a" * 32), (2, 0, "node-2.example:7402", "")))
     more = frozenset({"digests", "users"}), roll, InitialState(0, "d" * 16, True), "http://127.0.0.1:7501"
     card = Hello("c" * 32, 1, "a" * 32, "127.0.0.1:7301", 2, lives, 7, *more)
-    said = {type(one).__name__: codec.encode(one, *[8] * isinstance(one, codec.ANNOUNCING)) for one in SAMPLES}
+    said = {
+        type(one).__name__: paxos_codec.encode(one, *[8] * isinstance(one, paxos_codec.ANNOUNCING)) for one in SAMPLES
+    }
     return {name: payload.hex() for name, payload in {**said, "Card": card.encode()}.items()}
 
 

@@ -13,7 +13,7 @@ from paxoskv.cli.common.failures import DONE, NOT_MET
 from paxoskv.cli.common.options import ClientOptions, client_options, read_input, standard_input
 from paxoskv.cli.common.output import place, print_document, print_message
 from paxoskv.cli.data.txn import json_parser, results, text_parser
-from paxoskv.cli.data.txn.operation_syntax import Plan
+from paxoskv.cli.data.txn.operation_fields import Plan
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.internal.text_encoding import NotText, to_utf8, utf8_lines
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX

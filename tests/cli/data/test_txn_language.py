@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from paxoskv.cli.data.txn import json_parser, text_parser
-from paxoskv.cli.data.txn.operation_syntax import Plan
+from paxoskv.cli.data.txn.operation_fields import Plan
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.kv import operations

@@ -9,7 +9,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from paxoskv.net import codec, peer_handshake, protocol
+from paxoskv.net import paxos_codec, peer_handshake, protocol
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, FrameReader, frame
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node import config
@@ -118,10 +118,10 @@ def test_no_field_of_a_message_is_of_another_type(message: tuple[Any, ...]) -> N
     for path, part in places(message)[1:]:
         for wrong in WRONG[type(part)]:
             with pytest.raises(ProtocolError):
-                codec.decode(protocol.encode(*replaced(message, path, wrong)))
+                paxos_codec.decode(protocol.encode(*replaced(message, path, wrong)))
     for changed in (message[:-1], (*message, 0)):
         with pytest.raises(ProtocolError, match="`array` of"):
-            codec.decode(protocol.encode(*changed))
+            paxos_codec.decode(protocol.encode(*changed))
 
 
 @pytest.mark.parametrize("value", ["[" * 5000, "9" * 5000, "0x" + "f" * 5000, "{a=" * 3000, "[0x" + "f" * 5000 + "]"])

@@ -16,8 +16,8 @@ from typing import Any
 import click
 
 from paxoskv.cli.common.options import from_base64
-from paxoskv.cli.data.txn import operation_syntax
-from paxoskv.cli.data.txn.operation_syntax import Plan, TxnStep
+from paxoskv.cli.data.txn import operation_fields
+from paxoskv.cli.data.txn.operation_fields import Plan, TxnStep
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.internal.text_encoding import json_hint, unique_fields
@@ -45,11 +45,11 @@ def _plan(document: Any, depth: int) -> Plan:
         raise BadRequest("a transaction must be an object with compare, then and else")
     plan = Plan()
     for place, item in _items(document, "compare"):
-        with operation_syntax.located(place):
+        with operation_fields.located(place):
             plan.compare.append(_compare(item))
     for name, branch in (("then", plan.then), ("else", plan.otherwise)):
         for place, item in _items(document, name):
-            with operation_syntax.located(place):
+            with operation_fields.located(place):
                 branch.append(_step(item, depth))
     return plan
 
@@ -65,11 +65,11 @@ def _items(document: dict[str, Any], name: str) -> Iterator[tuple[str, dict[str,
 
 def _compare(item: dict[str, Any]) -> ops.Compare:
     target = item.get("target")
-    if target not in operation_syntax.TARGETS:
-        raise BadRequest(f"target must be one of {', '.join(operation_syntax.TARGETS)}")
-    given = _read(item, {**_COMPARE, "operand": int if target in operation_syntax.NUMBERS else bytes})
+    if target not in operation_fields.TARGETS:
+        raise BadRequest(f"target must be one of {', '.join(operation_fields.TARGETS)}")
+    given = _read(item, {**_COMPARE, "operand": int if target in operation_fields.NUMBERS else bytes})
     relation, operand = given.pop("relation", None), given.pop("operand", None)
-    return operation_syntax.compare(given.pop("target"), given, relation, operand)
+    return operation_fields.compare(given.pop("target"), given, relation, operand)
 
 
 def _step(item: dict[str, Any], depth: int) -> TxnStep:
@@ -78,9 +78,9 @@ def _step(item: dict[str, Any], depth: int) -> TxnStep:
     if op == "txn":
         plan = _plan(rest, depth + 1)
         return TxnStep(op, ops.txn(**plan.arguments()), plan)
-    if not isinstance(op, str) or op not in operation_syntax.OPERATIONS:
-        raise BadRequest(f"op must be one of {', '.join(operation_syntax.OPERATIONS)}, txn")
-    return operation_syntax.step(op, _read(rest, operation_syntax.OPERATIONS[op].fields))
+    if not isinstance(op, str) or op not in operation_fields.OPERATIONS:
+        raise BadRequest(f"op must be one of {', '.join(operation_fields.OPERATIONS)}, txn")
+    return operation_fields.step(op, _read(rest, operation_fields.OPERATIONS[op].fields))
 
 
 def _read(item: dict[str, Any], known: dict[str, type]) -> dict[str, Any]:

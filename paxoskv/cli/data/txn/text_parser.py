@@ -11,8 +11,8 @@ from itertools import takewhile
 from typing import Any
 
 from paxoskv.cli.common.options import lease_number
-from paxoskv.cli.data.txn import operation_syntax
-from paxoskv.cli.data.txn.operation_syntax import Plan, TxnStep
+from paxoskv.cli.data.txn import operation_fields
+from paxoskv.cli.data.txn.operation_fields import Plan, TxnStep
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.internal.durations import parse_seconds
@@ -171,7 +171,7 @@ def parse(text: bytes) -> Plan:
     is_etcdctl = not any(_label(line) in SECTIONS or _ONLY_OURS.match(line) for line in lines)
     section = 0
     for number, line in enumerate(lines, start=1):
-        with operation_syntax.located(f"line {number}"):
+        with operation_fields.located(f"line {number}"):
             heading = _heading(line)
             if heading is not None:
                 section = _next_section(section, heading)
@@ -218,24 +218,24 @@ def _compare(words: Sequence[Word]) -> ops.Compare:
     target = words[0].text.decode(errors="replace")
     target = _SHORT.get(target, target)
     close = next((place for place, word in enumerate(words) if word.means(b")")), 0)
-    if target not in operation_syntax.TARGETS or close < 3 or not words[1].means(b"("):
+    if target not in operation_fields.TARGETS or close < 3 or not words[1].means(b"("):
         raise BadRequest('a compare looks like version("key") = 0; see paxoskv txn --help')
     given = _arguments(iter(words[2:close]), {"key": bytes}, {"prefix": bool, "end": bytes}, needed=1)
     rest = words[close + 1 :]
     if len(rest) not in (0, 2):
         raise BadRequest("a compare must end with a relation and an operand")
     relation = rest[0].text.decode(errors="replace") if rest else None
-    operand = _value(target, rest[1], int if target in operation_syntax.NUMBERS else bytes) if rest else None
-    return operation_syntax.compare(target, _span(given, "key"), relation, operand)
+    operand = _value(target, rest[1], int if target in operation_fields.NUMBERS else bytes) if rest else None
+    return operation_fields.compare(target, _span(given, "key"), relation, operand)
 
 
 def _step(words: Iterator[Word], warnings: list[str]) -> TxnStep:
     """Parse an operation: its name, arguments and options. Add to `warnings`. Raises: BadRequest."""
     typed = next(words).text.decode(errors="replace")
     op = _SHORT_OPERATIONS.get(typed, typed)
-    if op not in operation_syntax.OPERATIONS:
-        raise BadRequest(f"there is no operation {shown(op)}: choose {', '.join(operation_syntax.OPERATIONS)}")
-    form = operation_syntax.OPERATIONS[op]
+    if op not in operation_fields.OPERATIONS:
+        raise BadRequest(f"there is no operation {shown(op)}: choose {', '.join(operation_fields.OPERATIONS)}")
+    form = operation_fields.OPERATIONS[op]
     kinds = list(form.fields.items())
     positions, options = dict(kinds[: form.unnamed]), dict(kinds[form.unnamed :])
     options.pop("start", None)  # that is the first argument, where there is an end
@@ -248,7 +248,7 @@ def _step(words: Iterator[Word], warnings: list[str]) -> TxnStep:
     deleted = (given["key"], given[RANGE_END]) if typed == "del" and given.get(RANGE_END) else None
     if typed in OPTIONS:
         op, given = translated(typed, given)
-    step = operation_syntax.step(op, _span(given, next(iter(positions))))
+    step = operation_fields.step(op, _span(given, next(iter(positions))))
     if deleted:
         warnings.append(_describe_deletion(*deleted))
     return step

@@ -8,7 +8,7 @@ from random import Random
 
 from paxoskv.kv import commands
 from paxoskv.kv.validation import admit_own
-from paxoskv.net import codec
+from paxoskv.net import paxos_codec
 from paxoskv.node.request_types import Callback, Caller, Waiter
 from paxoskv.paxos.messages import Accepted, Learn, Prepare, PreVote, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role
@@ -21,11 +21,11 @@ from paxoskv.verification.simulator.machines.node import SimulatedNode
 _PAUSES = 4
 _STRANDED_WRITES = 12
 _NO_SESSION = 1 << 40
-_ACCEPTED = codec.TAGS[Accepted]
-_PRE_VOTE = codec.TAGS[PreVote]
-_PREPARE = codec.TAGS[Prepare]
-_PROMISE = codec.TAGS[Promise]
-_LEARN = codec.TAGS[Learn]
+_ACCEPTED = paxos_codec.TAGS[Accepted]
+_PRE_VOTE = paxos_codec.TAGS[PreVote]
+_PREPARE = paxos_codec.TAGS[Prepare]
+_PROMISE = paxos_codec.TAGS[Promise]
+_LEARN = paxos_codec.TAGS[Learn]
 
 
 @fault(
@@ -159,7 +159,7 @@ def transfers(scene: FaultTargets, rng: Random) -> None:
         scene.later(rng.choice((0.0, 0.01, 0.1, 0.5)), partial(_want, at, successor))
     if leader is not None and leader.config.lease_reads and rng.random() < 0.5:
         away = [scene.network.link(leader.node, node) for node in scene.ids if node != leader.node]
-        scene.while_it_lasts(away, 1.0, lambda link: _hold(link, codec.TAGS[TimeoutNow], leader.config.lease_s))
+        scene.while_it_lasts(away, 1.0, lambda link: _hold(link, paxos_codec.TAGS[TimeoutNow], leader.config.lease_s))
 
 
 def _hold(link: Link, tag: int, held_s: float) -> None:

@@ -13,7 +13,7 @@ from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.links import Link
 
 _TAGS = range(1, 14)
-"""The tags of the messages between cores, in `paxoskv.net.codec`."""
+"""The tags of the messages between cores, in `paxoskv.net.paxos_codec`."""
 
 
 def _for_a_while(scene: FaultTargets, rng: Random, peers: bool = False, **mood: Any) -> None:

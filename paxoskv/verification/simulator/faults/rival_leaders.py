@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
-from paxoskv.net import codec
+from paxoskv.net import paxos_codec
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import Accept, Prepare
 from paxoskv.verification.simulator.fault_context import FaultTargets
@@ -16,8 +16,8 @@ from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.plans.changing_members import RIVAL_NODES, RIVALS
 
 _LOOK_S = 0.005
-_ACCEPT = codec.TAGS[Accept]
-_PREPARE = codec.TAGS[Prepare]
+_ACCEPT = paxos_codec.TAGS[Accept]
+_PREPARE = paxos_codec.TAGS[Prepare]
 
 
 @fault(RIVALS, "S37 P17 P24", "after a membership change, former members that missed it elect a second leader")

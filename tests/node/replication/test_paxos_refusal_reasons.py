@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from paxoskv.node.replication.recent_refusals import RefusalReasons
+from paxoskv.node.replication.paxos_refusal_reasons import RefusalReasons
 from paxoskv.paxos.effects import RESIGNED, Note
 
 pytestmark = pytest.mark.core

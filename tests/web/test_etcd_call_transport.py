@@ -8,8 +8,8 @@ import pytest
 
 from paxoskv.grpc.protobuf import Parts
 from paxoskv.internal.memory_budget import MemoryBudget
-from paxoskv.web import etcd_calls, etcd_gateway_websocket
-from paxoskv.web.etcd_calls import QUEUED_BYTES_MAX, HttpCall
+from paxoskv.web import etcd_call_transport, etcd_gateway_websocket
+from paxoskv.web.etcd_call_transport import QUEUED_BYTES_MAX, HttpCall
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ async def test_a_message_is_written_in_pieces_after_one_head(call, size_bytes):
 
 
 async def test_a_client_that_reads_nothing_is_given_up(call, monkeypatch):
-    monkeypatch.setattr(etcd_calls, "STUCK_S", 0)
+    monkeypatch.setattr(etcd_call_transport, "STUCK_S", 0)
     call.transport.abort = (aborted := asyncio.Event()).set
     call.transport.get_extra_info = lambda name: None
     call.transport.get_write_buffer_size = lambda: 4

@@ -8,7 +8,7 @@ from typing import Any, get_args
 import pytest
 from hypothesis import given, strategies as st
 
-from paxoskv.net import codec, field_validation, protocol
+from paxoskv.net import field_validation, paxos_codec, protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.peers.messages import FORWARDED, PeerMessage
 from paxoskv.paxos.ballot import Ballot, Vote
@@ -75,8 +75,8 @@ trees = st.recursive(
 
 @given(messages)
 def test_a_message_comes_back_equal_and_typed(message: Message) -> None:
-    announced = [7] if isinstance(message, codec.ANNOUNCING) else []
-    back, seq = codec.decode(codec.encode(message, *announced))
+    announced = [7] if isinstance(message, paxos_codec.ANNOUNCING) else []
+    back, seq = paxos_codec.decode(paxos_codec.encode(message, *announced))
     assert back == message
     assert type(back) is type(message)
     assert [seq] == (announced or [0])
@@ -87,24 +87,24 @@ def test_a_message_comes_back_equal_and_typed(message: Message) -> None:
 def test_every_message_of_the_core_has_a_tag() -> None:
     """The node layer has messages of its own, with other tags."""
     own = [FORWARDED, *(kind.__struct_config__.tag for kind in PeerMessage.__subclasses__())]
-    tags = [codec.TAGS[cls] for cls in get_args(Message)]
+    tags = [paxos_codec.TAGS[cls] for cls in get_args(Message)]
     assert len(tags) + len(own) == len({*tags, *own})
 
 
 @given(st.integers(0, 25), st.lists(trees, max_size=8))
 def test_wrong_fields_raise_protocol_errors_only(tag: int, fields: list[Any]) -> None:
     with contextlib.suppress(ProtocolError):
-        codec.decode(protocol.encode(tag, *fields))
+        paxos_codec.decode(protocol.encode(tag, *fields))
 
 
 @given(messages, st.data())
 def test_mutated_and_truncated_bytes_raise_protocol_errors_only(message: Message, data: st.DataObject) -> None:
-    payload = bytearray(codec.encode(message))
+    payload = bytearray(paxos_codec.encode(message))
     for _ in range(data.draw(st.integers(0, 3))):
         payload[data.draw(st.integers(0, len(payload) - 1))] = data.draw(st.integers(0, 255))
     cut = data.draw(st.integers(0, len(payload)))
     with contextlib.suppress(ProtocolError):
-        codec.decode(bytes(payload[:cut]))
+        paxos_codec.decode(bytes(payload[:cut]))
 
 
 @pytest.mark.parametrize(
@@ -137,9 +137,9 @@ def test_numbers_have_63_bits() -> None:
         with pytest.raises(ProtocolError, match="expected a number"):
             field_validation.number(hostile)
         with pytest.raises(ProtocolError, match="no Accepted"):
-            codec.decode(protocol.encode(8, (hostile, 1), 1, 1))
+            paxos_codec.decode(protocol.encode(8, (hostile, 1), 1, 1))
     with pytest.raises(ProtocolError, match="no Accepted"):
-        codec.decode(protocol.encode(8, (1, 1), 0, 1))
+        paxos_codec.decode(protocol.encode(8, (1, 1), 0, 1))
 
 
 def test_a_payload_field_of_the_wrong_type_is_refused() -> None:
