@@ -394,12 +394,11 @@ class Writer:
         their ids may now belong to other clients. So only those that `precedes` finds to be of this cluster are kept.
         """
         parse = reply_validation.reply_to(commands.OPEN_SESSION)
-        await asyncio.sleep(0)  # The other writes of a burst are encoded first, or their time would count as distance.
-        if self.is_closed:
-            raise Unavailable(f"not applied: {self._channel.closed_because}")
-        began_s = self._loop.time()
+        # The other writes of a burst are encoded in this turn of the loop, and their time must not count as distance.
+        starts_s = [self._loop.time()]
+        self._loop.call_soon(lambda: starts_s.append(self._loop.time()))
         _ballot, reply = await self.write_freely(deadline_s, parse, commands.open_session())
-        self._window.set_distance(self._loop.time() - began_s)
+        self._window.set_distance(self._loop.time() - starts_s[-1])
         _code, _revision, slot, id, *_ = reply
         self._unused = session = Session(id, self._channel.cluster, slot)
         self._leftovers = [one for one in self._leftovers if one.precedes(session)]

@@ -228,15 +228,18 @@ def test_a_refusal_shows_that_a_slow_first_answer_was_not_caused_by_distance() -
 
 
 @pytest.mark.core
-@pytest.mark.parametrize("turns", range(3))
-async def test_writes_that_wait_for_a_session_are_unavailable_when_the_client_closes(node: FakeNode, turns):
+@pytest.mark.parametrize("turns", [1, 2])
+async def test_a_close_fails_the_write_that_opens_the_session_and_forbids_later_ones(node: FakeNode, turns):
     node.always["open"] = hold
     async with client.connect(node.endpoint) as kv:
         await kv.get("key")
-        puts = asyncio.gather(kv.put("a", "1"), kv.put("b", "2"), return_exceptions=True)
+        put = asyncio.create_task(kv.put("a", "1"))
         for _ in range(turns):
             await asyncio.sleep(0)
-    assert [type(end) for end in await puts] == [Unavailable, Unavailable]
+    with pytest.raises(Unavailable):
+        await put
+    with pytest.raises(RuntimeError, match="closed"):
+        await kv.put("b", "2")
 
 
 @pytest.mark.core
