@@ -222,4 +222,4 @@ def test_the_judge_imports_nothing_of_what_it_judges() -> None:
     )
     package = str(Path(paxoskv.__file__).parent)
     done = subprocess.run([sys.executable, "-c", program, package], capture_output=True, check=True, text=True)
-    assert sorted(done.stdout.split()) == ["checker", "internal", "report", "textfiles", "verification"]
+    assert sorted(done.stdout.split()) == ["checker", "internal", "report", "text_encoding", "verification"]
