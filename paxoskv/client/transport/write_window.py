@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from heapq import heapify, heappop, heappush
 from itertools import count
+from typing import Any
 
 from msgspec import Struct
 
@@ -27,6 +28,9 @@ from paxoskv.net.in_flight_writes_limit import IDLE_S, ByteLimit
 
 TINY_BYTES = 6 << 10
 """The bytes of smaller writes need no counting, because the limit on their number keeps them below 6 MiB in all."""
+
+_STARVED_S = 5.0
+"""Later writes wait for a small one that nodes have refused for this long. That is the default timeout."""
 
 _TIMEOUT_TOLERANCE = 1.1
 """Equal timeouts differ a little here, because a write is encoded before it joins."""
@@ -162,10 +166,12 @@ class Window:
         self._deadlines = Deadlines(self._loop)
         self._waiters = 0  # includes the writes that have got their turn, until their tasks run again
         self._pauses = 0
+        self._first_refused_s: dict[asyncio.Future[Any], float] = {}  # of open small writes, by their outcomes
+        self._starved: set[asyncio.Future[Any]] = set()
 
     def try_acquire(self) -> bool:
         """Take room for a tiny write and return True, unless there is none or another write waits."""
-        if self._waiters or not self._free:
+        if self._waiters or self._starved or not self._free:
             return False
         self._free -= 1
         return True
@@ -180,7 +186,7 @@ class Window:
         """Return a write's place, which it must `leave` in the end. Unless `sent_s` is set, it has to `wait`."""
         size_bytes = 0 if size_bytes < TINY_BYTES else size_bytes
         place = Place(next(self._numbers), size_bytes, self._loop.time(), deadline_s, self._lane_of(size_bytes))
-        if not self._waiters and self._free and self._fits(place):
+        if not self._waiters and not self._starved and self._free and self._fits(place):
             self._open(place)
         return place
 
@@ -225,13 +231,28 @@ class Window:
         if self._waiters:
             self._admit()
 
-    def on_overloaded(self, size_bytes: int, deadline_s: float) -> bool:
+    def on_overloaded(self, size_bytes: int, deadline_s: float, outcome: asyncio.Future[Any]) -> bool:
         """A node had no room for a write. Return False, for no retry, if even a write with more time is too late."""
         lane, now_s = self._lane_of(size_bytes), self._loop.time()
         lane.limit.on_refused(now_s)
         lane.limit.is_overloaded |= self.is_served(size_bytes)  # A node that has stalled refuses writes too.
+        if lane is self._small:
+            self._check_starvation(outcome, now_s)
         oldest = next(iter(lane.waiting), None)
         return oldest is None or oldest.deadline_s < deadline_s or not lane.is_too_late(oldest, now_s)
+
+    def _check_starvation(self, outcome: asyncio.Future[Any], now_s: float) -> None:
+        """Each retry goes to the end of the node's queue, so later writes could take its room again and again."""
+        if outcome not in self._first_refused_s:
+            self._first_refused_s[outcome] = now_s
+            outcome.add_done_callback(self._forget_refusals)
+        elif now_s - self._first_refused_s[outcome] >= _STARVED_S:
+            self._starved.add(outcome)
+
+    def _forget_refusals(self, outcome: asyncio.Future[Any]) -> None:
+        del self._first_refused_s[outcome]
+        self._starved.discard(outcome)
+        self._admit()
 
     def set_distance(self, distance_s: float) -> None:
         """Note how long a tiny write has taken."""
@@ -280,7 +301,7 @@ class Window:
 
     def _admit(self) -> None:
         """Give waiting writes their turn, for as long as there is room."""
-        while self._free and not self._pauses and (place := self._next()):
+        while self._free and not self._pauses and not self._starved and (place := self._next()):
             lane = place.lane
             if (lane.missed_s or lane.limit.is_overloaded) and lane.is_too_late(place, self._loop.time()):
                 lane.missed_s = max(lane.missed_s, place.timeout_s)

@@ -52,7 +52,7 @@ class Model:
     async def _serve(self, size_bytes: int) -> None:
         while self.open == self._room:
             self.refusals += 1
-            self.window.on_overloaded(size_bytes, math.inf)
+            self.window.on_overloaded(size_bytes, math.inf, asyncio.current_task())
             await asyncio.sleep(0.1)
         self.open += 1
         self.most_open = max(self.most_open, self.open)
@@ -141,7 +141,7 @@ async def test_a_refused_write_is_not_retried_if_later_writes_are_too_late_alrea
     model = Model(0.3)
     writes = asyncio.gather(*(model.write(MB, 5.0, at / 30) for at in range(150)))
     await asyncio.sleep(4.1)
-    assert [model.window.on_overloaded(MB, now_s() + left_s) for left_s in (1, 60)] == [False, True]
+    assert [model.window.on_overloaded(MB, now_s() + left_s, writes) for left_s in (1, 60)] == [False, True]
     await writes
 
 
