@@ -253,6 +253,8 @@ OUTCOME_UNKNOWN = 4
 """It may have been applied, or may still be. Retry only with the same session and sequence number."""
 OVERLOADED = 5
 """Certainly not applied: too much is in flight. Retry after `retry_after_ms`."""
+WAITED_RETRY_MS = 250
+"""The `retry_after_ms` of a write that was queued too long. A small write gets this value for no other reason."""
 SHUTTING_DOWN = 6
 """Certainly not applied: this node is shutting down. Retry elsewhere."""
 

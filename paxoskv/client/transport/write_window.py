@@ -21,16 +21,18 @@ from typing import Any
 from msgspec import Struct
 
 from paxoskv.client.results import Ballot
+from paxoskv.client.transport.request import Request
 from paxoskv.client.transport.request_multiplexer import TIMER_RESOLUTION_S
 from paxoskv.errors import Unavailable
 from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.net.in_flight_writes_limit import IDLE_S, ByteLimit
+from paxoskv.net.protocol import WAITED_RETRY_MS
 
 TINY_BYTES = 6 << 10
 """The bytes of smaller writes need no counting, because the limit on their number keeps them below 6 MiB in all."""
 
 _STARVED_S = 5.0
-"""Later writes wait for a small one that nodes have refused for this long. That is the default timeout."""
+"""Later writes wait for a small one that the leader's queue has dropped for this long, the default timeout."""
 
 _TIMEOUT_TOLERANCE = 1.1
 """Equal timeouts differ a little here, because a write is encoded before it joins."""
@@ -231,15 +233,16 @@ class Window:
         if self._waiters:
             self._admit()
 
-    def on_overloaded(self, size_bytes: int, deadline_s: float, outcome: asyncio.Future[Any]) -> bool:
+    def on_overloaded(self, request: Request, retry_after_s: float) -> bool:
         """A node had no room for a write. Return False, for no retry, if even a write with more time is too late."""
+        size_bytes = len(request.payload)
         lane, now_s = self._lane_of(size_bytes), self._loop.time()
         lane.limit.on_refused(now_s)
         lane.limit.is_overloaded |= self.is_served(size_bytes)  # A node that has stalled refuses writes too.
-        if lane is self._small:
-            self._check_starvation(outcome, now_s)
+        if lane is self._small and retry_after_s == WAITED_RETRY_MS / 1000:
+            self._check_starvation(request.outcome, now_s)
         oldest = next(iter(lane.waiting), None)
-        return oldest is None or oldest.deadline_s < deadline_s or not lane.is_too_late(oldest, now_s)
+        return oldest is None or oldest.deadline_s < request.deadline_s or not lane.is_too_late(oldest, now_s)
 
     def _check_starvation(self, outcome: asyncio.Future[Any], now_s: float) -> None:
         """Each retry goes to the end of the node's queue, so later writes could take its room again and again."""

@@ -14,7 +14,7 @@ from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.net import protocol
 from paxoskv.net.in_flight_writes_limit import ByteLimit
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.proposals import WAIT_S_MAX, WAITED_RETRY_MS, Proposals
+from paxoskv.node.keys.proposals import WAIT_S_MAX, Proposals
 from paxoskv.node.keys.retry_after import RETRY_S_MAX, RetryTimes
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Forwarded, Marked
@@ -158,7 +158,7 @@ class Forwards:
         self._send_large()
         while self._large and self._large[0].since_s < self._clock() - _QUEUED_S_MAX - min(sync_s, WAIT_S_MAX):
             why = "the leader, or the link to it, had no room for it in time"
-            self._take_large().waiter.fail(protocol.OVERLOADED, why, WAITED_RETRY_MS)
+            self._take_large().waiter.fail(protocol.OVERLOADED, why, protocol.WAITED_RETRY_MS)
         before_s = self._clock() - TIMEOUT_S - min(2 * sync_s, TIMEOUT_S)
         while self._open:
             number, oldest = next(iter(self._open.items()))

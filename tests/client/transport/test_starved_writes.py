@@ -8,6 +8,7 @@ import pytest
 
 from paxoskv import Client, Overloaded
 from paxoskv.net import protocol
+from paxoskv.node.request_types import RETRY_AFTER_MS
 from tests.client.fake import FakeNode, refuse, serve
 
 pytestmark = pytest.mark.core
@@ -64,3 +65,15 @@ async def test_later_writes_go_on_when_the_starved_write_gives_up(kv: Client, no
     with pytest.raises(asyncio.CancelledError if is_cancelled else Overloaded):
         await starved
     await later
+
+
+async def test_later_writes_pass_one_that_is_refused_for_a_reason_of_its_own(kv: Client, node: FakeNode):
+    """An example is a write to a range in which many keys have expired. It never reaches the leader's queue."""
+    node.always["put"] = refuse(protocol.OVERLOADED, RETRY_AFTER_MS)
+    refused = asyncio.create_task(kv.with_timeout(30).put("key", "value"))
+
+    await asyncio.sleep(10)
+    await kv.with_timeout(0.1).delete("key")
+
+    with pytest.raises(Overloaded):
+        await refused

@@ -10,6 +10,7 @@ from weakref import WeakSet
 import pytest
 
 from paxoskv import Client, Lock, client
+from paxoskv.client.transport.request import Request
 from paxoskv.client.transport.write_window import Deadlines, Window
 from paxoskv.errors import OutcomeUnknown, TooLarge, Unavailable
 from paxoskv.kv.limits import LARGE_BYTES
@@ -23,6 +24,10 @@ MB = 1_000_000
 
 def now_s() -> float:
     return asyncio.get_running_loop().time()
+
+
+def refused_write(size_bytes: int, deadline_s: float) -> Request:
+    return Request(1, bytes(size_bytes), list, deadline_s, is_write=True, outcome=asyncio.Future())
 
 
 class Model:
@@ -52,7 +57,7 @@ class Model:
     async def _serve(self, size_bytes: int) -> None:
         while self.open == self._room:
             self.refusals += 1
-            self.window.on_overloaded(size_bytes, math.inf, asyncio.current_task())
+            self.window.on_overloaded(refused_write(size_bytes, math.inf), 0.1)
             await asyncio.sleep(0.1)
         self.open += 1
         self.most_open = max(self.most_open, self.open)
@@ -141,7 +146,8 @@ async def test_a_refused_write_is_not_retried_if_later_writes_are_too_late_alrea
     model = Model(0.3)
     writes = asyncio.gather(*(model.write(MB, 5.0, at / 30) for at in range(150)))
     await asyncio.sleep(4.1)
-    assert [model.window.on_overloaded(MB, now_s() + left_s, writes) for left_s in (1, 60)] == [False, True]
+    assert not model.window.on_overloaded(refused_write(MB, now_s() + 1), 0.1)
+    assert model.window.on_overloaded(refused_write(MB, now_s() + 60), 0.1)
     await writes
 
 
