@@ -165,6 +165,7 @@ def test_an_accept_below_the_promise_is_rejected_at_once_and_changes_nothing() -
 
 
 def test_a_repeated_accept_is_answered_without_a_second_record() -> None:
+    """The leader repeats an Accept if the answer was lost. The vote is stored already, so only the answer is needed."""
     acceptor = new_acceptor(Log(), promised=MID)
     send_accept(acceptor, MID, slot=1, value=b"x")
     _, out = send_accept(acceptor, MID, slot=1, value=b"x")

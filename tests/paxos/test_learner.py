@@ -229,6 +229,7 @@ def test_a_long_answer_is_left_to_the_runtime(monkeypatch: pytest.MonkeyPatch) -
     "question", [CatchUp(from_slot=4, to_slot=9), CatchUp(from_slot=3, to_slot=2)], ids=["unknown slots", "empty range"]
 )
 def test_a_catch_up_request_for_unknown_slots_or_an_empty_range_gets_no_answer(question: CatchUp) -> None:
+    """We have no value to send. The peer needs no refusal, because it repeats a request that stays unanswered."""
     learner, _ = learner_with_chosen_slots(3)
     out = Effects()
     learner.on_catch_up(PEER, question, out)

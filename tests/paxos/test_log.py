@@ -1,7 +1,8 @@
 """The log of one node in memory: its votes, its chosen slots, and the limits on both.
 
 `record` stores a vote, and `choose` commits the next slot. Only the newest chosen slots, the "tail", stay in memory.
-Older ones are in the journal on disk. A slot that is not known to be chosen is "open".
+Older ones are in the journal on disk. A slot that is not known to be chosen is "open". A slot whose record in the
+journal is damaged is "faulty".
 """
 
 from __future__ import annotations
@@ -63,14 +64,18 @@ def test_open_votes_lie_above_the_commit_slot_and_from_the_slot_asked_for() -> N
     assert [slot for slot, _ in log.open_votes(from_slot=3)] == [3, 5]
 
 
-def test_a_recovered_log_knows_its_open_votes_and_its_damage() -> None:
-    """The damaged slot 7 counts as the highest, because it may have held a vote."""
-    log = Log(commit_slot=4, open_votes={6: vote("f")}, faulty=[7, 5], compacted_slot=2)
+def test_a_damaged_record_counts_as_a_used_slot_after_a_restart() -> None:
+    """A leader puts new writes after `highest_slot`. A damaged slot is not free, because it may have held a vote."""
+    damaged_slots = [7, 5]
+    log = Log(commit_slot=4, open_votes={6: vote("f")}, faulty=damaged_slots)
     assert log.highest_slot == 7
-    assert log.faulty == [5, 7]
-    assert log.chosen_from(from_slot=3, to_slot=4, bytes_max=100) is None, (
-        "chosen slots are not in memory after a start"
-    )
+    assert log.faulty == [5, 7], "the slots are sorted, so that their repair begins with the lowest"
+
+
+def test_chosen_slots_are_not_in_memory_after_a_restart() -> None:
+    """Slots 1 and 2 are in a snapshot, and 3 and 4 in the journal. None tells the caller to read them from the disk."""
+    log = Log(commit_slot=4, compacted_slot=2)
+    assert log.chosen_from(from_slot=3, to_slot=4, bytes_max=100) is None
 
 
 @pytest.mark.parametrize("chosen_slot", [4, 3], ids=["at the commit slot", "below it"])

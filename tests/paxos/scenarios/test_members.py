@@ -508,7 +508,10 @@ def test_writes_go_on_while_no_ops_carry_the_log_to_the_new_members() -> None:
 
 
 def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
-    """P26: some writes wait until no slot is open, so a steady stream of no-ops would hold them up."""
+    """A steady stream of no-ops would keep some slot open all the time, and so delay the expiry of leases.
+
+    The leader writes its time into the log only while all earlier slots are chosen, and some writes wait for that.
+    """
     cluster = Cluster(nodes=4, members=(1, 2, 3), alpha=64, window=32)
     cluster.elect(1)
 
@@ -516,9 +519,11 @@ def test_the_timer_adds_no_more_no_ops_while_a_slot_is_open() -> None:
     cluster.propose(1, change(members=(1, 2, 4)))
     cluster.deliver_all()
     cluster.run_timers()
+    open_slots = {packet.message.slot for packet in cluster.on_wire(Accept)}
+    assert 0 < len(open_slots) < 16, "no-ops may fill half of the window of 32 slots, so there is room for more"
     cluster.drop(Accept)
 
-    # The next tick proposes nothing, although the window of 32 open slots has room for more.
+    # The next tick proposes nothing, because those slots are still open.
     cluster.run_timers()
     assert cluster.on_wire(Accept) == []
 
