@@ -365,6 +365,7 @@ class Writer:
                     await self._end(to_end[0], deadline_s)
                 else:
                     self._session, self._unused = self._unused, None
+                    self._heard_s = self._clock()  # Writes that wait in the window need not test the connection.
                     if not self.first_opened_s:
                         self.first_opened_s = self._clock()
                     # A lock would let only one write pass in each turn of the loop, which takes seconds on a busy one.

@@ -114,3 +114,18 @@ async def test_a_stream_of_writes_loses_only_those_that_time_out_in_an_outage(kv
         return await failures(kv.with_timeout(0.6))
 
     assert await asyncio.gather(*(fails(at / 30) for at in range(40))) == [1] * 9 + [0] * 31
+
+
+async def test_no_write_overtakes_the_end_of_the_first_burst_to_a_distant_cluster(kv: Client, node: FakeNode):
+    """The end of the burst waits in the window until the session is open. It must not lose a round trip after that."""
+    loop = asyncio.get_running_loop()
+    delay_puts(node, lambda _: 0.4)
+    node.always["open"] = node.always["put"]
+    node.always["sync"] = lambda *request: loop.call_later(0.5, serve, *request)
+
+    burst = [asyncio.create_task(kv.put("key", bytes(50_000))) for _ in range(150)]
+    await burst[0]
+    await asyncio.gather(kv.put("key", "last"), *burst)
+
+    assert (await kv.get("key")).value == b"last"
+    assert not node.received("sync")
