@@ -7,6 +7,7 @@ import pytest
 
 from paxoskv.kv import commands, operations as ops, permissions, quota_usage
 from paxoskv.kv.estimates.memory_growth import GROWTH_MAX, GrowthEstimator, is_essential
+from paxoskv.kv.history.recent_changes import History
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.quota_usage import GROUP_BYTES, Usage
 from paxoskv.kv.state_machine import Machine
@@ -174,3 +175,24 @@ def test_sessions_and_history_fit_into_the_quota_and_the_history_causes_no_warni
     assert min(usage.sessions_bytes, usage.history_bytes) >= 100
     assert usage.used_bytes <= 1600
     assert usage.is_full == (usage.used_bytes == 1600)
+
+
+@pytest.mark.parametrize("writes_per_slot", [1, 2])
+@pytest.mark.parametrize("sessions_share", [0, 1 / 16])
+def test_a_full_store_keeps_a_sixteenth_of_the_quota_as_history(writes_per_slot, sessions_share):
+    """The history forgets whole segments, and its first ones are large, because they were made while it had room."""
+    quota_bytes, value = 40_000_000, bytes(100_000)
+    history = History(KvLimits(quota_bytes=quota_bytes), present=())
+
+    def usage():
+        return Usage(quota_bytes, quota_bytes * 7 // 8, 0, int(quota_bytes * sessions_share), history.memory_bytes)
+
+    for _ in range(100):
+        for _ in range(writes_per_slot):
+            history.add(b"key", value, before=value)
+        if history.settle(now_ms=0):
+            history.make_room(usage())
+        history.trim(usage(), now_ms=0, needed=1 << 60)
+        assert history.memory_bytes >= quota_bytes // 16 or not history.dropped_revision
+        assert history.memory_bytes <= quota_bytes * 3 // 32
+    assert history.dropped_revision

@@ -274,7 +274,7 @@ class History:
         if now_ms - oldest.closed_ms > RETENTION_MS:
             is_unwanted |= self._closed_events > (self._limits.history_events_max or OLD_EVENTS_MAX)
             is_unwanted |= self._closed_bytes > (self._limits.history_bytes_max or OLD_BYTES_MAX)
-        is_in_the_way = usage.free_bytes < 0 and usage.history_bytes > usage.history_room_bytes
+        is_in_the_way = usage.free_bytes < 0 and usage.history_bytes > self._share_bytes(usage)
         if is_in_the_way or (is_unwanted and oldest.last < needed and not self._is_oldest_held):
             self._drop_oldest()
 
@@ -283,11 +283,20 @@ class History:
         """Whether a running read needs the oldest segment. It needs the changes after its revision."""
         return any(self.dropped_revision <= revision < self._segments[0].last for revision in self.holds)
 
+    def _share_bytes(self, usage: Usage) -> int:
+        """Return the history's share of the quota.
+
+        A segment is dropped whole, and even a full store keeps a sixteenth of the quota after that. A segment that is
+        very large counts only in part, because its size comes from its last slot.
+        """
+        least_bytes = usage.quota_bytes // 16
+        return max(usage.history_room_bytes, least_bytes + min(self._segments[0].memory_bytes, least_bytes // 2))
+
     def _room_bytes(self, usage: Usage) -> int:
-        """Return the history's share of the quota. By default a small store takes only a part of a large share."""
+        """Return how much of its share the history uses. By default a small store takes only a part of a large one."""
         if self._limits.history_bytes_max is not None:
-            return usage.history_room_bytes
-        return min(usage.history_room_bytes, max(SMALL_STORE_BYTES, 2 * usage.keys_bytes))
+            return self._share_bytes(usage)
+        return min(self._share_bytes(usage), max(SMALL_STORE_BYTES, 2 * usage.keys_bytes))
 
     def _fit_segments(self, room_bytes: int) -> None:
         """Choose the size of the next segments."""
