@@ -43,7 +43,7 @@ output_option = click.option(
 
 @click.group()
 def main() -> None:
-    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare` and `overload`."""
+    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare`."""
     require_proc()
 
 
@@ -134,7 +134,7 @@ def distance_command(has_rival: bool, rounds: int | None, etcd: str, output: str
     "rows",
     type=Work.parse,
     multiple=True,
-    default=overload.ROWS,
+    default=[str(work) for work in overload.ROWS],
     show_default=True,
     metavar="put:CLIENTS[:BYTES]",
     help="Repeatable. A load that keeps the cluster fully busy.",
@@ -148,16 +148,16 @@ def distance_command(has_rival: bool, rounds: int | None, etcd: str, output: str
     help="Repeatable. Multiplies the clients of each row.",
 )
 @click.option("--rival/--no-rival", "has_rival", default=True, help="Whether etcd takes turns.")
-@click.option("--rounds", type=click.IntRange(1, 100), default=1, show_default=True)
+@rounds_option
 @click.option(
     "--seconds", type=click.FloatRange(0.05, 600), default=overload.SECONDS, show_default=True, help="Of each turn."
 )
 @etcd_option
 @dir_option
 @output_option
-def overload_command(has_rival: bool, etcd: str, output: str, **options: Any) -> None:
-    """Measure too many writers, whose puts time out after 5 s, beside a lease. It takes about 4 minutes."""
-    _show(overload.measure(etcd=etcd if has_rival else None, **options), output)
+def overload_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
+    """Measure too many writers, whose puts time out after 5 s, beside a lease. A round takes about 4 minutes."""
+    _show(overload.measure(rounds=rounds or overload.ROUNDS, etcd=etcd if has_rival else None, **options), output)
 
 
 @main.command("page")

@@ -16,11 +16,12 @@ import click
 from scripts.etcd.servers import call
 from scripts.measure.loads import NO_LIMIT, etcd_label
 from scripts.measure.meters import written_bytes
-from scripts.measure.results import OURS, Figures, Table
+from scripts.measure.results import OURS, Figures, Table, shortened
 from scripts.measure.rigs import Rig, Work, etcd_rig, paxoskv_rig
 
-ROWS = ("put:1000:256", "put:32:1000000")
+ROWS = (Work("put", 1_000), Work("put", 32, 1_000_000))
 TIMES = (1, 3, 10)
+ROUNDS = 3
 SECONDS = 10.0
 TIMEOUT_S = 5.0
 """Of each put. It is the default of paxoskv's client."""
@@ -28,18 +29,22 @@ LEASE_TTL_S, RENEWAL_PAUSE_S = 600, 0.2
 
 
 def measure(
-    parent: Path, rows: Sequence[Work], times: Sequence[int], seconds: float, rounds: int, etcd: str | None
+    parent: Path,
+    rounds: int,
+    etcd: str | None,
+    rows: Sequence[Work] = ROWS,
+    times: Sequence[int] = TIMES,
+    seconds: float = SECONDS,
 ) -> Table:
     """Take each turn on a new cluster, so that none inherits a backlog. Raises: ClickException."""
     if any(work.op != "put" or work.is_secured for work in rows):
         raise click.UsageError("Overload is measured only with puts, without TLS.")
     table = Table({OURS: OURS} | ({"etcd": etcd_label(etcd)} if etcd else {}))
-    for full, factor, _, side in product(rows, times, range(rounds), table.labels):
+    for full, _, factor, side in product(rows, range(rounds), times, table.labels):
         work = full._replace(clients=factor * full.clients, timeout_s=TIMEOUT_S)
         click.echo(f"measuring {work.title()} on {side}", err=True)
         with _rig(parent, work, None if side == OURS else etcd) as rig:
-            for name, value in _turn(rig, seconds).items():
-                table.rows.setdefault(f"{work.title()}: {name}", {}).setdefault(side, []).append({"value": value})
+            table.rows.setdefault(str(work), {}).setdefault(side, []).append(_turn(rig, seconds))
     return table
 
 
@@ -59,12 +64,14 @@ def _turn(rig: Rig, seconds: float) -> Figures:
         finally:
             is_over.set()
     succeeded = seen["ops"] - seen["failed"]
-    return {
-        "successful puts per second": succeeded / seen["seconds"],
-        "failed puts": seen["failed"],
-        "kB sent per successful put": (written_bytes(rig.load.pid) - before_bytes) / 1000 / max(1, succeeded),
-        "slowest renewal, ms": 1000 * slowest_s.result(),
-    }
+    return shortened(
+        {
+            "ops_per_s": succeeded / seen["seconds"],
+            "failed": seen["failed"],
+            "sent_kb": (written_bytes(rig.load.pid) - before_bytes) / 1000 / max(1, succeeded),
+            "renewal_ms": 1000 * slowest_s.result(),
+        }
+    )
 
 
 def _slowest_renewal_s(endpoint: str, lease: str, is_over: threading.Event) -> float:

@@ -79,6 +79,11 @@ class Results(msgspec.Struct):
     tables: dict[str, Table] = {}
 
 
+def shortened(figures: Figures) -> Figures:
+    """Return the figures of a turn with five digits, which keeps the stored results readable."""
+    return {name: float(f"{value:.5g}") for name, value in figures.items()}
+
+
 def rounded(number: float, digits: int = 3) -> str:
     """Return a number with this many significant digits, and with commas."""
     places = digits - 1 - math.floor(math.log10(number)) if number > 0 else 0

@@ -20,7 +20,7 @@ from scripts.cluster import NODES, cluster, http_endpoint, wait_for
 from scripts.etcd.servers import Servers, etcd_cluster
 from scripts.etcd.tools import compile_go
 from scripts.measure.meters import Callgrind, Stopwatch, settle
-from scripts.measure.results import Figures
+from scripts.measure.results import Figures, shortened
 from scripts.measure.secured import enforce, secured_etcd
 
 HERE = Path(__file__).resolve().parent
@@ -118,7 +118,7 @@ class Rig:
             "leader": costs[self._servers[0]],
             "client": costs.get(self.load.pid, 0.0),
         }
-        return {name: float(f"{value:.5g}") for name, value in figures.items()}
+        return shortened(figures)
 
     def run(self, seconds: float, calls: int) -> Figures:
         """Load the servers, wait until they are quiet, and return what the load has reported."""

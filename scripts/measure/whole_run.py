@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import click
 
-from scripts.measure import busy, distance, loads, locks, page, recovery, size
+from scripts.measure import busy, distance, loads, locks, overload, page, recovery, size
 from scripts.measure.results import Results, Table
 from scripts.measure.rigs import Work, go_program
 
@@ -39,6 +39,7 @@ def steps(options: loads.Options, keys: int) -> Iterator[Step]:
         for work in map(Work.parse, comparison.rows.split()):
             yield Step(name, str(work), partial(loads.measure, comparison, replace(options, rows=[work])))
     yield Step("locks", None, partial(locks.measure, parent, rounds or locks.ROUNDS, options.seconds, etcd))
+    yield Step("overload", None, partial(overload.measure, parent, rounds or overload.ROUNDS, etcd))
     yield Step("recovery", None, partial(recovery.measure, parent, rounds or recovery.ROUNDS))
     yield Step("size", None, partial(size.measure, parent, keys, rounds or size.ROUNDS, etcd))
     yield Step("distance", None, partial(distance.measure, parent, rounds or distance.ROUNDS, etcd))
@@ -99,5 +100,5 @@ def _require_programs(etcd: str, names: Collection[str]) -> None:
         size.require_programs()
     if "distance" in names:
         distance.require_programs()
-    if any(name in names for name in page.COMPARED):
+    if any(name in names for name in page.LOADS):
         go_program()

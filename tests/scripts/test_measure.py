@@ -16,7 +16,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from scripts.measure import busy, distance, loads, locks, page, recovery, size, whole_run
+from scripts.measure import busy, distance, loads, locks, overload, page, recovery, size, whole_run
 from scripts.measure.__main__ import main
 from scripts.measure.chart import AXIS_LEFT, AXIS_RIGHT, chart
 from scripts.measure.loads import COMPARISONS
@@ -80,7 +80,7 @@ def test_the_page_its_chart_and_the_readme_show_the_stored_results(stored):
 
 
 def test_every_command_and_every_row_is_on_the_page(stored):
-    assert set(stored.tables) == set(main.commands) - {"page", "bare", "overload"}
+    assert set(stored.tables) == set(main.commands) - {"page", "bare"}
     for name in page.COMPARED:
         assert list(stored.tables[name].rows) == [str(Work.parse(row)) for row in COMPARISONS[name].rows.split()]
 
@@ -110,6 +110,18 @@ def test_the_page_shows_two_rounds_as_they_were_and_omits_no_weak_row():
     assert [" ".join(line.split()) for line in lines] == [
         "| wild: put, ms | 4,700 and 1,890 | 2,160 and 5,000 | **2.2** and **0.38** |",
         "| wild: failed calls | 23 and 0 | 0 and 176 | |",
+    ]
+
+
+def test_the_table_of_overload_has_a_line_for_each_store():
+    def turns(rates, failed):
+        return [{"ops_per_s": rate, "failed": failed, "sent_kb": 1210.4, "renewal_ms": 402.2} for rate in rates]
+
+    row = {"paxoskv": turns([30, 37, 39], failed=660), "etcd": turns([5, 5, 5], failed=0)}
+    table = Table({"paxoskv": "paxoskv", "etcd": "etcd 9.9"}, {"put:320:1000000": row})
+    assert [" ".join(line.split()) for line in page.published("overload", table).splitlines()[2:]] == [
+        "| put, 320 clients, 1 MB | paxoskv | 37.0 (30.0 to 39.0) | 660 | 1,210 | 402 |",
+        "| | etcd | 5.00 | 0 | 1,210 | 402 |",
     ]
 
 
@@ -238,7 +250,8 @@ def run(stored, machine, tmp_path, monkeypatch):
         table = stored.tables[name]
         rows = {one: dict(table.rows.get(one) or table.rows["put:1:256"]) for one in ([row] if row else table.rows)}
         for turns in rows.values():
-            turns["paxoskv"] = [{key: 2 * value for key, value in turn.items()} for turn in turns["paxoskv"]]
+            for side in table.labels if name == "overload" else ["paxoskv"]:  # There, etcd has lines of its own.
+                turns[side] = [{key: 2 * value for key, value in turn.items()} for turn in turns[side]]
         return Table(table.labels, rows, title=table.title)
 
     def invoke(*options):
@@ -246,7 +259,8 @@ def run(stored, machine, tmp_path, monkeypatch):
 
     names = {comparison: name for name, comparison in COMPARISONS.items()}
     monkeypatch.setattr(loads, "measure", lambda comparison, options: take(names[comparison], str(*options.rows)))
-    for name, module in {"locks": locks, "recovery": recovery, "size": size, "distance": distance}.items():
+    for module in (locks, overload, recovery, size, distance):
+        name = module.__name__.rpartition(".")[2]
         monkeypatch.setattr(module, "measure", lambda *_, name=name: take(name))
     monkeypatch.setattr(whole_run, "_require_programs", lambda etcd, names: None)
     monkeypatch.setattr(page, "machine", lambda seconds: stored.machine | {"commit": made.commit, "version": "9.9"})
@@ -356,11 +370,11 @@ def test_tls_with_users_is_measured_beside_etcd(measure):
 @needs_go
 def test_overload_reports_the_rate_the_bytes_and_the_renewals_of_both_stores(measure):
     rows = measure("overload", "--row=put:1:100000", "--times=3", "--seconds=0.2")
-    assert all(name.startswith("put, 3 clients, 100 kB: ") for name in rows)
+    assert list(rows) == ["put:3:100000"]
     for side in ("paxoskv", "etcd"):
-        rate, failed, sent_kb, renewal_ms = (row[side]["value"]["median"] for row in rows.values())
-        assert min(rate, renewal_ms) > 0 == failed
-        assert sent_kb >= 100
+        (turn,) = rows["put:3:100000"]["turns"][side]
+        assert min(turn["ops_per_s"], turn["renewal_ms"]) > 0 == turn["failed"]
+        assert turn["sent_kb"] >= 100
 
 
 def test_overload_refuses_other_operations():
