@@ -7,8 +7,8 @@ which may print too, and gevent passes it on to the main greenlet.
 
 Only a wait for the loss of a lock or lease returns, because the holder may have to stop something that would outlive
 the process. The exit releases nothing until that thread is parked by its next call or has ended, or for `GRACE_S`.
-A holder that is between two such waits can still make calls during that time, or it would never reach the second.
-One such call may raise, if the holder is in its `with` block: the end of that block parks it before Python prints.
+A holder that is between two such waits gets the result of a call that it began before the exit, so that it can reach
+the second. A later call parks it untold, because a write would come after those of the program's exit handlers.
 
 Python normally stops all daemon threads right after the closing. A forked child of `multiprocessing` goes on: it runs
 its remaining finalizers, and in Python 3.11 it joins its threads and pools. Any of those may wait for a parked thread.
@@ -29,6 +29,7 @@ from typing import Any, Self
 
 from paxoskv.client.caller_identity import has_exited
 from paxoskv.client.native_threads import Outcome, new_wakeup, patched_eventlet, patched_gevent, wait_for
+from paxoskv.errors import PaxoskvError
 
 GRACE_S = 1.0
 """How long the exit waits for all the holders that it has told."""
@@ -59,20 +60,16 @@ class Listeners:
 
     def __init__(self) -> None:
         # The key is an `id`, because a greenlet that is a dataclass has no hash.
-        self._waits: dict[int, tuple[weakref.ref[object], int, asyncio.Event, bool]] = {}
+        self._waits: dict[int, tuple[weakref.ref[object], int, asyncio.Event]] = {}
 
-    def add(self, lost: asyncio.Event, is_in_block: bool) -> None:
-        """Record that the caller waits for this event. is_in_block: it is in the `with` block of the event's owner."""
+    def add(self, lost: asyncio.Event) -> None:
+        """Record that the caller waits for this event."""
         key = id(caller := _current())
-        self._waits[key] = weakref.ref(caller, lambda _: self._waits.pop(key, None)), os.getpid(), lost, is_in_block
-
-    def is_caller_in_block(self) -> bool:
-        """Return what the caller has last passed to `add`."""
-        return self._waits[id(_current())][-1]
+        self._waits[key] = weakref.ref(caller, lambda _: self._waits.pop(key, None)), os.getpid(), lost
 
     def holders(self) -> list[object]:
         """Return those of this process that have neither lost nor released what they hold."""
-        waits = [(reference(), lost) for reference, pid, lost, _ in self._waits.copy().values() if pid == os.getpid()]
+        waits = [(reference(), lost) for reference, pid, lost in self._waits.copy().values() if pid == os.getpid()]
         # A job's own `is_set` would record that its work has seen the loss.
         return [one for one, lost in waits if one is not None and not asyncio.Event.is_set(lost)]
 
@@ -89,7 +86,6 @@ class Exit:
         self._is_overdue = False
         self._told: dict[int, object] = {}
         self._awaited: dict[int, object] = {}
-        self._failed: set[int] = set()
         self._grace_ends_s = math.inf
 
     def __enter__(self) -> Self:
@@ -106,16 +102,9 @@ class Exit:
         """Record that a wait for a loss returns to this thread."""
         self._told[id(_current())] = _current()
 
-    def has_yet_to_tell_caller(self) -> bool:
-        """Return whether the exit is waiting for this thread to reach its next wait for a loss."""
-        return id(_current()) in self._awaited and not self.has_told_caller()
-
-    def admit_error(self) -> bool:
-        """Return whether a call may raise in this thread. Only one may, or a loop of retries would spin."""
-        if not self.has_yet_to_tell_caller() or id(_current()) in self._failed:
-            return False
-        self._failed.add(id(_current()))
-        return LISTENERS.is_caller_in_block()
+    def lets_call_end(self, error: BaseException | None) -> bool:
+        """Return whether this thread may go on to its next wait for a loss. It may not if it would print our error."""
+        return id(_current()) in self._awaited and not isinstance(error, RuntimeError | PaxoskvError)
 
     def find_holders(self) -> int:
         """Record the other threads that wait for a loss, and return their number."""

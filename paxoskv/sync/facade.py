@@ -6,7 +6,6 @@ import asyncio
 import functools
 import inspect
 import re
-import threading
 from collections.abc import (
     AsyncGenerator,
     AsyncIterator,
@@ -49,7 +48,6 @@ class Facade(Generic[A_co]):
 
     _aio: A_co
     _thread: LoopThread | None = None
-    _entered_by: int | None = None
 
     def __repr__(self) -> str:
         return repr(self._aio).replace("<", "<blocking ", 1)
@@ -67,13 +65,10 @@ class Facade(Generic[A_co]):
     def _refuse_fork(self) -> None:
         """Raises: RuntimeError if this object stands for something that the parent process has."""
 
-    def _is_caller_in_block(self) -> bool:
-        return self._entered_by == threading.get_ident()
-
     def _park_if_exiting(self) -> None:
-        """Call this after an error of a method that does not use the loop. See `LoopThread.park_after_error`."""
+        """Call this after an error of a method that does not use the loop. See `LoopThread.park_if_exiting`."""
         if (link := self._client_link()) is not None:
-            link.thread.park_after_error()
+            link.thread.park_if_exiting()
 
 
 class Part(Facade[A_co]):
@@ -114,7 +109,6 @@ class Bound(Part[A_co]):
         """Leave the block. It may outlast its client, as after `kv.close(); sys.exit(0)` in a signal handler."""
         thread, block = self._running(), cast("AbstractAsyncContextManager[Any]", self._aio)
         thread.park_if_exiting()  # Leaving the block of a claim would remove an item whose work was given up.
-        self._entered_by = None
         has_begun = False
 
         async def leave() -> None:
@@ -222,9 +216,7 @@ def entering(method: Callable[[A], Awaitable[Any]]) -> Callable[[FacadeT], Facad
     """Wrap `__aenter__` as `__enter__`. After an interrupt, the object is not entered."""
 
     def enter(self: FacadeT) -> FacadeT:
-        me = threading.get_ident()  # A call after the acquisition would let a signal handler raise there.
         Acquisition(partial(method, self._aio), partial(left, self._aio)).call(self._running())
-        self._entered_by = me
         return self
 
     return enter

@@ -127,11 +127,6 @@ class LoopThread:
         if self._exit is not None and not self.is_inherited:
             self._exit.park()
 
-    def park_after_error(self) -> None:
-        """Park like `park_if_exiting`, unless the error tells a holder to stop."""
-        if self._exit is not None and not self._exit.admit_error():
-            self.park_if_exiting()
-
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` on the loop, and return its result or raise its error.
 
@@ -141,8 +136,8 @@ class LoopThread:
         if threading.get_ident() == self._thread_id:
             work.close()
             raise RuntimeError("this call would wait for its own thread: make it from another one")
-        if self._exit is not None and self._parks_call(self._exit):
-            work.close()  # It might record as done the work that the thread has given up.
+        if self._exit is not None and not self.is_inherited and self._exit.parks_caller():
+            work.close()  # It might undo the write of an exit handler, or record as done the work that was given up.
             self._exit.park()
             raise self._closed()
         wake, wait = new_wakeup()
@@ -158,8 +153,8 @@ class LoopThread:
                 self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
             self.park_if_exiting()
             raise
-        if self._exit is not None and self._parks_call(self._exit, call.error):  # Even a result can come from closing.
-            self._exit.park()
+        if self._exit is not None and not self._exit.lets_call_end(call.error):  # Even a result can come from closing.
+            self.park_if_exiting()
         if call.error is None:
             return call.result
         try:
@@ -169,11 +164,11 @@ class LoopThread:
         finally:
             call.error = None  # Its traceback holds the call.
 
-    def wait_for_loss(self, lost: asyncio.Event, wait: Coroutine[Any, Any, bool], is_in_block: bool) -> bool:
+    def wait_for_loss(self, lost: asyncio.Event, wait: Coroutine[Any, Any, bool]) -> bool:
         """Call `wait`, which returns True once `lost` is set. The exit lets a daemon thread have that result once."""
         if self._exit is not None and self._exit.has_told_caller():
             return self.call(wait)
-        LISTENERS.add(lost, is_in_block)
+        LISTENERS.add(lost)
         try:
             with staying_awake():
                 is_told = self.call(wait)
@@ -210,12 +205,6 @@ class LoopThread:
                 self._is_stopped = True
                 self._loop.call_soon_threadsafe(self._stopped.set)
         return self._ended
-
-    def _parks_call(self, exiting: Exit, error: BaseException | None = None) -> bool:
-        """Whether a call parks its thread. A holder goes on until it is told, unless it would print our error."""
-        is_ours = isinstance(error, RuntimeError | PaxoskvError)
-        goes_on = exiting.admit_error() if is_ours else exiting.has_yet_to_tell_caller()
-        return not goes_on and not self.is_inherited and exiting.parks_caller()
 
     def _closed(self) -> RuntimeError:
         return RuntimeError(f"the {self._what} is closed")

@@ -239,9 +239,7 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
 
     def __enter__(self) -> Self:
         enter = partial(self._aio._enter_block, function_of(sys._getframe(1)))
-        me = threading.get_ident()
         Acquisition(enter, partial(left, self._aio)).call(self._running())
-        self._entered_by = me
         return self
 
     def __exit__(
@@ -347,8 +345,7 @@ class Partitioner(Bound[aio.Partitioner[NameT]], Generic[NameT]):
         A lost share also counts as a change, because others may then be working on this member's parts.
         Raises: NoAnswer if no node answered in time.
         """
-        thread, lost = self._running(), self._aio._entered().lease.lost
-        return thread.wait_for_loss(lost, self._aio.changed(timeout_s), self._is_caller_in_block())
+        return self._running().wait_for_loss(self._aio._entered().lease.lost, self._aio.changed(timeout_s))
 
     def _leave_closed(self, error: BaseException | None) -> None:
         self._leave_here(error)
@@ -389,17 +386,13 @@ class Queue(Part[aio.Queue]):
 class Claim(Bound[aio.Claim]):
     """A claimed item. It is removed if the block succeeds, and otherwise returned to the queue."""
 
-    _claim = acquiring(aio.Claim.__aenter__, left)
+    __enter__ = acquiring(aio.Claim.__aenter__, left)
     __exit__ = leaving(aio.Claim.__aexit__)
     finish = gathering(aio.Claim.finish)
     guard = Attribute[Compare](aio.Claim.guard, is_live=True)
     """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
     is_lost = Attribute[bool](aio.Claim.is_lost, is_live=True)
     """Whether the claim may have been lost. This is accurate even right after a pause."""
-
-    def __enter__(self) -> aio.Item:
-        self._entered_by, item = threading.get_ident(), self._claim()
-        return item
 
     @property
     def lost(self) -> Lost:

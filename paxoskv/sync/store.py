@@ -60,7 +60,7 @@ class Lost(Bound[asyncio.Event]):
 
     def wait(self, timeout_s: float | None = None) -> bool:
         """Wait for up to `timeout_s` until it is set, and return whether it is."""
-        return self._running().wait_for_loss(self._aio, _wait(self._aio, timeout_s), self._whole._is_caller_in_block())
+        return self._running().wait_for_loss(self._aio, _wait(self._aio, timeout_s))
 
 
 class Lease(Bound[aio.Lease]):

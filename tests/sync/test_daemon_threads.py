@@ -351,8 +351,20 @@ def until_exit(held):
 def reporter():
     with sync.Lock(kv, "lock", ttl_s=600) as lock:
         until_exit(lock)
-        kv.guarded(lock.guard).put("progress", "half")
-        say(lock.lost.wait())
+        kv.put("state", "running")
+def checker():
+    with kv.lease(600) as lease:
+        until_exit(lease)
+        try: lease.check()
+        finally: say("failed")
+def caller():
+    async def slow_call():
+        ready.release()
+        await lease.lost._aio.wait()
+    with kv.lease(600) as lease:
+        lease.lost.wait(0)
+        kv._running().call(slow_call())
+        say(lease.lost.wait())
 def refused():
     with kv.lease(600) as lease:
         until_exit(lease)
@@ -364,62 +376,19 @@ def job():
     periodic = sync.PeriodicJob(kv, "job", cron="@yearly", ttl_s=600)
     periodic.run(lambda: until_exit(periodic))
 
-for work in reporter, refused, claim, job:
+atexit.register(kv.put, "state", "stopped")
+for work in reporter, checker, caller, refused, claim, job:
     start(work)
     assert ready.acquire(timeout=60)
 linger()
 """
 
 
-def test_a_holder_that_makes_calls_between_its_waits_is_told(node, kv):
+def test_the_exit_lets_a_polling_holder_finish_its_call_but_begin_no_other(node, kv):
     assert run(node, BETWEEN_WAITS) == (0, "True\n", "")
+    assert kv.get("state").value == b"stopped"
     job = sync.PeriodicJob(kv, "job", cron="@yearly")
     assert (sync.Queue(kv, "queue").size(), job.is_done(job.period), list(kv.leases())) == (1, False, [])
-
-
-FAILING = """
-parking.GRACE_S = 600
-kv, ready = connect(), threading.Semaphore(0)
-sync.Queue(kv, "queue").put("item")
-another = sync.Lock(kv, "another").acquire
-
-def fail(held, call):
-    held.lost.wait(0)
-    ready.release()
-    while not held.lost.is_set():
-        time.sleep(0.01)
-    try:
-        call()
-    finally:
-        say("stopped")
-
-def lock():
-    with sync.Lock(kv, "lock", ttl_s=600) as held: fail(held, another)
-def claim():
-    claimed = sync.Queue(kv, "queue", ttl_s=600).claim()
-    with claimed: fail(claimed, sync.Lock(kv, "third").acquire)
-def retrying():
-    with kv.lease(600) as lease:
-        try: fail(lease, lease.check)
-        finally: fail_again(lease)
-def fail_again(lease):
-    try: lease.check()
-    finally: say("again")
-def without_block():
-    with sync.Lock(kv, "bare", ttl_s=600) as held: pass
-    held.acquire()
-    fail(held, held.check)
-
-for work in lock, claim, retrying, without_block:
-    start(work)
-    assert ready.acquire(timeout=60)
-linger()
-"""
-
-
-def test_a_holder_whose_call_fails_during_the_exit_gets_one_error_inside_its_block(node, kv):
-    assert run(node, FAILING) == (0, "stopped\n" * 3, "")
-    assert (sync.Queue(kv, "queue").size(), list(kv.leases())) == (1, [])
 
 
 SIGNALLING = """
