@@ -9,6 +9,7 @@ Only a wait for the loss of a lock or lease returns, because the holder may have
 the process. The exit releases nothing until that thread is parked by its next call or has ended, or for `GRACE_S`.
 A holder that is between two such waits gets the result of a call that it began before the exit, so that it can reach
 the second. A later call parks it untold, because a write would come after those of the program's exit handlers.
+Nor does the exit wait for a holder that is in its own code, which would go on without knowing that those have run.
 
 Python normally stops all daemon threads right after the closing. A forked child of `multiprocessing` goes on: it runs
 its remaining finalizers, and in Python 3.11 it joins its threads and pools. Any of those may wait for a parked thread.
@@ -25,6 +26,7 @@ import threading
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from typing import Any, Self
 
 from paxoskv.client.caller_identity import has_exited
@@ -55,23 +57,38 @@ def staying_awake() -> Iterator[None]:
         _AWAKE.remove(me)
 
 
+@dataclass
+class Listener:
+    """A thread or greenlet that has waited for `lost`. It stays one if that wait times out, as it may poll."""
+
+    caller: weakref.ref[object]
+    pid: int
+    lost: asyncio.Event
+    is_in_call: bool = False
+
+
 class Listeners:
-    """The threads and greenlets that wait for a loss. One whose wait has timed out still counts, as it may poll."""
+    """All listeners that still exist."""
 
     def __init__(self) -> None:
         # The key is an `id`, because a greenlet that is a dataclass has no hash.
-        self._waits: dict[int, tuple[weakref.ref[object], int, asyncio.Event]] = {}
+        self._all: dict[int, Listener] = {}
 
     def add(self, lost: asyncio.Event) -> None:
         """Record that the caller waits for this event."""
         key = id(caller := _current())
-        self._waits[key] = weakref.ref(caller, lambda _: self._waits.pop(key, None)), os.getpid(), lost
+        self._all[key] = Listener(weakref.ref(caller, lambda _: self._all.pop(key, None)), os.getpid(), lost)
+
+    def of_caller(self) -> Listener | None:
+        """Return the caller's record, if it is a listener."""
+        return self._all.get(id(_current())) if self._all else None
 
     def holders(self) -> list[object]:
-        """Return those of this process that have neither lost nor released what they hold."""
-        waits = [(reference(), lost) for reference, pid, lost in self._waits.copy().values() if pid == os.getpid()]
+        """Return those of this process that are in a call, and have neither lost nor released what they hold."""
+        calling = [one for one in self._all.copy().values() if one.is_in_call and one.pid == os.getpid()]
         # A job's own `is_set` would record that its work has seen the loss.
-        return [one for one, lost in waits if one is not None and not asyncio.Event.is_set(lost)]
+        callers = [one.caller() for one in calling if not asyncio.Event.is_set(one.lost)]
+        return [caller for caller in callers if caller is not None]
 
 
 LISTENERS = Listeners()
@@ -102,9 +119,13 @@ class Exit:
         """Record that a wait for a loss returns to this thread."""
         self._told[id(_current())] = _current()
 
+    def waits_for_caller(self) -> bool:
+        """Return whether this thread is a holder that the exit is waiting for."""
+        return id(_current()) in self._awaited
+
     def lets_call_end(self, error: BaseException | None) -> bool:
         """Return whether this thread may go on to its next wait for a loss. It may not if it would print our error."""
-        return id(_current()) in self._awaited and not isinstance(error, RuntimeError | PaxoskvError)
+        return self.waits_for_caller() and not isinstance(error, RuntimeError | PaxoskvError)
 
     def find_holders(self) -> int:
         """Record the other threads that wait for a loss, and return their number."""

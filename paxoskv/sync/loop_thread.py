@@ -16,7 +16,7 @@ from paxoskv.client import process_hooks
 from paxoskv.client.caller_identity import BLOCKED, acting_holder
 from paxoskv.client.native_threads import Outcome, RealLock, new_wakeup, start_thread, wait_for
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
-from paxoskv.sync.daemon_thread_exit import LISTENERS, Exit, staying_awake
+from paxoskv.sync.daemon_thread_exit import GRACE_S, LISTENERS, Exit, staying_awake
 
 LINGER_S = 2.0
 """How long running tasks may take to finish when the loop is stopped."""
@@ -142,7 +142,10 @@ class LoopThread:
             raise self._closed()
         wake, wait = new_wakeup()
         call: Call[T] = Call()
+        listener = LISTENERS.of_caller()
         try:
+            if listener is not None:
+                listener.is_in_call = True
             self._begin(call, work, wake)
             while not wait(timeout=NOTICE_S):
                 pass
@@ -153,6 +156,9 @@ class LoopThread:
                 self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
             self.park_if_exiting()
             raise
+        finally:
+            if listener is not None:
+                listener.is_in_call = False
         if self._exit is not None and not self._exit.lets_call_end(call.error):  # Even a result can come from closing.
             self.park_if_exiting()
         if call.error is None:
@@ -164,14 +170,18 @@ class LoopThread:
         finally:
             call.error = None  # Its traceback holds the call.
 
-    def wait_for_loss(self, lost: asyncio.Event, wait: Coroutine[Any, Any, bool]) -> bool:
+    def wait_for_loss(
+        self, lost: asyncio.Event, wait: Callable[[float | None], Coroutine[Any, Any, bool]], timeout_s: float | None
+    ) -> bool:
         """Call `wait`, which returns True once `lost` is set. The exit lets a daemon thread have that result once."""
         if self._exit is not None and self._exit.has_told_caller():
-            return self.call(wait)
+            return self.call(wait(timeout_s))
         LISTENERS.add(lost)
         try:
             with staying_awake():
-                is_told = self.call(wait)
+                is_told = self.call(wait(timeout_s))
+                if not is_told and self._exit is not None and self._exit.waits_for_caller():
+                    is_told = self.call(wait(GRACE_S))  # The exit is about to set `lost`, and would park the next call.
         except (RuntimeError, PaxoskvError):
             is_told = self._exit is not None and lost.is_set()
             if not is_told:

@@ -345,7 +345,7 @@ class Partitioner(Bound[aio.Partitioner[NameT]], Generic[NameT]):
         A lost share also counts as a change, because others may then be working on this member's parts.
         Raises: NoAnswer if no node answered in time.
         """
-        return self._running().wait_for_loss(self._aio._entered().lease.lost, self._aio.changed(timeout_s))
+        return self._running().wait_for_loss(self._aio._entered().lease.lost, self._aio.changed, timeout_s)
 
     def _leave_closed(self, error: BaseException | None) -> None:
         self._leave_here(error)

@@ -7,6 +7,7 @@ import copy
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from typing import Any, Generic, Self, TypeVar
 
@@ -60,7 +61,7 @@ class Lost(Bound[asyncio.Event]):
 
     def wait(self, timeout_s: float | None = None) -> bool:
         """Wait for up to `timeout_s` until it is set, and return whether it is."""
-        return self._running().wait_for_loss(self._aio, _wait(self._aio, timeout_s))
+        return self._running().wait_for_loss(self._aio, partial(_wait, self._aio), timeout_s)
 
 
 class Lease(Bound[aio.Lease]):

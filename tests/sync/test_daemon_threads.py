@@ -34,6 +34,14 @@ def start(work, *, daemon=True):
     thread.start()
     return thread
 
+def until_in_calls(holders):
+    while len(parking.LISTENERS.holders()) < holders:
+        time.sleep(0.001)
+
+def slow_call(held):
+    '''Make a call that succeeds after the exit has begun.'''
+    held._running().call(held.lost._aio.wait())
+
 def linger():
     '''Give threads that the closing has woken the time to show it. This hook runs after that of an open client.'''
     host.after_exit_handlers(lambda: time.sleep(0.2))
@@ -267,8 +275,8 @@ def repeater():
         say(lease.lost.wait())
 def poller():
     def wait(timeout_s=None):
-        while timeout_s is None and not lease.is_lost:  # The exit begins between two waits.
-            time.sleep(0.01)
+        if timeout_s is None:  # The exit begins between two waits.
+            slow_call(lease)
         return lease.lost.wait(0)
     with kv.lease(600) as lease: hold(wait)
 def watchdog():
@@ -289,6 +297,7 @@ for work in works:
     start(work)
 for work in works:
     assert ready.acquire(timeout=60)
+until_in_calls(len(works))
 threading.Thread(target=report, daemon=True).start()
 linger()
 """
@@ -317,12 +326,14 @@ def hold():
     with kv.lease(600) as released:
         released.lost.wait(0)
     with kv.lease(600) as lease:
-        if listens:
-            lease.lost.wait(0)
+        lease.lost.wait(0)
         ready.set()
+        if listens:
+            lease.lost.wait()
         time.sleep(600)
 start(hold)
 ready.wait()
+until_in_calls(int(listens))
 of_main = sync.Lock(kv, "main")
 of_main.acquire()
 of_main.lost.wait(0)
@@ -333,7 +344,7 @@ def test_the_exit_gives_up_on_a_holder_that_does_not_stop(node, kv):
     assert (run(node, "listens = True" + SLEEPING), list(kv.leases())) == ((0, "", ""), [])
 
 
-def test_the_exit_waits_only_for_another_thread_that_awaits_a_loss(node, kv):
+def test_the_exit_does_not_wait_for_a_holder_that_sleeps_between_its_polls(node, kv):
     assert (run(node, "listens, parking.GRACE_S = False, 600" + SLEEPING), list(kv.leases())) == ((0, "", ""), [])
 
 
@@ -345,8 +356,7 @@ sync.Queue(kv, "queue").put("item")
 def until_exit(held):
     held.lost.wait(0)
     ready.release()
-    while not held.lost.is_set():
-        time.sleep(0.01)
+    slow_call(held)
 
 def reporter():
     with sync.Lock(kv, "lock", ttl_s=600) as lock:
@@ -358,12 +368,8 @@ def checker():
         try: lease.check()
         finally: say("failed")
 def caller():
-    async def slow_call():
-        ready.release()
-        await lease.lost._aio.wait()
     with kv.lease(600) as lease:
-        lease.lost.wait(0)
-        kv._running().call(slow_call())
+        until_exit(lease)
         say(lease.lost.wait())
 def refused():
     with kv.lease(600) as lease:
@@ -380,6 +386,7 @@ atexit.register(kv.put, "state", "stopped")
 for work in reporter, checker, caller, refused, claim, job:
     start(work)
     assert ready.acquire(timeout=60)
+until_in_calls(6)
 linger()
 """
 
@@ -389,6 +396,33 @@ def test_the_exit_lets_a_polling_holder_finish_its_call_but_begin_no_other(node,
     assert kv.get("state").value == b"stopped"
     job = sync.PeriodicJob(kv, "job", cron="@yearly")
     assert (sync.Queue(kv, "queue").size(), job.is_done(job.period), list(kv.leases())) == (1, False, [])
+
+
+TIMING_OUT = """
+import asyncio
+from paxoskv.sync import client, loop_thread, store
+parking.GRACE_S = loop_thread.GRACE_S = 600
+kv, began, wait, tell = connect(), asyncio.Event(), store._wait, client._tell_holders
+
+async def time_out_at_exit(lost, timeout_s):
+    await began.wait()
+    return await wait(lost, timeout_s)
+async def tell_late(*args):
+    began.set()
+    await asyncio.sleep(0.1)  # The first wait gets the time to end.
+    await tell(*args)
+store._wait, client._tell_holders = time_out_at_exit, tell_late
+
+def hold():
+    with kv.lease(600) as lease:
+        say(lease.lost.wait(0))
+start(hold)
+until_in_calls(1)
+"""
+
+
+def test_a_wait_that_times_out_just_as_the_exit_begins_reports_the_loss(node):
+    assert run(node, TIMING_OUT) == (0, "True\n", "")
 
 
 SIGNALLING = """
@@ -409,6 +443,7 @@ def watchdog():
     time.sleep(0.3)  # An exit that no longer waits gets the time to show it.
 start(watchdog)
 ready.wait()
+until_in_calls(1)
 """
 
 
@@ -450,6 +485,7 @@ def hold():
 start(hold)
 start(%s)
 ready.wait()
+until_in_calls(1)
 time.sleep(0.3)  # The consumer begins to wait.
 """
 
