@@ -32,7 +32,7 @@ class Table(msgspec.Struct):
     """One table of the page. labels: what to call each side in a heading. rows: by their names.
 
     title: what all rows have in common, for the corner.
-    commit, version: what was measured, if the table is from an earlier run than `Results.machine` describes.
+    commit, version, processor: those of the table, if it is from an earlier run than `Results.machine` describes.
     """
 
     labels: dict[str, str]
@@ -41,6 +41,7 @@ class Table(msgspec.Struct):
     title: str = ""
     commit: str = ""
     version: str = ""
+    processor: str = ""
 
     @property
     def rivals(self) -> list[str]:

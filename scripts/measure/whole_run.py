@@ -83,11 +83,12 @@ def _stored_tables(names: Collection[str], machine: dict[str, str]) -> dict[str,
         return {}
     stored = page.read(page.ROOT / page.RESULTS)
     for name, fact in machine.items():
-        if name not in ("commit", "version") and stored.machine.get(name) != fact:
+        if name not in ("commit", "version", "processor") and stored.machine.get(name) != fact:
             raise click.ClickException(f"the other tables were measured with another {name}. Leave out --only")
     for table in stored.tables.values():
         table.commit = table.commit or stored.machine["commit"]
         table.version = table.version or stored.machine["version"]
+        table.processor = table.processor or stored.machine["processor"]
     return {name: table for name, table in stored.tables.items() if name in names}
 
 

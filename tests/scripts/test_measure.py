@@ -292,8 +292,17 @@ def test_tables_can_be_measured_separately_and_the_results_name_the_commit_of_ea
     assert page.published("locks", stored.tables["locks"]) in run.page()
     assert page.published("size", stored.tables["size"]) not in run.page()
     assert all(version in page.MACHINE.search(run.page())[0] for version in (stored.machine["version"], "9.9"))
-    stored.machine["processor"] = "faster"
-    assert "with another processor" in run.invoke("--only=size").output
+    stored.machine["system"] = "newer"
+    assert "with another system" in run.invoke("--only=size").output
+
+
+def test_the_page_names_a_table_that_was_measured_on_another_processor(run, stored):
+    for processor, options in (("Slow", []), ("Fast", ["--only=size"]), ("Slow", ["--only=recovery"])):
+        stored.machine["processor"] = processor
+        assert run.invoke(*options).exit_code == 0
+    text = " ".join(run.page().split())
+    assert "cores of Slow," in text
+    assert re.findall(r'"([^"]+)" was measured on (\w+)', text) == [("A large state", "Fast")]
 
 
 @pytest.mark.parametrize(
