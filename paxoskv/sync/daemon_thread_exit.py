@@ -7,9 +7,9 @@ which may print too, and gevent passes it on to the main greenlet.
 
 Only a wait for the loss of a lock or lease returns, because the holder may have to stop something that would outlive
 the process. The exit releases nothing until that thread is parked by its next call or has ended, or for `GRACE_S`.
-A holder that is between two such waits gets the result of a call that it began before the exit, so that it can reach
-the second. A later call parks it untold, because a write would come after those of the program's exit handlers.
-Nor does the exit wait for a holder that is in its own code, which would go on without knowing that those have run.
+A holder that polls gets the answer to a request that it began before the exit, so that it can reach its next wait.
+The exit does not wait for one that is in its own code or waits for news, and any new call parks it untold. It would
+otherwise go on working after the program's exit handlers, and might undo them.
 
 Python normally stops all daemon threads right after the closing. A forked child of `multiprocessing` goes on: it runs
 its remaining finalizers, and in Python 3.11 it joins its threads and pools. Any of those may wait for a parked thread.
@@ -64,7 +64,8 @@ class Listener:
     caller: weakref.ref[object]
     pid: int
     lost: asyncio.Event
-    is_in_call: bool = False
+    is_in_request: bool = False
+    """Whether it is in `LoopThread.request`, as it also is during that wait."""
 
 
 class Listeners:
@@ -84,8 +85,8 @@ class Listeners:
         return self._all.get(id(_current())) if self._all else None
 
     def holders(self) -> list[object]:
-        """Return those of this process that are in a call, and have neither lost nor released what they hold."""
-        calling = [one for one in self._all.copy().values() if one.is_in_call and one.pid == os.getpid()]
+        """Return those of this process that are in a request, and have neither lost nor released what they hold."""
+        calling = [one for one in self._all.copy().values() if one.is_in_request and one.pid == os.getpid()]
         # A job's own `is_set` would record that its work has seen the loss.
         callers = [one.caller() for one in calling if not asyncio.Event.is_set(one.lost)]
         return [caller for caller in callers if caller is not None]

@@ -249,14 +249,17 @@ def acquiring(
     return call
 
 
-def blocking(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Concatenate[Facade[A], P], T]:
-    """Wrap an asynchronous method as one that blocks until it has finished."""
+def blocking(
+    method: Callable[Concatenate[A, P], Awaitable[T]], *, waits_for_others: bool = False
+) -> Callable[Concatenate[Facade[A], P], T]:
+    """Wrap an asynchronous method as one that blocks until it has finished. See `LoopThread.request`."""
     # Calling an `async def` runs none of its code, so any thread may do that.
     begin: Callable[..., Any] = method if method.__code__.co_flags & inspect.CO_COROUTINE else partial(_ended, method)
 
     @_named_after(method)
     def call(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        result: T = self._running().call(begin(self._aio, *args, **kwargs))
+        thread, work = self._running(), begin(self._aio, *args, **kwargs)
+        result: T = thread.call(work) if waits_for_others else thread.request(work)
         return result
 
     return call
@@ -274,7 +277,7 @@ def gathering(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Con
 
 def _call_gathered(thread: LoopThread, method: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T:
     named = {name: _gathered(value) for name, value in kwargs.items()}
-    return thread.call(_ended(method, *map(_gathered, args), **named))
+    return thread.request(_ended(method, *map(_gathered, args), **named))
 
 
 def _gathered(given: object) -> object:

@@ -142,10 +142,7 @@ class LoopThread:
             raise self._closed()
         wake, wait = new_wakeup()
         call: Call[T] = Call()
-        listener = LISTENERS.of_caller()
         try:
-            if listener is not None:
-                listener.is_in_call = True
             self._begin(call, work, wake)
             while not wait(timeout=NOTICE_S):
                 pass
@@ -156,9 +153,6 @@ class LoopThread:
                 self._wait_for_callbacks()  # Until then, the loop could still send a request of the call.
             self.park_if_exiting()
             raise
-        finally:
-            if listener is not None:
-                listener.is_in_call = False
         if self._exit is not None and not self._exit.lets_call_end(call.error):  # Even a result can come from closing.
             self.park_if_exiting()
         if call.error is None:
@@ -170,6 +164,16 @@ class LoopThread:
         finally:
             call.error = None  # Its traceback holds the call.
 
+    def request(self, work: Coroutine[Any, Any, T]) -> T:
+        """Like `call`, for work that waits for no other program. The exit waits for a holder that is in a request."""
+        if (listener := LISTENERS.of_caller()) is None:
+            return self.call(work)
+        try:
+            listener.is_in_request = True
+            return self.call(work)
+        finally:
+            listener.is_in_request = False
+
     def wait_for_loss(
         self, lost: asyncio.Event, wait: Callable[[float | None], Coroutine[Any, Any, bool]], timeout_s: float | None
     ) -> bool:
@@ -179,7 +183,7 @@ class LoopThread:
         LISTENERS.add(lost)
         try:
             with staying_awake():
-                is_told = self.call(wait(timeout_s))
+                is_told = self.request(wait(timeout_s))
                 if not is_told and self._exit is not None and self._exit.waits_for_caller():
                     is_told = self.call(wait(GRACE_S))  # The exit is about to set `lost`, and would park the next call.
         except (RuntimeError, PaxoskvError):

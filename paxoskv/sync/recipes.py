@@ -314,7 +314,7 @@ class Barrier(Bound[aio.Barrier]):
     __enter__ = entering(aio.Barrier.__aenter__)
     __exit__ = leaving(aio.Barrier.__aexit__)
     enter = acquiring(aio.Barrier.enter, left)
-    leave = blocking(aio.Barrier.leave)
+    leave = blocking(aio.Barrier.leave, waits_for_others=True)
 
     def _leave_closed(self, error: BaseException | None) -> None:
         failure = RuntimeError(f"the client is closed, so {self._aio._what} cannot wait for the other parties to leave")

@@ -106,7 +106,7 @@ class Watch(Bound[aio.Watch]):
     __exit__ = leaving(aio.Watch.__aexit__)
     _events = iterating(aio.Watch.__aiter__)
     _batches = iterating(aio.Watch.batches)
-    next = blocking(aio.Watch.next)
+    next = blocking(aio.Watch.next, waits_for_others=True)
     revision = Attribute[int](aio.Watch.revision)
     """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
 

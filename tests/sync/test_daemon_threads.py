@@ -11,10 +11,10 @@ from paxoskv import sync
 from tests.client.fake import FakeNode
 
 START = """
-import atexit, dataclasses, os, sys, threading, time
+import asyncio, atexit, dataclasses, os, sys, threading, time
 from paxoskv import Unavailable, sync
 from paxoskv.client import process_hooks as host
-from paxoskv.sync import daemon_thread_exit as parking
+from paxoskv.sync import daemon_thread_exit as parking, facade
 
 parking.OVERDUE_S = 600  # A busy machine must not end the parking.
 
@@ -34,13 +34,13 @@ def start(work, *, daemon=True):
     thread.start()
     return thread
 
-def until_in_calls(holders):
+def until_in_requests(holders):
     while len(parking.LISTENERS.holders()) < holders:
         time.sleep(0.001)
 
-def slow_call(held):
-    '''Make a call that succeeds after the exit has begun.'''
-    held._running().call(held.lost._aio.wait())
+def slow_request(held):
+    '''Make a request that succeeds after the exit has begun.'''
+    facade.blocking(asyncio.Event.wait)(held.lost)
 
 def linger():
     '''Give threads that the closing has woken the time to show it. This hook runs after that of an open client.'''
@@ -276,7 +276,7 @@ def repeater():
 def poller():
     def wait(timeout_s=None):
         if timeout_s is None:  # The exit begins between two waits.
-            slow_call(lease)
+            slow_request(lease)
         return lease.lost.wait(0)
     with kv.lease(600) as lease: hold(wait)
 def watchdog():
@@ -297,7 +297,7 @@ for work in works:
     start(work)
 for work in works:
     assert ready.acquire(timeout=60)
-until_in_calls(len(works))
+until_in_requests(len(works))
 threading.Thread(target=report, daemon=True).start()
 linger()
 """
@@ -333,7 +333,7 @@ def hold():
         time.sleep(600)
 start(hold)
 ready.wait()
-until_in_calls(int(listens))
+until_in_requests(int(listens))
 of_main = sync.Lock(kv, "main")
 of_main.acquire()
 of_main.lost.wait(0)
@@ -348,6 +348,28 @@ def test_the_exit_does_not_wait_for_a_holder_that_sleeps_between_its_polls(node,
     assert (run(node, "listens, parking.GRACE_S = False, 600" + SLEEPING), list(kv.leases())) == ((0, "", ""), [])
 
 
+AWAITING_NEWS = """
+parking.GRACE_S = 600
+kv, ready = connect(), threading.Semaphore(0)
+settings = sync.Settings(kv, "config/", dataclasses.make_dataclass("Config", [("size", int, 1)])).open()
+
+def hold(wait):
+    with kv.lease(600) as lease:
+        lease.lost.wait(0)
+        ready.release()
+        wait()
+
+for wait in kv.watch("k").next, iter(kv.watch("k")).__next__, kv.typed(int).watch("k").next, settings.changed:
+    start(lambda: hold(wait))
+    assert ready.acquire(timeout=60)
+time.sleep(0.1)  # The last holder begins to wait.
+"""
+
+
+def test_the_exit_does_not_wait_for_a_holder_that_awaits_news_between_its_polls(node, kv):
+    assert (run(node, AWAITING_NEWS), list(kv.leases())) == ((0, "", ""), [])
+
+
 BETWEEN_WAITS = """
 parking.GRACE_S = 600
 kv, ready = connect(), threading.Semaphore(0)
@@ -356,7 +378,7 @@ sync.Queue(kv, "queue").put("item")
 def until_exit(held):
     held.lost.wait(0)
     ready.release()
-    slow_call(held)
+    slow_request(held)
 
 def reporter():
     with sync.Lock(kv, "lock", ttl_s=600) as lock:
@@ -386,12 +408,12 @@ atexit.register(kv.put, "state", "stopped")
 for work in reporter, checker, caller, refused, claim, job:
     start(work)
     assert ready.acquire(timeout=60)
-until_in_calls(6)
+until_in_requests(6)
 linger()
 """
 
 
-def test_the_exit_lets_a_polling_holder_finish_its_call_but_begin_no_other(node, kv):
+def test_the_exit_lets_a_polling_holder_finish_its_request_but_begin_no_other(node, kv):
     assert run(node, BETWEEN_WAITS) == (0, "True\n", "")
     assert kv.get("state").value == b"stopped"
     job = sync.PeriodicJob(kv, "job", cron="@yearly")
@@ -399,7 +421,6 @@ def test_the_exit_lets_a_polling_holder_finish_its_call_but_begin_no_other(node,
 
 
 TIMING_OUT = """
-import asyncio
 from paxoskv.sync import client, loop_thread, store
 parking.GRACE_S = loop_thread.GRACE_S = 600
 kv, began, wait, tell = connect(), asyncio.Event(), store._wait, client._tell_holders
@@ -417,7 +438,7 @@ def hold():
     with kv.lease(600) as lease:
         say(lease.lost.wait(0))
 start(hold)
-until_in_calls(1)
+until_in_requests(1)
 """
 
 
@@ -443,7 +464,7 @@ def watchdog():
     time.sleep(0.3)  # An exit that no longer waits gets the time to show it.
 start(watchdog)
 ready.wait()
-until_in_calls(1)
+until_in_requests(1)
 """
 
 
@@ -485,7 +506,7 @@ def hold():
 start(hold)
 start(%s)
 ready.wait()
-until_in_calls(1)
+until_in_requests(1)
 time.sleep(0.3)  # The consumer begins to wait.
 """
 
