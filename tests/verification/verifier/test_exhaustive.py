@@ -63,7 +63,8 @@ async def test_a_journal_that_does_not_sync_its_commits_is_found_out(
     monkeypatch.setenv("PYTHONPATH", str(site))
     monkeypatch.setattr(kill_at_each_sync, "AGREE_TIMEOUT_S", 5.0)
     monkeypatch.setattr(kill_at_each_sync, "Loss", [Loss.LOST])
-    tally = await run_at(tmp_path, lambda count: [count - 2])
+    # The clean stop makes the commits durable after all, so the node has to die before the last four syncs.
+    tally = await run_at(tmp_path, lambda count: [count - 4])
     assert any("was acknowledged but is gone" in what for what in tally.violations), tally
 
 
