@@ -31,7 +31,7 @@ def test_downloads_really_fill_the_queues_of_the_links(tmp_path, monkeypatch):
         pytest.skip(f"no hosts: {why}")
     title = "downloads fill the links"
     monkeypatch.setattr(bad_links, "SCENES", {title: bad_links.SCENES[title]})
-    monkeypatch.setattr(bad_links, "SECONDS", 4)
+    monkeypatch.setattr(bad_links, "SECONDS", 10)  # TCP lengthens a queue by only 50 ms each second.
     table = distance.measure(tmp_path, 1, etcd=None, scenes=["bad-links"])
     assert table.spread(f"{title}: 99th percentile of a put, ms", OURS, "value").median >= 300
     assert not list(tmp_path.iterdir())
