@@ -88,8 +88,11 @@ async def test_nobody_is_told_to_repeat_an_addition_whose_promotion_was_applied(
 
 
 async def test_an_import_that_fails_after_its_first_keys_is_incomplete(shell, tmp_path, monkeypatch):
+    # The pause outlasts the timeout. A retry could be unanswered at the deadline, which makes the outcome unknown.
+    disk_full = refuse(protocol.DISK_FULL, retry_after_ms=60_000)
+
     def all_but_the_second(connection, request):
-        (refuse(protocol.DISK_FULL) if "second" in repr(request) else serve)(connection, request)
+        (disk_full if "second" in repr(request) else serve)(connection, request)
 
     monkeypatch.setattr(importing, "BATCH_KEYS", 1)
     (tmp_path / "f").write_text('{"key": "first", "value": "v"}\n{"key": "second", "value": "v"}\n')
