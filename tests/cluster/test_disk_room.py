@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 from contextlib import suppress
 from pathlib import Path
@@ -57,13 +58,14 @@ async def test_writes_stop_while_a_checkpoint_has_room_and_go_on_when_there_is_m
         # What is freed later has to hold three checkpoints of as many keys as the rest of the disk can take.
         (disk / "of somebody else").write_bytes(bytes(DISK_BYTES // 2))
         keys, refusal = 0, None
-        while refusal is None:
-            with suppress(OutcomeUnknown, Unavailable):
-                try:
-                    await kv.put(b"%d" % keys, bytes(VALUE_BYTES))
-                except DiskFull as error:
-                    refusal = str(error)
-                keys += 1
+        async with asyncio.timeout(90):
+            while refusal is None:
+                with suppress(OutcomeUnknown, Unavailable):
+                    try:
+                        await kv.put(b"%d" % keys, bytes(VALUE_BYTES))
+                    except DiskFull as error:
+                        refusal = str(error)
+                    keys += 1
         assert "disk full, free space in" in refusal
         status = await cluster[1].status()
         assert not status["healthy"]
