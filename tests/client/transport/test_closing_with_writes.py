@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 
 from paxoskv import Lock, client
-from paxoskv.client.client import CLOSE_S_MAX
+from paxoskv.client.client import CLOSE_S_MAX, GOODBYE_S
 from paxoskv.errors import OutcomeUnknown, Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, hold, refuse, serve
@@ -60,6 +60,16 @@ async def test_locks_are_released_at_once_and_writes_that_cannot_leave_in_time_a
 
         assert loop.time() - began_s == pytest.approx(CLOSE_S_MAX, abs=0.05)
     assert [type(end) for end in await puts] == [OutcomeUnknown] * 6 + [Unavailable] * 2
+
+
+async def test_closing_does_not_wait_long_for_a_first_session(node: FakeNode):
+    loop = asyncio.get_running_loop()
+    node.always["open"] = hold
+    async with client.connect(node.endpoint) as kv:
+        puts = await start_puts(kv, 1, 10)
+        began_s = loop.time()
+    assert loop.time() - began_s == pytest.approx(GOODBYE_S, abs=0.05)
+    assert [type(end) for end in await puts] == [Unavailable]
 
 
 async def test_a_task_that_keeps_writing_does_not_prolong_the_close(node: FakeNode):
