@@ -10,7 +10,7 @@ import pytest
 from paxoskv import Client, client
 from paxoskv.net import protocol
 from tests.client import serving
-from tests.client.fake import FakeConnection, FakeNode, Request, refuse, serve
+from tests.client.fake import FakeConnection, FakeNode, Request, hold, refuse, serve
 
 pytestmark = pytest.mark.core
 
@@ -54,6 +54,20 @@ async def test_a_short_timeout_in_a_slowdown_makes_no_write_with_a_longer_one_fa
     await asyncio.sleep(0.6)
     assert await failures(kv.with_timeout(0.06)) == 1
     assert await patient == 0
+
+
+@pytest.mark.parametrize(("timeout_s", "sent"), [(1.2, 3), (60, 7)])
+async def test_a_timeout_halves_the_limit_only_for_writes_with_similar_timeouts(kv, node: FakeNode, timeout_s, sent):
+    """The node still works on writes that have timed out. Many clients that replaced them all would keep it behind."""
+    node.plan["put"].append(serve)
+    node.always["put"] = hold
+    impatient = asyncio.create_task(failures(*[kv.with_timeout(1)] * 6))
+    await asyncio.sleep(0.1)
+    later = asyncio.create_task(failures(*[kv.with_timeout(timeout_s)] * 10))
+    assert await impatient == 5
+    await asyncio.sleep(0.05)
+    assert len(node.held) - 5 == sent
+    later.cancel()
 
 
 async def test_a_write_does_not_give_way_to_one_with_a_longer_timeout(kv: Client, node: FakeNode):

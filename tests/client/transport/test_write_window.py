@@ -179,10 +179,16 @@ async def test_small_writes_keep_their_order_whatever_their_timeouts() -> None:
     assert model.sent == [0, 1, 2, 3]
 
 
-@pytest.mark.parametrize("size_bytes", [30_000, MB])
-async def test_a_large_write_with_a_short_timeout_passes_a_long_upload(size_bytes: int) -> None:
-    model = Model(size_bytes / (20 * MB))
-    upload = asyncio.gather(*(model.write(size_bytes) for _ in range(60 * MB // size_bytes)))
+async def test_a_large_write_passes_no_small_one_whatever_their_timeouts() -> None:
+    """P70."""
+    model = Model(0.01, writes_max=1)
+    await asyncio.gather(*(model.write(LARGE_BYTES - 1, 60) for _ in range(3)), model.write(MB, 5))
+    assert model.sent == [0, 1, 2, 3]
+
+
+async def test_a_large_write_with_a_short_timeout_passes_a_long_upload() -> None:
+    model = Model(0.05)
+    upload = asyncio.gather(*(model.write(MB) for _ in range(60)))
     assert await model.write(100_000, timeout_s=1.0, after_s=0.1) == "done"
     assert set(await upload) == {"done"}
 

@@ -13,6 +13,13 @@ def test_ten_times_the_load_harms_nobody(seed):
     assert (result.violation, result.faults) == ("", {overload.OVERLOAD: 1})
 
 
+@pytest.mark.long
+def test_eight_clients_keep_their_rate_while_the_overload_lasts(monkeypatch):
+    """The nodes of this seed accept more writes than they can finish within the timeout."""
+    monkeypatch.setattr(overload, "BURST_S", 20.0)
+    assert run_seed(80, 3, (overload.OVERLOAD,)).violation == ""
+
+
 def test_a_run_sees_clients_that_send_everything_at_once(monkeypatch):
     monkeypatch.setattr(overload, "BURST_S", 1.0)
     monkeypatch.setattr(overload, "RATE_SHARE_MIN", 0)
