@@ -6,11 +6,12 @@ import asyncio
 import json
 import random
 import signal
+import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -103,8 +104,9 @@ class Cluster:
 @contextmanager
 def cluster(parent: Path, *flags: str, base_port: int | None = None, build: Build = THIS) -> Iterator[Cluster]:
     """Run a new cluster in a temporary directory below `parent`. flags: those of `paxoskv cluster up`."""
-    with tempfile.TemporaryDirectory(prefix=".cluster-", dir=parent) as temporary:
-        made = Cluster(Path(temporary).absolute() / "cluster", base_port or free_base(), build)
+    ports = nullcontext(base_port) if base_port else reserved_base()
+    with ports as base, tempfile.TemporaryDirectory(prefix=".cluster-", dir=parent) as temporary:
+        made = Cluster(Path(temporary).absolute() / "cluster", base, build)
         try:
             made.verb("up", "--detach", f"--nodes={len(NODES)}", f"--base-port={made.base_port}", *flags)
             yield made
@@ -127,13 +129,34 @@ def http_endpoint(node: int, base_port: int) -> str:
     return f"{LOOPBACK}:{base_port + HTTP_PORT_OFFSET + node}"
 
 
-def free_base(nodes: int = len(NODES)) -> int:
-    """Return a base port whose nodes' ports were free a moment ago. Raises: ClickException."""
+@contextmanager
+def reserved_base(nodes: int = len(NODES)) -> Iterator[int]:
+    """Yield a base port whose nodes' ports are free, and keep other scripts off them. Raises: ClickException.
+
+    A port also looks free while its node is starting or stopped. So the UDP port of the same number marks it as taken.
+    """
     offsets = [offset + node for offset in (0, PEER_PORT_OFFSET, HTTP_PORT_OFFSET) for node in range(1, nodes + 1)]
     for base in random.sample(BASE_PORTS, 100):
-        if not any(why_taken(base + offset) for offset in offsets):
-            return base
+        with ExitStack() as marks:
+            if all(_mark(base + offset, marks) and not why_taken(base + offset) for offset in offsets):
+                yield base
+                return
     raise click.ClickException("no free block of ports was found")
+
+
+def _mark(port: int, marks: ExitStack) -> bool:
+    mark = marks.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+    try:
+        mark.bind((LOOPBACK, port))
+    except OSError:
+        return False
+    return True
+
+
+def free_base(nodes: int) -> int:
+    """Return a base port for a script that runs alone, and so needs no reservation. Raises: ClickException."""
+    with reserved_base(nodes) as base:
+        return base
 
 
 def wait_for(what: str, condition: Callable[[], T | None], within_s: float = PATIENCE_S, pause_s: float = 0.2) -> T:
