@@ -203,7 +203,7 @@ URL = "paxoskv://ana:HIDDEN@127.0.0.1:1"
         ("127.0.0.1:1", f"status {URL}", "unexpected extra argument"),
         ("127.0.0.1:1", f"{URL} get k", "No such command"),
         ("127.0.0.1:1", f"member add {URL}", "not HOST:PORT"),
-        ("", f"node --dir d --listen-peer 127.0.0.1:1 --join {URL}", "not shown"),
+        ("", f"node --dir d --listen-peer 127.0.0.1:FREE --join {URL}", "not shown"),
         (f"{URL}/0", "get k", "the URL in PAXOSKV_ENDPOINTS has a path"),
         (f'"{URL}"', "get k", "is in quotes"),
         (f"{URL} # ours", "get k", "ends with a comment"),
@@ -215,9 +215,9 @@ URL = "paxoskv://ana:HIDDEN@127.0.0.1:1"
         ),
     ],
 )
-def test_no_message_shows_the_password(call: Call, monkeypatch, variable, line, problem):
+def test_no_message_shows_the_password(call: Call, monkeypatch, ports, variable, line, problem):
     monkeypatch.setenv("PAXOSKV_ENDPOINTS", variable)
     monkeypatch.setenv("PAXOSKV_TRACEBACK", "1")
-    outcome = call(*line.split())
+    outcome = call(*line.replace("FREE", str(ports.take(1)[0])).split())
     said = outcome.out.decode() + outcome.err
     assert (problem in said, "HIDDEN" in said) == (True, False), said
