@@ -72,6 +72,29 @@ async def test_a_close_that_is_cancelled_still_ends_the_client(node: FakeNode) -
     await eventually(lambda: not node.connections, PATIENCE_S)
 
 
+@pytest.mark.parametrize("has_session", [False, True])
+async def test_several_tasks_may_close_a_client_at_once(node, has_session):
+    kv = await client.connect(node.endpoint).open()
+    put = asyncio.create_task(kv.put("k", "v"))
+    await (put if has_session else asyncio.sleep(0))
+    await asyncio.gather(kv.close(), kv.close(), kv.close())
+    assert (await put).revision == 1
+    assert len(node.received("close")) == 1
+    assert len(asyncio.all_tasks()) == 1
+
+
+async def test_a_close_that_ends_late_leaves_a_reopened_client_open(node):
+    kv = await client.connect(node.endpoint, wait=False).open()
+
+    async def reopen():
+        await kv.close()
+        await kv.open()
+
+    await asyncio.gather(kv.close(), reopen(), kv.close())
+    assert (await kv.put("k", "v")).revision == 1
+    await kv.close()
+
+
 async def test_a_dropped_client_ends_with_the_last_of_its_views(node: FakeNode) -> None:
     view = (await client.connect(node.endpoint).open()).scoped("app/")
     gc.collect()
