@@ -177,6 +177,16 @@ async def test_a_refused_write_is_retried_until_its_deadline_although_others_tim
 
 
 async def test_an_upload_that_never_pauses_follows_disks_that_become_slow(kv: Client, node: FakeNode):
-    """The limit first falls, because the delay looks like a queue. At its minimum, the upload would take a minute."""
+    """The delay looks like a queue. At the lowest limit, the upload would take a minute."""
     delay_puts(node, lambda now_s: 0.01 if now_s < 0.02 else 0.7)
     assert await failures(*[kv.with_timeout(25)] * 450, value=bytes(200_000)) == 0
+
+
+async def test_a_client_keeps_its_share_of_a_cluster_that_others_keep_busy(kv: Client, node: FakeNode):
+    """The queue is not this client's, so it stays however little the client sends."""
+    delay_puts(node, lambda now_s: 0.1 if now_s < 0.05 else 0.9)
+
+    async def write() -> int:
+        return sum([await failures(kv) for _ in range(8)])
+
+    assert await asyncio.gather(*(write() for _ in range(8))) == [0] * 8
