@@ -176,7 +176,7 @@ def overload_command(has_rival: bool, rounds: int | None, etcd: str, output: str
 @etcd_option
 @dir_option
 def page_command(stored: bool, resumes: bool, names: tuple[str, ...], keys: int, **options: Any) -> None:
-    """Measure for about an hour, and write all figures of docs/speed.md, its chart, and the README's claim.
+    """Measure for one to two hours, and write all figures of docs/speed.md, its chart, and the README's claim.
 
     The run stops if other programs use the machine. An interrupted run changes none of those files, and leaves its
     finished steps in build/measure.json.

@@ -312,6 +312,10 @@ def test_the_page_names_a_table_that_was_measured_on_another_processor(run, stor
     assert "cores of Slow," in text
     assert re.findall(r'"([^"]+)" was measured on (\w+)', text) == [("A large state", "Fast")]
 
+    stored.machine["processor"] = "Fast"
+    assert run.invoke("--only=recovery").exit_code == 0
+    assert '"Failover and start" and "A large state" were measured on Fast.' in " ".join(run.page().split())
+
 
 @pytest.mark.parametrize(
     ("name", "row", "times", "words"),
