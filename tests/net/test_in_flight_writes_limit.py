@@ -11,12 +11,13 @@ def full_limit(fastest_s=0.1):
     limit = ByteLimit()
     limit.on_sent(BYTES_START, 0.0)
     limit.on_answered(MB, fastest_s, is_wanted=False)
+    limit.is_overloaded = True
     return limit
 
 
 @pytest.mark.parametrize(
     ("took_s", "is_wanted", "share"),
-    [(0.15, True, 2), (0.15, False, 1), (0.4, True, 1), (2.0, False, 1), (2.0, True, 1)],
+    [(0.15, True, 2), (0.15, False, 1), (0.4, True, 1), (2.0, False, 1), (2.0, True, 1 / 2)],
 )
 def test_a_round_of_answers_changes_the_limit_only_while_writes_wait(took_s, is_wanted, share):
     limit = full_limit()
@@ -38,18 +39,24 @@ def test_the_refusals_of_one_round_halve_the_limit_once_and_it_then_grows_slowly
     assert limit.size_bytes < BYTES_START / 3
 
 
-@pytest.mark.parametrize("has_kept_waiting", [True, False])
-def test_after_a_refusal_slow_answers_lower_the_limit_until_no_write_waits(has_kept_waiting):
-    limit = full_limit()
+def test_slow_answers_do_not_lower_the_limit_of_a_follower_even_after_a_refusal():
+    limit = ByteLimit()
+    limit.on_sent(BYTES_START, 0.0)
     limit.on_refused()
-    limit.on_answered(MB, 2.0, is_wanted=has_kept_waiting)
-    limit.on_answered(MB, 2.0, is_wanted=True)
-    assert (limit.size_bytes < BYTES_START / 2) == has_kept_waiting
+    for took_s in (0.1, 2.0, 2.0):
+        limit.on_answered(MB, took_s, is_wanted=True)
+    assert limit.size_bytes >= BYTES_START / 2
+
+
+def test_an_overload_ends_when_no_write_waits():
+    limit = full_limit()
+    for is_wanted in (False, True):
+        limit.on_answered(MB, 2.0, is_wanted)
+    assert limit.size_bytes == BYTES_START
 
 
 def test_a_delay_that_remains_at_the_lowest_limit_is_no_queue():
     limit, sizes = full_limit(0.01), []
-    limit.on_refused()
     for _ in range(60):
         limit.on_answered(MB, 0.7, is_wanted=True)
         sizes.append(limit.size_bytes)
@@ -63,11 +70,7 @@ def test_a_refusal_is_forgotten_when_the_sender_has_been_idle(idle_s, size_bytes
     limit.on_refused()
     limit.on_ended(BYTES_START, 1.0)
     limit.on_sent(MB, 1.0 + idle_s)
-    assert limit.size_bytes == size_bytes
-    limit.on_answered(MB, 0.1, is_wanted=True)
-    for _ in range(4):
-        limit.on_answered(MB, 2.0, is_wanted=True)
-    assert (limit.size_bytes == BYTES_START) == (idle_s > IDLE_S)
+    assert (limit.size_bytes, limit.is_overloaded) == (size_bytes, idle_s < IDLE_S)
 
 
 @pytest.mark.parametrize("show", [ByteLimit.on_refused, lambda limit: limit.on_answered(MB, 0.01, is_wanted=False)])

@@ -190,3 +190,22 @@ async def test_a_client_keeps_its_share_of_a_cluster_that_others_keep_busy(kv: C
         return sum([await failures(kv) for _ in range(8)])
 
     assert await asyncio.gather(*(write() for _ in range(8))) == [0] * 8
+
+
+async def test_a_queue_that_keeps_growing_stays_in_the_client(kv: Client, node: FakeNode):
+    """A slow link refuses nothing, and all other calls have to wait for the bytes that it has taken."""
+    delays_s, free_s = [], 0.0
+
+    def ten_a_second(now_s: float) -> float:
+        nonlocal free_s
+        free_s = max(free_s, now_s) + 0.1
+        delays_s.append(free_s - now_s)
+        return delays_s[-1]
+
+    async def fails(start_s: float) -> int:
+        await asyncio.sleep(start_s)
+        return await failures(kv.with_timeout(60), value=bytes(200_000))
+
+    delay_puts(node, ten_a_second)
+    assert not any(await asyncio.gather(*(fails(at / 40) for at in range(130))))
+    assert delays_s[-1] < max(delays_s) / 2
