@@ -208,7 +208,7 @@ URL = "paxoskv://ana:HIDDEN@127.0.0.1:1"
         (f'"{URL}"', "get k", "is in quotes"),
         (f"{URL} # ours", "get k", "ends with a comment"),
         ("127.0.0.1:1\rPAXOSKV_PASSWORD=HIDDEN", "get k", "old Mac line endings"),
-        (URL, "get k --timeout 0.1", "127.0.0.1:1"),
+        (URL, "get k --timeout 0.1", "no node answered"),
         *(
             ("redis://:HIDDEN@127.0.0.1:1", line, "not shown")
             for line in ("get k", "status", "bench --op get", "login --forget")
