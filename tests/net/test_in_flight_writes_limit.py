@@ -17,7 +17,7 @@ def full_limit(fastest_s=0.1):
 
 @pytest.mark.parametrize(
     ("took_s", "is_wanted", "share"),
-    [(0.15, True, 2), (0.15, False, 1), (0.4, True, 1), (2.0, False, 1), (2.0, True, 1 / 2)],
+    [(0.15, True, 2), (0.15, False, 1), (0.4, True, 1), (2.0, False, 1), (2.0, True, 1 / 6)],
 )
 def test_a_round_of_answers_changes_the_limit_only_while_writes_wait(took_s, is_wanted, share):
     limit = full_limit()
@@ -55,9 +55,27 @@ def test_an_overload_ends_when_no_write_waits():
     assert limit.size_bytes == BYTES_START
 
 
-def test_a_delay_that_remains_at_the_lowest_limit_is_no_queue():
+def test_slow_answers_make_no_room_for_further_writes():
+    """Lease renewals would wait behind those on a slow link."""
+    limit = full_limit()
+    while limit.open_bytes > BYTES_MIN:
+        assert not limit.fits(MB // 5)
+        limit.on_answered(MB // 5, 2.0, is_wanted=True)
+        limit.on_ended(MB // 5, 2.0)
+
+
+@pytest.mark.parametrize(("took_s", "growth"), [(0.15, 1), (0.4, 1 / 8)])
+def test_the_limit_recovers_quickly_from_a_slowdown_once_the_queue_is_gone(took_s, growth):
+    limit = full_limit()
+    limit.on_answered(BYTES_START, 2.0, is_wanted=True)
+    limit.on_answered(MB, took_s, is_wanted=True)
+    assert limit.size_bytes == BYTES_MIN + growth * MB
+
+
+def test_a_delay_that_remains_at_the_lowest_limit_is_no_queue_once_writes_time_out():
     limit, sizes = full_limit(0.01), []
     for _ in range(60):
+        limit.on_timed_out()
         limit.on_answered(MB, 0.7, is_wanted=True)
         sizes.append(limit.size_bytes)
     assert min(sizes) == BYTES_MIN

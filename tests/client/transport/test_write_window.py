@@ -31,7 +31,7 @@ class Model:
 
     def __init__(self, each_s: float, distance_s: float = 0.0, writes_max: int = 1000, room: int = 1000) -> None:
         self.window = Window(writes_max)
-        self.each_s, self._distance_s, self._room, self._busy_s = each_s, distance_s, room, 0.0
+        self.each_s, self.distance_s, self._room, self._busy_s = each_s, distance_s, room, 0.0
         self.sent: list[int] = []
         self.open = self.most_open = self.refusals = 0
 
@@ -59,7 +59,7 @@ class Model:
         self.open += 1
         self.most_open = max(self.most_open, self.open)
         self._busy_s = max(self._busy_s, now_s()) + self.each_s
-        await asyncio.sleep(self._busy_s + self._distance_s - now_s())
+        await asyncio.sleep(self._busy_s + self.distance_s - now_s())
         self.open -= 1
         request.outcome.set_result(None)
 
@@ -123,6 +123,15 @@ async def test_under_lasting_overload_the_writes_that_are_sent_still_have_time_t
     assert ends.count("done") >= 200
     assert ends.count("unknown") <= 9, "only the writes that are open at the first timeout, and that one"
     assert "failed early" not in ends
+
+
+async def test_a_steady_writer_recovers_from_an_overload_after_which_the_cluster_stays_distant() -> None:
+    model = Model(0.001)
+    ends = asyncio.gather(*(model.write(MB // 5, 5.0, at / 20) for at in range(1200)))
+    for timing in ((0.01, 0.06), (0.5, 0.06), (0.01, 1.0)):
+        model.each_s, model.distance_s = timing
+        await asyncio.sleep(5.0)
+    assert set((await ends)[-200:]) == {"done"}
 
 
 async def test_the_end_of_a_burst_is_not_sent_just_before_its_deadline() -> None:

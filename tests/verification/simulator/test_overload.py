@@ -4,17 +4,11 @@ import pytest
 
 from paxoskv.client.transport.write_window import Lane
 from paxoskv.verification.simulator import run_seed
-from paxoskv.verification.simulator.checks import final_liveness
 from paxoskv.verification.simulator.faults import overload
 
 
-@pytest.mark.parametrize(
-    ("seed", "share"),
-    [pytest.param(1, 0.64, id="through followers"), pytest.param(6, overload.RATE_SHARE_MIN, id="at a small leader")],
-)
-def test_ten_times_the_load_harms_nobody(monkeypatch, seed, share):
-    """Seed 1 is one of those that miss the rate, as I15 says. It must not become worse."""
-    monkeypatch.setattr(overload, "RATE_SHARE_MIN", share)
+@pytest.mark.parametrize("seed", [pytest.param(1, id="through followers"), pytest.param(6, id="at a small leader")])
+def test_ten_times_the_load_harms_nobody(seed):
     result = run_seed(seed, 3, (overload.OVERLOAD,))
     assert (result.violation, result.faults) == ("", {overload.OVERLOAD: 1})
 
@@ -23,8 +17,6 @@ def test_ten_times_the_load_harms_nobody(monkeypatch, seed, share):
 def test_eight_clients_keep_their_rate_while_the_overload_lasts(monkeypatch):
     """The nodes of this seed accept more writes than they can finish within the timeout."""
     monkeypatch.setattr(overload, "BURST_S", 20.0)
-    # The leader fails afterwards, and its successor needs a node that has fallen behind by the whole burst.
-    monkeypatch.setattr(final_liveness, "QUIET_S", final_liveness.QUIET_S + overload.BURST_S)
     assert run_seed(80, 3, (overload.OVERLOAD,)).violation == ""
 
 
