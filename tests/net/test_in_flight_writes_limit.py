@@ -48,6 +48,18 @@ def test_slow_answers_do_not_lower_the_limit_of_a_follower_even_after_a_refusal(
     assert limit.size_bytes >= BYTES_START / 2
 
 
+@pytest.mark.parametrize(
+    ("took_s", "is_overloaded", "grows"), [(0.5, False, False), (2.0, True, False), (2.0, False, True)]
+)
+def test_a_first_answer_counts_as_distance_only_if_it_is_far_slower_without_overload(took_s, is_overloaded, grows):
+    limit = full_limit()
+    limit.is_overloaded = is_overloaded
+    limit.on_ended(BYTES_START, 1.0)
+    limit.on_sent(BYTES_START, 1.0)
+    limit.on_answered(MB, took_s, is_wanted=True)
+    assert (limit.size_bytes > BYTES_START) == grows
+
+
 def test_an_overload_ends_when_no_write_waits():
     limit = full_limit()
     for is_wanted in (False, True):

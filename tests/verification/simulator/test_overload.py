@@ -14,6 +14,11 @@ def test_ten_times_the_load_harms_nobody(seed):
 
 
 @pytest.mark.long
+def test_eight_clients_do_not_take_their_shared_queue_for_distance():
+    assert run_seed(679763864, None, (overload.OVERLOAD,)).violation == ""
+
+
+@pytest.mark.long
 def test_eight_clients_keep_their_rate_while_the_overload_lasts(monkeypatch):
     """The nodes of this seed accept more writes than they can finish within the timeout."""
     monkeypatch.setattr(overload, "BURST_S", 20.0)
