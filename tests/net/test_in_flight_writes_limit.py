@@ -7,10 +7,15 @@ from paxoskv.net.in_flight_writes_limit import BYTES_MAX, BYTES_MIN, BYTES_START
 MB = 1_000_000
 
 
+def answer(limit, size_bytes, took_s, is_wanted):
+    """The write was sent at second 1."""
+    limit.on_answered(size_bytes, 1.0, 1.0 + took_s, is_wanted)
+
+
 def full_limit(fastest_s=0.1):
     limit = ByteLimit()
     limit.on_sent(BYTES_START, 0.0)
-    limit.on_answered(MB, fastest_s, is_wanted=False)
+    answer(limit, MB, fastest_s, is_wanted=False)
     limit.is_overloaded = True
     return limit
 
@@ -22,7 +27,7 @@ def full_limit(fastest_s=0.1):
 def test_a_round_of_answers_changes_the_limit_only_while_writes_wait(took_s, is_wanted, share):
     limit = full_limit()
     for _ in range(6):
-        limit.on_answered(BYTES_START // 6, took_s, is_wanted)
+        answer(limit, BYTES_START // 6, took_s, is_wanted)
     assert limit.size_bytes == share * BYTES_START
 
 
@@ -31,7 +36,7 @@ def test_the_refusals_of_one_round_halve_the_limit_once_and_it_then_grows_slowly
     for _ in range(3):
         limit.on_refused()
     assert limit.size_bytes == BYTES_START / 2
-    limit.on_answered(MB, 0.1, is_wanted=True)
+    answer(limit, MB, 0.1, is_wanted=True)
     assert limit.size_bytes == BYTES_START / 2 + MB / 8
 
     limit.on_sent(MB, 1.0)
@@ -44,7 +49,7 @@ def test_slow_answers_do_not_lower_the_limit_of_a_follower_even_after_a_refusal(
     limit.on_sent(BYTES_START, 0.0)
     limit.on_refused()
     for took_s in (0.1, 2.0, 2.0):
-        limit.on_answered(MB, took_s, is_wanted=True)
+        answer(limit, MB, took_s, is_wanted=True)
     assert limit.size_bytes >= BYTES_START / 2
 
 
@@ -56,14 +61,14 @@ def test_a_first_answer_counts_as_distance_only_if_it_is_far_slower_without_over
     limit.is_overloaded = is_overloaded
     limit.on_ended(BYTES_START, 1.0)
     limit.on_sent(BYTES_START, 1.0)
-    limit.on_answered(MB, took_s, is_wanted=True)
+    answer(limit, MB, took_s, is_wanted=True)
     assert (limit.size_bytes > BYTES_START) == grows
 
 
 def test_an_overload_ends_when_no_write_waits():
     limit = full_limit()
     for is_wanted in (False, True):
-        limit.on_answered(MB, 2.0, is_wanted)
+        answer(limit, MB, 2.0, is_wanted)
     assert limit.size_bytes == BYTES_START
 
 
@@ -72,15 +77,15 @@ def test_slow_answers_make_no_room_for_further_writes():
     limit = full_limit()
     while limit.open_bytes > BYTES_MIN:
         assert not limit.fits(MB // 5)
-        limit.on_answered(MB // 5, 2.0, is_wanted=True)
+        answer(limit, MB // 5, 2.0, is_wanted=True)
         limit.on_ended(MB // 5, 2.0)
 
 
 @pytest.mark.parametrize(("took_s", "growth"), [(0.15, 1), (0.4, 1 / 8)])
 def test_the_limit_recovers_quickly_from_a_slowdown_once_the_queue_is_gone(took_s, growth):
     limit = full_limit()
-    limit.on_answered(BYTES_START, 2.0, is_wanted=True)
-    limit.on_answered(MB, took_s, is_wanted=True)
+    answer(limit, BYTES_START, 2.0, is_wanted=True)
+    answer(limit, MB, took_s, is_wanted=True)
     assert limit.size_bytes == BYTES_MIN + growth * MB
 
 
@@ -88,7 +93,7 @@ def test_a_delay_that_remains_at_the_lowest_limit_is_no_queue_once_writes_time_o
     limit, sizes = full_limit(0.01), []
     for _ in range(60):
         limit.on_timed_out()
-        limit.on_answered(MB, 0.7, is_wanted=True)
+        answer(limit, MB, 0.7, is_wanted=True)
         sizes.append(limit.size_bytes)
     assert min(sizes) == BYTES_MIN
     assert sizes[-1] > BYTES_START
@@ -103,7 +108,7 @@ def test_a_refusal_is_forgotten_when_the_sender_has_been_idle(idle_s, size_bytes
     assert (limit.size_bytes, limit.is_overloaded) == (size_bytes, idle_s < IDLE_S)
 
 
-@pytest.mark.parametrize("show", [ByteLimit.on_refused, lambda limit: limit.on_answered(MB, 0.01, is_wanted=False)])
+@pytest.mark.parametrize("show", [ByteLimit.on_refused, lambda limit: answer(limit, MB, 0.01, is_wanted=False)])
 def test_a_refusal_or_a_fast_answer_shows_that_a_slow_first_answer_was_not_caused_by_distance(show):
     limit = ByteLimit()
     limit.set_distance(1.0)

@@ -20,6 +20,7 @@ from tests.client.fake import FakeNode, apply_and_drop, hold, refuse
 from tests.support import eventually
 
 MB = 1_000_000
+BALLOT = (1, 1)
 
 
 def now_s() -> float:
@@ -32,6 +33,7 @@ class Model:
     def __init__(self, each_s: float, distance_s: float = 0.0, writes_max: int = 1000, room: int = 1000) -> None:
         self.window = Window(writes_max)
         self.each_s, self.distance_s, self._room, self._busy_s = each_s, distance_s, room, 0.0
+        self.ballot = BALLOT
         self.sent: list[int] = []
         self.open = self.most_open = self.refusals = 0
 
@@ -47,7 +49,7 @@ class Model:
         except Unavailable:
             return "unsent" if now_s() > place.deadline_s - TIMER_RESOLUTION_S else "failed early"
         finally:
-            self.window.leave(place, is_answered)
+            self.window.leave(place, self.ballot if is_answered else None)
         return "done" if now_s() < place.deadline_s else "unknown"
 
     async def _serve(self, size_bytes: int) -> None:
@@ -167,11 +169,30 @@ async def test_an_overloaded_client_recovers_from_a_time_without_answers() -> No
             async with asyncio.timeout_at(place.deadline_s):
                 await asyncio.sleep(60 if 6 < now_s() - began_s < 12 else 0.4)
             is_answered = True
-        window.leave(place, is_answered)
+        window.leave(place, BALLOT if is_answered else None)
         return is_answered
 
     successes = await asyncio.gather(*(write(at / 20) for at in range(400)))
     assert sum(successes[280:380]) >= 20  # The cluster can answer 25 of these.
+
+
+@pytest.mark.parametrize(
+    ("ballot", "distance_s"),
+    [pytest.param((2, 2), 0.4, id="a new leader"), pytest.param(BALLOT, 0.56, id="ten times as slow")],
+)
+async def test_a_burst_does_not_take_a_longer_distance_for_a_queue(ballot, distance_s) -> None:
+    model = Model(0.01, distance_s=0.05)
+    await model.write()
+    model.ballot, model.distance_s = ballot, distance_s
+    assert set(await asyncio.gather(*(model.write(MB, 5.0) for _ in range(120)))) == {"done"}
+
+
+async def test_the_timeouts_of_one_burst_do_not_slow_down_the_next() -> None:
+    model = Model(0.01, distance_s=0.05)
+    await model.write()
+    model.distance_s = 0.4
+    assert "unsent" in await asyncio.gather(*(model.write(MB, 5.0) for _ in range(120)))
+    assert set(await asyncio.gather(*(model.write(MB, 5.0) for _ in range(120)))) == {"done"}
 
 
 async def test_large_writes_leave_in_the_order_of_their_deadlines() -> None:

@@ -186,6 +186,17 @@ def test_after_a_refusal_a_follower_pauses_and_then_forwards_half_as_much() -> N
     assert len(harness.sent) == 9
 
 
+@pytest.mark.parametrize(("leader", "forwarded"), [(2, 1), (3, 6)])
+def test_a_refusal_does_not_slow_down_the_writes_to_the_next_leader(leader: int, forwarded: int) -> None:
+    harness, value = with_large_writes(0), bytes(1_000_000)
+    harness.mesh.links[3] = harness.mesh.links[2]
+    for peer, answer in ((2, (protocol.OK,)), (2, (protocol.OVERLOADED, "full", 0)), (leader, (protocol.OK,))):
+        harness.mesh.receive(peer, Forwarded(harness.submit(peer, len(harness.sent), value), answer))
+    for number in range(3, 13):
+        harness.submit(leader, number, value)
+    assert len(harness.sent[3:]) == forwarded
+
+
 def test_waiting_writes_count_as_in_flight_and_are_refused_in_the_end() -> None:
     harness = with_large_writes(10)
     harness.now += 1.05
