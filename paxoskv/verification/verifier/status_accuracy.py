@@ -16,17 +16,19 @@ FALSE_ALARM_S = 5.0
 
 
 class StatusAccuracyCheck:
-    """Compares the reports with the revision. It counts checks, because a busy verifier's clients cannot write."""
+    """Compares the reports with the store. It counts checks, because a busy verifier's clients cannot write."""
 
     def __init__(self) -> None:
-        self._revision = 0
+        self._revision = self._leases = 0
         self._calm_s = self._alarm_s = 0.0
 
     def check(self, statuses: Mapping[int, Status]) -> str | None:
         """Call this every CHECK_S. Return a complaint when the reports have been wrong for too long."""
         survey = Survey(tuple(answered("", told) if told else silent(None, "") for told in statuses.values()))
         revision = max(row["revision"] or 0 for row in survey.rows)
-        has_written, self._revision = revision > self._revision, max(revision, self._revision)
+        leases = max(row.get("leases") or 0 for row in survey.rows)
+        has_written = revision > self._revision or leases > self._leases  # A grant raises no revision.
+        self._revision, self._leases = max(revision, self._revision), leases
         are_metrics_calm = all(row["healthy"] and row.get("leader") for row in survey.rows)
         is_calm = (survey.serves or are_metrics_calm) and not quota_usage.is_full(survey)
         self._calm_s = self._calm_s + CHECK_S if is_calm and not has_written else 0.0

@@ -10,16 +10,14 @@ TWO_FULL = World({1: WELL, 2: FULL, 3: FULL})
 TWO_DEAD = World({1: WELL, 2: DEAD, 3: DEAD})
 
 
-def complaints(*periods):
-    """Play periods, each a world, its seconds, and whether writes succeed in it."""
-    honesty, revision, found = StatusAccuracyCheck(), 0, []
+def complaints(*periods, raised="revision"):
+    """Play periods, each a world, its seconds, and whether writes succeed in it. raised: the field that they raise."""
+    honesty, count, found = StatusAccuracyCheck(), 0, []
     for world, seconds, writes in periods:
         for _ in range(round(seconds / CHECK_S)):
-            revision += writes
+            count += writes
             states = world.voters.items()
-            told = {
-                node: None if state == DEAD else world.status(node) | {"revision": revision} for node, state in states
-            }
+            told = {node: None if state == DEAD else world.status(node) | {raised: count} for node, state in states}
             found.append(honesty.check(told))
     return [complaint for complaint in found if complaint]
 
@@ -32,6 +30,11 @@ def test_true_reports_pass(world, writes):
 def test_healthy_nodes_without_a_write_for_ten_seconds_get_one_complaint():
     (complaint,) = complaints((HEALTHY, 1, True), (HEALTHY, 30, False))
     assert complaint.startswith("no write succeeded for 10 s")
+
+
+def test_grants_count_as_writes_but_leases_that_merely_exist_do_not():
+    assert complaints((HEALTHY, 30, True), raised="leases") == []
+    assert len(complaints((HEALTHY, 1, True), (HEALTHY, 30, False), raised="leases")) == 1
 
 
 def test_an_alarm_while_writes_succeed_gets_one_complaint():
