@@ -6,15 +6,18 @@ import asyncio
 import sqlite3
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import ExitStack
+from random import Random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage.async_files import Unreadable
-from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER
+from paxoskv.storage.checkpoints import DRAFT, FETCHED, NEWEST, OLDER
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.identity import Identity
+from paxoskv.verification.simulator.faults.disks import rotten_checkpoint
 from paxoskv.verification.simulator.machines.disk import Disk, SimulatedBallast, SimulatedFolder
 from paxoskv.verification.simulator.machines.links import LinkFaults
 from paxoskv.verification.simulator.machines.network import Network
@@ -237,3 +240,13 @@ def test_a_bad_sector_stays_with_its_file(new_bench: NewBench) -> None:
     bench.wait(1)
     assert seen == [20]
     assert bench.marks.hits["bad sector met"] == 1
+
+
+@pytest.mark.parametrize(("beside", "is_ruined"), [(OLDER, False), (DRAFT, True), (FETCHED, True)])
+def test_damage_to_a_checkpoint_that_is_about_to_replace_the_older_one_ruins_the_disk(new_bench, beside, is_ruined):
+    disk = new_bench().disk
+    disk.files = dict.fromkeys((NEWEST, OLDER, beside), bytes(100))
+    node = Mock(disk=disk)
+    node.server.checkpointer.checkpoints.is_large = False
+    rotten_checkpoint(Mock(victim=lambda rng: node), Random(1))
+    assert (disk.rotten, bool(disk.ruined)) == (True, is_ruined)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.verification.simulator import Plan, run_plan
 from paxoskv.verification.simulator.machines.transport import Transport
@@ -26,17 +28,18 @@ def test_a_node_that_welcomes_an_impostor_is_seen(monkeypatch):
     assert "has welcomed a stranger" in run_plan(IMPOSTORS).violation
 
 
-def test_a_node_that_waits_to_join_outlasts_garbage(monkeypatch):
+@pytest.mark.parametrize(("fault", "seed", "name"), [("rejoin", 2, "newcomer"), ("replacement", 1, "node 4")])
+def test_a_node_that_waits_to_join_outlasts_garbage(monkeypatch, fault, seed, name):
     injected, inject = [], Transport.inject
 
     def spare_all_others(transport, *arguments):
-        if transport.peer.process.name.startswith("newcomer"):
+        if transport.peer.process.name.startswith(name):
             injected.append(arguments)
             inject(transport, *arguments)
 
     monkeypatch.setattr(Transport, "inject", spare_all_others)
     knobs = {TICK: 0.04, "paxoskv.kv.members.ALPHA": 2, "paxoskv.node.process.joining.RETRY_S": 0.05}
-    events = (FaultEvent(1.0, "rejoin", 2), *(FaultEvent(1.0 + n / 1000, "garbage", n) for n in range(1, 1000)))
+    events = (FaultEvent(1.0, fault, seed), *(FaultEvent(1.0 + n / 1000, "garbage", n) for n in range(1, 1000)))
     result = run_plan(Plan(seed=1, nodes=3, safety_s=2.0, knobs=knobs, mood={"base_s": 0.005}, events=events, **QUIET))
     assert result.passed, result.violation
     assert len(injected) >= 10

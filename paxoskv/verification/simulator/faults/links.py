@@ -122,9 +122,11 @@ def _play(scene: FaultTargets, link: Link, rng: Random) -> None:
 @fault("garbage", "H1", "a node receives invalid frames or messages", per_minute=10)
 def garbage(scene: FaultTargets, rng: Random) -> None:
     """On an established connection, as a broken peer or client would send them."""
+    added = [node.process for node in scene.cluster.nodes.values() if node.waits_to_join]
     for transport in list(scene.network.transports):
         if transport.link.to in scene.ids and rng.random() < 0.2:
             junk = rng.randbytes(rng.randrange(1, 60))
             data = rng.choice((junk, frame(junk), frame(b"\x91\x07")))
             # A node that waits to join takes an intact frame of another protocol for a wrong address, and exits.
-            transport.inject(junk if transport.peer.process.name.startswith("newcomer") else data, 0.0)
+            receiver = transport.peer.process
+            transport.inject(junk if receiver in added or receiver.name.startswith("newcomer") else data, 0.0)

@@ -121,6 +121,11 @@ class SimulatedNode:
             self._network.off.add(self.node)
         self._forget(process, reset)
 
+    @property
+    def waits_to_join(self) -> bool:
+        """Whether the node was added, and no member has answered its request to join yet."""
+        return self.config.has_joined and self.joined is None
+
     def terminate(self) -> None:
         """Ask the process to shut down (SIGTERM)."""
         if self.process is not None and self._stop is not None:
@@ -143,7 +148,7 @@ class SimulatedNode:
         supervisor = Supervisor()
         loop.set_exception_handler(supervisor.on_loop_error)
         config = self.config
-        if config.has_joined and self.joined is None:
+        if self.waits_to_join:
             through = tuple(config.join.split(","))
             request = JoinRequest(config.listen_peer, through, self.node, incarnation=self.disk.identity.incarnation)
             joined = await _wait_for_answer(request, self._world.tell)
