@@ -62,6 +62,7 @@ with kv.lease(ttl_s=3) as lease:
         left_s = now_s
         pause(0.01)
 
+gevent.get_hub().loop.install_sigchld()  # gevent misses the exit of a first child that ends before its `fork` returns.
 if (child := os.fork()) == 0:
     with sync.connect(endpoint, timeout_s=60) as own:
         own.incr("n")

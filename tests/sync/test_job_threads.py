@@ -341,6 +341,7 @@ def process():
 def fork():
     os.waitpid(os.fork() or sys.exit(child()), 0)
 
+gevent.get_hub().loop.install_sigchld()  # gevent misses the exit of a first child that ends before its `fork` returns.
 in_view = in_run = list
 {}
 jobs.start()

@@ -144,6 +144,8 @@ assert not handler.lock.acquire(timeout=0.01)
 with green.Timeout(0.01, False):  # Its timer can fire only if the hub runs during the wait.
     log.warning("never written")
 
+if green.__name__ == "gevent":  # It misses the exit of a first child that ends before its `fork` returns.
+    green.get_hub().loop.install_sigchld()
 if (child := os.fork()) == 0:
     log.warning("a child does not wait for its parent's thread")
     os._exit(0)

@@ -270,6 +270,7 @@ gevent.joinall([gevent.spawn(request, f"r{number}") for number in range(10)], ra
 puts = [span for span in traces.spans if span.name == "put"]
 assert [traces.parent_of(span) for span in puts] == [span.attributes["paxoskv.key"] for span in puts]
 assert len(traces.take()) == 40
+gevent.get_hub().loop.install_sigchld()  # gevent misses the exit of a first child that ends before its `fork` returns.
 if not (child := os.fork()):
     kv.get("k")
     os._exit(traces.take() != ["get"])
