@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from random import Random
 
@@ -68,6 +69,13 @@ async def test_starve(live: Live) -> None:
             await eventually(lambda: state_of(pid) == "T", within_s=30)
             await eventually(lambda: state_of(pid) != "T", within_s=30)
     await eventually(lambda: state_of(pid) != "T")
+    await live.is_sound()
+
+
+async def test_a_restart_loop_that_ends_within_a_kill_brings_its_node_back(live):
+    async with FAULTS["restart-loop"].inject(live.stage, Random(5)) as hit:
+        await asyncio.sleep(0)  # The loop sends its first signal.
+    assert live.cluster.member(int(hit.removeprefix("node "))).runs
     await live.is_sound()
 
 

@@ -49,6 +49,7 @@ async def _restart_loop(stage: ClusterUnderTest, random: Random) -> AsyncIterato
 
     async with in_background(loop()):
         yield f"node {node}"
+    await stage.cluster.kill(node)  # The loop may have ended within a kill, and a dying process counts as running.
     await stage.bring_back(node)
 
 
