@@ -19,16 +19,14 @@ class StatusAccuracyCheck:
     """Compares the reports with the store. It counts checks, because a busy verifier's clients cannot write."""
 
     def __init__(self) -> None:
-        self._revision = self._leases = 0
+        self._slot = 0
+        self._contents = (0, 0)
         self._calm_s = self._alarm_s = 0.0
 
     def check(self, statuses: Mapping[int, Status]) -> str | None:
         """Call this every CHECK_S. Return a complaint when the reports have been wrong for too long."""
         survey = Survey(tuple(answered("", told) if told else silent(None, "") for told in statuses.values()))
-        revision = max(row["revision"] or 0 for row in survey.rows)
-        leases = max(row.get("leases") or 0 for row in survey.rows)
-        has_written = revision > self._revision or leases > self._leases  # A grant raises no revision.
-        self._revision, self._leases = max(revision, self._revision), leases
+        has_written = self._has_written(survey)
         are_metrics_calm = all(row["healthy"] and row.get("leader") for row in survey.rows)
         is_calm = (survey.serves or are_metrics_calm) and not quota_usage.is_full(survey)
         self._calm_s = self._calm_s + CHECK_S if is_calm and not has_written else 0.0
@@ -38,6 +36,16 @@ class StatusAccuracyCheck:
         if self._alarm_s == FALSE_ALARM_S:
             return f"writes succeeded for {FALSE_ALARM_S:g} s, but `status` said that the cluster takes none"
         return None
+
+    def _has_written(self, survey: Survey) -> bool:
+        """Whether the store has changed since the last call. A node that is behind shows only old changes."""
+        newest = max(survey.rows, key=lambda row: row["applied_slot"] or 0)
+        if (slot := newest["applied_slot"] or 0) <= self._slot:
+            return False
+        before = self._contents
+        # Granting or revoking a lease without keys raises no revision.
+        self._slot, self._contents = slot, (newest["revision"] or 0, newest.get("leases") or 0)
+        return self._contents != before
 
     async def run(self, stage: ClusterUnderTest, stop: asyncio.Event) -> None:
         """Check until the clients stop."""

@@ -17,7 +17,8 @@ def complaints(*periods, raised="revision"):
         for _ in range(round(seconds / CHECK_S)):
             count += writes
             states = world.voters.items()
-            told = {node: None if state == DEAD else world.status(node) | {raised: count} for node, state in states}
+            progress = {raised: count, "applied_slot": len(found) + 1}
+            told = {node: None if state == DEAD else world.status(node) | progress for node, state in states}
             found.append(honesty.check(told))
     return [complaint for complaint in found if complaint]
 
@@ -35,6 +36,17 @@ def test_healthy_nodes_without_a_write_for_ten_seconds_get_one_complaint():
 def test_grants_count_as_writes_but_leases_that_merely_exist_do_not():
     assert complaints((HEALTHY, 30, True), raised="leases") == []
     assert len(complaints((HEALTHY, 1, True), (HEALTHY, 30, False), raised="leases")) == 1
+
+
+def test_revokes_count_as_writes():
+    assert complaints((HEALTHY, 1, 100), (HEALTHY, 30, -1), raised="leases") == []
+
+
+def test_a_node_that_applies_old_grants_does_not_hide_a_stall():
+    honesty = StatusAccuracyCheck()
+    ahead = {node: HEALTHY.status(node) | {"applied_slot": 100} for node in (1, 2)}
+    behind = [HEALTHY.status(3) | {"applied_slot": slot, "leases": slot} for slot in range(30)]
+    assert any(honesty.check(ahead | {3: status}) for status in behind)
 
 
 def test_an_alarm_while_writes_succeed_gets_one_complaint():
