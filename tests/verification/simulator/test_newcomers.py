@@ -12,6 +12,7 @@ from paxoskv.verification.simulator.plans.plan import FaultEvent
 from paxoskv.verification.simulator.run import Run
 
 QUIET = {"programs": 1, "habits": {"workers": 1, "think_s": 0.2}}
+QUICK = {TICK: 0.04, "paxoskv.kv.members.ALPHA": 2, "paxoskv.node.process.joining.RETRY_S": 0.05}
 KNOCKS = tuple(FaultEvent(1.0, "second self", seed) for seed in range(9))
 IMPOSTORS = Plan(seed=1, nodes=3, safety_s=3.0, knobs={TICK: 0.04}, events=KNOCKS, **QUIET)
 
@@ -38,9 +39,8 @@ def test_a_node_that_waits_to_join_outlasts_garbage(monkeypatch, fault, seed, na
             inject(transport, *arguments)
 
     monkeypatch.setattr(Transport, "inject", spare_all_others)
-    knobs = {TICK: 0.04, "paxoskv.kv.members.ALPHA": 2, "paxoskv.node.process.joining.RETRY_S": 0.05}
     events = (FaultEvent(1.0, fault, seed), *(FaultEvent(1.0 + n / 1000, "garbage", n) for n in range(1, 1000)))
-    result = run_plan(Plan(seed=1, nodes=3, safety_s=2.0, knobs=knobs, mood={"base_s": 0.005}, events=events, **QUIET))
+    result = run_plan(Plan(seed=1, nodes=3, safety_s=2.0, knobs=QUICK, mood={"base_s": 0.005}, events=events, **QUIET))
     assert result.passed, result.violation
     assert len(injected) >= 10
 
@@ -57,3 +57,9 @@ def test_a_machine_that_rejoins_keeps_its_address_for_clients(monkeypatch):
     result = run_plan(Plan(seed=1, nodes=3, safety_s=1.5, knobs=knobs, events=(FaultEvent(1.0, "rejoin", 2),), **QUIET))
     assert result.passed, result.violation
     assert 4 in {listeners[port] for port in (7301, 7302, 7303)}
+
+
+def test_the_hello_of_a_dead_node_is_not_replayed_for_its_successor():
+    events = (FaultEvent(0.0, "replay", 79523), FaultEvent(0.13, "rejoin", 2))
+    result = run_plan(Plan(seed=0, nodes=3, safety_s=0.6, knobs=QUICK, mood={"base_s": 0.04}, events=events, **QUIET))
+    assert result.passed, result.violation

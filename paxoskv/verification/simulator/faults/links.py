@@ -11,6 +11,7 @@ from paxoskv.net.frames import frame
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.machines.links import Link
+from paxoskv.verification.simulator.machines.process import Process
 
 _TAGS = range(1, 14)
 """The tags of the messages between cores, in `paxoskv.net.paxos_codec`."""
@@ -112,7 +113,8 @@ def _play(scene: FaultTargets, link: Link, rng: Random) -> None:
     recorded, link.record = link.record or [], None
 
     def again() -> None:
-        transports = [t for t in scene.network.between(link.frm, link.to) if t.is_dialled]
+        dialled = [t for t in scene.network.between(link.frm, link.to) if t.is_dialled]
+        transports = [t for t in dialled if not _waits_to_join(scene, t.process)]
         for data in recorded[-50:] if transports else ():
             transports[-1].inject(data, 0.0)
 
@@ -122,11 +124,14 @@ def _play(scene: FaultTargets, link: Link, rng: Random) -> None:
 @fault("garbage", "H1", "a node receives invalid frames or messages", per_minute=10)
 def garbage(scene: FaultTargets, rng: Random) -> None:
     """On an established connection, as a broken peer or client would send them."""
-    added = [node.process for node in scene.cluster.nodes.values() if node.waits_to_join]
     for transport in list(scene.network.transports):
         if transport.link.to in scene.ids and rng.random() < 0.2:
             junk = rng.randbytes(rng.randrange(1, 60))
             data = rng.choice((junk, frame(junk), frame(b"\x91\x07")))
-            # A node that waits to join takes an intact frame of another protocol for a wrong address, and exits.
-            receiver = transport.peer.process
-            transport.inject(junk if receiver in added or receiver.name.startswith("newcomer") else data, 0.0)
+            transport.inject(junk if _waits_to_join(scene, transport.peer.process) else data, 0.0)
+
+
+def _waits_to_join(scene: FaultTargets, process: Process) -> bool:
+    """Such a node takes any intact frame but the answer to its request for a sign of a wrong address, and exits."""
+    added = [node.process for node in scene.cluster.nodes.values() if node.waits_to_join]
+    return process in added or process.name.startswith("newcomer")
