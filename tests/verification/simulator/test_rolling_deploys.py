@@ -22,7 +22,7 @@ def test_a_cluster_follows_its_lists_through_many_replacements(replacements: int
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [111, 116])
+@pytest.mark.parametrize("seed", [111, 116, 802765176])
 def test_a_move_survives_two_faults(seed: int) -> None:
     assert run_plan(draw_deploys(seed, 12)).violation == ""
 
