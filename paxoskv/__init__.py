@@ -13,6 +13,7 @@ This module exports the client (`paxoskv.client`) and its errors (`paxoskv.error
 - The pure core: `paxos` (the algorithm) and `kv` (the state machine).
 - The server: `storage`, `net`, `node`, `backup`, `web`, and etcd's API in `etcd` and `grpc`.
 - Clients: `client`, `sync` and `cli`, with their defaults in `client_config`, and `ops` for transactions.
+- `compat`, with classes that stand in for those of other libraries, such as the lock of redis-py.
 - `embedded`, which implements `serve`: a client with a node of its own.
 - Support for users' tests: `testing` and `pytest_plugin`.
 - `verification`, which implements the commands `simulate`, `check` and `verify`. `proof` keeps one of its old names.

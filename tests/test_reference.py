@@ -10,11 +10,12 @@ from types import ModuleType
 import pytest
 
 import paxoskv
+import paxoskv.compat.redis
 import paxoskv.testing
 from tests.manual import PAGES, ROOT, read
 
 REFERENCE = read("docs/api.md")
-MODULES = (paxoskv, paxoskv.sync, paxoskv.ops, paxoskv.testing)
+MODULES = (paxoskv, paxoskv.sync, paxoskv.ops, paxoskv.testing, paxoskv.compat.redis)
 GROUPS = {"RANGE": "prefix, start, end", "FILTERS": "created, modified"}
 """The reference's abbreviations for several arguments."""
 

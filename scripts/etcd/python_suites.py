@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 import click
 
 from scripts.etcd.run import Outcomes, Run
-from scripts.etcd.tools import BUILD, output, program, python_with, write_script
+from scripts.etcd.tools import BUILD, fetch_source, output, program, python_with, write_script
 
 OPENSTACK = "etcd3gw==2.8.0 tooz[redis,memcached,ipc]==9.2.0 pytest oslotest testtools fixtures"
 ETCD3_CONFTEST = """
@@ -57,11 +57,7 @@ def python_etcd3(run: Run) -> Outcomes:
 def _from_source(run: Run, python: Path, package: str, version: str, tests: str) -> Outcomes:
     """Unpack a source archive and run its tests. The suites of aetcd and python-etcd3 need the same surroundings."""
     etcdctl = shlex.quote(program("etcdctl", "etcd-client"))
-    archive = BUILD / f"{package}-{version}.tar.gz"
-    if not archive.exists():
-        output(
-            python, "-m", "pip", "download", "--no-deps", "--no-binary", package, "-d", BUILD, f"{package}=={version}"
-        )
+    archive = fetch_source(python, package, version, BUILD)
     output("tar", "-xf", archive, "-C", run.directory, "--strip-components=1")
     with run.servers() as running:
         # Some tests use the default port of the client or of etcdctl, where a real etcd may listen.

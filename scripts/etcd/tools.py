@@ -61,6 +61,15 @@ def python_with(requirements: str, directory: Path) -> Path:
     return python
 
 
+def fetch_source(python: Path, package: str, version: str, directory: Path) -> Path:
+    """Return the source archive of a package, in `directory`. It is downloaded once. Raises: ClickException."""
+    archive = directory / f"{package}-{version}.tar.gz"
+    if not archive.exists():
+        options = "--no-deps", "--no-binary", package, "-d", directory
+        output(python, "-m", "pip", "download", *options, f"{package}=={version}")
+    return archive
+
+
 def write_script(path: Path, line: str) -> None:
     """Write an executable shell script of one line."""
     path.write_text(f"#!/bin/sh\n{line}\n")

@@ -7,6 +7,7 @@ from pathlib import Path
 from types import ModuleType
 
 import paxoskv
+import paxoskv.compat.redis
 import paxoskv.testing
 from paxoskv.client import recipes
 
@@ -35,6 +36,7 @@ def contents() -> dict[str, tuple[ModuleType, list[str]]]:
         "Errors": (paxoskv, errors),
         "Operations": (paxoskv.ops, list(paxoskv.ops.__all__)),
         "Blocking client": (paxoskv.sync, list(_ONLY_BLOCKING)),
+        "Lock of redis-py": (paxoskv.compat.redis, list(paxoskv.compat.redis.__all__)),
         "Test clusters": (paxoskv.testing, list(paxoskv.testing.__all__)),
     }
 

@@ -56,6 +56,7 @@ WAITING = {
     "hosts": f"{AS_USER} python {PYTEST} tests/hosts",
     "hosts-newest": f".ci/set-up-newest -e '.[dev]' && {AS_USER} .venv/newest/bin/python {PYTEST} tests/hosts",
     "etcd": "make etcd SUITES=--no-skip",
+    "redis-py": "python -m scripts.redis_py",
 }
 """These leave processors idle. They run one at a time, because they have real deadlines and some use fixed ports."""
 BUSY = {

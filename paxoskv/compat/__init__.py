@@ -1,0 +1,1 @@
+"""Classes that have the interface and the meaning of another library's. They use only the client's public calls."""

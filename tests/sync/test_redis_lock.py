@@ -1,0 +1,44 @@
+"""The blocking form of redis-py's lock: its threads, and Ctrl-C."""
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from paxoskv.compat.redis import Lock, LockError
+from tests.client.fake import hold
+from tests.sync.interrupts import await_held, interrupt_when
+
+
+def test_each_thread_has_its_own_token_unless_they_share_it(kv):
+    with ThreadPoolExecutor(1) as pool:
+        with Lock(kv, "name", timeout=600) as lock:
+            assert not pool.submit(lock.owned).result()
+            assert isinstance(pool.submit(lock.release).exception(), LockError)
+            assert (lock.owned(), lock.extend(1), lock.reacquire(), lock.acquire(0, False)) == (True, True, True, False)
+        shared = Lock(kv, "name", thread_local=False)
+        assert shared.acquire(blocking=False)
+        assert pool.submit(lambda: kv.guarded(shared.guard).put("k", "v")).result()
+        pool.submit(shared.release).result()
+        assert not shared.locked()
+
+
+def test_a_block_raises_if_the_lock_stays_taken(kv):
+    kv.put("name", "another token")
+    with pytest.raises(LockError, match="held by somebody else"), Lock(kv, "name", sleep=0.01, blocking_timeout=0.03):
+        pytest.fail("the block has run")
+
+
+def test_an_interrupted_acquire_leaves_no_key(node, kv):
+    node.plan["put_with"].append(lambda *request: (node.store.apply(request[1][2]), hold(*request)))
+    presser = interrupt_when(lambda: await_held(node, 1))
+    with pytest.raises(KeyboardInterrupt):
+        Lock(kv, "name").acquire()
+    presser.join()
+    assert not kv.get("name")
+
+
+def test_redis_is_not_imported():
+    program = "import sys, paxoskv.compat.redis; sys.exit('redis' in sys.modules)"
+    assert subprocess.call([sys.executable, "-c", program], timeout=120) == 0
