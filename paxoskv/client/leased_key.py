@@ -206,6 +206,13 @@ class LeasedKey:
         keeper.warn_of_loss(kept)
         return False
 
+    async def release_if(self, condition: ops.Compare) -> bool:
+        """Delete the key if a condition holds, and return whether it did. `release` then has no write left to make."""
+        done = await txn_and_revoke(self._kv, self.lease, ops.txn([condition], [ops.delete(self.key)]))
+        if done.succeeded and (kept := self.lease._entered()).stage is LeaseStage.HAS_KEY:
+            kept.stage = LeaseStage.GRANTED  # An older cluster has not ended the lease, which has lost nothing.
+        return done.succeeded
+
     async def abandon(self) -> None:
         """End the lease, and wait only briefly for that."""
         if self.lease.is_entered:

@@ -102,9 +102,9 @@ def count_holders(directory: bytes, line: Sequence[bytes]) -> int:
 
 def _blockers_in_semaphore(ahead: list[bytes], key: bytes) -> list[bytes]:
     """Return enough earlier waiters, including the strictest, that one of them must leave to make room."""
-    limits = [_limit(other) for other in ahead]
+    limits = [limit_of(other) for other in ahead]
     # If no key states a limit, one holder is always safe.
-    least = min((limit for limit in (_limit(key), *limits) if limit), default=1)
+    least = min((limit for limit in (limit_of(key), *limits) if limit), default=1)
     if len(ahead) < least:
         return []
     strictest = limits.index(least) if least in limits else len(ahead) - 1
@@ -112,7 +112,7 @@ def _blockers_in_semaphore(ahead: list[bytes], key: bytes) -> list[bytes]:
     return [ahead[strictest], *others[len(others) - least + 1 :]]
 
 
-def _limit(key: bytes) -> int | None:
-    """Return the limit in a waiter's key, or None if an older client wrote the key."""
+def limit_of(key: bytes) -> int | None:
+    """Return the limit in a waiter's key, or None if it is not a semaphore's, or an older client wrote the key."""
     _, _, limit = key.rpartition(b".")
     return int(limit) or None if limit.isdigit() else None

@@ -217,3 +217,43 @@ def test_threads_with_their_own_blocks_get_no_warning(kv, caplog, limit, acquire
     with ThreadPoolExecutor(4) as threads:
         assert len(set(threads.map(use, range(8)))) == 8
     assert guesses(caplog) == []
+
+
+def lose(kv, lock):
+    kv.delete(lock.key)
+    assert lock.lost.wait(60)
+
+
+@pytest.mark.parametrize("use", ["extend", "check", "release"])
+@pytest.mark.parametrize("inherits", [False, True], ids=["plain thread", "thread with the context"])
+def test_a_worker_that_may_still_have_a_lost_hold_gets_the_warning(kv, lock, caplog, use, inherits):
+    lock.acquire()
+    lose(kv, lock)
+    lock.acquire()
+    lock.extend()
+    assert not guesses(caplog)
+    in_thread((copy_context() if inherits else Context()).run, getattr(lock, use))
+    assert len(guesses(caplog)) == 1
+    assert lock.is_held == (use != "release")
+
+
+def test_a_dispatcher_on_another_thread_than_the_main_one_causes_the_warning_too(kv, lock, caplog):
+    def dispatch():
+        lock.acquire()
+        in_thread(lose, kv, lock)
+        assert not guesses(caplog)
+        lock.acquire()
+        in_thread(lambda: lock.guard)
+
+    in_thread(dispatch)
+    assert len(guesses(caplog)) == 1
+
+
+def test_a_lost_hold_that_was_released_causes_no_warning(kv, lock, caplog):
+    lock.acquire()
+    lose(kv, lock)
+    with pytest.raises(LeaseLost):
+        lock.release()
+    lock.acquire()
+    in_thread(lock.release)
+    assert (guesses(caplog), lock.holder()) == ([], None)

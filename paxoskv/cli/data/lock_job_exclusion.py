@@ -22,9 +22,10 @@ from paxoskv.client import Client
 from paxoskv.client.recipes.lock_listing import lines_of
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.retry import asking, through_outages, unless_lost, until
-from paxoskv.client.recipes.wait_queue import directory, line_now
+from paxoskv.client.recipes.wait_queue import described, directory, line_now
 from paxoskv.errors import Compacted, LeaseLost, PermissionDenied
 from paxoskv.kv import wait_queues
+from paxoskv.kv.lock_holders import HolderOrWaiter
 
 _RIVALS = {b"lock": "job", b"job": "lock"}
 _COMMAND = re.compile(rb"\S* process \d+")
@@ -63,10 +64,13 @@ async def acquire(holding: Holding, wait_s: float | None) -> None:
     until_s, loop = until(wait_s), asyncio.get_running_loop()
     rival = directory(name, _RIVALS[kind])
     async with asking(holding._kv, holding._what, until_s):
-        found = await _find_keys_of_ancestors(kv, rival)
+        rivals = await _read_rivals(kv, rival)
+    found = [one.key for one in rivals if one.is_holder and one.origin and is_ancestor(one.origin)]
     if found:
         holding._value = os.fsencode(owner(os.fsdecode(name), found))
     enclosing = {*enclosing_keys(), *found}
+    if wait_s == 0 and rivals and enclosing.isdisjoint(one.key for one in rivals):
+        raise TimeoutError(f"{described(rival)} is held by somebody else")  # Joining the line would only block others.
     is_first = False
     while not is_first:
         await holding.acquire(None if until_s is None else max(0.0, until_s - loop.time()))
@@ -79,13 +83,12 @@ async def acquire(holding: Holding, wait_s: float | None) -> None:
                     await holding.release()
 
 
-async def _find_keys_of_ancestors(kv: Client, rival: bytes) -> list[bytes]:
-    """Return the keys in the rival's line whose holders have started this command."""
+async def _read_rivals(kv: Client, rival: bytes) -> list[HolderOrWaiter]:
+    """Return the holders and waiters in the rival's line."""
     with suppress(PermissionDenied):  # such a role does not wait for its rival either
         if (await kv.range(rival, limit=1, keys_only=True)).entries:
             name, _ = wait_queues.split(rival)
-            holders = [party for line in await lines_of(kv, name) for party in line.parties if party.is_holder]
-            return [one.key for one in holders if one.key.startswith(rival) and one.origin and is_ancestor(one.origin)]
+            return [one for line in await lines_of(kv, name) for one in line.parties if one.key.startswith(rival)]
     return []
 
 

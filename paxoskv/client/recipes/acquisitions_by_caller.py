@@ -42,6 +42,7 @@ function that is still running.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary, ref
@@ -85,6 +86,8 @@ class Holders:
     Other threads may read `held` while the event loop changes it, so each change makes a new tuple.
     """
 
+    _has_replaced_loss = False  # A holder has acquired it again, while other code may still have its lost place.
+
     def __init__(self) -> None:
         self.held: tuple[QueuePosition, ...] = ()
         self._places: dict[QueuePosition, None] = {}
@@ -108,6 +111,7 @@ class Holders:
     def give_turn(self, place: QueuePosition) -> None:
         """Record that the wait of a place is over."""
         place.has_turn = True
+        self._has_replaced_loss |= any(one.holder is place.holder and one.lease.is_lost for one in self.held)
         self.held += (place,)
 
     def remove(self, place: QueuePosition) -> QueuePosition:
@@ -120,6 +124,11 @@ class Holders:
             else:
                 self._asked[place.holder] = _Request(place.call, self._newest)
         return place
+
+    def replace(self, lost: QueuePosition) -> QueuePosition:
+        """Remove a lost place that nobody has released, because its holder asks again. Return it."""
+        self._has_replaced_loss = True
+        return self.remove(lost)
 
     def ours(self, places: Iterable[QueuePosition]) -> QueuePosition | None:
         """Return the caller's place among these, or None.
@@ -134,12 +143,13 @@ class Holders:
         for holder in present_holders():
             for place in in_order:
                 if place.holder is holder:
+                    self.warn_if_passed_on(place)
                     return place
             if request := self._asked.get(holder):
                 break
         if not in_order:
             return None
-        if self._is_shared:
+        if self._is_shared or self._has_replaced_loss:
             self.warn_of_guess(in_order[0])
         if request is None:
             return in_order[0]
@@ -151,6 +161,11 @@ class Holders:
         if not self._has_warned:
             self._has_warned = True
             log.warning("%s cannot tell which of its users is calling. %s", place.what, _REMEDY)
+
+    def warn_if_passed_on(self, place: QueuePosition) -> None:
+        """Warn if the caller only works for the place's holder, and so may have been given its lost place instead."""
+        if self._has_replaced_loss and not any(map(place.holder.is_caller, (caller(), threading.current_thread()))):
+            self.warn_of_guess(place)
 
     def to_release(self, places: Sequence[QueuePosition], *, ends_block: bool = False) -> QueuePosition | None:
         """Return the caller's place among these, or else one that may have been handed over to it, or None."""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from paxoskv.client import internals_for_recipes
+from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.arguments import Interval, interval, to_key
 from paxoskv.client.caller_identity import BLOCKED, Holder
 from paxoskv.client.calls.base import Text
@@ -22,15 +23,11 @@ from paxoskv.client.results import Entry
 from paxoskv.client.safe_logging import Log
 from paxoskv.client.store import Store
 from paxoskv.client.transport.lease_keepalive import LeaseOwner
-from paxoskv.errors import (
-    BadRequest,
-    Compacted,
-    LeaseLost,
-    LeaseNotFound,
-)
+from paxoskv.errors import BadRequest, Compacted, LeaseLost, LeaseNotFound, PaxoskvError
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv import wait_queues
-from paxoskv.kv.wait_queues import NEAR_MAX
+from paxoskv.kv.wait_queues import AHEAD_MAX, NEAR_MAX
+from paxoskv.net.field_validation import NUMBER_MAX
 
 log = Log(__name__)
 
@@ -56,7 +53,8 @@ def directory(name: Text, kind: str) -> bytes:
     prefix = to_key(name)
     if b"/." in prefix or prefix.startswith(b"."):
         raise BadRequest(
-            f"the name {shown(name)} has a part that begins with a dot, which is reserved for the keys of recipes"
+            f"the name {shown(name)} has a part that begins with a dot, which is reserved for the keys of recipes:"
+            " put another character before that dot, or percent-encode it"
         )
     return prefix + f"/.{kind}/".encode()
 
@@ -100,11 +98,22 @@ class QueuePosition(LeasedKey):
         self._value = value
         self._suffix = suffix
         self._ahead: list[bytes] | None = None  # The earlier keys at the revision `seen`, if they are known.
+        self._last_holder = self._predecessor = b""  # Two of those keys when the wait timed out.
 
     @property
     def line(self) -> bytes:
         """The line's whole key prefix, which is the same through every view."""
         return self._kv.whole_key(self._directory)
+
+    async def is_line_blocked(self) -> bool:
+        """Whether this place would have to wait if it joined now. False grants nothing, because only the log does.
+
+        Of a long line, the node sends only the end. That would hide the holders of a full semaphore with a large limit.
+        """
+        key = self._key_of(0)
+        needs_all = (wait_queues.limit_of(key) or 0) > AHEAD_MAX
+        line = await waiters_now(self._kv, self._directory, token=0 if needs_all else NUMBER_MAX)
+        return bool(wait_queues.blockers(self._directory, [entry.key for entry in line.entries], key))
 
     async def enter(self) -> None:
         """Join the end of the line. If this is cancelled, nothing outlasts the lease."""
@@ -128,14 +137,30 @@ class QueuePosition(LeasedKey):
         self.has_left = True
         return await self.release(timeout_s)
 
-    async def wait_for_turn(self, until_s: float | None) -> Sequence[bytes]:
-        """Wait until no waiter blocks this one, or until the loop time `until_s`. Return the remaining blockers.
+    async def wait_while_blocked(self, until_s: float | None) -> bool:
+        """Wait until no waiter blocks this one, or until the loop time `until_s`. Return whether one still does.
 
         Raises: PaxoskvError, as `persist`.
         """
         if self._ahead == [] and not self.lease.is_lost:
-            return ()
+            return False
         return await self.persist(lambda: self._wait(until_s), until_s)
+
+    async def withdraw(self, until_s: float) -> bool:
+        """Try until the loop time `until_s` to leave after a timeout. Return False if the turn has come instead.
+
+        Those ahead may have timed out too, with their writes under way. If every waiter left because of them, the turn
+        would reach only waiters that have given up. So a waiter leaves only while a key ahead of it still exists, and
+        otherwise looks again. Unless this returns False, call `leave` afterwards.
+        """
+        with suppress(TimeoutError, PaxoskvError):  # The wait has timed out all the same, and `leave` retries.
+            async with asyncio.timeout_at(until_s):
+                witness = self._last_holder
+                while not await self.release_if(ops.present(witness)):
+                    if not await self._wait(-math.inf):
+                        return False
+                    witness = self._predecessor  # Holders may change faster than a waiter can look.
+        return True
 
     async def persist(self, work: Callable[[], Awaitable[T]], until_s: float | None) -> T:
         """Run `work`, which needs the place, and return its result. After an outage, rejoin the line and run it again.
@@ -162,14 +187,17 @@ class QueuePosition(LeasedKey):
     def _key_of(self, lease: int) -> bytes:
         return b"%b%016x%b" % (self._directory, lease, self._suffix)
 
-    async def _wait(self, until_s: float | None) -> Sequence[bytes]:
+    async def _wait(self, until_s: float | None) -> bool:
         while True:
             ahead = await self._read_ahead() if self._ahead is None else self._ahead
             self._ahead = None
             self.lease.check()
             blockers = wait_queues.blockers(self._directory, ahead, self.key)
-            if not blockers or is_over(until_s):
-                return blockers
+            if not blockers:
+                return False
+            if is_over(until_s):
+                self._last_holder, self._predecessor = ahead[: wait_queues.limit_of(self.key) or 1][-1], ahead[-1]
+                return True
             is_near = len(ahead) <= NEAR_MAX and all(key.startswith(self._directory) for key in ahead)
             waiting = self._move_up(ahead) if is_near else self._outwait_one(blockers)
             del ahead  # A long line would stay in memory for the whole wait.

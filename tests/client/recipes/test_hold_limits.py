@@ -184,3 +184,20 @@ def test_the_late_release_of_one_thread_leaves_the_lock_to_the_other(node, is_bl
         assert lock.holder().created == second.submit(lambda: lock.token).result() > token
         second.submit(lock.extend).result()
         second.submit(lock.release).result()
+
+
+async def test_a_task_that_may_still_have_a_lost_hold_gets_the_warning(kv, caplog):
+    lock = Lock(kv, "name", max_hold_s=2)
+
+    async def hang():
+        await asyncio.sleep(3)
+        lock.extend()
+
+    await lock.acquire()
+    worker = asyncio.create_task(hang())
+    await lock.lost.wait()
+    await lock.acquire()
+    assert lock.is_held
+    assert "cannot tell" not in caplog.text
+    await worker
+    assert "cannot tell which of its users is calling" in caplog.text
