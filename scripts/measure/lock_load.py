@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from importlib import import_module
 from typing import Any, NamedTuple
@@ -21,11 +21,11 @@ POLL_S = 0.1
 
 
 class Calls(NamedTuple):
-    """What is measured of a blocking client."""
+    """What is measured of a blocking client. new_lock: returns an object that has `acquire(blocking=False)`."""
 
     put: Callable[[], object]
     get: Callable[[], object]
-    lock: Callable[[], object]
+    new_lock: Callable[[], Any]
 
 
 def _taking(lock: AbstractContextManager[Any]) -> Callable[[], None]:
@@ -36,22 +36,27 @@ def _taking(lock: AbstractContextManager[Any]) -> Callable[[], None]:
     return take
 
 
+def _expect_refusal(is_acquired: object) -> None:
+    if is_acquired:
+        raise RuntimeError("a lock that should be taken was acquired: a turn must be shorter than its TTL")
+
+
 def _paxoskv(endpoints: str) -> Calls:
     sync = import_module("paxoskv.sync")
     kv = sync.connect(endpoints, timeout_s=60).open()
-    return Calls(lambda: kv.put("key", VALUE), lambda: kv.get("key"), _taking(sync.Lock(kv, "lock", ttl_s=TTL_S)))
+    return Calls(lambda: kv.put("key", VALUE), lambda: kv.get("key"), lambda: sync.Lock(kv, "lock", ttl_s=TTL_S))
 
 
 def _zookeeper(endpoint: str) -> Calls:
     zk = import_module("kazoo.client").KazooClient(endpoint)
     zk.start(60)
     zk.ensure_path("/key")
-    return Calls(lambda: zk.set("/key", VALUE), lambda: zk.get("/key"), _taking(zk.Lock("/lock")))
+    return Calls(lambda: zk.set("/key", VALUE), lambda: zk.get("/key"), lambda: zk.Lock("/lock"))
 
 
 def _redis(endpoint: str) -> Calls:
     redis = import_module("redis").Redis.from_url(f"redis://{endpoint}")
-    return Calls(lambda: redis.set("key", VALUE), lambda: redis.get("key"), _taking(redis.lock("lock", timeout=TTL_S)))
+    return Calls(lambda: redis.set("key", VALUE), lambda: redis.get("key"), lambda: redis.lock("lock", timeout=TTL_S))
 
 
 def _answer(line: object) -> None:
@@ -85,7 +90,12 @@ async def _etcd(endpoint: str) -> None:
                 raise TimeoutError("etcd's lock was not acquired")
             await held.release()
 
-        await _take_turns({"put": lambda: etcd.put(b"key", VALUE), "get": lambda: etcd.get(b"key"), "lock": lock})
+        async def refuse() -> None:
+            # aetcd leaves a lease behind for each refusal. A longer one would expire in another store's turn.
+            _expect_refusal(await etcd.lock(b"lock", ttl=1).acquire(timeout=0))
+
+        calls = {"put": lambda: etcd.put(b"key", VALUE), "get": lambda: etcd.get(b"key")}
+        await _take_turns(calls | {"lock": lock, "refuse": refuse}, lambda: etcd.lock(b"lock", ttl=TTL_S))
 
 
 _NATS_WRITE_IN_FLIGHT = 10164
@@ -121,14 +131,29 @@ async def _nats(endpoints: str) -> None:
     async with await nats.connect(values_url) as for_values, await nats.connect(locks_url) as for_locks:
         values = await for_values.jetstream(timeout=60).key_value("values")
         locks = await for_locks.jetstream(timeout=60).key_value("locks")
-        lock = partial(take_nats_lock, locks, nats.js.errors.KeyWrongLastSequenceError)
-        await _take_turns({"put": lambda: values.put("key", VALUE), "get": lambda: values.get("key"), "lock": lock})
+        taken = nats.js.errors.KeyWrongLastSequenceError
+
+        @asynccontextmanager
+        async def holding() -> AsyncIterator[None]:
+            await locks.create("lock", b"holder")
+            yield
+            await locks.delete("lock")
+
+        async def refuse() -> None:
+            with suppress(taken):
+                _expect_refusal(await locks.create("lock", b"holder"))
+
+        calls = {"put": lambda: values.put("key", VALUE), "get": lambda: values.get("key")}
+        await _take_turns(calls | {"lock": partial(take_nats_lock, locks, taken), "refuse": refuse}, holding)
 
 
-async def _take_turns(calls: Mapping[str, Callable[[], Awaitable[object]]]) -> None:
+async def _take_turns(
+    calls: Mapping[str, Callable[[], Awaitable[object]]], holding: Callable[[], AbstractAsyncContextManager[Any]]
+) -> None:
     for operation, turn in _turns():
-        for _ in turn:
-            await calls[operation]()
+        async with holding() if operation == "refuse" else nullcontext():
+            for _ in turn:
+                await calls[operation]()
 
 
 def main(store: str, endpoints: str) -> None:
@@ -136,11 +161,14 @@ def main(store: str, endpoints: str) -> None:
     if asynchronous := {"etcd": _etcd, "nats": _nats}.get(store):
         asyncio.run(asynchronous(endpoints))
         return
-    calls = {"paxoskv": _paxoskv, "zookeeper": _zookeeper, "redis": _redis}[store](endpoints)
+    put, get, new_lock = {"paxoskv": _paxoskv, "zookeeper": _zookeeper, "redis": _redis}[store](endpoints)
+    lock = new_lock()
+    calls = {"put": put, "get": get, "lock": _taking(lock)}
+    calls["refuse"] = lambda: _expect_refusal(lock.acquire(blocking=False))
     for operation, turn in _turns():
-        call = getattr(calls, operation)
-        for _ in turn:
-            call()
+        with new_lock() if operation == "refuse" else nullcontext():
+            for _ in turn:
+                calls[operation]()
 
 
 if __name__ == "__main__":

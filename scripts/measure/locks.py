@@ -25,7 +25,13 @@ ROUNDS = 3
 RIVALS = ("etcd", "zookeeper", "nats", "redis")
 CONTENDERS = 4
 FREE = "take and release a free lock"
-ROWS = {"put": ("put", 1), "get": ("get", 1), FREE: ("lock", 1), "one lock among four processes": ("lock", CONTENDERS)}
+ROWS = {
+    "put": ("put", 1),
+    "get": ("get", 1),
+    FREE: ("lock", 1),
+    "one lock among four processes": ("lock", CONTENDERS),
+    "try a lock that is taken": ("refuse", 1),
+}
 """The operation of each row, and how many processes repeat it."""
 CLIENTS = {"etcd": "aetcd", "zookeeper": "kazoo", "nats": "nats", "redis": "redis"}
 PACKAGES = CLIENTS | {"nats": "nats-py"}
