@@ -21,4 +21,5 @@ def test_the_watchdog_ends_the_process_only_after_a_loss(node, kv, ending):
     environment = {**os.environ, "PAXOSKV_ENDPOINTS": node.endpoint}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=90, check=False)
     assert (done.returncode, list(kv.leases())) == (code, [])
+    assert ("exiting" in done.stderr) == (ending == "loss")
     assert "Traceback" not in done.stderr
