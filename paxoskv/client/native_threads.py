@@ -33,6 +33,8 @@ _USER_CODE = "paxoskv user code"
 _TURN_S = 0.005
 """How long a call in a real thread under eventlet waits before that thread's other greenlets get a turn."""
 
+_LOOKUP_NAP_S = 1.0
+
 _BESIDE_EVENTLET: set[int] = set()
 """The native IDs of the threads that `start_real_thread` runs under eventlet, whose locks cannot wake them."""
 
@@ -126,12 +128,15 @@ def start_thread(run: Callable[[], None], name: str = _USER_CODE) -> Callable[[]
         try:
             run()
         finally:
-            # `destroy` waits for the hub's pool, where a lookup may hang. Nobody else has to wait for that.
-            is_looking_up = bool(getattr(hub, "_threadpool", None))  # the length of a pool is its number of jobs
-            if is_looking_up:
+            # `destroy` would run the hub until its pool is idle, where a lookup may hang. gevent can crash if Python
+            # exits meanwhile. So this thread sleeps outside the hub, and nobody else has to wait for that.
+            pool = getattr(hub, "_threadpool", None)  # the length of a pool is its number of jobs
+            if pool:
                 ended.set_result(None)
+            while pool:
+                gevent.monkey.get_original("time", "sleep")(_LOOKUP_NAP_S)
             hub.destroy(destroy_loop=True)
-            if not is_looking_up:
+            if not ended.done():
                 ended.set_result(None)
 
     gevent.monkey.get_original("_thread", "start_new_thread")(run_with_hub, ())

@@ -5,9 +5,11 @@ import sys
 
 import pytest
 
+from paxoskv.kv.commands import KEEP_ALIVE, PUT, REVOKE
 from paxoskv.net import protocol
 from tests.backup.making import machine_of, sent
-from tests.client.fake import raw
+from tests.client.fake import hold, raw
+from tests.sync.interrupts import await_held, await_true
 
 PROGRAM = """
 import atexit, multiprocessing, sys
@@ -47,3 +49,31 @@ def test_handlers_run_before_the_client_closes(node, tmp_path, start):
     assert (done.returncode, done.stderr) == (0, "")
     assert (node.store.machine.keys, len(node.received("revoke"))) == (3, 1)
     assert (tmp_path / "backup").exists()
+
+
+UPLOADS_AT_THE_EXIT = """
+import sys, threading, paxoskv
+paxoskv.client.client.CLOSE_S_MAX = paxoskv.client.client.SILENCE_S_MAX = 60
+kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)
+lock = paxoskv.sync.Lock(kv, "lock", ttl_s=3)
+lock.acquire()
+threading.Thread(target=kv.put, args=("page", bytes(100_000)), daemon=True).start()
+input()
+"""
+
+
+def test_the_exit_renews_a_lock_until_a_large_write_is_answered(node, fakes):
+    async def answer():
+        node.release()
+
+    node.always["put"] = hold
+    with subprocess.Popen([sys.executable, "-c", UPLOADS_AT_THE_EXIT, node.endpoint], stdin=subprocess.PIPE) as process:
+        await_held(node, 1)
+        process.stdin.write(b"\n")
+        process.stdin.flush()
+        renewals = len(node.received("keep_alive"))
+        await_true(lambda: len(node.received("keep_alive")) >= renewals + 2 or process.poll() is not None)
+        assert not node.received("revoke")
+        fakes.call(answer())
+        assert process.wait(60) == 0
+    assert [command[0] for command in node.store.applied if command[0] != KEEP_ALIVE][-2:] == [PUT, REVOKE]

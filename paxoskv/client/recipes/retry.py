@@ -71,9 +71,12 @@ async def through_outages(
 
 
 async def put_eventually(kv: Store, key: bytes, value: Text) -> None:
-    """Put a value that must not be lost. Wait through any outage, and for room in a full store."""
+    """Put a value that must not be lost. Wait through any outage, and for room in a full store.
+
+    Raises: PaxoskvError; RuntimeError once the client is closed.
+    """
     while True:
-        with suppress(QuotaExceeded):
+        with suppress(Unavailable):  # A full store, or a client that has begun to close and fails its large writes.
             await kv.with_timeout(FOREVER_S).put(key, value)
             return
         await asyncio.sleep(RETRY_S)

@@ -185,6 +185,11 @@ class LeaseKeepalive:
         self.client: Callable[[], object] = lambda: None
         self._client: object = None
 
+    @property
+    def has_leases(self) -> bool:
+        """Whether `revoke_all` would have anything to revoke."""
+        return bool(self._kept or self._ending)
+
     def keep(self, id: int, ttl_s: float, sent_s: float, lease_owner: LeaseOwner) -> KeptLease:
         """Keep a lease alive that was granted by a request sent at `sent_s`."""
         kept = KeptLease(id, ttl_s, sent_s, self.clock, lease_owner)
@@ -259,6 +264,7 @@ class LeaseKeepalive:
         self.is_closed = True
         if self._timer is not None:
             self._timer.cancel()
+        self._wakes_s = math.inf
         for kept in self._kept:
             kept.was_lost_by_closing = not kept.is_lost
         self._lose_all()
@@ -273,10 +279,20 @@ class LeaseKeepalive:
             self.lose(kept)
 
     def begin_exit(self) -> None:
-        """Close, and leave the remaining leases for `revoke_all`. Their holders can stop in between."""
+        """Close, and tell all holders of a loss, but renew their leases until `revoke_all`.
+
+        In between, the holders can stop and their large writes can finish, before any successor starts.
+        """
+        if self.is_exiting:
+            return
         self.is_exiting = True
-        self._ending = self._kept | self._ending
+        told = list(self._kept)
         self.close()
+        for kept in told:
+            owner = LeaseOwner(self, kept.lease_owner.what, None)
+            unheld = self.keep(kept.id, kept.ttl_s, kept.expires_s - kept.ttl_s, owner)
+            unheld.stage = kept.stage
+            self._ending[unheld] = None  # It is revoked even if it counts as lost by then.
 
     def revoke_all(self) -> None:
         """Close, and revoke the remaining leases, so that other clients need not wait for them to expire."""

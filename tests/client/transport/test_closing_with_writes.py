@@ -1,4 +1,4 @@
-"""Closing a client lets the writes leave that were started before, within its usual time, and releases locks first."""
+"""Closing a client lets the writes leave that were started before, within its usual time, and then releases locks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from paxoskv import Lock, client
+from paxoskv import Lock, Queue, client
 from paxoskv.client.client import CLOSE_S_MAX, GOODBYE_S
 from paxoskv.errors import OutcomeUnknown, Unavailable
 from paxoskv.net import protocol
@@ -45,21 +45,81 @@ async def test_the_session_outlasts_a_large_write_that_has_to_wait_at_the_node(n
     assert not isinstance((await puts)[0], Exception)
 
 
-async def test_locks_are_released_at_once_and_writes_that_cannot_leave_in_time_are_not_applied(node: FakeNode):
+async def test_a_lock_is_renewed_until_the_large_writes_are_answered_and_only_then_released(node: FakeNode):
+    loop, kv = asyncio.get_running_loop(), client.connect(node.endpoint)
+    async with kv, client.connect(node.endpoint) as other:
+        lock = Lock(kv, "lock", ttl_s=1)
+        await lock.acquire()
+        node.always["put"] = lambda *request: loop.call_later(1.2, serve, *request)
+        puts = await start_puts(kv, 8, MB)
+        closing = asyncio.create_task(kv.close())
+        async with Lock(other, "lock"):
+            assert node.store.machine.keys == 9
+        await closing
+    assert all(put.written for put in await puts)
+    assert len(node.received("keep_alive")) >= 6
+
+
+async def test_no_large_write_is_applied_after_the_release_even_if_it_is_late(node: FakeNode):
     loop, kv = asyncio.get_running_loop(), client.connect(node.endpoint)
     async with kv, client.connect(node.endpoint) as other:
         await Lock(kv, "lock").acquire()
-        node.always["put"] = hold
+        node.always["put"] = node.always["close"] = hold
         puts = await start_puts(kv, 8, MB)
-        await eventually(lambda: len(node.held) == 6)
-
         began_s, closing = loop.time(), asyncio.create_task(kv.close())
         async with Lock(other, "lock"):
-            assert loop.time() - began_s < 0.1
+            assert loop.time() - began_s == pytest.approx(CLOSE_S_MAX, abs=0.05)
+            for _, request in node.held:
+                if len(request[2]) > MB:
+                    node.store.apply(request[2])
         await closing
-
-        assert loop.time() - began_s == pytest.approx(CLOSE_S_MAX, abs=0.05)
+        assert loop.time() - began_s == pytest.approx(2 * CLOSE_S_MAX, abs=0.05)
+        del node.always["close"]
     assert [type(end) for end in await puts] == [OutcomeUnknown] * 6 + [Unavailable] * 2
+    assert node.store.machine.keys == 0
+
+
+async def test_small_writes_and_a_lock_do_not_prolong_the_close(node: FakeNode):
+    loop = asyncio.get_running_loop()
+    async with client.connect(node.endpoint) as kv:
+        await Lock(kv, "lock").acquire()
+        node.always["put"] = node.always["revoke"] = node.always["close"] = hold
+        puts = await start_puts(kv, 8, 30_000)
+        began_s = loop.time()
+    assert loop.time() - began_s == pytest.approx(CLOSE_S_MAX, abs=0.05)
+    await puts
+
+
+@pytest.mark.parametrize("cancelled", ["close", "waiter"])
+async def test_a_close_with_waiting_writes_leaves_no_lease_behind(node: FakeNode, cancelled):
+    async with client.connect(node.endpoint) as kv, client.connect(node.endpoint) as other:
+        await Lock(kv, "own", ttl_s=60).acquire()
+        async with Lock(other, "other", ttl_s=60):
+            waiter = asyncio.create_task(Lock(kv, "other", ttl_s=60).acquire())
+            await eventually(lambda: node.store.machine.keys == 3)
+            node.always["put"] = hold
+            puts = await start_puts(kv, 8, MB)
+            if cancelled == "waiter":
+                waiter.cancel()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(kv.close(), 0.1 if cancelled == "close" else None)
+            await asyncio.gather(puts, waiter, return_exceptions=True)
+        assert node.store.machine.keys == 0
+
+
+async def test_a_large_item_that_a_cancelled_get_puts_back_survives_the_wait_for_other_writes(node: FakeNode):
+    loop = asyncio.get_running_loop()
+    async with client.connect(node.endpoint) as kv:
+        await Queue(kv, "queue").put(bytes(100_000))
+        await Lock(kv, "lock").acquire()
+        node.always["txn"] = node.always["put"] = lambda *request: loop.call_later(0.5, serve, *request)
+        getting = asyncio.create_task(Queue(kv, "queue").get())
+        await asyncio.sleep(0.1)
+        puts = await start_puts(kv, 1, MB)
+        getting.cancel()
+    await asyncio.gather(puts, getting, return_exceptions=True)
+    async with client.connect(node.endpoint) as kv:
+        assert await Queue(kv, "queue").size() == 1
 
 
 async def test_closing_does_not_wait_long_for_a_first_session(node: FakeNode):

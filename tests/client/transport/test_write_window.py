@@ -315,3 +315,15 @@ async def test_ended_waits_are_forgotten_behind_one_that_lasts():
         place.turn.cancel()
     assert len(waiting.heap) < 10
     assert waiting.first() is first
+
+
+async def test_refused_uploads_do_not_hold_up_a_lock_of_a_client_with_a_small_max_in_flight(node):
+    async with client.connect(node.endpoint, max_in_flight=4) as kv:
+        await kv.put("key", "value")
+        node.always["put"] = refuse(protocol.OVERLOADED, 200)
+        patient = kv.with_timeout(30)
+        puts = asyncio.gather(*(patient.put(f"{at}", bytes(100_000)) for at in range(4)), return_exceptions=True)
+        await asyncio.sleep(0.1)
+        async with client.Lock(kv, "lock") as lock:
+            assert lock.is_held
+    await puts

@@ -138,6 +138,7 @@ def turned(settings: Mapping[str, float], limits: Mapping[str, int], world: Worl
         "paxoskv.node.config.KvLimits": partial(KvLimits, **limits),
         "paxoskv.client.client.boot_s": lambda: asyncio.get_running_loop().time(),
         "paxoskv.client.client.Random": lambda: Random(clients.getrandbits(64)),
+        "paxoskv.client.transport.session.urandom": world.rng("skipped numbers").randbytes,
         "paxoskv.node.state.divergence.quarantine": _no_file,
         "paxoskv.storage.journal.mark_open": _no_file,
         "paxoskv.storage.journal.unmark_open": _no_file,
