@@ -17,6 +17,7 @@ from paxoskv.client.calls.base import LeaseLike, Text
 from paxoskv.client.calls.keys import Items
 from paxoskv.client.events import Event
 from paxoskv.client.ops import Compare
+from paxoskv.client.partial_writes import Tally, reporting
 from paxoskv.client.transaction import pause_s
 from paxoskv.client.typed import decode_event
 from paxoskv.errors import Compacted
@@ -296,13 +297,14 @@ class Store(Facade[aio.Store]):
     def put_all(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> int:
         """Set any number of keys in concurrent transactions, and return their number. This is not atomic.
 
-        items: as for `put_many`, or a generator. After an error, only some keys are written. It is safe to call again.
+        items: as for `put_many`, or a generator. An error says how many keys were written. It is safe to call again.
         """
         given: Iterable[tuple[Text, Text]] = items.items() if isinstance(items, Mapping) else items
-        pairs, count = iter(given), 0
-        while part := list(islice(pairs, _PART_KEYS)):  # a slow generator must not block the loop's thread
-            count += self._running().call(self._aio.put_all(part, lease=lease, ttl_s=ttl_s))
-        return count
+        pairs = iter(given)
+        with reporting("put_all", tally := Tally()):
+            while part := list(islice(pairs, _PART_KEYS)):  # a slow generator must not block the loop's thread
+                self._running().call(self._aio._put_all(part, lease, ttl_s, tally))
+        return tally.written
 
 
 class View(Part[aio.Store], Store):

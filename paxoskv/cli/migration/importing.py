@@ -25,8 +25,8 @@ from paxoskv.cli.migration.from_etcd.command import EtcdOptions, import_from_etc
 from paxoskv.cli.migration.import_formats import MARKS
 from paxoskv.cli.migration.import_parser import BadLine, Line, Remarks, WrongFile, read_entries
 from paxoskv.client import Store, TxnResult, ops
-from paxoskv.client.admin.change_outcomes import in_steps
 from paxoskv.client.ops import Operation
+from paxoskv.client.partial_writes import Tally, reporting
 from paxoskv.client.recipes.settings import key_layout
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.internal.text_encoding import NotText
@@ -166,7 +166,7 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Im
         async def run(kv: Store) -> None:
             nonlocal work
             work = _Import(kv, rules, progress)
-            with in_steps("the import"):
+            with reporting("the import", work.tally):
                 await work.run(_batches(_chosen(read_entries(file, format, remarks), rules, skipped)))
 
         try:
@@ -285,6 +285,7 @@ class _Import:
 
     def __init__(self, kv: Store, rules: ImportOptions, progress: ProgressLine) -> None:
         self.counts: Counter[str] = Counter()
+        self.tally = Tally()
         self.kept: list[bytes] = []
         self.has_lost_ttls = False
         self.rules = rules
@@ -331,6 +332,7 @@ class _Import:
             batch = self._under_way.pop(task)
             if task.exception() is None:
                 self._open_lines.remove(batch[0].number)
+        self.tally.note(errors)
         if errors:
             raise errors[0]
         keys = self.counts.total() - sum(self.counts[name] for name in _LOST)
@@ -364,6 +366,7 @@ class _Import:
 
     def _count(self, what: str, lines: list[Line]) -> None:
         self.counts[what] += len(lines)
+        self.tally.written += len(lines)
         lost = [line for line in lines if line.has_lease and self._ttl_s(line) is None]
         self.has_lost_ttls |= any(line.ttl_s is not None for line in lost)
         self.counts["lost_lease"] += len(lost)

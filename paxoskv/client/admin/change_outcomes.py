@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import astuple
 
-from paxoskv.client.transport.request import Parse, Request, cause_of
-from paxoskv.errors import HOW_TO_SETTLE, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
+from paxoskv.client.transport.request import Parse, Request
+from paxoskv.errors import HOW_TO_SETTLE, OutcomeUnknown, PaxoskvError, Unavailable
 
 if TYPE_CHECKING:
     from paxoskv.client.store import Store
@@ -48,13 +47,3 @@ async def request_change(kv: Store, parse: Parse, kind: int, *fields: object) ->
         return await channel.perform(request(REAL))
     except OutcomeUnknown as error:
         raise OutcomeUnknown(str(error).replace(HOW_TO_SETTLE, "The command is safe to repeat")) from None
-
-
-@contextmanager
-def in_steps(work: str) -> Iterator[None]:
-    """Call `work` incomplete if one of its requests is not applied, because the earlier ones were."""
-    try:
-        yield
-    except (Unavailable, Overloaded) as error:
-        error.args = (f"{work} is incomplete: {cause_of(error)}",)
-        raise

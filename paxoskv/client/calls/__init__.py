@@ -2,6 +2,6 @@
 
 All derive from `base.Calls`, which holds the view's deadline, key prefix and guards.
 
-Where to start reading: `base`, `keys` (the simplest family), `ranges`, `watches`, `ls_and_history`, `leases`,
-`cluster`.
+Where to start reading: `base`, `keys` (the simplest family) with `bulk_writes`, `ranges`, `watches`, `ls_and_history`,
+`leases`, `cluster`.
 """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -20,6 +20,8 @@ from paxoskv.client.arguments import (
     to_revision,
 )
 from paxoskv.client.calls.base import Calls, Consistency, LeaseLike, Text, attachment, explained, lease_id, read_mode
+from paxoskv.client.calls.bulk_writes import write_all
+from paxoskv.client.partial_writes import Tally, reporting
 from paxoskv.client.results import (
     AppendResult,
     Ballot,
@@ -55,15 +57,6 @@ _EXPIRING_PUT = reply_validation.put_with_answer, commands.put_expiring
 
 Items = Mapping[str, Text] | Mapping[bytes, Text] | Iterable[tuple[Text, Text]]
 """Keys and their values."""
-
-KEYS_MAX = 100
-BYTES_MAX = 256 << 10
-"""Limits per transaction. Nodes allow 128 operations and 1.5 MiB by default. A larger value is sent alone."""
-
-UNDER_WAY_MAX = 8
-"""Concurrent transactions. This many keep the nodes' disks busy."""
-
-Pair = tuple[bytes, bytes]
 
 
 class KeyCalls(Calls):
@@ -168,10 +161,15 @@ class KeyCalls(Calls):
     async def put_all(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> int:
         """Set any number of keys in concurrent transactions, and return their number. This is not atomic.
 
-        items: as for `put_many`, or a generator. After an error, only some keys are written. It is safe to call again.
+        items: as for `put_many`, or a generator. An error says how many keys were written. It is safe to call again.
         """
+        with reporting("put_all", tally := Tally()):
+            await self._put_all(items, lease, ttl_s, tally)
+        return tally.written
+
+    async def _put_all(self, items: Items, lease: LeaseLike | None, ttl_s: float | None, tally: Tally) -> None:
         pairs = ((to_key(key), to_bytes("value", value)) for key, value in to_pairs(items))
-        return await write_all(pairs, partial(self.put_many, lease=lease, ttl_s=ttl_s))
+        await write_all(pairs, partial(self.put_many, lease=lease, ttl_s=ttl_s), tally)
 
     async def delete(
         self,
@@ -432,56 +430,6 @@ def _condition(expect: Text | None, absent: bool, revision: int | None) -> tuple
     if revision is None:
         return commands.ABSENT, None
     return commands.REVISION, to_revision("revision", revision)
-
-
-# Writing any number of keys, in as many transactions as that takes
-
-
-async def write_all(pairs: Iterable[Pair], write: Callable[[list[Pair]], Awaitable[object]]) -> int:
-    """Write all pairs of keys and values, and return their number. If a key repeats, its last value wins.
-
-    Raises: the error of `write`, after all running writes have ended.
-    """
-    under_way: dict[asyncio.Future[object], set[bytes]] = {}
-    count = 0
-    try:
-        for batch in _batches(pairs):
-            keys = {key for key, _ in batch}
-            while len(under_way) >= UNDER_WAY_MAX or any(keys & others for others in under_way.values()):
-                await _some_written(under_way)
-            under_way[asyncio.ensure_future(write(batch))] = keys
-            count += len(batch)
-        while under_way:
-            await _some_written(under_way)
-    except asyncio.CancelledError:
-        for task in under_way:
-            task.cancel()
-        raise
-    finally:
-        if under_way:
-            await asyncio.gather(*under_way, return_exceptions=True)  # only one error is raised
-    return count
-
-
-async def _some_written(under_way: dict[asyncio.Future[object], set[bytes]]) -> None:
-    done, _ = await asyncio.wait(under_way, return_when=asyncio.FIRST_COMPLETED)
-    for task in done:
-        task.result()
-        del under_way[task]
-
-
-def _batches(pairs: Iterable[Pair]) -> Iterator[list[Pair]]:
-    """Yield batches that fit in a transaction and have no key twice."""
-    batch: dict[bytes, bytes] = {}
-    size_bytes = 0
-    for key, value in pairs:
-        size_bytes += len(key) + len(value)
-        if batch and (key in batch or len(batch) == KEYS_MAX or size_bytes > BYTES_MAX):
-            yield list(batch.items())
-            batch, size_bytes = {}, len(key) + len(value)
-        batch[key] = value
-    if batch:
-        yield list(batch.items())
 
 
 def txn_parser(txn: operations.Operation, scope: bytes) -> Parse:

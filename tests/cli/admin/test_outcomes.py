@@ -99,10 +99,11 @@ async def test_an_import_that_fails_after_its_first_keys_is_incomplete(shell, tm
     shell.nodes[0].always["txn"] = all_but_the_second
     _, error = await failure(shell, f"import {tmp_path}/f")
     assert shell.value(b"first") == b"v"
-    assert error.startswith("the import is incomplete: scripted refusal")
+    assert error.startswith("the import is incomplete: 1 key was written, which need not be the first. The step that")
+    assert "failed: scripted refusal" in error
 
 
 async def test_an_import_from_etcd_that_fails_is_incomplete(shell, monkeypatch):
     monkeypatch.setattr(Mirror, "run", AsyncMock(side_effect=Unavailable("not applied: why")))
     _, error = await failure(shell, f"import --from-etcd {shell.nodes[1].endpoint}")
-    assert error.startswith("the import is incomplete: why")
+    assert error.startswith("the import is incomplete: 0 keys were written. The step that failed: why")

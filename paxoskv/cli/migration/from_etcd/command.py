@@ -20,8 +20,8 @@ from paxoskv.cli.common.signals import stop_signals
 from paxoskv.cli.migration.from_etcd.etcd_reader import Source
 from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
 from paxoskv.client import Client
-from paxoskv.client.admin.change_outcomes import in_steps
 from paxoskv.client.arguments import parse_endpoints
+from paxoskv.client.partial_writes import reporting
 
 PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
 OUTAGE_S = 60.0
@@ -53,7 +53,7 @@ def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes,
         mirror = Mirror(source, target, overwrite, options.delete, progress, revision)
         if options.once:
             mirror.stop()
-        with in_steps("the import"):
+        with reporting("the import", mirror.tally):
             await mirror.run(lambda: _on_following(mirror, progress))
         return mirror
 
@@ -62,7 +62,7 @@ def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes,
     finally:
         progress.end()
     if client.as_json:
-        counts = {"keys": len(mirror.keys), "leases": len(mirror.leases), "writes": mirror.writes}
+        counts = {"keys": len(mirror.keys), "leases": len(mirror.leases), "writes": mirror.tally.written}
         print_document({"etcd_revision": mirror.revision, **counts, "foreign_keys": mirror.foreign})
     else:
         click.echo(f"{_state(mirror)}, {count_text(len(mirror.leases), 'lease')}")

@@ -22,6 +22,7 @@ from paxoskv.cli.migration.from_etcd.etcd_reader import OutOfStep, Source
 from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite, batches, differences, holds_the_same, turned_back
 from paxoskv.client import Client, Entry, Store, ops
 from paxoskv.client.admin.upgrade import lacks
+from paxoskv.client.partial_writes import Tally
 from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
@@ -64,7 +65,8 @@ class Mirror:
         progress: ProgressLine,
         our_revision: Revision | None = None,
     ) -> None:
-        self.revision = self.foreign = self.writes = 0
+        self.revision = self.foreign = 0
+        self.tally = Tally()
         self.keys: set[bytes] = set()
         self.leases = Leases(source, kv)
         self._source = source
@@ -182,13 +184,14 @@ class Mirror:
             # All are awaited, also after an error: none may take effect after the next comparison.
             results = await asyncio.gather(*map(self._transact, window), return_exceptions=True)
             applied = []
+            self.tally.note(result for result in results if isinstance(result, BaseException))
             for result in results:
                 if isinstance(result, BaseException):
                     raise result
                 applied.append(result)
             if applied != sorted(applied):
                 raise OutOfStep("writes were retried and took effect in another order")
-            self._progress.show(f"import: {self.writes:,} keys written")
+            self._progress.show(f"import: {self.tally.written:,} keys written")
 
     async def _transact(self, changes: list[KeyWrite]) -> int:
         """Return the revision after the transaction."""
@@ -200,7 +203,7 @@ class Mirror:
         except TooLarge as error:
             key = shown(max(changes, key=lambda change: change.size_bytes).key[:100])
             raise Failure(USAGE, "too_large", f"the transaction with key {key} is refused: {error}") from None
-        self.writes += len(changes)
+        self.tally.written += len(changes)
         return result.revision
 
 
