@@ -8,7 +8,7 @@ from ssl import SSLContext
 from typing import Any
 
 from paxoskv.client.admin import diagnosis
-from paxoskv.client.admin.cluster_status import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
+from paxoskv.client.admin.cluster_status import ASK_TIMEOUT_S_MAX, Survey, answered, as_member, ask_one, silent
 from paxoskv.client.transport.probe import Destination
 from paxoskv.kv.job_reports import BAD_STATES
 from paxoskv.kv.jobs import State
@@ -64,14 +64,14 @@ class Members:
     async def _ask(self) -> Survey:
         nodes, endpoints = sorted(member.node for member in self._node.members), self._node.endpoints
         rows = await asyncio.gather(*(self._row(node, endpoints.get(node, "")) for node in nodes))
-        return Survey(tuple(rows))
+        return Survey(tuple(as_member(row, node, self._node.cluster) for node, row in zip(nodes, rows, strict=True)))
 
     async def _row(self, node: int, endpoint: str) -> dict[str, Any]:
         if node == self._node.config.node:
             return answered(endpoint, self._node.report())
         if not endpoint:
-            return {**silent(None, "no contact since this node started"), "node": node}
-        return {**await ask_one(endpoint, ASK_TIMEOUT_S_MAX, self._dialling, kept=self._kept), "node": node}
+            return silent(None, "no contact since this node started")
+        return await ask_one(endpoint, ASK_TIMEOUT_S_MAX, self._dialling, kept=self._kept)
 
 
 # Builds the page's summary of the cluster

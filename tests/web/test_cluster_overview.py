@@ -62,6 +62,7 @@ async def test_visitors_share_one_survey_which_outlasts_those_who_leave(monkeypa
 
     monkeypatch.setattr(cluster_overview, "ask_one", ask_one)
     node = SimpleNamespace(members=[SimpleNamespace(node=2)], endpoints={2: "two"}, config=SimpleNamespace(node=1))
+    node.cluster = "c1"
     members, asked, answer_s = Members(node, "tls"), [], 2 * FRESH_S
     leaving = asyncio.create_task(members.survey())
     await asyncio.sleep(1.5 * FRESH_S)

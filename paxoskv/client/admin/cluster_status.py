@@ -16,18 +16,20 @@ from paxoskv.client.admin.members import Member
 from paxoskv.client.admin.upgrade import lacks
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.tls import to_context
-from paxoskv.client.transport.connection import NOTHING_LISTENS
+from paxoskv.client.transport.connection import CONNECTION_REFUSED
 from paxoskv.client.transport.login import Security
 from paxoskv.client.transport.probe import Destination
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
+from paxoskv.internal.untrusted_input import shown
 from paxoskv.net.dialling import SLOW_LOOKUP
 from paxoskv.version import major_and_minor
 
 ASK_TIMEOUT_S_MAX = 1.0
 """A node that takes this much longer than another to return its status is not healthy."""
 
-REFUSED, SILENT, MISMATCH = "refused", "silent", "mismatch"
-"""Why a node is unreachable: nothing listens, it does not answer, or its certificates or version do not match."""
+REFUSED, SILENT, MISMATCH, STRANGER = "refused", "silent", "mismatch", "stranger"
+"""Why a node is unreachable: the connection is refused, it does not answer, its certificates or version do not match,
+or another node answers in its place."""
 
 FIELDS = (
     "role",
@@ -53,6 +55,12 @@ class Survey:
     """
 
     rows: tuple[Mapping[str, Any], ...]
+
+    @cached_property
+    def cluster(self) -> str | None:
+        """The cluster of most nodes that answer. In a tie, it is that of the first."""
+        named = [row.get("cluster") for row in self.rows if row["role"] is not None]
+        return max((one for one in named if type(one) is str), key=named.count, default=None)
 
     @cached_property
     def witness(self) -> Mapping[str, Any] | None:
@@ -156,9 +164,8 @@ class Survey:
 
     def document(self) -> dict[str, Any]:
         """Return the document that `paxoskv status` prints."""
-        cluster = next((row["cluster"] for row in self.rows if row.get("cluster")), None)
         return {
-            "cluster": cluster,
+            "cluster": self.cluster,
             "leader": self.leader,
             "failure_tolerance": self.failure_tolerance,
             "failure_tolerance_max": self.failure_tolerance_max,
@@ -203,10 +210,11 @@ async def ask_all(
     clock = asyncio.get_running_loop().time
     began_s = clock()
     asked = await ask(endpoints, timeout_s, ssl=ssl, patience_s=patience_s)
+    asked = Survey(tuple(_unless_stranger(row, asked.cluster) for row in asked.rows))
     patience_s = min(timeout_s, patience_s, round(clock() - began_s + ASK_TIMEOUT_S_MAX, 1))  # messages quote it
     at = {member.endpoint: member.node for member in asked.members if member.endpoint}
     rows = [{**row, "node": row["node"] or at.get(row["endpoint"])} for row in asked.rows]
-    nameless = [row for row in rows if row["node"] is None]
+    nameless = [row for row in rows if row["node"] is None and row.get("unreachable") != STRANGER]
     homeless = [member.node for member in asked.members if not member.endpoint]
     if len(nameless) == len(homeless) == 1:
         nameless[0]["node"] = homeless[0]
@@ -214,8 +222,31 @@ async def ask_all(
     left_out = [member for member in asked.members if member.node not in seen]
     reported = await asyncio.gather(*(_ask_member(member, timeout_s, patience_s, ssl) for member in left_out))
     parts = {member.node: member.part for member in asked.members}
-    rows += [{**row, "node": member.node} for member, row in zip(left_out, reported, strict=True)]
+    rows += [as_member(row, member.node, asked.cluster) for member, row in zip(left_out, reported, strict=True)]
     return Survey(tuple({**row, "part": parts.get(row["node"])} for row in rows))
+
+
+def as_member(row: Mapping[str, Any], node: int, cluster: str | None) -> dict[str, Any]:
+    """Return a member's row, given the answer at its address. Behind a tunnel, that address can lead to any node."""
+    if row["role"] is not None and (row["node"] != node or _is_foreign(row, cluster)):
+        row = _displaced(row, cluster)
+    return {**row, "node": node}
+
+
+def _unless_stranger(row: Mapping[str, Any], cluster: str | None) -> Mapping[str, Any]:
+    """Keep a listed endpoint of another cluster from being counted. Its answer may show why it is in the list."""
+    if not _is_foreign(row, cluster):
+        return row
+    return {**_displaced(row, cluster), "cluster": row["cluster"], "stranger": dict(row)}
+
+
+def _is_foreign(row: Mapping[str, Any], cluster: str | None) -> bool:
+    return cluster is not None and row.get("cluster") not in (None, cluster)
+
+
+def _displaced(row: Mapping[str, Any], cluster: str | None) -> dict[str, Any]:
+    whose = f" of another cluster, {shown(row['cluster'])}," if _is_foreign(row, cluster) else ""
+    return silent(row["endpoint"], f"{row['endpoint']}: node {row['node']}{whose} answers there", STRANGER)
 
 
 async def _ask_member(member: Member, timeout_s: float, patience_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
@@ -326,14 +357,14 @@ def answered(endpoint: str, reported: Mapping[str, Any], took_s: float = 0.0) ->
 
 
 def silent(endpoint: str | None, error: str, unreachable: str = SILENT) -> dict[str, Any]:
-    """Return the row of a node that does not answer. unreachable: REFUSED, SILENT or MISMATCH."""
+    """Return the row of a node that does not answer. unreachable: why not, such as REFUSED."""
     return {**_blank(endpoint), "healthy": False, "error": error, "unreachable": unreachable}
 
 
 def _how(error: PaxoskvError) -> str:
     if isinstance(error, ProtocolMismatch):
         return MISMATCH
-    return REFUSED if NOTHING_LISTENS in str(error) else SILENT
+    return REFUSED if CONNECTION_REFUSED in str(error) else SILENT
 
 
 def _blank(endpoint: str | None) -> dict[str, Any]:

@@ -121,7 +121,8 @@ def pair_of_voters(survey: Survey) -> str | None:
 
 def _different_lists(survey: Survey) -> Iterator[Problem]:
     """Report nodes that were meant to form one cluster, but were founded with different lists of members."""
-    members = ((row, {f"{one.node}={one.address}" for one in Survey((row,)).members}) for row in survey.rows)
+    told = [row.get("stranger", row) for row in survey.rows]
+    members = ((row, {f"{one.node}={one.address}" for one in Survey((row,)).members}) for row in told)
     for (one, its), (other, others) in combinations(members, 2):
         if one.get("cluster") != other.get("cluster") and its != others and its & others:
             what = (

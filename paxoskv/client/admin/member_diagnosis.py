@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from paxoskv.client.admin.cluster_status import MISMATCH, REFUSED, VOTER, Survey
+from paxoskv.client.admin.cluster_status import MISMATCH, REFUSED, STRANGER, VOTER, Survey
 from paxoskv.client.admin.members import Member
 from paxoskv.client.admin.suggested_commands import Row, how_to, local, probe
 from paxoskv.internal.untrusted_input import prose
@@ -283,11 +283,13 @@ def _revival(survey: Survey, row: Row) -> str:
         return f"Its process has exited: `{local(survey, 'start', row)}`. See {row['log']} for the cause."
     if row.get("unreachable") == MISMATCH:
         return "It is running, but its certificates or version do not match ours: see `paxoskv docs security`."
+    if row.get("unreachable") == STRANGER:
+        return "Its address leads to another node from here. Check its process and its log on its own machine."
     if _has_no_address(row):
         return _lookup(row)
     if row.get("unreachable") == REFUSED:
-        start = f"Its process is not running. Start it, and check the end of its log: {how_to(survey, 'start', row)}."
-        start += _if_on_loopback(row)
+        start = "Its port refuses connections. Start it if its process is not running, and check the end of its log:"
+        start += f" {how_to(survey, 'start', row)}.{_if_on_loopback(row)}"
         return start if row["node"] else f"{start} If it was replaced or removed, remove its endpoint from the list."
     return f"Check its machine, its process, its log, and the network from here: `{probe(row['endpoint'])}`."
 

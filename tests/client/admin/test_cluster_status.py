@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from paxoskv.client.admin import cluster_status
+from paxoskv.client.admin import cluster_status, diagnosis
 from tests.cli.statuses import play, reports
 from tests.client.fake import hold
 
@@ -46,3 +46,47 @@ async def test_members_that_are_discovered_may_be_as_slow_as_the_first_node(trio
         answer_after(node, delay_s)
     found = await cluster_status.ask_all([trio[1].endpoint], 5.0)
     assert {row["node"]: row["healthy"] for row in found.rows} == {1: True, 2: True, 3: False}
+
+
+def as_members(trio, clusters, behind):
+    """Let node 1 list all three as its members. clusters: the one that each of them reports."""
+    members = [
+        {"node": node.number, "address": "host:1", "endpoint": node.endpoint, "part": "voter", "behind": lag}
+        for node, lag in zip(trio, behind, strict=True)
+    ]
+    for node, cluster in zip(trio, clusters, strict=True):
+        is_foreign = cluster != "ours"
+        role = "leader" if node.number == (2 if is_foreign else 1) and (is_foreign or behind[1] == 0) else "follower"
+        own = [{**one, "behind": 0} for one in members] if is_foreign else members
+        node.always["status"] = reports(role=role, cluster=cluster, members=own, members_slot=9 * is_foreign)
+
+
+async def test_another_cluster_at_the_addresses_of_dead_members_does_not_stand_in_for_them(trio):
+    as_members(trio, ["ours", "local", "local"], [0, None, None])
+    found = await cluster_status.ask_all([trio[0].endpoint], 5.0)
+    assert (found.serves, found.leader, found.document()["cluster"]) == (False, None, "ours")
+    assert [(row["node"], row["healthy"]) for row in found.rows] == [(1, True), (2, False), (3, False)]
+    assert found.rows[1]["error"] == f"{trio[1].endpoint}: node 2 of another cluster, 'local', answers there"
+    told = diagnosis.problems(found)
+    assert diagnosis.heading(found, told).startswith("The cluster takes no writes")
+    assert not [problem for problem in told if "2 clusters" in problem.what or "lists differ" in problem.what]
+
+
+async def test_a_listed_endpoint_of_another_cluster_is_reported_and_not_counted(trio):
+    as_members(trio, ["ours", "local", "ours"], [0, None, 0])
+    found = await cluster_status.ask_all([trio[at].endpoint for at in (1, 0, 2)], 5.0)
+    assert (found.leader, found.document()["cluster"]) == (None, "ours")
+    assert "The nodes belong to 2 clusters: local, ours" in [problem.what for problem in diagnosis.problems(found)]
+
+
+async def test_a_node_is_not_taken_for_every_member_that_advertises_its_address(node):
+    members = [
+        {"node": number, "address": "host:1", "endpoint": node.endpoint, "part": "voter", "behind": 0}
+        for number in (1, 2, 3)
+    ]
+    node.always["status"] = reports(role="leader", cluster="ours", members=members)
+    found = await cluster_status.ask_all([node.endpoint], 5.0)
+    assert (found.serves, [row["error"] for row in found.rows[1:]]) == (
+        True,
+        [f"{node.endpoint}: node 1 answers there"] * 2,
+    )

@@ -92,7 +92,7 @@ def test_every_combination_of_voters_learners_and_lists(
         pytest.param(
             World({1: WELL, 2: WELL, 3: DEAD}, forgotten=[3]),
             ALL,
-            [("Node 3 does not answer", "Its process is not running. Start it")],
+            [("Node 3 does not answer", "Its port refuses connections. Start it")],
             id="a member that nobody has heard of since it ended",
         ),
         pytest.param(

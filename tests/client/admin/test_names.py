@@ -117,7 +117,7 @@ async def test_the_page_shows_a_member_once_its_slow_lookup_has_ended(names, nod
 
     node.always["status"] = reports()
     listed = {"members": [SimpleNamespace(node=1)], "endpoints": {1: names.endpoint(node, 5)}}
-    members = Members(SimpleNamespace(**listed, config=SimpleNamespace(node=2)), None)
+    members = Members(SimpleNamespace(**listed, cluster="c1", config=SimpleNamespace(node=2)), None)
     errors = [await error() for _ in range(12)]
     assert errors[0].endswith("the name server is slow")
     assert errors[4:] == [None] * 8
