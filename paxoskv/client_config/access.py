@@ -26,12 +26,25 @@ class BadEnvironment(BadRequest):
     """The options, variables or files that name a cluster and its credentials cannot be used."""
 
 
+class UnshownName(str):
+    """A user's name that no error may show. In a mistyped URL, it may be a part of the password."""
+
+    __slots__ = ()
+
+
+class FilePassword(str):
+    """A password that was read from the file `path`, which may later get another."""
+
+    path: str
+
+
 class Access(NamedTuple):
     """The PEM files and the login. Without `ca`, connections use plain text. cert, key: the client's own.
 
     user: the user name, whose password is in the environment. token: saved by `paxoskv login`, and used instead of the
     password. uses_secret: whether TLS comes from the secret in the environment, instead of from files.
-    url_password: used instead of the password in the environment. scheme: that of the URL, if one was given.
+    url_password: used instead of the password in the environment. url_password_of: the user that its URL names. For any
+    other user, it is the last resort. scheme: that of the URL, if one was given.
     """
 
     ca: str | None = None
@@ -42,6 +55,7 @@ class Access(NamedTuple):
     uses_secret: bool = False
     url_password: str | None = None
     scheme: str | None = None
+    url_password_of: str | None = None
 
     def __repr__(self) -> str:
         return f"<Access with {', '.join(name for name in self._fields if getattr(self, name)) or 'nothing'}>"
@@ -56,13 +70,17 @@ class Access(NamedTuple):
         if self.user is None:
             return self.tls()
         password = self.password()
-        return {**self.tls(), "user": self.user, "password": password}
+        return {**self.tls(), "user": self.login_name(), "password": password}
+
+    def login_name(self) -> str | None:
+        """Return the user for a login."""
+        return UnshownName(self.user) if self.user and self.scheme else self.user
 
     def password(self) -> str | None:
         """Return the user's token or password, or None without a user. Raises: LoginFailed if there is neither."""
         if self.user is None:
             return None
-        password = self.token or self.given_password()
+        password = self.token or self.given_password() or self.url_password
         if not password:
             who = "the user" if self.scheme else self.user  # if a URL lacks its colon, the user includes the password
             raise LoginFailed(
@@ -79,14 +97,16 @@ class Access(NamedTuple):
         return None if self._direct_password() else os.environ.get(PASSWORD_FILE_VARIABLE) or None
 
     def given_password(self) -> str | None:
-        """Return the password from the URL, the variable or the file, in this order. Raises: BadEnvironment."""
+        """Return the password from this user's URL, the variable or the file, in this order. Raises: BadEnvironment."""
         path = self.password_file()
         if path is None:
             return self._direct_password()
         try:
-            return read_password(path)
+            password = FilePassword(read_password(path))
         except ValueError as error:  # the path is left out, because it may be a password in the wrong variable
             raise BadEnvironment(f"the file that {PASSWORD_FILE_VARIABLE} names {error}") from None
+        password.path = os.path.abspath(path)
+        return password
 
     def check_scheme(self) -> None:
         """Raises: BadEnvironment if a URL demands TLS, and there is nothing to verify the nodes with."""
@@ -111,7 +131,7 @@ class Access(NamedTuple):
     def variables(self) -> dict[str, str]:
         """Return environment variables that give a child `paxoskv` the same access."""
         given = {variable: value for name, variable in VARIABLES.items() if (value := getattr(self, name)) is not None}
-        password = self.token or self.url_password
+        password = self.token or self._own_url_password() or (None if self.has_password() else self.url_password)
         return given | ({PASSWORD_VARIABLE: password} if password else {})
 
     def defaults(self) -> Access:
@@ -122,7 +142,10 @@ class Access(NamedTuple):
         return Access(self.ca, self.cert, self.key, None if self.token and self.has_password() else self.user)
 
     def _direct_password(self) -> str | None:
-        return self.url_password or os.environ.get(PASSWORD_VARIABLE) or None
+        return self._own_url_password() or os.environ.get(PASSWORD_VARIABLE) or None
+
+    def _own_url_password(self) -> str | None:
+        return self.url_password if self.url_password_of in (None, self.user) else None
 
 
 def tls_context(

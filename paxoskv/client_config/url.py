@@ -69,7 +69,7 @@ def _split(scheme: str, text: str) -> Target:
         raise BadEnvironment("has %3A in its user, and no password: leave the colon between the two unencoded")
     ca, cert, key = map(files.get, _FILES)
     access = Access(ca, cert, key, _decoded(user) or None, url_password=_decoded(password) or None, scheme=scheme)
-    return Target(",".join(endpoints), access)
+    return Target(",".join(endpoints), access._replace(url_password_of=access.url_password and access.user))
 
 
 def _files(query: str) -> dict[str, str]:

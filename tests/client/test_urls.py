@@ -50,7 +50,11 @@ def has_tls(kv):
         (" PaxosKV://a:1, [::1]:2/\r\n", "a:1,[::1]:2", {}),
         ("paxoskv://ana:@a:1?", "a:1", {"user": "ana"}),
         ("paxoskv://:x@a:1", "a:1", {"url_password": "x"}),
-        ("paxoskv://a%40b:p@s:s,+%2F%C3%A9%@a:1", "a:1", {"user": "a@b", "url_password": "p@s:s,+/é%"}),
+        (
+            "paxoskv://a%40b:p@s:s,+%2F%C3%A9%@a:1",
+            "a:1",
+            {"user": "a@b", "url_password": "p@s:s,+/é%", "url_password_of": "a@b"},
+        ),
         ("paxoskvs://a:1/?key=k&ca=/a%20b+c&cert=c", "a:1", {"ca": "/a b+c", "cert": "c", "key": "k"}),
     ],
 )
@@ -105,7 +109,10 @@ _TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0"), min_size=
 @given(_TEXT, _TEXT, _TEXT)
 def test_any_encoded_login_and_file_name_come_back(user, password, file):
     url = f"paxoskvs://{quote(user, safe='')}:{quote(password, safe='')}@a:1,b:2?ca={quote(file)}"
-    assert split_url(url) == ("a:1,b:2", Access(file, user=user, url_password=password, scheme="paxoskvs"))
+    assert split_url(url) == (
+        "a:1,b:2",
+        Access(file, user=user, url_password=password, scheme="paxoskvs", url_password_of=user),
+    )
 
 
 _SIGNS = [*"@:/?#,&=%[]; \n'\"", "://", "%40", "%3A", "12", "é", "\udcff", ""]
@@ -255,3 +262,17 @@ def test_an_unusable_password_file_is_refused(password_file, content, problem):
         password_file.write_bytes(content)
     with pytest.raises(BadRequest, match=f"PAXOSKV_PASSWORD_FILE names {problem}"):
         client.connect()
+
+
+@pytest.mark.parametrize("source", ["variable", "file", "saved login", None])
+def test_the_password_of_a_url_is_the_last_resort_of_another_user(source, monkeypatch, tmp_path):
+    monkeypatch.setenv("PAXOSKV_ENDPOINTS", "paxoskv://app:of-app@a:1")
+    (tmp_path / "password").write_text("of-root\n")
+    if source == "saved login":
+        remember("a:1", "root", "of-root")
+    elif source:
+        monkeypatch.setenv(
+            *("PAXOSKV_PASSWORD_FILE", "password") if source == "file" else ("PAXOSKV_PASSWORD", "of-root")
+        )
+    assert login_of(client.connect(user="root")) == ("root", "of-root" if source else "of-app")
+    assert login_of(client.connect(user="app")) == login_of(client.connect()) == ("app", "of-app")

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, TextIO, TypeVar, get_args
 import click
 
 from paxoskv.cli.common.output import format_value
-from paxoskv.client_config.access import PASSWORD_FILE_VARIABLE, PASSWORD_VARIABLE, Access, BadEnvironment
+from paxoskv.client_config.access import PASSWORD_FILE_VARIABLE, PASSWORD_VARIABLE, PLAIN_SCHEME, Access, BadEnvironment
 from paxoskv.client_config.access_fallbacks import (
     ENDPOINTS_VARIABLE,
     LOCAL_ENDPOINTS,
@@ -91,9 +91,9 @@ class ClientOptions(NamedTuple):
 
     def remedy(self, trouble: str, remedy_if_running: str = "") -> str:
         """Return what to do, or "". trouble: the errors of the connections to the endpoints."""
-        from paxoskv.client.transport.connection import NOTHING_LISTENS  # imported late, so that nodes start faster
+        from paxoskv.client.transport.connection import CONNECTION_REFUSED  # imported late, so that nodes start faster
 
-        if not all(f"{endpoint.strip()}: {NOTHING_LISTENS}" in trouble for endpoint in self.endpoints.split(",")):
+        if not all(f"{endpoint.strip()}: {CONNECTION_REFUSED}" in trouble for endpoint in self.endpoints.split(",")):
             return remedy_if_running
         return "Start the local cluster with `paxoskv cluster up`, or name other nodes with --endpoints" * self.is_local
 
@@ -186,7 +186,9 @@ def _adding_remedy(client: ClientOptions, could_be_stale: bool) -> Iterator[None
 def as_user(access: Access, user: str | None, endpoints: str) -> Access:
     """Return `access` for the user named by the option, the environment or the saved login, in this order."""
     _, given = _given(None, Access(user=user))
-    return remembered(access._replace(user=given.user, url_password=given.url_password), endpoints)
+    login = access._replace(user=given.user, url_password=given.url_password, url_password_of=given.url_password_of)
+    # The cluster's own files decide on TLS. The scheme only keeps errors from showing a name that a URL has given.
+    return remembered(login._replace(scheme=given.scheme and PLAIN_SCHEME), endpoints)
 
 
 def output_option(command: Callable[..., int]) -> Callable[..., int]:

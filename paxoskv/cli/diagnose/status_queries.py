@@ -51,7 +51,7 @@ def remote_target(client: ClientOptions) -> Target:
 
 
 def suggest_start(client: ClientOptions, survey: Survey) -> None:
-    """Say how to start the local cluster if nothing listens at its addresses."""
+    """Say how to start the local cluster if all its addresses refuse connections."""
     if not client.as_json and (remedy := client.remedy(" ".join(str(row["error"]) for row in survey.rows))):
         print_message(remedy)
 

@@ -57,7 +57,7 @@ def password_command(client: ClientOptions, name: str | None, keep_old: bool, dr
 
     The new password is read from a prompt or PAXOSKV_NEW_PASSWORD. The old one stops working immediately, and clients
     that use it are logged out. To avoid that, use --keep-old, restart your programs with the new password, and then use
-    --drop-old.
+    --drop-old. A program that has PAXOSKV_PASSWORD_FILE needs only the new file, and no restart.
     """
     if keep_old and drop_old:
         raise click.UsageError("Use --keep-old first, and --drop-old once all programs have the new password.")
@@ -148,7 +148,7 @@ def login_command(client: ClientOptions, is_over: bool) -> int:
         return print_done(client, f"there is no saved login for {where}")
     if client.access.user is None:
         raise click.UsageError("Give a user name with --user NAME.")
-    password = client.access.given_password() or _ask(f"Password of {client.access.user}")
+    password = client.access.given_password() or _ask(f"Password of {client.access.user}", client.access.url_password)
     access = client.access._replace(token=password)
     token = perform(client._replace(access=access), _token)
     return print_done(
@@ -193,8 +193,10 @@ def _new_password(user: str) -> str:
     return password
 
 
-def _ask(prompt: str, is_new: bool = False) -> str:
+def _ask(prompt: str, last_resort: str | None = None, is_new: bool = False) -> str:
     if sys.stdin is None or not sys.stdin.isatty():
+        if last_resort:
+            return last_resort
         problem = "there is no terminal to ask for a password: set"
         if is_new:
             raise UsageFailure(f"{problem} {NEW_PASSWORD_VARIABLE}")

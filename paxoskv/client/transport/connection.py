@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from collections.abc import Callable
 from typing import Any
 
 from paxoskv.client.arguments import Endpoint, parse_endpoint
@@ -28,8 +29,11 @@ WRITE_BYTES_MAX = 1 << 20
 """Above this many buffered bytes the connection asks for a pause (P41), so it never reaches its hard limit."""
 
 
-NOTHING_LISTENS = "connection refused, nothing listens there"
-_RESET = "connection reset: the node may have no memory or files left for more connections, see its log"
+CONNECTION_REFUSED = "connection refused"
+
+TCP_STEP, TLS_STEP, WELCOME_STEP = "TCP connection", "answer to the TLS handshake", "welcome"
+LOGIN_STEP = "answer to the login"
+"""What `dial` waits for, in this order. An error names the step and no cause, because a proxy may be in between."""
 
 LOGIN_NUMBER = NUMBER_MAX
 """The number of the login request. Other requests are numbered from 1."""
@@ -121,7 +125,7 @@ class Connection(FrameStream):
                 async with asyncio.timeout(LOGIN_TIMEOUT_S):
                     answer = await self._login_answer
             except TimeoutError:
-                raise Unavailable(f"{self.endpoint}: no answer to a login within {LOGIN_TIMEOUT_S:g} s") from None
+                raise Unavailable(f"{self.endpoint}: no {LOGIN_STEP} within {LOGIN_TIMEOUT_S:g} s") from None
             if answer is None:
                 raise Unavailable(f"{self.endpoint}: {self.closed_because}")
             _, status, said, *more = answer
@@ -132,7 +136,7 @@ class Connection(FrameStream):
                 raise Unavailable(f"{self.endpoint}: no login: {words(said)}")
         is_final = any(more[1:2])  # it follows retry_after_ms
         kind = LoginFailed if is_final else LoginDoubted
-        raise kind(f"{self.endpoint} refuses {login.user}: {words(said)}{login.hint}")
+        raise kind(f"{self.endpoint} refuses {login.who}: {words(said)}{login.hint}")
 
     @property
     def is_gone(self) -> bool:
@@ -311,7 +315,7 @@ class LoginDoubted(LoginFailed):
 
 
 class Silence(Unavailable):
-    """No welcome arrived in time. The node may be fine, if the network is slow or this process is busy."""
+    """A step has not ended in time. The node may be fine, if the network is slow or this process is busy."""
 
 
 async def dial(
@@ -321,6 +325,7 @@ async def dial(
     security: Security = PLAIN,
     dialler: Dialler | None = None,
     cluster: str | None = None,
+    on_step: Callable[[str], None] = lambda _: None,
 ) -> Connection:
     """Connect to a node, wait for its welcome message, log in if required, and return the connection.
 
@@ -331,6 +336,7 @@ async def dial(
     dialler: opens the socket. Pass the same one for each attempt at an endpoint, because it learns from failures which
     timeouts and addresses to use.
     cluster: the cluster that the node must belong to, or None for any.
+    on_step: gets each step when it begins.
     Raises: Unavailable if the node cannot be reached or refuses the client; its subclass Silence after the timeout;
     ProtocolMismatch; LoginFailed.
     """
@@ -339,25 +345,32 @@ async def dial(
         # `routes` may give another address at which to reach the endpoint. TLS still verifies the endpoint's own name.
         host, port = security.routes.dialled(endpoint)
         dialler = Dialler(host, port, security.context, endpoint.host)
-    begun_s = loop.time()
+    begun_s, step = loop.time(), TCP_STEP
+
+    def begin(next_step: str) -> Connection:
+        nonlocal step
+        on_step(step := next_step)
+        return connection
+
     try:
+        begin(TCP_STEP)
         # `StallAwareTimeout` is a timeout that does not count the delays of this process's own event loop.
         async with StallAwareTimeout(timeout_s):
-            await dialler.connect(lambda: connection, timeout_s)
-            await connection.welcome()
+            await dialler.connect(lambda: begin(TLS_STEP if dialler.has_tls else WELCOME_STEP), timeout_s)
+            await begin(WELCOME_STEP).welcome()
         dialler.on_answer()  # The dialler may now forget its earlier failures.
         connection.greeting_s = loop.time() - begun_s
         if cluster is not None:
             check_cluster(connection, cluster)
         if security.login is not None:
-            await connection.log_in(security.login)
+            await begin(LOGIN_STEP).log_in(security.login)
     except TimeoutError:
-        connection.abort("no welcome in time")
-        raise Silence(f"{endpoint}: no welcome within {loop.time() - begun_s:.2g} s") from None
+        connection.abort(f"no {step} in time")
+        raise Silence(f"{endpoint}: no {step} within {loop.time() - begun_s:.2g} s") from None
     except ConnectionRefusedError:
-        raise Unavailable(f"{endpoint}: {NOTHING_LISTENS}") from None
+        raise Unavailable(f"{endpoint}: {CONNECTION_REFUSED}") from None
     except ConnectionResetError:
-        raise Unavailable(f"{endpoint}: {_RESET}") from None
+        raise Unavailable(f"{endpoint}: connection reset, with no {step} yet") from None
     except ssl.SSLError as error:
         raise to_tls_error(endpoint, error) from None
     except OSError as error:

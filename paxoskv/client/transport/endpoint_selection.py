@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from random import Random
 
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.safe_logging import Log
-from paxoskv.client.transport.connection import Connection, LoginDoubted, Silence, check_cluster, dial
+from paxoskv.client.transport.connection import LOGIN_STEP, Connection, LoginDoubted, Silence, check_cluster, dial
 from paxoskv.client.transport.login import Security
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.client.transport.request_multiplexer import Channel
@@ -72,6 +73,7 @@ class EndpointSelector:
         self._connections: dict[Connection, None] = {}
         self._diallers: dict[Endpoint, Dialler] = {}
         self._attempts: dict[asyncio.Task[Connection | None], Endpoint] = {}
+        self._steps: dict[Endpoint, str] = {}  # what each attempt that is under way waits for
         self._failed_logins: list[LoginFailed] = []
         """Failed logins that every other node would refuse too."""
 
@@ -90,7 +92,8 @@ class EndpointSelector:
                     failures += 1
                     await asyncio.sleep(backoff_s(failures, self._random))
         except TimeoutError:
-            raise Unavailable(f"no node answered within {timeout_s:g} s ({self._channel.trouble})") from None
+            done = "accepted the login" if LOGIN_STEP in self._channel.trouble else "answered"
+            raise Unavailable(f"no node {done} within {timeout_s:g} s ({self._channel.trouble})") from None
         await self._go_to_leader()
 
     async def run(self) -> None:
@@ -208,7 +211,7 @@ class EndpointSelector:
         # network may be slow, so the next call waits longer.
         for endpoint in self._attempts.values():
             self._note_unfinished(endpoint)
-        self._channel.trouble = "; ".join(map(str, self._problems.values()))
+        self._report_trouble()
         if self._attempts or any(isinstance(problem, Silence) for problem in self._problems.values()):
             self._set_dial_timeout(_MORE_PATIENCE * self._dial_timeout_s)
         return False
@@ -218,7 +221,23 @@ class EndpointSelector:
         if endpoint in self._diallers and self._diallers[endpoint].is_looking_up:
             self._note(endpoint, Unavailable(f"{endpoint}: {SLOW_LOOKUP}"))
         elif endpoint not in self._problems or SLOW_LOOKUP in str(self._problems[endpoint]):
-            self._note(endpoint, Silence(f"{endpoint}: no welcome within {self._dial_timeout_s:.2g} s"))
+            self._note(endpoint, Silence(f"{endpoint}: no answer yet"))
+
+    def _on_step(self, endpoint: Endpoint, step: str) -> None:
+        self._steps[endpoint] = step
+        if self._channel.connection is None:
+            self._report_trouble()
+
+    def _report_trouble(self) -> None:
+        """Tell the channel what was seen at each node, for the calls that time out.
+
+        A new attempt hides the error of the last one only if it has reached the login. Others may fail in the same way.
+        """
+        seen = {endpoint: str(problem) for endpoint, problem in self._problems.items()}
+        for endpoint, step in self._steps.items():
+            if step == LOGIN_STEP or isinstance(self._problems.get(endpoint), Silence | None):
+                seen[endpoint] = f"{endpoint}: no {step} yet"
+        self._channel.trouble = "; ".join(seen.values())
 
     async def _cancel_attempts(self) -> None:
         """Cancel all open attempts and wait for them, so that a closed client leaves no task behind."""
@@ -293,12 +312,15 @@ class EndpointSelector:
                 await self._security.routes.check(endpoint)
             new = Dialler(*self._security.routes.dialled(endpoint), self._security.context, endpoint.host)
             dialler = self._diallers.setdefault(endpoint, new)
-            connection = await dial(endpoint, self._channel, timeout_s, self._security, dialler, self.cluster)
+            on_step = partial(self._on_step, endpoint)
+            connection = await dial(endpoint, self._channel, timeout_s, self._security, dialler, self.cluster, on_step)
         except PaxoskvError as problem:
             self._note(endpoint, self._security.routes.explained(endpoint, problem))
             if isinstance(problem, LoginFailed) and not isinstance(problem, LoginDoubted):
                 self._failed_logins.append(problem)
             return None
+        finally:
+            self._steps.pop(endpoint, None)
         self._connections = dict.fromkeys([*(old for old in self._connections if not old.is_gone), connection])
         return connection
 

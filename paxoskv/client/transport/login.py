@@ -2,27 +2,45 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
+from contextlib import suppress
 from ssl import SSLContext
 from typing import NamedTuple
 
 from paxoskv.client.transport.routes import Routes
+from paxoskv.client_config.access import FilePassword, UnshownName
+from paxoskv.client_config.password_file import read_password
 from paxoskv.errors import BadRequest
 
 
 class Login:
     """A user of the cluster. token: issued by a node for the password, and valid on any connection for some hours."""
 
+    _is_name_shown, _file = True, ""  # The pickles of earlier releases lack them.
+
     def __init__(self, user: str, password: str) -> None:
-        self.user = user
+        self.user = str.__str__(user)
         self.token = ""
-        self._password = password
+        self._password = str.__str__(password)
+        self._is_name_shown = not isinstance(user, UnshownName)
+        self._file = password.path if isinstance(password, FilePassword) else ""
+
+    @property
+    def who(self) -> str:
+        """What an error calls the user."""
+        return self.user if self._is_name_shown else "the login"
 
     def secrets(self) -> Iterator[str]:
-        """Yield the secrets to try. The token comes first, because checking a password is slow."""
+        """Yield the secrets to try, each after the last was refused. The token comes first, because it is quick."""
         if self.token:
             yield self.token
-        yield self._password
+        yield (refused := self._password)
+        if os.path.isfile(self._file):  # A pipe has given all that it had, and opening it again could wait for ever.
+            with suppress(ValueError):  # The file may just be replaced. The next login reads it again.
+                self._password = read_password(self._file)
+            if self._password != refused:
+                yield self._password
 
     @property
     def hint(self) -> str:

@@ -12,7 +12,7 @@ from typing import Any
 from paxoskv.client.arguments import Endpoint, parse_endpoint, to_timeout_s
 from paxoskv.client.tls import to_context
 from paxoskv.client.transport import reply_validation
-from paxoskv.client.transport.connection import NOTHING_LISTENS, Connection, Listener, dial
+from paxoskv.client.transport.connection import CONNECTION_REFUSED, Connection, Listener, dial
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, DiskFull, Overloaded, PaxoskvError, PermissionDenied, Unavailable
@@ -132,7 +132,7 @@ class Destination:
             self._addresses,
             greet,
             lambda late: late.connection.abort("another address answered first"),
-            lambda error: NOTHING_LISTENS in str(error),
+            lambda error: CONNECTION_REFUSED in str(error),
             Unavailable,  # a mismatch is final, as for a client, and a silent address must not hide it
         )
         try:

@@ -221,3 +221,17 @@ def test_no_message_shows_the_password(call: Call, monkeypatch, ports, variable,
     outcome = call(*line.replace("FREE", str(ports.take(1)[0])).split())
     said = outcome.out.decode() + outcome.err
     assert (problem in said, "HIDDEN" in said) == (True, False), said
+
+
+@pytest.mark.parametrize("line", ["user list", "login", "lock name true"])
+def test_another_user_than_that_of_the_url_logs_in_with_the_variable(call: Call, address, files, monkeypatch, line):
+    monkeypatch.setenv("PAXOSKV_ENDPOINTS", f"paxoskvs://app:of-app@{address}{files}")
+    monkeypatch.setenv("PAXOSKV_PASSWORD", PASSWORD)
+    assert call("--user", "root", *line.split()).code == 0
+
+
+def test_a_refusal_does_not_show_a_user_that_may_hold_the_password(call: Call, address, files, monkeypatch):
+    monkeypatch.setenv("PAXOSKV_ENDPOINTS", f"paxoskvs://rootHIDDEN@{address}{files}")
+    monkeypatch.setenv("PAXOSKV_PASSWORD", PASSWORD)
+    outcome = call("get", "k")
+    assert (outcome.code, "refuses the login" in outcome.err, "HIDDEN" in outcome.err) == (77, True, False)

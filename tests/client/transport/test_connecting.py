@@ -70,7 +70,7 @@ async def test_refused_connections_are_reported_after_the_timeout(ports: PortLea
 
 async def test_silent_listener_is_told_after_the_timeout(node: FakeNode) -> None:
     node.greeting = b""
-    with pytest.raises(Unavailable, match="no welcome within"):
+    with pytest.raises(Unavailable, match="no welcome yet"):
         async with client.connect(node.endpoint, timeout_s=0.3):
             pytest.fail("nobody to talk to")
 

@@ -1,0 +1,83 @@
+"""A login: what its errors say, and a password file that gets a new password."""
+
+import asyncio
+import os
+import ssl
+
+import pytest
+
+from paxoskv import LoginFailed, Unavailable, client
+from paxoskv.net import protocol
+from tests.client.fake import hold
+
+pytestmark = pytest.mark.core
+
+
+def accept_only(node, password):
+    """Let the node take one password and no token, and return the secrets that it gets."""
+    tried = []
+
+    def check(connection, request):
+        tried.append(request[3])
+        answer = (protocol.OK, "token") if request[3] == password else (protocol.DENIED, "wrong password", 0, 1)
+        connection.send(request[1], *answer)
+
+    node.always["login"] = check
+    node.cut()
+    return tried
+
+
+@pytest.fixture
+def file(node, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    variables = {"ENDPOINTS": node.endpoint, "USER": "app", "PASSWORD": "", "PASSWORD_FILE": "password"}
+    for name, value in variables.items():
+        monkeypatch.setenv(f"PAXOSKV_{name}", value)
+    (tmp_path / "password").write_text("first\n")
+    accept_only(node, "first")
+    return tmp_path / "password"
+
+
+async def test_a_refused_password_is_read_again_from_its_file(node, file, monkeypatch):
+    async with client.connect() as kv:
+        monkeypatch.chdir("/")
+        file.write_text("second\n")
+        tried = accept_only(node, "second")
+        assert await kv.put("k", "v")
+        assert tried == ["token", "first", "second"]
+
+
+@pytest.mark.parametrize("change", ["none", "deleted", "emptied", "pipe"])
+async def test_a_file_without_a_new_password_causes_no_further_attempt(node, file, change):
+    async with client.connect() as kv:
+        if change != "none":
+            file.unlink()
+        {"emptied": file.touch, "pipe": lambda: os.mkfifo(file)}.get(change, list)()
+        tried = accept_only(node, "second")
+        with pytest.raises(LoginFailed, match="refuses app: wrong password"):
+            await kv.get("k")
+        assert tried == ["token", "first"]
+
+
+@pytest.mark.parametrize("timeout_s", [0.3, 5, 30])
+@pytest.mark.parametrize("wait", [True, False])
+async def test_a_slow_login_is_named_as_the_step_that_did_not_finish(node, timeout_s, wait):
+    node.always["login"] = hold
+    with pytest.raises(Unavailable, match="no answer to the login") as told:
+        async with client.connect(node.endpoint, user="ana", password="secret", timeout_s=timeout_s, wait=wait) as kv:
+            await kv.get("k")
+    assert "welcome" not in str(told.value)
+    assert "no node answered" not in str(told.value)
+
+
+@pytest.mark.real_time
+async def test_a_silent_port_is_not_said_to_owe_a_welcome_before_the_tls_handshake():
+    writers = []
+    async with await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0) as server:
+        endpoint = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        try:
+            with pytest.raises(Unavailable, match="no answer to the TLS handshake"):
+                await client.connect(endpoint, ssl=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout_s=2).open()
+        finally:
+            for writer in writers:
+                writer.transport.abort()
