@@ -16,7 +16,7 @@ from opentelemetry.trace import SpanKind, StatusCode
 import paxoskv
 from paxoskv import client
 from paxoskv.client.tracing.operations import CLIENT, OPERATIONS
-from tests.client.fake import apply_and_drop, drop
+from tests.client.fake import apply_and_drop, drop, hold
 from tests.client.traces import Traces, break_provider
 
 
@@ -132,7 +132,7 @@ async def test_a_wait_for_a_lock_is_one_span_that_tells_the_result(kv, traced, t
         await traced.guarded(lock.guard).put("k", "v")
     refused, late, acquired, *_ = traces.spans
     assert [span.attributes.get("paxoskv.acquired") for span in (refused, late, acquired)] == [False, None, True]
-    assert (late.attributes["error.type"], late.attributes["paxoskv.key"]) == ("TimeoutError", "app/report")
+    assert (late.attributes["paxoskv.timed_out"], late.attributes["paxoskv.key"]) == (True, "app/report")
     assert traces.take() == ["lock.acquire"] * 3 + ["put", "lock.release"]
 
 
@@ -306,3 +306,45 @@ except paxoskv.BadRequest as error:
     print(error)
 """
     assert "pip install 'paxoskv[otel]'" in run(code)
+
+
+def endings(traces):
+    """Return the name of each span, whether it has failed, and what it says of its end."""
+    names = {"error.type", "paxoskv.timed_out", "paxoskv.cancelled"}
+    return [(span.name, not span.status.is_ok, *names.intersection(span.attributes)) for span in traces.spans]
+
+
+WAITS = {
+    "queue.get": lambda kv: paxoskv.Queue(kv, "name").get(1),
+    "queue.claim": lambda kv: paxoskv.Queue(kv, "name").claim(1).__aenter__(),
+    "barrier.enter": lambda kv: paxoskv.Barrier(kv, "name", 2).enter(1),
+    "job.acquire": lambda kv: paxoskv.PeriodicJob(kv, "name", 60).acquire(1),
+    "job.run": lambda kv: paxoskv.PeriodicJob(kv, "name", 60, timeout_s=1).run(int),
+}
+
+
+@pytest.mark.parametrize("name", WAITS)
+async def test_a_wait_fails_only_if_no_node_answers(node, kv, traced, traces, name):
+    await paxoskv.PeriodicJob(kv, "name", 60, ttl_s=600).acquire()
+    with pytest.raises(TimeoutError):
+        await WAITS[name](traced)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(WAITS[name](traced), 0.5)
+    node.always["range"] = node.always["get"] = node.always["acquire"] = hold
+    with pytest.raises(paxoskv.NoAnswer):
+        await WAITS[name](traced)
+    assert endings(traces) == [
+        (name, False, "paxoskv.timed_out"),
+        (name, False, "paxoskv.cancelled"),
+        (name, True, "error.type"),
+    ]
+
+
+async def test_a_timeout_of_the_users_own_work_is_an_error(traced, traces):
+    async def work(*_):
+        raise TimeoutError
+
+    for call in (paxoskv.PeriodicJob(traced, "name", 60).run, traced.transact):
+        with pytest.raises(TimeoutError):
+            await call(work)
+    assert endings(traces) == [(name, True, "error.type") for name in ("job.attempt", "job.run", "transact")]

@@ -11,7 +11,7 @@ from typing import NoReturn, TypeVar
 from paxoskv.client.arguments import TracerProvider
 from paxoskv.client.safe_logging import printing_errors
 from paxoskv.client.transport.state import ClientState
-from paxoskv.errors import BadRequest
+from paxoskv.errors import BadRequest, PaxoskvError
 from paxoskv.version import __version__
 
 try:
@@ -27,7 +27,12 @@ _RUN = "job.run"
 
 _WITH_WORK = {ATTEMPT, _RUN, "transact"}
 
+_WAITS = (".acquire", "queue.get", "queue.claim", "barrier.enter", "barrier.leave", _RUN)
+"""The endings of the calls whose TimeoutError says that others were ahead, unless they have begun the user's work."""
+
 T = TypeVar("T")
+
+_PARENT: ContextVar[Span | None] = ContextVar("paxoskv_span_with_work", default=None)
 
 IN_CALL: ContextVar[bool] = ContextVar("paxoskv_in_traced_call", default=False)
 """Whether the present code is a part of a call that has its span already."""
@@ -81,6 +86,7 @@ class Span:
     def __init__(self, tracer: Tracer, name: str, state: ClientState | None, key: bytes | None) -> None:
         self.failure: BaseException | None = None
         self._is_acquired: bool | None = None
+        self._has_work = name in _WITH_WORK and name != _RUN
         self._tracer = tracer
         self._name = name
         self._state = state
@@ -89,6 +95,8 @@ class Span:
 
     def __enter__(self) -> Span:
         is_work = self._name == ATTEMPT
+        if is_work and (run := _PARENT.get()) is not None:
+            run._has_work = True
         attributes = {} if is_work else {"db.system.name": "paxoskv", "db.operation.name": self._name}
         if self._key:
             attributes["paxoskv.key"] = self._key.decode(errors="backslashreplace")
@@ -119,7 +127,7 @@ class Span:
 
     @contextmanager
     def _as_parent(self) -> Iterator[None]:
-        with in_call(self._name == _RUN):
+        with in_call(self._name == _RUN), _followed_by(partial(_PARENT.reset, _PARENT.set(self))):
             if self._span is trace.INVALID_SPAN:  # It was not started, so the caller's span stays the parent.
                 yield
             else:
@@ -132,7 +140,22 @@ class Span:
             span.set_attributes({"server.address": connection.endpoint.host, "server.port": connection.endpoint.port})
         if self._is_acquired is not None:
             span.set_attribute("paxoskv.acquired", self._is_acquired)
-        if error is not None:  # Its message and its traceback are left out, because they can quote a value.
+        if error is None:
+            return
+        if self._is_cancellation(error):
+            span.set_attribute("paxoskv.cancelled", True)
+        elif self._is_own_timeout(error):
+            span.set_attribute("paxoskv.timed_out", True)
+        else:  # Its message and its traceback are left out, because they can quote a value.
             kind = type(error)
             span.set_attribute("error.type", f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins."))
             span.set_status(trace.StatusCode.ERROR)
+
+    def _is_cancellation(self, error: BaseException) -> bool:
+        """Whether the caller has given up, as by Ctrl-C or gevent's `kill`. Work fails with SystemExit, however."""
+        has_failed = error is self.failure or (self._has_work and isinstance(error, SystemExit))
+        return not isinstance(error, Exception) and not has_failed
+
+    def _is_own_timeout(self, error: BaseException) -> bool:
+        is_wait = self._name.endswith(_WAITS) and not self._has_work
+        return is_wait and isinstance(error, TimeoutError) and not isinstance(error, PaxoskvError)
