@@ -114,7 +114,10 @@ class NodeConfig(ConfigFields):
     @property
     def kv_limits(self) -> KvLimits:
         """The limits of the state machine."""
+        usual = KvLimits()
+        raised_bytes = max(self.key_bytes_max - usual.key_bytes_max, 0) + self.value_bytes_max - usual.value_bytes_max
         return KvLimits(
+            command_bytes_max=usual.command_bytes_max + max(raised_bytes, 0),  # A put with an option is such a command.
             key_bytes_max=self.key_bytes_max,
             value_bytes_max=self.value_bytes_max,
             batch_commands_max=self.batch_commands_max,
@@ -126,8 +129,8 @@ class NodeConfig(ConfigFields):
             leases_max=self.leases_max,
             history_events_max=self.history_events_max,
             history_bytes_max=self.history_bytes_max,
-            quota_bytes=self.quota_bytes or KvLimits().quota_bytes,
-            safe_quota_bytes=self.safe_quota_bytes or KvLimits().safe_quota_bytes,
+            quota_bytes=self.quota_bytes or usual.quota_bytes,
+            safe_quota_bytes=self.safe_quota_bytes or usual.safe_quota_bytes,
         )
 
     @property
