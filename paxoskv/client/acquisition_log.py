@@ -7,9 +7,12 @@ The blocking client's loop only collects them, because a log handler may call th
 from __future__ import annotations
 
 import logging
+import sys
+import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
+from types import FrameType
 from typing import Any, TypeVar
 
 from paxoskv.client.caller_identity import BLOCKED
@@ -51,5 +54,20 @@ def call_and_log(
 
 
 def _write(message: object, *args: object) -> None:
-    with printing_errors():
-        _logger.debug(message, *args)
+    if not _is_in_handler():  # The line would reach that handler again, which would then wait for its own lock.
+        with printing_errors():
+            _logger.debug(message, *args)
+
+
+def _is_in_handler() -> bool:
+    """Whether a log handler has made the present call. Only its stack tells, so this runs only at the level DEBUG."""
+    return any(map(_is_of_handler, (frame for frame, _ in traceback.walk_stack(sys._getframe()))))
+
+
+def _is_of_handler(frame: FrameType) -> bool:
+    if frame.f_globals is vars(logging):
+        return True
+    # A program may call these itself.
+    return frame.f_code.co_name in ("emit", "flush", "close") and isinstance(
+        frame.f_locals.get("self"), logging.Handler
+    )

@@ -206,3 +206,13 @@ def test_a_lookup_that_hangs_delays_neither_the_end_of_a_call_nor_the_exit():
     done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     assert "the name server is slow" in done.stdout
+
+
+def test_a_hub_is_not_destroyed_while_its_lookup_hangs():
+    """gevent can crash if Python exits meanwhile, but too rarely for a test."""
+    pytest.importorskip("gevent")
+    spy = "\ngevent.hub.Hub.destroy = lambda *_, **__: print('destroyed', flush=True)"
+    command = [sys.executable, "-W", "ignore", "-c", GEVENT + spy + HANGING_LOOKUP + "gevent.sleep(0.2)"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
+    assert "the name server is slow" in done.stdout
+    assert "destroyed" not in done.stdout

@@ -179,3 +179,34 @@ def test_under_eventlet_a_handler_does_not_see_the_loop_for_which_django_would_r
     if find_spec("eventlet") is None:  # Importing it here would make every later fork of this process warn.
         pytest.skip("eventlet is not installed")
     assert run(node, EVENTLET).stdout == "None\n"
+
+
+class LockingHandler(logging.Handler):
+    def __init__(self, kv):
+        super().__init__()
+        self.kv, self.lines = kv, []
+
+    def emit(self, record):
+        with sync.Lock(self.kv, "log file", timeout_s=0):
+            self.lines.append(record.getMessage())
+
+    def flush(self):
+        with sync.Lock(self.kv, "log file", timeout_s=0):
+            self.lines.append("flushed")
+
+
+def test_the_lock_of_a_handler_gets_no_debug_lines(kv, caplog):
+    caplog.set_level(logging.DEBUG)
+    handler = LockingHandler(kv)
+    logging.getLogger().addHandler(handler)
+    try:
+        with sync.Lock(kv, "name"):
+            handler.flush()
+    finally:
+        logging.getLogger().removeHandler(handler)
+        handler.flush = list  # `logging` would call it at the exit, with a closed client.
+    assert [line.split(" after")[0] for line in handler.lines] == [
+        "the lock 'name' is acquired",
+        "flushed",
+        "the lock 'name' is released",
+    ]

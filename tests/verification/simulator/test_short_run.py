@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.verification.simulator import CATALOGUE, MARKS, run_seeds
+from paxoskv.client.transport.session import Session
+from paxoskv.verification.simulator import CATALOGUE, MARKS, draw, run_plan, run_seeds
 
 pytestmark = pytest.mark.core
 
@@ -16,3 +17,14 @@ def test_nothing_is_broken_by_any_fault_and_faults_happen() -> None:
     assert totals.operations > 200
     assert len(totals.faults) > 20
     assert len([mark for mark in MARKS if totals.marks[mark]]) > 30
+
+
+def test_clients_skip_numbers_after_a_change_of_connection(monkeypatch) -> None:
+    """P25. The checks of a run then cover that path."""
+    skips = []
+    monkeypatch.setattr(Session, "skip", lambda session, skip=Session.skip: skips.append(skip(session)))
+    for seed in range(3, 20):
+        assert run_plan(draw(seed, 3, ("reset", "kill"))).passed
+        if skips:
+            return
+    raise AssertionError("no client has skipped numbers")
