@@ -31,8 +31,8 @@ WRITE_BYTES_MAX = 1 << 20
 
 CONNECTION_REFUSED = "connection refused"
 
-TCP_STEP, TLS_STEP, WELCOME_STEP = "TCP connection", "answer to the TLS handshake", "welcome"
-LOGIN_STEP = "answer to the login"
+STEPS = "TCP connection", "answer to the TLS handshake", "welcome", "answer to the login"
+TCP_STEP, TLS_STEP, WELCOME_STEP, LOGIN_STEP = STEPS
 """What `dial` waits for, in this order. An error names the step and no cause, because a proxy may be in between."""
 
 LOGIN_NUMBER = NUMBER_MAX

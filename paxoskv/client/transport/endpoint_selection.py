@@ -10,7 +10,15 @@ from random import Random
 
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.safe_logging import Log
-from paxoskv.client.transport.connection import LOGIN_STEP, Connection, LoginDoubted, Silence, check_cluster, dial
+from paxoskv.client.transport.connection import (
+    LOGIN_STEP,
+    STEPS,
+    Connection,
+    LoginDoubted,
+    Silence,
+    check_cluster,
+    dial,
+)
 from paxoskv.client.transport.login import Security
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.client.transport.request_multiplexer import Channel
@@ -73,7 +81,7 @@ class EndpointSelector:
         self._connections: dict[Connection, None] = {}
         self._diallers: dict[Endpoint, Dialler] = {}
         self._attempts: dict[asyncio.Task[Connection | None], Endpoint] = {}
-        self._steps: dict[Endpoint, str] = {}  # what each attempt that is under way waits for
+        self._steps: dict[object, tuple[Endpoint, str]] = {}  # what each attempt that is under way waits for
         self._failed_logins: list[LoginFailed] = []
         """Failed logins that every other node would refuse too."""
 
@@ -223,18 +231,18 @@ class EndpointSelector:
         elif endpoint not in self._problems or SLOW_LOOKUP in str(self._problems[endpoint]):
             self._note(endpoint, Silence(f"{endpoint}: no answer yet"))
 
-    def _on_step(self, endpoint: Endpoint, step: str) -> None:
-        self._steps[endpoint] = step
+    def _on_step(self, attempt: object, endpoint: Endpoint, step: str) -> None:
+        self._steps[attempt] = endpoint, step
         if self._channel.connection is None:
             self._report_trouble()
 
     def _report_trouble(self) -> None:
-        """Tell the channel what was seen at each node, for the calls that time out.
+        """Tell the channel what was seen at each node, for the calls that time out. The furthest attempt counts.
 
         A new attempt hides the error of the last one only if it has reached the login. Others may fail in the same way.
         """
         seen = {endpoint: str(problem) for endpoint, problem in self._problems.items()}
-        for endpoint, step in self._steps.items():
+        for endpoint, step in sorted(self._steps.values(), key=lambda one: STEPS.index(one[1])):
             if step == LOGIN_STEP or isinstance(self._problems.get(endpoint), Silence | None):
                 seen[endpoint] = f"{endpoint}: no {step} yet"
         self._channel.trouble = "; ".join(seen.values())
@@ -307,12 +315,13 @@ class EndpointSelector:
 
     async def _dial(self, endpoint: Endpoint, timeout_s: float) -> Connection | None:
         """Make a connection; note what was wrong if that fails."""
+        attempt = object()
         try:
             if self.cluster is None:
                 await self._security.routes.check(endpoint)
             new = Dialler(*self._security.routes.dialled(endpoint), self._security.context, endpoint.host)
             dialler = self._diallers.setdefault(endpoint, new)
-            on_step = partial(self._on_step, endpoint)
+            on_step = partial(self._on_step, attempt, endpoint)
             connection = await dial(endpoint, self._channel, timeout_s, self._security, dialler, self.cluster, on_step)
         except PaxoskvError as problem:
             self._note(endpoint, self._security.routes.explained(endpoint, problem))
@@ -320,7 +329,7 @@ class EndpointSelector:
                 self._failed_logins.append(problem)
             return None
         finally:
-            self._steps.pop(endpoint, None)
+            self._steps.pop(attempt, None)
         self._connections = dict.fromkeys([*(old for old in self._connections if not old.is_gone), connection])
         return connection
 
