@@ -15,6 +15,7 @@ import pytest
 import paxoskv
 from paxoskv.cli import app
 from paxoskv.cli.common import failures
+from paxoskv.cli.data.locked_subprocess import TIMED_OUT
 from paxoskv.cli.local.create_and_preflight import check_ports
 from paxoskv.cli.local.directory_layout import plan
 from paxoskv.client import recipes
@@ -72,7 +73,7 @@ def test_the_table_of_commands_is_that_of_the_program() -> None:
 def test_every_exit_code_has_its_meaning() -> None:
     codes = {
         one for module in (failures, exits) for name, one in vars(module).items() if name.isupper() and type(one) is int
-    }
+    } | {TIMED_OUT}
     assert {int(code) for code in re.findall(r"^\| (\d+) \|", read("docs/commands.md"), re.MULTILINE)} == codes
 
 

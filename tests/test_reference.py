@@ -1,10 +1,11 @@
-"""The reference of the Python API has every public name, and shows only arguments that exist."""
+"""The reference of the Python API has every public name, and shows each signature as the code has it."""
 
 from __future__ import annotations
 
 import inspect
 import pkgutil
 import re
+from collections.abc import Iterator
 from types import ModuleType
 
 import pytest
@@ -44,16 +45,35 @@ def test_every_method_and_field_is_in_the_reference(module: ModuleType) -> None:
     assert [f"{one.__name__}.{name}" for one in classes for name in public_members(one) - written] == []
 
 
-def test_the_calls_have_the_arguments_that_the_reference_shows() -> None:
-    section = REFERENCE.partition("## Calls")[2].partition("\n## ")[0]
-    for abbreviation, arguments in GROUPS.items():
-        section = section.replace(abbreviation, arguments)
-    first_column = " ".join(re.findall(r"^\| (`.+?) \|", section, re.MULTILINE))
-    shown = {name: set(re.findall(r"\w+", text)) for name, text in re.findall(r"`(\w+)\((.*?)\)`", first_column)}
-    assert "put" in shown
-    assert shown == {
-        name: set(inspect.signature(getattr(paxoskv.Client, name)).parameters) - {"self"} for name in shown
-    }
+def signatures() -> Iterator[tuple[str, str, str, list[str]]]:
+    """Yield each signature on the page: its section, the class that begins its row if any, its name, its arguments."""
+    for section in REFERENCE.split("\n## "):
+        for line in section.splitlines():
+            row = re.match(r"\| `([A-Z]\w+)", line)
+            for name, text in re.findall(r"`(?:with )?(\w+)\(([\w, *]*)\):?`", line):
+                for abbreviation, arguments in GROUPS.items():
+                    text = text.replace(abbreviation, arguments)
+                yield section.partition("\n")[0], row[1] if row else "", name, re.findall(r"\w+", text)
+
+
+def owners_of(section: str, row: str) -> list[object]:
+    """Return the modules and classes in which a signature may be."""
+    named = re.search(r"`(paxoskv[\w.]+)`", section)
+    modules = [pkgutil.resolve_name(named[1])] if named else [paxoskv, paxoskv.sync]
+    exported = [getattr(module, name) for module in modules for name in module.__all__]
+    if section == "Calls":
+        return [paxoskv.Client, paxoskv.Watch, paxoskv.Lease, paxoskv.TxnResult]
+    if section == "Recipes" and row:
+        return [paxoskv, getattr(paxoskv, row), paxoskv.sync, getattr(paxoskv.sync, row)]
+    return [*modules, *filter(inspect.isclass, exported)]
+
+
+@pytest.mark.parametrize(("section", "row", "name", "shown"), list(signatures()))
+def test_a_signature_has_the_arguments_of_the_code(section: str, row: str, name: str, shown: list[str]) -> None:
+    implied = {"self", "kv", "name", "prefix", "key"} if section == "Recipes" and name == row else {"self"}
+    found = [getattr(owner, name) for owner in owners_of(section, row) if callable(getattr(owner, name, None))]
+    taken = [{one for one in inspect.signature(function).parameters if one not in implied} for function in found]
+    assert set(shown) in taken
 
 
 def test_every_name_that_the_manual_gives_can_be_imported() -> None:

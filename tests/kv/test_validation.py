@@ -186,7 +186,7 @@ def test_every_admitted_command_is_applied_and_survives_a_restart() -> None:
 
 @pytest.mark.parametrize("name", ["", "x" * (NAME_CHARS_MAX + 1)])
 def test_a_command_with_an_invalid_user_name_is_not_admitted(name: str) -> None:
-    """A certificate may hold any name; members used to end when they applied a command in one of 65 characters."""
+    """A certificate may hold any name, but a member would end if it applied a command in one of 65 characters."""
     command = commands.open_session()
     with pytest.raises(BadCommand, match="1 to 64 characters"):
         admit(command, LIMITS, name)

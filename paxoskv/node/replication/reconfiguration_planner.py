@@ -209,7 +209,7 @@ def why_not_able(planned: PlannedChange, disks: Mapping[int, DiskState]) -> str 
     faults = [describe_bad_disk(node, disk) for node, disk in present.items() if disk.is_bad]
     remedy = "Repair those nodes" if faults else "Start them"
     if missing := [node for node in quorums.members if node not in present]:
-        faults.append(f"{_listed(missing)} cannot be reached or are far behind")
+        faults.append(f"{_listed(missing)} cannot be reached or {'is' if len(missing) == 1 else 'are'} far behind")
     return (
         f"the cluster would stop: it would have {len(quorums.members)} voters and need {quorums.larger}, but"
         f" {', and '.join(faults)}. {remedy} first, or remove or replace one of them"

@@ -313,7 +313,7 @@ def test_a_new_leader_may_expire_only_leases_that_it_has_extended(batch: tuple[b
 
 
 def test_a_deferred_expiry_is_attributed_to_the_leader_that_counted_the_time() -> None:
-    """Seed 178: two leases are due in a slot that ends one of them; a new leader's first no-op ends the other."""
+    """Two leases are due in a slot that ends one of them; a new leader's first no-op ends the other."""
     bench = LeaseOwner(expiry_keys_max=1)
     bench.go_on(B1, 0, *GRANT, commands.grant(1, 2, 0, 500))
     bench.go_on(B1, 501, pass_s=0.501)
