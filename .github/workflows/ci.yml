@@ -31,7 +31,7 @@ jobs:
           python-version: |
             3.15
             3.11
-      - uses: mamba-org/setup-micromamba@v2  # it fetches another build of SQLite
+      - uses: mamba-org/setup-micromamba@v3  # it fetches another build of SQLite
         with:
           init-shell: none
       - run: .ci/run
