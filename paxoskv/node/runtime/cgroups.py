@@ -13,11 +13,15 @@ from typing import NamedTuple
 
 
 class Limit(NamedTuple):
-    """A limit, and the file or row that sets it. is_fatal: the kernel kills a process that exceeds it."""
+    """A limit, and the files or rows that set it.
+
+    is_fatal: the kernel kills a process that exceeds it. includes_swap: pages count also when they are swapped out.
+    """
 
     size_bytes: int
     name: str
     is_fatal: bool
+    includes_swap: bool = False
 
 
 class _Mount(NamedTuple):
@@ -31,38 +35,53 @@ class _Mount(NamedTuple):
 _USUAL_MOUNTS = (_Mount(2, "/", "/sys/fs/cgroup"), _Mount(1, "/", "/sys/fs/cgroup/memory"))
 """For a sandbox that does not list its mounts."""
 
+_NO_LIMIT_BYTES_MIN = 1 << 62
+"""Version 1 writes "no limit" as a number just below 2**63, which depends on the size of a page."""
+
 _ESCAPE = re.compile(r"\\([0-3][0-7]{2})")
 
 
-def memory_limits(root: Path, has_swap: bool) -> Iterator[Limit]:
-    """Yield the limits. root: the directory that contains proc and sys. has_swap: whether the machine has any."""
+def memory_limits(root: Path, swap_bytes: int) -> Iterator[Limit]:
+    """Yield the limits. root: the directory that contains proc and sys. swap_bytes: how much the machine has."""
     groups = _own_groups(root)
     for mount in list(_mounts(root)) or _USUAL_MOUNTS:
         if mount.version in groups:
             folders = _folders(root, mount, groups[mount.version])
-            yield from (_of_version_1 if mount.version == 1 else _of_version_2)(folders, has_swap)
+            yield from (_of_version_1 if mount.version == 1 else _of_version_2)(folders, swap_bytes)
 
 
-def _of_version_1(folders: list[Path], has_swap: bool) -> Iterator[Limit]:
+def _of_version_1(folders: list[Path], swap_bytes: int) -> Iterator[Limit]:
     for folder in folders:
+        yield from _limit(folder / "memory.limit_in_bytes", not swap_bytes)
         # memory.stat has the least limits of all groups above, also of those that a container does not see.
-        stat = {name: size for name, _, size in (line.partition(" ") for line in _lines(folder / "memory.stat"))}
-        yield from _limit(folder / "memory.limit_in_bytes", not has_swap)
-        for name, is_fatal in (("hierarchical_memory_limit", not has_swap), ("hierarchical_memsw_limit", True)):
-            if stat.get(name, "").isdecimal():
-                yield Limit(int(stat[name]), name, is_fatal)
+        rows = (line.partition(" ") for line in _lines(folder / "memory.stat"))
+        stat = {name: int(size) for name, _, size in rows if size.isdecimal()}
+        memory_bytes, both_bytes = (stat.get(f"hierarchical_{kind}_limit") for kind in ("memory", "memsw"))
+        if memory_bytes is None:
+            continue
+        yield Limit(memory_bytes, "hierarchical_memory_limit", not swap_bytes)
+        if both_bytes is not None and both_bytes < _NO_LIMIT_BYTES_MIN:
+            yield Limit(min(both_bytes, memory_bytes + swap_bytes), "memory and swap", True, includes_swap=True)
 
 
-def _of_version_2(folders: list[Path], has_swap: bool) -> Iterator[Limit]:
-    may_swap = has_swap and all(_lines(folder / "memory.swap.max") != ["0"] for folder in folders)
+def _of_version_2(folders: list[Path], swap_bytes: int) -> Iterator[Limit]:
+    allowed = [size for folder in folders for size in _sizes(folder / "memory.swap.max")]
+    usable_bytes = min([swap_bytes, *allowed])
     for folder in folders:
-        yield from _limit(folder / "memory.max", not may_swap)
+        yield from _limit(folder / "memory.max", not usable_bytes)
         yield from _limit(folder / "memory.high", False)  # above it, the kernel only slows the process down
+        if allowed and usable_bytes:
+            for memory_bytes in _sizes(folder / "memory.max"):
+                yield Limit(memory_bytes + usable_bytes, "memory and swap", True, includes_swap=True)
 
 
 def _limit(file: Path, is_fatal: bool) -> Iterator[Limit]:
-    """Yield the limit in a file, unless it is absent or says "max"."""
-    return (Limit(int(line), file.name, is_fatal) for line in _lines(file) if line.isdecimal())
+    return (Limit(size, file.name, is_fatal) for size in _sizes(file))
+
+
+def _sizes(file: Path) -> list[int]:
+    """Return the size in a file, or none if it is absent or says "max"."""
+    return [int(line) for line in _lines(file) if line.isdecimal()]
 
 
 def _own_groups(root: Path) -> dict[int, str]:

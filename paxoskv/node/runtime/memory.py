@@ -36,12 +36,13 @@ _BUFFER_BYTES = 4 << 20
 _MAPPED_BYTES_MIN, _MAPPINGS_MAX = 64 << 10, 1 << 15  # Linux allows a process about twice as many mappings
 _M_MMAP_THRESHOLD, _M_ARENA_MAX = -3, -8
 _RESIDENT, _DATA, _ADDRESSES = "RssAnon", "VmData", "VmSize"
+_SWAPPED, _WITH_SWAP = "VmSwap", "RssAnon+VmSwap"
 
 log = logging.getLogger(__name__)
 
 
 class Limit(NamedTuple):
-    """A limit on memory. field: the line of /proc/self/status that it limits, or None if the process can exceed it."""
+    """A limit on memory. field: the size in `_used` that it limits, or None if the process can exceed it."""
 
     size_bytes: int
     name: str
@@ -56,15 +57,16 @@ class Limit(NamedTuple):
 def limits(root: Path = Path("/")) -> list[Limit]:
     """Return all limits on the memory of this process. root: the directory that contains proc and sys."""
     machine = sizes(root / "proc/meminfo")
-    resident = None if machine.get("SwapTotal") else _RESIDENT
+    swap_bytes = machine.get("SwapTotal", 0)
     total_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     total_bytes = min(total_bytes, machine.get("MemTotal") or total_bytes)  # LXC shows a container's limit only here
-    found = [Limit(total_bytes, "the memory of the machine", resident)]
+    found = [Limit(total_bytes, "the memory of the machine", None if swap_bytes else _RESIDENT)]
     for kind, name, field in ((resource.RLIMIT_DATA, "-d", _DATA), (resource.RLIMIT_AS, "-v", _ADDRESSES)):
         if (size := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:
             found.append(Limit(size, f"the resource limit (ulimit {name})", field))
-    for size, name, is_fatal in cgroups.memory_limits(root, has_swap=resident is None):
-        found.append(Limit(size, f"the limit of the cgroup ({name})", _RESIDENT if is_fatal else None))
+    for size, name, is_fatal, includes_swap in cgroups.memory_limits(root, swap_bytes):
+        field = _WITH_SWAP if includes_swap else _RESIDENT
+        found.append(Limit(size, f"the limit of the cgroup ({name})", field if is_fatal else None))
     return found
 
 
@@ -115,7 +117,7 @@ class Gauge:
 
     def _measure(self) -> float:
         """A tenth of each limit is kept for checkpoints, reads and deletes."""
-        used = sizes(Path("/proc/self/status")) if any(limit.field for limit in self._limits) else {}
+        used = _used() if any(limit.field for limit in self._limits) else {}
         if not self._maps_buffers:
             self._contain_heap(used)
         spare = (size - size // 10 - MARGIN_BYTES - used[field] for size, _, field in self._limits if field in used)
@@ -160,7 +162,7 @@ def _set_heap_option(option: int, value: int) -> None:
 async def exhaustion(found: list[Limit]) -> NodeFailure:
     """Wait until the process is about to reach one of these limits, and return the reason to exit."""
     while True:
-        used, room = sizes(Path("/proc/self/status")), GROWTH_BYTES_PER_S
+        used, room = _used(), GROWTH_BYTES_PER_S
         for size, name, field in found:
             if field in used and (room := min(room, size - used[field])) < MARGIN_BYTES:
                 return out_of_memory(f"it uses {megabytes(used[field])}, and {name} is {megabytes(size)}")
@@ -171,6 +173,12 @@ def out_of_memory(detail: str) -> NodeFailure:
     """Return the failure of a node that has no memory left."""
     remedy = "Give the node more memory. If it shares its memory with other programs, set a lower quota_bytes"
     return NodeFailure(OUT_OF_MEMORY, f"this node is out of memory: {detail}. {remedy}")
+
+
+def _used() -> dict[str, int]:
+    """Return the sizes in /proc/self/status, and the sum of the resident and the swapped pages."""
+    used = sizes(Path("/proc/self/status"))
+    return {**used, _WITH_SWAP: used[_RESIDENT] + used.get(_SWAPPED, 0)} if _RESIDENT in used else used
 
 
 def sizes(file: Path) -> dict[str, int]:

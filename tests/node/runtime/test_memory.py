@@ -16,13 +16,15 @@ from paxoskv.node.runtime.exits import OUT_OF_MEMORY
 from tests.virtual_time import on_virtual_time
 
 MIB = 1 << 20
+WITH_SWAP = "RssAnon+VmSwap"
 
 
 def cgroup_limits(root, files):
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
-    return sorted((limit.size_bytes, limit.field) for limit in memory.limits(root) if "cgroup" in limit.name)
+    found = [(limit.size_bytes, limit.field) for limit in memory.limits(root) if "cgroup" in limit.name]
+    return sorted(found, key=lambda limit: limit[0])
 
 
 def test_the_limits_of_a_cgroup_and_of_those_above_it_count(tmp_path):
@@ -185,5 +187,50 @@ def test_with_swap_only_a_limit_that_includes_it_ends_the_process(tmp_path):
         "sys/fs/cgroup/memory.max": "100\n",
         "sys/fs/cgroup/memory/memory.stat": "hierarchical_memory_limit 200\nhierarchical_memsw_limit 300\n",
     }
-    assert cgroup_limits(tmp_path, files) == [(100, None), (200, None), (300, "RssAnon")]
+    assert cgroup_limits(tmp_path, files) == [(100, None), (200, None), (300, WITH_SWAP)]
     assert memory.limits(tmp_path)[0].field is None
+
+
+def with_swap(version, allowed_mib, machine_mib):
+    """Return the files of a container of 512 MiB. allowed_mib: its swap, or None for no limit."""
+    files = {"proc/meminfo": f"SwapTotal: {machine_mib << 10} kB\n"}
+    if version == 1:
+        both = UNLIMITED if allowed_mib is None else (512 + allowed_mib) * MIB
+        stat = f"hierarchical_memory_limit {512 * MIB}\nhierarchical_memsw_limit {both}"
+        return files | {"proc/self/cgroup": "4:memory:/\n", "sys/fs/cgroup/memory/memory.stat": stat}
+    return files | {
+        "proc/self/cgroup": "0::/pod/one\n",
+        "sys/fs/cgroup/pod/memory.swap.max": "max" if allowed_mib is None else str(allowed_mib * MIB),
+        "sys/fs/cgroup/pod/one/memory.swap.max": "max" if allowed_mib is None else str(2 * allowed_mib * MIB),
+        "sys/fs/cgroup/pod/one/memory.max": str(512 * MIB),
+    }
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize(
+    ("allowed_mib", "machine_mib", "fatal_mib"),
+    [(512, 2000, 1024), (512, 100, 612), (512, 0, 512), (0, 2000, 512), (None, 0, 512), (None, 2000, None)],
+)
+def test_a_container_may_use_its_memory_and_the_swap_that_it_can_get(
+    tmp_path, monkeypatch, version, allowed_mib, machine_mib, fatal_mib
+):
+    cgroup_limits(tmp_path, with_swap(version, allowed_mib, machine_mib))
+    gauge = memory.Gauge([limit for limit in memory.limits(tmp_path) if "cgroup" in limit.name])
+    swapped_bytes = 50 * MIB if fatal_mib != 512 else 0
+    monkeypatch.setattr(memory, "sizes", lambda file: {"RssAnon": 300 * MIB - swapped_bytes, "VmSwap": swapped_bytes})
+    expected = math.inf if fatal_mib is None else (0.9 * fatal_mib - 300) * MIB - memory.MARGIN_BYTES
+    assert gauge.spare_bytes() == pytest.approx(expected, abs=1)
+    assert (gauge.safe_quota_bytes, gauge.limits_resident) == (memory.safe_quota(512 * MIB), True)
+
+
+@on_virtual_time
+async def test_a_node_that_swaps_exits_only_just_before_it_would_be_killed(tmp_path, monkeypatch):
+    cgroup_limits(tmp_path, with_swap(2, 512, 2000))
+    used, found = {"RssAnon": 510 * MIB, "VmSwap": 500 * MIB}, memory.limits(tmp_path)
+    monkeypatch.setattr(memory, "sizes", lambda file: used)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(memory.exhaustion(found), 5)
+    used["VmSwap"] += 4 * MIB
+    failure = await memory.exhaustion(found)
+    assert failure.code == OUT_OF_MEMORY
+    assert "the limit of the cgroup (memory and swap) is 1,07" in str(failure)
