@@ -1,6 +1,8 @@
 # Three replicas of an application that embeds its nodes, on three Kubernetes machines. The image is yours. Here it holds
 # embedded-app.py as app.py, and paxoskv with the extra `certs`.
 #
+# The pods meet the Pod Security Standard "restricted". A ResourceQuota must leave them 5Gi of memory, backups included.
+#
 # Found the cluster, once only:
 #   kubectl create secret generic app --from-literal=secret=$(openssl rand -hex 32)
 #   kubectl create configmap app-cluster --from-literal=state=new
@@ -104,7 +106,12 @@ spec:
     spec:
       # A replica waits up to 25 s while the quorum needs it. Add the time that your application takes to stop.
       terminationGracePeriodSeconds: 30
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -126,6 +133,10 @@ spec:
             - {name: TMPDIR, value: /data}
           envFrom:
             - configMapRef: {name: app-restoring, optional: true}
+          # Keep this equal to the memory of a replica, because a restore holds all leases in memory.
+          resources:
+            requests: {cpu: 100m, memory: 1Gi}
+            limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -199,7 +210,12 @@ spec:
         spec:
           restartPolicy: Never
           enableServiceLinks: false
-          securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
               image: localhost/app:latest
@@ -208,6 +224,10 @@ spec:
               env:
                 - {name: PAXOSKV_ENDPOINTS, value: "app-0.app-peers:7301,app-1.app-peers:7301,app-2.app-peers:7301"}
                 - {name: PAXOSKV_SECRET, valueFrom: {secretKeyRef: {name: app, key: secret}}}
+              # Keep this equal to the memory of a replica, because a backup holds all leases in memory.
+              resources:
+                requests: {cpu: 100m, memory: 1Gi}
+                limits: {memory: 1Gi}
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
@@ -231,12 +251,20 @@ spec:
       labels: {app: app-backups}
     spec:
       terminationGracePeriodSeconds: 1
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: reader
           image: localhost/app:latest
           imagePullPolicy: IfNotPresent
           command: [sleep, infinity]
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
+            limits: {memory: 64Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

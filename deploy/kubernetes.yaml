@@ -4,6 +4,8 @@
 # Clients in other namespaces use a Service. Replace `default` with the namespace of the nodes, here and below:
 #   PAXOSKV_ENDPOINTS=paxoskv-client.default.svc:7300
 #
+# The pods meet the Pod Security Standard "restricted". A ResourceQuota must leave them 5Gi of memory, backups included.
+#
 # Build the image from a checkout. Copy it to the machines, or push it to your registry and change the name below:
 #   podman build -t localhost/paxoskv -f deploy/Containerfile .
 #
@@ -125,7 +127,12 @@ spec:
       # Otherwise Kubernetes adds variables called PAXOSKV_..., which look like settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -147,6 +154,10 @@ spec:
           envFrom:
             - configMapRef: {name: paxoskv-restoring, optional: true}
             - secretRef: {name: paxoskv-token, optional: true}
+          # Keep this equal to the memory of a node, because a restore holds all leases in memory.
+          resources:
+            requests: {cpu: 100m, memory: 1Gi}
+            limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -231,7 +242,12 @@ spec:
         spec:
           restartPolicy: Never
           enableServiceLinks: false
-          securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
               image: localhost/paxoskv:latest
@@ -242,6 +258,10 @@ spec:
                 - {name: PAXOSKV_CA, value: /certs/ca.pem}
                 - {name: PAXOSKV_CERT, value: /certs/client-backup.pem}
                 - {name: PAXOSKV_KEY, value: /certs/client-backup.key}
+              # Keep this equal to the memory of a node, because a backup holds all leases in memory.
+              resources:
+                requests: {cpu: 100m, memory: 1Gi}
+                limits: {memory: 1Gi}
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
@@ -267,12 +287,20 @@ spec:
       labels: {app: paxoskv-backups}
     spec:
       terminationGracePeriodSeconds: 1
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: reader
           image: localhost/paxoskv:latest
           imagePullPolicy: IfNotPresent
           command: [sleep, infinity]
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
+            limits: {memory: 64Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -311,6 +311,20 @@ def test_kubernetes_knows_every_field(resources) -> None:
             kubernetes_validate.validate(resource, version, strict=True)
 
 
+@pytest.mark.parametrize("name", ["kubernetes.yaml", "embedded-kubernetes.yaml"])
+def test_every_pod_fits_into_a_strict_namespace(name: str) -> None:
+    """`python -m scripts.deploy kubernetes` lets the real API server judge that."""
+    specs = [one["spec"] for one in yaml.safe_load_all((DEPLOY / name).read_text(encoding="utf-8"))]
+    templates = [spec.get("jobTemplate", {}).get("spec", spec).get("template") for spec in specs]
+    memory = {}
+    for pod in (template["spec"] for template in templates if template):
+        assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+        for container in (*pod.get("initContainers", ()), *pod["containers"]):
+            memory[container["name"]] = container["resources"]["limits"]["memory"]
+            assert container["resources"]["requests"]["memory"] == memory[container["name"]]
+    assert memory["backup"] == memory["restore"] == memory.get("node", memory.get("app"))
+
+
 def test_a_pod_has_a_temporary_directory_on_disk_for_backups(resources) -> None:
     pod = resources["StatefulSet"]["spec"]["template"]["spec"]
     assert {"name": "tmp", "mountPath": "/tmp"} in pod["containers"][0]["volumeMounts"]

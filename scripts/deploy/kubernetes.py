@@ -1,4 +1,7 @@
-"""Follows the headers of both Kubernetes files with kubectl and a real control plane. `kubelet` runs the pods."""
+"""Follows the headers of both Kubernetes files with kubectl and a real control plane. `kubelet` runs the pods.
+
+Their namespace enforces the Pod Security Standard "restricted", and a quota on memory.
+"""
 
 from __future__ import annotations
 

@@ -12,6 +12,22 @@ kubectl() {  # `kubectl exec POD -c CONTAINER ... -- COMMAND` needs a real kubel
     "${enter[0]}" "${@:2}"
 }
 
+refuses_a_pod() {  # words of the refusal, and the spec of a pod
+    local printed
+    printed=$(kubectl run probe --image=localhost/none --dry-run=server --overrides="{\"spec\": $2}" 2>&1) && return 1
+    [[ $printed == *"$1"* ]] || { echo "$printed"; return 1; }
+}
+
+strict_namespace() {
+    kubectl label namespace default pod-security.kubernetes.io/enforce=restricted
+    kubectl create quota memory --hard=requests.memory=5Gi,limits.memory=5Gi
+    local context='"runAsNonRoot": true, "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}'
+    local start='{"containers": [{"name": "probe", "image": "localhost/none", "securityContext": {'$context
+    refuses_a_pod seccompProfile "$start}}]}"
+    eventually refuses_a_pod "must specify limits.memory" "$start"', "seccompProfile": {"type": "RuntimeDefault"}}}]}'
+    echo "ok  the namespace refuses a pod without a seccomp profile, and one without a memory limit"
+}
+
 back_up_and_restore() {  # the name of the StatefulSet
     client put greeting hello
     source claim.sh
@@ -58,5 +74,6 @@ embedded_nodes() (
     back_up_and_restore app
 )
 
+strict_namespace
 ordinary_nodes
 embedded_nodes
