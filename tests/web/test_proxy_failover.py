@@ -1,0 +1,149 @@
+"""Which node gets a request behind the proxies in deploy/, when nodes fail."""
+
+import asyncio
+import socket
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+import aiohttp
+import pytest
+from aiohttp import web
+
+from tests.support import LOOPBACK, eventually
+from tests.web.nodes import config_in, running
+from tests.web.proxies import PROXIES, missing, shown_for, standing
+
+PATIENCE_S = 60
+PAGE_S = 4
+"""The page waits this long."""
+READY, NO_QUORUM, LOADING, FROZEN, DEAD = "ready", "no quorum", "loading", "frozen", "dead"
+
+
+@pytest.fixture(params=PROXIES)
+def proxy(request):
+    if missing(request.param):
+        pytest.skip(f"{request.param} is not installed")
+    return request.param
+
+
+class Node:
+    """Answers with its number and the URL. A request with `?slow` takes 2.5 s, and one with `?crash` gets no answer."""
+
+    def __init__(self, number, state):
+        self.number, self.state, self.posts = number, state, []
+
+    async def answer(self, request):
+        if request.method == "POST":
+            self.posts.append(request.path_qs)
+        if self.state == FROZEN:
+            await asyncio.Event().wait()
+        if "slow" in request.query:
+            await asyncio.sleep(2.5)
+        if "crash" in request.query:
+            request.transport.abort()
+        is_refused = self.state == LOADING or (self.state == NO_QUORUM and request.path == "/readyz")
+        return web.Response(status=503 if is_refused else 200, text=f"{self.number} {request.path_qs}")
+
+
+@asynccontextmanager
+async def through(proxy, directory, ports, addresses):
+    """Yield a function that sends a request through the proxy, and returns the status and the text."""
+    changes = {f"{LOOPBACK}:{7500 + number}": address for number, address in enumerate(addresses, 1)}
+    changes["timeout connect 2s"] = "timeout connect 2s\n    default-server fall 1"  # only to save time
+    [port] = ports.take(1)
+    async with (
+        standing(proxy, directory / proxy, port, shown_for(proxy), changes),
+        aiohttp.ClientSession(f"http://{LOOPBACK}:{port}", connector=aiohttp.TCPConnector(force_close=True)) as session,
+    ):
+
+        async def ask(path, method="GET", limit_s=PATIENCE_S):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limit_s), session.request(method, f"/paxoskv{path}") as response:
+                    return response.status, await response.text()
+            return 0, ""
+
+        yield ask
+
+
+@asynccontextmanager
+async def with_nodes(proxy, directory, ports, *states):
+    nodes, taken = [Node(number, state) for number, state in enumerate(states, 1)], ports.take(3)
+    async with AsyncExitStack() as stack:
+        for node, port in zip(nodes, taken, strict=True):
+            if node.state != DEAD:
+                runner = web.ServerRunner(web.Server(node.answer, handler_cancellation=True), shutdown_timeout=0.01)
+                await runner.setup()
+                stack.push_async_callback(runner.cleanup)
+                await web.TCPSite(runner, LOOPBACK, port).start()
+        yield (
+            await stack.enter_async_context(through(proxy, directory, ports, [f"{LOOPBACK}:{n}" for n in taken])),
+            nodes,
+        )
+
+
+async def served_by(number, ask, path="/page/keys?prefix=a%2Fb"):
+    async def is_served():
+        return await ask(path, limit_s=PAGE_S) == (200, f"{number} {path}".replace("%2F", "/"))
+
+    await eventually(is_served, PATIENCE_S, f"node {number} to serve {path}")
+
+
+async def test_a_real_node_without_a_quorum_serves_the_page_beside_a_frozen_and_a_dead_one(proxy, tmp_path, ports):
+    config, [dead] = config_in(tmp_path, ports, members=3), ports.take(1)
+    with socket.create_server((LOOPBACK, 0)) as frozen:
+        addresses = [f"{LOOPBACK}:{frozen.getsockname()[1]}", f"{LOOPBACK}:{dead}", str(config.http_address)]
+        async with running(config, is_ready=False), through(proxy, tmp_path, ports, addresses) as ask:
+
+            async def is_served():
+                if proxy == "haproxy" and (await ask("/version", limit_s=PAGE_S))[0] != 503:
+                    return False  # it has yet to find that no node is ready
+                paths = "/", "/page/page.js", "/page/overview", "/page/keys"
+                return [(await ask(path, limit_s=PAGE_S))[0] for path in paths] == [200] * 4
+
+            await eventually(is_served, PATIENCE_S, "the page")
+
+
+async def test_the_page_leaves_a_node_that_freezes_and_its_changes_follow(proxy, tmp_path, ports):
+    async with with_nodes(proxy, tmp_path, ports, READY, READY, DEAD) as (ask, nodes):
+        await served_by(1, ask, "/")
+        nodes[0].state = FROZEN
+        await served_by(2, ask)
+        assert await ask("/page/key", "POST") == (200, "2 /page/key")
+        assert [node.posts for node in nodes] == [[], ["/page/key"], []]
+
+
+async def test_the_page_leaves_a_node_that_has_not_loaded_its_data(proxy, tmp_path, ports):
+    async with with_nodes(proxy, tmp_path, ports, LOADING, DEAD, NO_QUORUM) as (ask, _):
+
+        async def is_settled():
+            return proxy == "nginx" or "No server is available" in (await ask("/version"))[1]
+
+        await eventually(is_settled, PATIENCE_S)
+        await served_by(3, ask)
+
+
+@pytest.mark.skipif(missing("haproxy"), reason="haproxy is not installed")
+async def test_haproxy_prefers_a_ready_node_and_gives_nothing_but_the_page_to_another(tmp_path, ports):
+    async with with_nodes("haproxy", tmp_path, ports, NO_QUORUM, READY, DEAD) as (ask, nodes):
+        await served_by(2, ask)
+        nodes[1].state = NO_QUORUM
+        await served_by(1, ask)
+        others = [("/page/key", "POST"), ("/v3/kv/put", "POST"), ("/v3/watch", "GET"), ("/metrics", "GET")]
+        assert [(await ask(*request))[0] for request in others] == [503] * 4
+        assert [node.posts for node in nodes] == [[], [], []]
+
+
+async def test_other_requests_may_be_slow_and_no_post_is_sent_twice(proxy, tmp_path, ports):
+    async with with_nodes(proxy, tmp_path, ports, READY, READY, READY) as (ask, nodes):
+        slow = [("/page/key?slow", "POST"), ("/v3/kv/put?slow", "POST"), ("/v3/watch?slow", "GET")]
+        assert await asyncio.gather(*(ask(*one) for one in slow)) == [(200, f"1 {path}") for path, _ in slow]
+        crashing = ["/page/key?crash", "/v3/kv/put?crash"]
+        assert [(await ask(path, "POST"))[0] for path in crashing] == [502, 502]
+        received = sorted(path for node in nodes for path in node.posts)
+        assert received == sorted([*crashing, "/page/key?slow", "/v3/kv/put?slow"])
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_a_slow_read_of_the_page_does_not_move_other_requests(tmp_path, ports):
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD) as (ask, _):
+        assert (await ask("/page/keys?slow"))[0] in (502, 504)
+        assert await ask("/v3/kv/put", "POST") == (200, "1 /v3/kv/put")
