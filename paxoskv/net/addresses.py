@@ -49,6 +49,15 @@ def is_name(host: str) -> bool:
     return False
 
 
+def names_in_certificate(host: str) -> list[str]:
+    """Return the names by which a certificate may list a host, the usual one first.
+
+    A final dot only keeps the resolver from its search domains, and certificates omit it (RFC 6066, section 3). But
+    `paxoskv certs` writes a host as it was typed, and OpenSSL compares the dot too.
+    """
+    return [host[:-1], host] if host.endswith(".") and host != "." else [host]
+
+
 def why_no_address(text: str) -> str | None:
     """Return what is wrong with an address that is new to the cluster, None if it can be dialled.
 

@@ -10,11 +10,12 @@ import asyncio
 import os
 import ssl
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Self
 
 from paxoskv.net import pem_files
+from paxoskv.net.addresses import names_in_certificate
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -175,7 +176,11 @@ def certificate_of(server: ssl.SSLContext, client: ssl.SSLContext, host: str | N
     This proves that a certificate works before it is used. host: the server name, if the client checks it.
     Raises: BadCertificates.
     """
-    return _shake_hands(server, client, host)[1].getpeercert() or {}
+    names: Sequence[str | None] = [None] if host is None else names_in_certificate(host)
+    for name in names[:-1]:
+        with suppress(BadCertificates):
+            return _shake_hands(server, client, name)[1].getpeercert() or {}
+    return _shake_hands(server, client, names[-1])[1].getpeercert() or {}
 
 
 def certificate_of_client(files: Files) -> dict[str, Any]:

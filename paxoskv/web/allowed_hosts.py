@@ -59,7 +59,10 @@ class AllowedHosts:
 
 
 def _name_in(host: str) -> str:
-    """Return the name or address in `name`, `name:port`, `address`, `[address]` or `[address]:port`."""
+    """Return the name or address in `name`, `name:port`, `address`, `[address]` or `[address]:port`.
+
+    A name is the same with and without a final dot.
+    """
     if host.startswith("["):
         return host[1:].partition("]")[0]
-    return host if host.count(":") > 1 else host.partition(":")[0].lower()
+    return host if host.count(":") > 1 else host.partition(":")[0].lower().removesuffix(".")

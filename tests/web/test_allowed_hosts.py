@@ -21,6 +21,7 @@ REMOTE = AllowedHosts(["10.0.0.1"], is_local=False)
         "[::1]",
         "kv.example:80",
         "KV.example",
+        "kv.example.:80",
     ],
 )
 def test_a_host_header_that_names_this_node_is_accepted(host: str) -> None:
@@ -31,6 +32,8 @@ def test_a_host_header_that_names_this_node_is_accepted(host: str) -> None:
     "host",
     [
         "evil.example",
+        "kv.example..",
+        ".",
         "127.0.0.1.evil.example",
         "localhost.evil.example",
         "10.0.0.1:7501",

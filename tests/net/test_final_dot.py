@@ -1,0 +1,81 @@
+"""A host name may end with a dot, which keeps the resolver from trying its search domains."""
+
+import asyncio
+import socket
+from dataclasses import replace
+
+import pytest
+import uvloop
+
+import paxoskv
+from paxoskv.cli.security.certificate_authority import Authority
+from paxoskv.errors import WrongHostName
+from tests.nodes import PATIENCE_S, Running, config_in
+from tests.support import LOOPBACK
+
+WARNING = "the certificate does not list this node's address"
+
+
+@pytest.fixture(autouse=True)
+def names(monkeypatch):
+    """Only the names with a final dot can be resolved."""
+    real = socket.getaddrinfo
+
+    def look_up(host, *arguments, **named):
+        if host.endswith(".test"):
+            raise socket.gaierror(socket.EAI_NONAME, "unknown name")
+        return real(LOOPBACK if host.endswith(".test.") else host, *arguments, **named)
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+
+
+def dotted(address):
+    return address.replace(LOOPBACK, "kv.test.")
+
+
+def nodes_in(directory, ports, count, listed):
+    """Return nodes that know each other by a name with a dot, and a client's context. listed: in their certificate."""
+    Authority.found(certs := directory / "certs", "test", 100).node("any", [listed], 100)
+    files = certs / "ca.pem", certs / "node-any.pem", certs / "node-any.key"
+    first = replace(config_in(directory, ports, count), tls_ca=files[0], tls_cert=files[1], tls_key=files[2])
+    cluster = {node: dotted(address) for node, address in first.cluster.items()}
+    configs = [
+        replace(
+            first,
+            node=node,
+            directory=directory / str(node),
+            cluster=cluster,
+            listen_peer=first.cluster[node],
+            listen_client=f"{LOOPBACK}:{port}",
+            advertise_client=f"kv.test.:{port}",
+        )
+        for node, port in zip(cluster, ports.take(count), strict=True)
+    ]
+    return configs, paxoskv.tls_context(*files)
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+@pytest.mark.parametrize("listed", ["kv.test", "kv.test."])
+def test_clients_and_peers_accept_the_name_with_or_without_its_dot(tmp_path, ports, caplog, listed, run):
+    """Earlier releases needed the dot in the certificate, and their errors advised it."""
+    (one, two), ssl = nodes_in(tmp_path, ports, 2, listed)
+
+    async def use():
+        async with (
+            Running(one),
+            Running(two),
+            paxoskv.connect(one.advertise_client, ssl=ssl, timeout_s=PATIENCE_S) as kv,
+        ):
+            await kv.put("greeting", "hello")
+            assert (await paxoskv.node_status(two.advertise_client, ssl=ssl, timeout_s=PATIENCE_S))["node"] == 2
+
+    run(use())
+    assert WARNING not in caplog.text
+
+
+async def test_another_name_is_still_refused(tmp_path, ports, caplog):
+    [config], ssl = nodes_in(tmp_path, ports, 1, "other.test")
+    async with Running(config):
+        with pytest.raises(WrongHostName):
+            await paxoskv.node_status(config.advertise_client, ssl=ssl, timeout_s=PATIENCE_S)
+    assert WARNING in caplog.text
