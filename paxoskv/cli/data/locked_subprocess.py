@@ -22,6 +22,7 @@ from paxoskv.cli.common.async_runner import take_signals_for_interrupt
 from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.common.signals import stop_signals
 from paxoskv.cli.data import supervise
+from paxoskv.cli.data.orphans import start_program
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.errors import LeaseLost
 
@@ -95,7 +96,7 @@ async def _start(
     """Start the supervisor with the command."""
     has_terminal = _has_terminal()
     descriptors = [channel.fileno(), *named_descriptors(command)]
-    return await asyncio.create_subprocess_exec(
+    return await start_program(
         *(sys.executable, "-I", "-S", str(Path(supervise.__file__))),
         *(",".join(map(str, descriptors)), "terminal" if has_terminal else "session"),
         *command,

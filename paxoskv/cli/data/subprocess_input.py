@@ -8,6 +8,8 @@ import sys
 from collections.abc import Mapping
 from contextlib import closing
 
+from paxoskv.cli.data.orphans import start_program
+
 _WRITER = "import os, sys; rest = sys.stdin.buffer.read(); os.fork() or sys.stdout.buffer.write(rest)"
 """Takes all its input, and writes it in the background. It ends when the input is read, or the last reader is gone."""
 
@@ -17,7 +19,7 @@ async def run_with_input(command: str, value: bytes, environment: Mapping[bytes,
     reader, writer = os.pipe()
     with closing(_Pipe(writer, value)) as pipe:
         try:
-            process = await asyncio.create_subprocess_exec("sh", "-c", command, stdin=reader, env=environment)
+            process = await start_program("sh", "-c", command, stdin=reader, env=environment)
         finally:
             os.close(reader)
         try:
@@ -59,7 +61,7 @@ class _Pipe:
         if self._is_open:
             self._loop.remove_writer(self._descriptor)
             os.set_blocking(self._descriptor, True)
-            writer = await asyncio.create_subprocess_exec(
+            writer = await start_program(
                 *(sys.executable, "-I", "-S", "-c", _WRITER),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=self._descriptor,
