@@ -50,14 +50,17 @@ def lines() -> Iterator[str]:
 
 
 def history_path() -> Path:
-    """Return the path of the history file, following the XDG specification."""
-    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "paxoskv" / "history"
+    """Return the path of the history file, following the XDG specification. Raises: FileNotFoundError."""
+    try:
+        return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "paxoskv" / "history"
+    except RuntimeError:  # a container's user often has no entry in /etc/passwd
+        raise FileNotFoundError("there is no home directory: set HOME or XDG_STATE_HOME") from None
 
 
 def _history() -> History:
     """Return the user's saved history, or a history in memory if the file cannot be written."""
-    path = history_path()
     try:
+        path = history_path()
         path.parent.mkdir(parents=True, exist_ok=True)
         path.touch(mode=_HISTORY_MODE)
         return FileHistory(path)
