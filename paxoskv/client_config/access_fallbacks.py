@@ -126,7 +126,7 @@ def _file() -> str:
     """Return the path of the file. Raises: FileNotFoundError if the user has no home directory."""
     folder = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     if folder == "~/.config":
-        raise FileNotFoundError("there is no home directory: set HOME or XDG_CONFIG_HOME")
+        raise FileNotFoundError("there is no home directory")
     return os.path.join(folder, "paxoskv", "logins.json")
 
 

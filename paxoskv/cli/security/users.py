@@ -151,9 +151,14 @@ def login_command(client: ClientOptions, is_over: bool) -> int:
     password = client.access.given_password() or _ask(f"Password of {client.access.user}", client.access.url_password)
     access = client.access._replace(token=password)
     token = perform(client._replace(access=access), _token)
-    return print_done(
-        client, f"logged in as {access.user}, saved in {remember(client.endpoints, str(access.user), token)}"
-    )
+    try:
+        file = remember(client.endpoints, str(access.user), token)
+    except OSError as error:
+        raise UsageFailure(
+            f"cannot save the login: {error}. Set XDG_CONFIG_HOME to a folder that you can write, or give each command"
+            f" --user and {PASSWORD_VARIABLE}"
+        ) from None
+    return print_done(client, f"logged in as {access.user}, saved in {file}")
 
 
 async def _set(kv: Client, name: str, password: str | None) -> bool:

@@ -145,6 +145,20 @@ def test_a_subcommand_inherits_the_login(monkeypatch: pytest.MonkeyPatch) -> Non
     assert access.defaults() == Access()
 
 
+@pytest.mark.parametrize("home", [None, "/dev/null"])
+def test_a_login_without_a_home_says_what_to_do_instead(call: Call, monkeypatch: pytest.MonkeyPatch, home) -> None:
+    """A container's user often has no entry in /etc/passwd, and no home that it can write."""
+    monkeypatch.delenv("XDG_CONFIG_HOME")
+    monkeypatch.setenv("HOME", home) if home else monkeypatch.delenv("HOME", raising=False)
+    monkeypatch.setattr("pwd.getpwuid", lambda uid: {}[uid])
+    monkeypatch.setenv("PAXOSKV_PASSWORD", "password")
+    monkeypatch.setattr("paxoskv.cli.security.users.perform", lambda client, work: "token")
+    outcome = call("login", "--user", "ana", "--endpoints", HERE)
+    assert outcome.code == 2
+    assert "cannot save the login" in outcome.err
+    assert "give each command --user and PAXOSKV_PASSWORD" in outcome.err
+
+
 def test_forgetting_tells_whether_a_login_was_kept(call: Call) -> None:
     remember(HERE, "ana", "token")
     for endpoints, said in ((HERE, b"forgotten\n"), (HERE, b"there is no saved login for 127.0.0.1:1\n")):
