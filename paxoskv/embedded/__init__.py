@@ -11,6 +11,7 @@ Where to start reading: `client` (the call).
 - In the node's process: `__main__`, `worker_connections`, `addresses` (default ports), `identity` (which member
   a directory is), `found_or_join` (the rule for an empty directory), `bootstrap_peer_port` (its connections),
   `restart_on_deploy` (when the node yields to another version), `upgrading` (an open upgrade), `memory_warning` (the
-  warning about the quota), `split_brain_fencing` (a replica that has given way to another cluster stays out).
+  warning about the quota), `split_brain_fencing` (a replica that has given way to another cluster stays out),
+  `startup` (keeps the application's tracing agent out).
 - In both: `control` (the options, the socket and its messages).
 """

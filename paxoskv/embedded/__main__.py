@@ -21,7 +21,7 @@ import msgspec
 
 from paxoskv.client_config.secret import node_files
 from paxoskv.embedded import addresses, memory_warning, split_brain_fencing, upgrading
-from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json
+from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Options, from_json, namespaces
 from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.restart_on_deploy import features_of
 from paxoskv.embedded.worker_connections import Workers
@@ -85,7 +85,8 @@ def main(options: Options, workers: Workers, certificates: Mapping[str, Path]) -
 
 def _greeting(options: Options, chosen: Mapping[str, str]) -> Greeting:
     listen_client, told = chosen["listen_client"], msgspec.structs.replace(options, secrets=())
-    return Greeting(told, listen_client, chosen.get("advertise_client", listen_client), options.generation)
+    advertise_client = chosen.get("advertise_client", listen_client)
+    return Greeting(told, listen_client, advertise_client, options.generation, namespaces())
 
 
 @contextmanager

@@ -5,6 +5,7 @@ from __future__ import annotations
 from ssl import SSLContext
 
 from paxoskv.client.arguments import Endpoint, parse_endpoint
+from paxoskv.client.transport.connection import Silence
 from paxoskv.client.transport.probe import node_status
 from paxoskv.client.transport.routes import Routes
 from paxoskv.embedded.control import Options
@@ -62,9 +63,19 @@ class ReplicaRoutes(Routes):
             raise Unavailable(f"{endpoint}: its cluster has not accepted the cluster_token of this replica")
 
     def explained(self, endpoint: Endpoint, problem: PaxoskvError) -> PaxoskvError:
-        """Say why the own node is down, if it refuses to run."""
-        refusal = self._attachment.refusal
-        return problem if refusal is None or endpoint != self.own else Unavailable(f"{endpoint}: {refusal}")
+        """Say why the own node cannot be reached, if it refuses to run or runs in another container."""
+        if endpoint != self.own:
+            return problem
+        if (refusal := self._attachment.refusal) is not None:
+            return Unavailable(f"{endpoint}: {refusal}")
+        if self._attachment.is_in_other_container and type(problem) in (Unavailable, Silence):
+            return type(problem)(
+                f"{problem}. The node in {self._options.directory} runs in another container, where"
+                f" {self.dialled(endpoint)} may lead elsewhere. Let both containers share one network, as in one pod or"
+                ' with network_mode: "service:NAME" in Compose. Or use connect here, with an address that leads to the'
+                " other container"
+            )
+        return problem
 
 
 def endpoints_of_others(options: Options) -> tuple[Endpoint, ...]:

@@ -215,12 +215,16 @@ def _setting(key: str, value: object) -> object:
 
 
 class Greeting(msgspec.Struct, frozen=True):
-    """options: those that the node was started with, but no secrets. listen_client, advertise_client: its settings."""
+    """options: those that the node was started with, but no secrets. listen_client, advertise_client: its settings.
+
+    namespaces: the result of the function of that name in the node. Nodes before 0.11.0 do not send it.
+    """
 
     options: Options
     listen_client: str
     advertise_client: str
     generation: Generation = Generation()
+    namespaces: str = ""
 
 
 class Hello(msgspec.Struct, frozen=True):
@@ -230,6 +234,17 @@ class Hello(msgspec.Struct, frozen=True):
     master: int = 0  # the process that replaces this worker at a reload, if there is one
     generation: Generation = Generation()
     finishes_upgrade: bool = False
+
+
+def namespaces() -> str:
+    """Return what decides where an address leads: this process's network, and its mounts, which hold /etc/hosts.
+
+    The text differs between containers. It is empty on a system that does not tell.
+    """
+    try:
+        return " ".join(os.readlink(f"/proc/self/ns/{kind}") for kind in ("net", "mnt"))
+    except OSError:
+        return ""
 
 
 def to_json(message: Options | Greeting | Hello) -> str:

@@ -30,6 +30,7 @@ from paxoskv.embedded.control import (
     Hello,
     Options,
     from_json,
+    namespaces,
     socket_path,
     to_json,
 )
@@ -62,6 +63,8 @@ _VISIT_S = 0.25
 
 _ENVIRONMENT = {"PYTHONOPTIMIZE": "", "NOTIFY_SOCKET": "", STARTER_VARIABLE: SERVE}
 """A node needs its assertions, and must not tell systemd that the application is stopping."""
+_STARTUP = os.path.abspath(os.path.join(os.path.dirname(__file__), "startup"))
+"""Its `sitecustomize` keeps the application's tracing agent out of the node."""
 
 _descriptors = RealLock()
 """Held while sockets and locks are opened or closed, so that a fork sees each of them in `_attached`, or not at all."""
@@ -88,7 +91,8 @@ class _EmbeddedProcess(NodeProcess):
             for fd in (listener, lock):  # in a daemon, they may have the numbers of closed standard streams
                 self._inherited.append(fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 3))
             arguments = [to_json(options.public()), str(self._inherited[0])]
-            environment = {**_ENVIRONMENT, "PYTHONPATH": search_path(), OPTIONS_VARIABLE: to_json(options)}
+            path = os.pathsep.join((_STARTUP, search_path()))
+            environment = {**_ENVIRONMENT, "PYTHONPATH": path, OPTIONS_VARIABLE: to_json(options)}
             super().__init__(arguments, Path(os.devnull), module_command("paxoskv.embedded"), environment)
         finally:
             for fd in self._inherited:
@@ -117,6 +121,7 @@ class _Run:
     process: _EmbeddedProcess | None = None
     stays: bool = False
     yields: bool = False  # the node stops for a successor, which is no failure
+    is_in_other_container: bool = False
     last_words: list[str] = field(default_factory=list)
 
     def send(self, line: bytes) -> None:
@@ -173,6 +178,12 @@ class NodeSupervisor:
     def is_released(self) -> bool:
         """Whether `release` was called."""
         return self._released.is_set()
+
+    @property
+    def is_in_other_container(self) -> bool:
+        """Whether the node runs now, and in another container than this worker."""
+        run = self._run
+        return run is not None and run.is_in_other_container
 
     def release(self) -> None:
         """Tell the node that this worker leaves. This does not wait, and may be called from any thread."""
@@ -326,6 +337,8 @@ class NodeSupervisor:
             run.yields = True
             run.send(_NO_MASTER)
             run.leave()
+        theirs, ours = greeting.namespaces, namespaces()
+        run.is_in_other_container = bool(theirs and ours) and theirs != ours
         self.greeting, self.refusal = self.greeting or greeting, None
         if not self.started.done():
             self.started.set_result(None)

@@ -8,6 +8,7 @@ from functools import partial
 from ssl import SSLContext
 from typing import TYPE_CHECKING
 
+from paxoskv.client.arguments import TracerProvider
 from paxoskv.client.client import REDIRECTIONS
 from paxoskv.sync.client import Client
 from paxoskv.sync.loop_thread import Link
@@ -30,6 +31,7 @@ def serve(
     ssl: SSLContext | None = None,
     user: str | None = None,
     password: str | None = None,
+    tracer_provider: TracerProvider | None = None,
     **settings: object,
 ) -> EmbeddedClient:
     """Return a blocking client with a node of its own in `directory`. Call `open` when a worker starts.
@@ -37,12 +39,12 @@ def serve(
     me: this replica's peer address, "host:port". members: those of all replicas. secret: gives them TLS.
     initial_cluster_state: with "existing", empty directories never found a cluster. require_node: with False, the
     client uses other replicas while its node cannot start. finish_upgrade: finish one when all members are upgraded.
-    `timeout_s`, `max_in_flight`, `ssl`, `user` and `password` are as in `connect`. settings: those of the node.
-    See `paxoskv.serve` for details and errors.
+    `timeout_s`, `max_in_flight`, `ssl`, `user`, `password` and `tracer_provider` are as in `connect`. settings: those
+    of the node. See `paxoskv.serve` for details and errors.
     """
     from paxoskv.embedded import client as aio  # programs that only connect do not load the node's settings
 
-    return EmbeddedClient(
+    client = EmbeddedClient(
         aio.serve(
             directory,
             me=me,
@@ -56,9 +58,15 @@ def serve(
             ssl=ssl,
             user=user,
             password=password,
+            tracer_provider=None,  # the spans are made on the caller's thread
             **settings,
         )
     )
+    if tracer_provider is not None:
+        from paxoskv.sync.tracing import trace  # other programs need not have OpenTelemetry
+
+        trace(client, tracer_provider)
+    return client
 
 
 class EmbeddedClient(Client):

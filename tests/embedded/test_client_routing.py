@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import socket
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -12,7 +14,7 @@ from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.embedded import addresses
 from paxoskv.embedded.client_routing import endpoints_of_others
 from paxoskv.embedded.control import to_options
-from tests.embedded.conftest import PATIENCE_S, port_of
+from tests.embedded.conftest import PATIENCE_S, SECRET, port_of, serve
 from tests.support import eventually
 
 UNASSIGNED = "192.0.2.1"
@@ -31,6 +33,57 @@ async def test_the_own_node_is_reached_although_its_public_address_is_not(tmp_pa
         assert kv.endpoint == port_of(public, -100)
         assert (await kv.status(kv.endpoint))["keys"] == 1
         await kv.backup(tmp_path / "backup")
+
+
+SECOND_WORKER = """
+import sys, paxoskv
+with paxoskv.sync.serve(sys.argv[1], listen_peer=sys.argv[2], timeout_s=float(sys.argv[3])) as kv:
+    kv.get("greeting")
+"""
+
+
+def second_worker(start, data, member, timeout_s):
+    """Run another worker in new namespaces, and return its last error."""
+    unshare = ["unshare", "--map-root-user", *start]
+    try:
+        subprocess.run([*unshare, "true"], capture_output=True, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip("this user cannot make namespaces")
+    command = [*unshare, sys.executable, "-c", SECOND_WORKER, data, member, str(timeout_s)]
+    return subprocess.run(command, capture_output=True, text=True).stderr.strip().rpartition("\n")[2]
+
+
+@pytest.mark.cluster
+def test_a_second_container_on_the_volume_is_told_to_share_the_network(data, members) -> None:
+    with serve(data, members, paxoskv.sync) as kv:
+        kv.put("greeting", "hello")
+        error = second_worker(["--mount", "--net"], data, members[0], 2)
+        assert f"The node in {data} runs in another container, where {kv.endpoint} may lead elsewhere" in error
+        assert 'network_mode: "service:NAME"' in error
+        assert second_worker(["--mount"], data, members[0], PATIENCE_S) == ""
+
+
+@pytest.mark.cluster
+async def test_a_worker_beside_a_node_that_does_not_serve_yet_is_not_told_of_containers(data, members) -> None:
+    options = {"me": members[0], "members": members[:3], "timeout_s": 0.5}
+    async with paxoskv.serve(data, **options), paxoskv.serve(data, **options) as second:
+        with pytest.raises(paxoskv.Unavailable) as refused:
+            await second.get("greeting")
+    assert "container" not in str(refused.value)
+
+
+@pytest.mark.cluster
+@pytest.mark.linux
+async def test_a_port_forward_reaches_a_node_that_listens_as_the_manual_says(data, members) -> None:
+    """`kubectl port-forward` dials the loopback of the pod. Here the pod's own address is 127.0.0.2."""
+    me, forwarded = members[0].replace("127.0.0.1", "127.0.0.2"), port_of(members[0], -100)
+    everywhere = forwarded.replace("127.0.0.1", "0.0.0.0")
+    async with (
+        paxoskv.serve(data, me=me, secret=SECRET, listen_client=everywhere, timeout_s=PATIENCE_S) as kv,
+        paxoskv.connect(forwarded, ssl=paxoskv.tls_context(secret=SECRET), timeout_s=PATIENCE_S) as workstation,
+    ):
+        await workstation.put("greeting", "hello")
+        assert ((await kv.get("greeting")).value, kv.endpoint) == (b"hello", port_of(me, -100))
 
 
 @pytest.fixture

@@ -263,7 +263,8 @@ def test_a_node_inherits_its_descriptors_and_the_path_and_is_reaped(data, monkey
         (command,), named = spawn.call_args
         assert passed == [os.fstat(one.fileno()).st_ino for one in (listener, lock)]
         assert (named["stderr"], command[-1]) == (connection.fileno(), str(named["pass_fds"][0]))
-    assert (named["env"]["PYTHONPATH"], join.call_count, process.reaper.daemon) == ("application.pyz", 1, True)
+    assert named["env"]["PYTHONPATH"].split(os.pathsep) == [module._STARTUP, "application.pyz"]
+    assert (join.call_count, process.reaper.daemon) == (1, True)
     for fd in named["pass_fds"]:  # a copy of the lock would keep the next node from starting
         with pytest.raises(OSError, match="Bad file"):
             os.fstat(fd)
