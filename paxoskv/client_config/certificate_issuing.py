@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from paxoskv.net.addresses import names_in_certificate
 from paxoskv.net.certificate_names import names_another_node, node_name
 
 Key = ec.EllipticCurvePrivateKey
@@ -76,7 +77,8 @@ def for_authority(key: Key, cluster: str, validity: Validity) -> Pair:
 def for_node(issuer: Pair, number: int | str, hosts: Sequence[str], validity: Validity) -> Pair:
     """Return the certificate of a node that clients reach at `hosts`. Raises: ValueError for a bad host."""
     name = node_name(number, issuer.cluster)
-    names = [x509.DNSName(name), *map(_general_name, dict.fromkeys(hosts))]
+    spellings = (spelling for host in hosts for spelling in names_in_certificate(host))
+    names = [x509.DNSName(name), *map(_general_name, dict.fromkeys(spellings))]
     for host in names:
         if isinstance(host, x509.DNSName) and names_another_node(host.value, number, issuer.cluster):
             raise ValueError(

@@ -9,7 +9,10 @@ import uvloop
 
 import paxoskv
 from paxoskv.cli.security.certificate_authority import Authority
+from paxoskv.client_config import certificate_issuing
 from paxoskv.errors import WrongHostName
+from paxoskv.net.certificate_names import names_in
+from paxoskv.net.tls import Files, certificate_of_client
 from tests.nodes import PATIENCE_S, Running, config_in
 from tests.support import LOOPBACK
 
@@ -56,8 +59,9 @@ def nodes_in(directory, ports, count, listed):
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 @pytest.mark.parametrize("listed", ["kv.test", "kv.test."])
-def test_clients_and_peers_accept_the_name_with_or_without_its_dot(tmp_path, ports, caplog, listed, run):
-    """Earlier releases needed the dot in the certificate, and their errors advised it."""
+def test_clients_and_peers_accept_the_name_with_or_without_its_dot(tmp_path, ports, caplog, monkeypatch, listed, run):
+    """Earlier releases needed the dot in the certificate, and listed no other spelling."""
+    monkeypatch.setattr(certificate_issuing, "names_in_certificate", lambda host: [host])
     (one, two), ssl = nodes_in(tmp_path, ports, 2, listed)
 
     async def use():
@@ -71,6 +75,13 @@ def test_clients_and_peers_accept_the_name_with_or_without_its_dot(tmp_path, por
 
     run(use())
     assert WARNING not in caplog.text
+
+
+def test_a_new_certificate_lists_both_spellings(tmp_path, ports):
+    """A client then needs only one handshake, and those of earlier releases still find their spelling."""
+    [config], _ = nodes_in(tmp_path, ports, 1, "kv.test.")
+    listed = certificate_of_client(Files(config.tls_ca, config.tls_cert, config.tls_key))
+    assert names_in(listed) == ["node-any.test", "kv.test", "kv.test."]
 
 
 async def test_another_name_is_still_refused(tmp_path, ports, caplog):
