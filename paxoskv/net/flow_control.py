@@ -56,6 +56,10 @@ class Window:
     answer. An early answer means that the link may carry more, so the window grows until answers stop coming early.
     On a long link, that alone would take dozens of round trips. So while nothing queues up, the window also follows
     the rate at which the peer has read the bytes between two marks.
+
+    An answer that queues behind the peer's own bulk counts as distance, so bulk in both directions lengthens the queues
+    (see P46). Ignoring such answers is worse: the end that begins later, or whose link grows longer, then stays at the
+    smallest window.
     """
 
     def __init__(self) -> None:
@@ -113,6 +117,11 @@ class Lane:
         """Whether the answer to the next mark would empty the queue, and there is room for another parcel."""
         return self.position - self._sent <= self._window.size // _MARKS_PER_WINDOW and self.has_room()
 
+    @property
+    def is_clear(self) -> bool:
+        """Whether nothing is queued, and the window lets a short payload leave now."""
+        return not self._waiting and self._sent - self._confirmed < self._window.size
+
     def has_room(self, share: float = 1.0) -> bool:
         """Whether another parcel would be sent soon. share: the part of the limit that this caller may use."""
         return self.position - self._confirmed <= min(BACKLOG_WINDOWS * self._window.size, self._bytes_max) * share
@@ -135,7 +144,7 @@ class Lane:
 
     def send_message(self, payload: bytes, send: Callable[[bytes], None]) -> None:
         """Send a payload as bulk. If it is short and may leave now, `send` takes it unframed, and may bundle it."""
-        if self._waiting or len(payload) > WHOLE_BYTES_MAX or self._sent - self._confirmed >= self._window.size:
+        if len(payload) > WHOLE_BYTES_MAX or not self.is_clear:
             self.send(cut(payload, self.piece_bytes))
         else:
             self.position += len(payload)

@@ -194,17 +194,25 @@ class PeerLink:
             write = self._stream.send_at_once if at_once else None  # None selects the lane's usual way to write.
             self._lane.send(parcel, key, write)
 
-    def offer(self, payload: bytes, allowed_bytes: int = 0) -> bool:
-        """Send a message of the node as bulk if there is room; return whether there was.
+    def is_full(self, allowed_bytes: int = 0) -> bool:
+        """Whether the link is up, and has no room in its queue.
 
         allowed_bytes: a backlog that still counts as room, even if the link is too slow to send it soon.
         """
-        if self._lane is None or self._stream is None:
+        lane = self._lane
+        if lane is None or lane.has_room():
             return False
-        if not self._lane.has_room() and self._lane.backlog_bytes > min(allowed_bytes, self._queue_bytes_max):
-            return False
-        self._lane.send_message(payload, self._stream.send)
-        return True
+        return lane.backlog_bytes > min(allowed_bytes, self._queue_bytes_max)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the link is up, and more bulk would have to queue."""
+        return self._lane is not None and not self._lane.is_clear
+
+    def send_as_bulk(self, payload: bytes) -> None:
+        """Like `send`, but behind the queued bulk. The caller has checked `is_full`."""
+        if self._lane is not None and self._stream is not None:
+            self._lane.send_message(payload, self._stream.send)
 
     def on_marked(self, position: int) -> None:
         """The peer has read all bulk before `position`."""

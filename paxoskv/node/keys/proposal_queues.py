@@ -1,4 +1,4 @@
-"""The two queues of commands that wait for a slot. Small commands may overtake large ones (P46)."""
+"""The two queues of commands without a slot. Small ones may pass large ones (P46), and renewals both (P73)."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from itertools import takewhile
 
 from msgspec import Struct
 
-from paxoskv.kv.command_schema import Command
+from paxoskv.kv.command_schema import Command, KeepAlive
 from paxoskv.kv.commands import KEEP_ALIVE
 from paxoskv.kv.estimates.command_cost import CostEstimator
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state_machine import Machine
+from paxoskv.node.keys.lease_changes import LeaseChanges, changed_lease
 from paxoskv.node.request_types import Waiter
 from paxoskv.paxos.ballot import Slot
 
@@ -47,12 +48,13 @@ class Batch(Struct, gc=False):
 
 
 class SmallQueue(deque[Submitted]):
-    """The small commands that wait for a slot, oldest first.
+    """The small commands that wait for a slot, oldest first. One that passes others takes over their age.
 
-    Whoever appends a command also updates `size_bytes` and `may_be_heavy`. A method for that would slow every put.
+    Whoever adds a command also updates `size_bytes` and `may_be_heavy`. A method for that would slow every put.
+    A command that may concern a lease has to come through `add`. Any other is simply appended.
     """
 
-    __slots__ = ("_limits", "_machine", "may_be_heavy", "size_bytes", "was_full")
+    __slots__ = ("_changes", "_fixed", "_limits", "_machine", "may_be_heavy", "size_bytes", "was_full")
 
     def __init__(self, limits: KvLimits, machine: Machine) -> None:
         self._limits = limits
@@ -60,6 +62,33 @@ class SmallQueue(deque[Submitted]):
         self.size_bytes = 0
         self.may_be_heavy = False  # whether a command may take longer than a plain put
         self.was_full = False  # whether the last batch left some commands behind
+        self._changes = LeaseChanges()
+        self._fixed = 0  # No renewal passes this many commands at the start. They include all renewals.
+
+    def add(self, one: Submitted) -> None:
+        """Queue a command. A renewal passes the others, unless one of them grants or revokes one of its leases."""
+        if not isinstance(one.fields, KeepAlive):
+            self._changes.add(changed_lease(one.fields))
+            self.append(one)
+            return
+        if self._changes.concern(one.fields):
+            self._fixed = len(self)
+        self._insert(self._fixed, one)
+
+    def add_first(self, one: Submitted) -> None:
+        """Queue a command of the leader before all others."""
+        self._insert(0, one)
+
+    def _insert(self, index: int, one: Submitted) -> None:
+        if index < len(self):
+            one.arrived_s = self[index].arrived_s
+        self.insert(index, one)
+        self._fixed += 1
+
+    def _forget(self, taken: list[Submitted]) -> None:
+        if self._changes:
+            for one in taken:
+                self._changes.remove(changed_lease(one.fields))
 
     def take_batch(self, pending: Iterable[list[Submitted]]) -> Batch:
         """Remove and return the oldest commands that fit in one batch, and always at least one.
@@ -74,7 +103,8 @@ class SmallQueue(deque[Submitted]):
         if all_fit and not self.may_be_heavy:
             commands = [*self]
             self.clear()
-            self.size_bytes, self.was_full = 0, False
+            self._changes.clear()
+            self.size_bytes, self.was_full, self._fixed = 0, False, 0
             return Batch(commands)
         scale = _scale(self._machine, pending)
         size, weight_ms, commands = 0, 0.0, []
@@ -87,6 +117,10 @@ class SmallQueue(deque[Submitted]):
                 break
             commands.append(self.popleft())
             self.size_bytes -= len(commands[-1].command)
+        self._forget(commands)
+        # If renewals fill whole batches, they could starve the writes. Those that wait now are then passed no more.
+        has_write = any(one.fields.op != KEEP_ALIVE for one in commands)
+        self._fixed = max(0, self._fixed - len(commands)) if has_write else len(self)
         self.was_full = bool(self)
         self.may_be_heavy = self.was_full  # Any command that is left may be a heavy one.
         # If the loop ended because of the weight, `weight_ms` includes the command that did not fit.
@@ -100,33 +134,47 @@ class SmallQueue(deque[Submitted]):
             is_kept = one.fields.op == KEEP_ALIVE and one.arrived_s >= renewals_before_s
             (kept if is_kept else older).append(one)
         self.extendleft(reversed(kept))
+        self._forget(older)
+        self._fixed = max(len(kept), self._fixed - len(older))
         self.size_bytes -= sum(len(one.command) for one in older)
         return older
 
 
 class LargeQueue(deque[Submitted]):
-    """Large commands, oldest first. None of them overtakes an earlier command of its session.
+    """Large commands, oldest first. None of them overtakes an earlier command of its session."""
 
-    has_turn: the latest batch was one of small commands.
-    """
-
-    __slots__ = ("_behind_s", "_limits", "_machine", "_small", "has_turn", "in_flight")
+    __slots__ = ("_behind_s", "_has_turn", "_limits", "_machine", "_small", "_was_passed", "in_flight")
 
     def __init__(self, limits: KvLimits, machine: Machine, small: SmallQueue) -> None:
         self._small = small
-        self.has_turn = False
+        self._has_turn = False  # whether the latest batch was one of small commands
+        self._was_passed = False  # whether a renewal has gone first since the latest batch of large ones
         self._limits = limits
         self._machine = machine
         self.in_flight: dict[Slot, float] = {}  # when each open slot of large commands was proposed
         self._behind_s = -math.inf  # when the oldest command was last seen waiting for small ones
 
     def is_next(self) -> bool:
-        """Whether the oldest command goes before the small ones. If those fill whole batches, the queues take turns."""
+        """Whether the oldest command goes before the small ones. If those fill whole batches, the queues take turns.
+
+        They also take turns if the small ones begin with a renewal, and the renewal has the first turn.
+        """
         small = self._small
         if not small:
             return True
-        is_due = self[0].arrived_s <= small[0].arrived_s or (self.has_turn and small.was_full)
+        if small[0].fields.op == KEEP_ALIVE and not self._was_passed:
+            return False
+        is_due = self[0].arrived_s <= small[0].arrived_s or (self._has_turn and small.was_full)
         return is_due and not self._waits_for_its_session()
+
+    def on_small_batch(self, batch: Batch) -> None:
+        """Note that small commands have had their turn."""
+        self._has_turn = True
+        self._was_passed = bool(self) and (self._was_passed or batch.commands[0].fields.op == KEEP_ALIVE)
+
+    def changes_a_lease_of(self, renewal: KeepAlive) -> bool:
+        """Whether one of the commands grants or revokes a lease of this renewal."""
+        return any((lease := changed_lease(one.fields)) and lease in renewal.leases for one in self)
 
     def _waits_for_its_session(self) -> bool:
         """Whether a small command that its client has sent before the oldest command is still queued."""
@@ -141,6 +189,7 @@ class LargeQueue(deque[Submitted]):
     def take_batch(self, pending: Iterable[list[Submitted]]) -> Batch:
         """Take the oldest commands that fit in one batch, one at least. pending: the batches not applied yet."""
         scale = _scale(self._machine, pending)
+        self._has_turn = self._was_passed = False
         commands, size = [self.popleft()], 0
         weight_ms = scale.weight_ms(commands[0].fields)
         bytes_max = min(LARGE_BATCH_BYTES, self._limits.batch_bytes_max)

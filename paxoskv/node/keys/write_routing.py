@@ -125,14 +125,14 @@ class Router:
         Clients connect to the leader when they can, so the first case is the usual one. If no leader is known, the
         write is refused. The client then knows that it was not applied, and can safely send it again.
         """
-        command, fields = entry
+        _, fields = entry
         if self._engine.takes_writes:  # This node leads, or is about to lead again after a change of members.
             # KEEP_ALIVE renews a list of leases. Those that its user is not permitted to keep must not be renewed.
             if fields.op == KEEP_ALIVE and self._engine.machine.rights.is_enforced:
                 entry = self._permitted_renewal(entry, waiter)
             self._proposals.submit(entry, waiter)
         elif (leader := self._engine.replica.leader) is not None:
-            self._forwards.submit(leader, command, waiter, fields.op)
+            self._forwards.submit(leader, entry, waiter)
         elif self._engine.disk_full is not None:
             why = f"no leader is known, and the disk of node {self._engine.replica.node} is full"
             waiter.fail(protocol.DISK_FULL, f"{why}: {self._engine.disk_full}")

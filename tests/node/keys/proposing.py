@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import count
 
 from paxoskv.internal.time_budget import LoopScheduler
-from paxoskv.kv import commands
+from paxoskv.kv import commands, operations
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.kv.validation import admit_own
@@ -19,6 +19,14 @@ from paxoskv.paxos.messages import Accept, Promise
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 
 IDLE_MS = 1_000
+
+LEASE = 77
+LEASE_CHANGES = {
+    "grant": commands.grant(1, 1, 0, 5_000, LEASE),
+    "revoke": commands.revoke(1, 1, 0, LEASE),
+    "acquire": commands.write(1, 1, 0, (operations.ACQUIRE, (), (), (), LEASE, 5_000, (b"host", 1, 1), b"")),
+    "release": commands.write(1, 1, 0, (operations.RELEASE, (), (), (), LEASE)),
+}
 
 
 class ProposalsHarness:

@@ -6,21 +6,28 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.kv.commands import KEEP_ALIVE
+from paxoskv.kv import commands
+from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
 from paxoskv.node.keys.proposals import WAIT_S_MAX
-from paxoskv.node.keys.write_forwarding import TIMEOUT_S, Forwards
+from paxoskv.node.keys.write_forwarding import TIMEOUT_S, URGENT_BYTES_MAX, Forwards
 from paxoskv.node.peers.mesh import Disconnected
 from paxoskv.node.peers.messages import Forwarded, Marked
+from tests.node.keys.proposing import LEASE, LEASE_CHANGES
 from tests.node.lab import Answers, FakeMesh, configured
 
 pytestmark = pytest.mark.core
+
+PUT = admit_own(commands.put(1, 1, 0, b"key", b"value"))[1]
+RENEWAL = admit_own(commands.keep_alive([LEASE]))[1]
+OTHER_RENEWAL = admit_own(commands.keep_alive([LEASE + 1]))[1]
 
 
 class ForwardsHarness:
     """Forwards of a follower.
 
     sent: (leader, number, command) that the link took. is_up: whether it takes any. now: of the clock.
+    backlog_bytes: what the link holds while it has no room. urgent: the commands that have passed its queue.
     """
 
     def __init__(self, bytes_max: int = 100) -> None:
@@ -30,20 +37,38 @@ class ForwardsHarness:
         self.now = 100.0
         self.mesh = FakeMesh()
         self.has_room = True
-        self.mesh.links[2] = SimpleNamespace(is_up=True, has_room=lambda: self.has_room)
+        self.backlog_bytes = 400_000
+        self.urgent: list[bytes] = []
+        self.mesh.links[2] = self
         self.mesh.forward = self._send
         notices = SimpleNamespace(on_forwarded=lambda peer, forwarded: None)
         self.forwards = Forwards(configured(bytes_in_flight_max=bytes_max), self.mesh, notices, lambda: self.now)
 
-    def _send(self, leader: int, number: int, command: bytes, allowed_bytes: int) -> bool:
+    def is_full(self, allowed_bytes=0):
+        return not self.has_room and self.backlog_bytes > allowed_bytes
+
+    @property
+    def is_busy(self):
+        return not self.has_room
+
+    def _send(self, leader: int, number: int, command: bytes, is_urgent: bool) -> bool:
         if self.is_up:
             self.sent.append((leader, number, command))
+            self.urgent += [command] * is_urgent
         return self.is_up
 
-    def submit(self, leader: int, client_number: int, command: bytes = b"command") -> int:
-        """Forward a command; return the number under which it travels."""
-        self.forwards.submit(leader, command, self.answers.waiter(client_number))
-        return self.sent[-1][1]
+    def submit(self, leader: int, client_number: int, command: bytes = b"command", fields=PUT) -> int:
+        """Forward a command; return the number under which the latest one travels."""
+        self.forwards.submit(leader, (command, fields), self.answers.waiter(client_number))
+        return self.sent[-1][1] if self.sent else 0
+
+    def make_room(self):
+        self.has_room = True
+        self.mesh.receive(2, Marked(1))
+
+    @property
+    def commands(self):
+        return [command for _, _, command in self.sent]
 
 
 def test_an_answer_finds_the_request_it_belongs_to() -> None:
@@ -57,12 +82,12 @@ def test_an_answer_finds_the_request_it_belongs_to() -> None:
 
 
 def test_a_lowered_limit_refuses_writes_but_no_renewals() -> None:
-    """P70."""
+    """P78."""
     harness = ForwardsHarness()
     harness.submit(2, 71, bytes(50))
     harness.forwards.limit_bytes(10)
-    harness.forwards.submit(2, b"write", harness.answers.waiter(72))
-    harness.forwards.submit(2, b"renewal", harness.answers.waiter(73), KEEP_ALIVE)
+    harness.submit(2, 72, b"write")
+    harness.submit(2, 73, b"renewal", RENEWAL)
     assert (harness.answers.got[72][0], harness.sent[-1][2]) == (protocol.OVERLOADED, b"renewal")
 
 
@@ -90,7 +115,7 @@ def test_an_answer_to_the_former_process_finds_nobody() -> None:
 def test_without_a_connection_nothing_was_sent_and_the_client_knows_it() -> None:
     harness = ForwardsHarness()
     harness.is_up = False
-    harness.forwards.submit(2, b"command", harness.answers.waiter(71))
+    harness.submit(2, 71, b"command")
     assert harness.answers.statuses == {71: protocol.UNAVAILABLE}
     assert harness.forwards.bytes_in_flight == 0
 
@@ -126,7 +151,7 @@ def test_the_bytes_on_their_way_are_bounded() -> None:
     """P33: beyond, the client is told to come back, and nothing is sent."""
     harness = ForwardsHarness(bytes_max=10)
     number = harness.submit(2, 71, b"x" * 8)
-    harness.forwards.submit(2, b"x" * 3, harness.answers.waiter(72))
+    harness.submit(2, 72, b"x" * 3)
     assert harness.answers.statuses == {72: protocol.OVERLOADED}
     assert len(harness.sent) == 1
     harness.mesh.receive(2, Forwarded(number, (protocol.OK,)))
@@ -154,7 +179,7 @@ def test_renewals_have_bounded_room_beyond_the_bytes_of_other_writes() -> None:
     harness = ForwardsHarness(bytes_max=10)
     harness.submit(2, 71, bytes(10))
     for number in (72, 73):
-        harness.forwards.submit(2, bytes(1), harness.answers.waiter(number), KEEP_ALIVE)
+        harness.submit(2, number, bytes(1), RENEWAL)
     assert (len(harness.sent), harness.answers.statuses) == (2, {73: protocol.OVERLOADED})
 
 
@@ -229,3 +254,107 @@ def test_a_follower_forwards_more_at_once_with_slow_syncs_or_long_links(delay: s
     harness = with_large_writes(10)
     harness.forwards.on_timer(**{delay: 0.15})
     assert len(harness.sent) == 10
+
+
+# A full link is no outage (P72)
+
+
+def with_a_full_link(bytes_max=10_000_000):
+    harness = ForwardsHarness(bytes_max)
+    harness.has_room = False
+    return harness
+
+
+def test_small_writes_wait_in_order_for_a_full_link_and_cross_it_once():
+    harness = with_a_full_link()
+    harness.submit(2, 1, b"first")
+    harness.submit(2, 2, b"second")
+    assert (harness.sent, harness.answers.got) == ([], {})
+    harness.has_room = True
+    harness.submit(2, 3, b"third")
+    harness.make_room()
+    assert harness.commands == [b"first", b"second", b"third"]
+
+
+def test_a_large_write_does_not_pass_a_small_one_that_waits_nor_starve_behind_later_ones():
+    harness = with_a_full_link()
+    written = [b"small", bytes(100_000), b"later"]
+    for number, command in enumerate(written):
+        harness.submit(2, number, command)
+    harness.make_room()
+    assert harness.commands == written
+
+
+def test_small_writes_that_wait_are_bounded_in_bytes_and_time():
+    harness = with_a_full_link(bytes_max=10)
+    harness.submit(2, 1, bytes(8))
+    harness.submit(2, 2, bytes(8))
+    assert harness.answers.statuses == {2: protocol.OVERLOADED}
+    harness.now += TIMEOUT_S
+    harness.forwards.on_timer()
+    assert harness.answers.got[1][::2] == (protocol.OVERLOADED, protocol.WAITED_RETRY_MS)
+    assert (harness.sent, harness.forwards.bytes_in_flight) == ([], 0)
+
+
+@pytest.mark.parametrize("is_disconnected", [False, True])
+def test_the_writes_for_a_lost_leader_fail_in_order_and_those_that_waited_are_not_applied(is_disconnected):
+    harness = ForwardsHarness()
+    harness.submit(2, 1)
+    harness.has_room = False
+    harness.submit(2, 2, b"revoke", admit_own(LEASE_CHANGES["revoke"])[1])
+    harness.submit(2, 3, b"renewal", RENEWAL)
+    if is_disconnected:
+        harness.mesh.receive(2, Disconnected())
+    else:
+        harness.forwards.fail_others(3)
+    assert [*harness.answers.statuses.values()] == [protocol.OUTCOME_UNKNOWN, *2 * [protocol.UNAVAILABLE]]
+    harness.submit(2, 4, b"renewal", RENEWAL)
+    assert (harness.urgent, harness.forwards.bytes_in_flight) == ([b"renewal"], len(b"renewal"))
+
+
+# Renewals (P73)
+
+
+def test_renewals_pass_the_writes_that_wait_here_and_in_the_link():
+    harness = with_a_full_link()
+    harness.submit(2, 1, b"small")
+    harness.submit(2, 2, bytes(100_000))
+    harness.submit(2, 3, b"revoke", admit_own(commands.revoke(1, 1, 0, LEASE + 2))[1])
+    harness.submit(2, 4, b"first", RENEWAL)
+    harness.submit(2, 5, b"second", OTHER_RENEWAL)
+    assert harness.commands == harness.urgent == [b"first", b"second"]
+
+
+@pytest.mark.parametrize("place", ["here", "in the link"])
+@pytest.mark.parametrize("size_bytes", [10, 100_000])
+@pytest.mark.parametrize("change", LEASE_CHANGES)
+def test_a_renewal_keeps_its_place_between_the_changes_of_its_lease(change, size_bytes, place):
+    harness, fields = ForwardsHarness(10_000_000), admit_own(LEASE_CHANGES[change])[1]
+    harness.has_room = place == "in the link"
+    harness.submit(2, 1, bytes(size_bytes), fields)
+    harness.has_room = False
+    harness.submit(2, 2, b"renewal", RENEWAL)
+    harness.submit(2, 3, b"other renewal", OTHER_RENEWAL)
+    harness.submit(2, 4, b"later change", fields)
+    harness.make_room()
+    assert harness.commands == [bytes(size_bytes), b"renewal", b"other renewal", b"later change"]
+
+
+def test_a_change_that_is_answered_holds_up_no_renewal():
+    harness = ForwardsHarness()
+    number = harness.submit(2, 1, b"grant", admit_own(LEASE_CHANGES["grant"])[1])
+    harness.mesh.receive(2, Forwarded(number, (protocol.OK,)))
+    harness.has_room = False
+    harness.submit(2, 2, b"renewal", RENEWAL)
+    assert harness.urgent == [b"renewal"]
+
+
+def test_a_flood_of_renewals_does_not_take_the_link_from_an_earlier_write():
+    harness, renewal = with_a_full_link(), bytes(URGENT_BYTES_MAX // 4)
+    harness.submit(2, 0, b"write")
+    for number in range(1, 8):
+        harness.submit(2, number, renewal, RENEWAL)
+    harness.mesh.receive(2, Forwarded(harness.sent[0][1], (protocol.OK,)))
+    assert harness.urgent == 5 * [renewal]
+    harness.make_room()
+    assert harness.commands[5:] == [b"write", renewal, renewal]
