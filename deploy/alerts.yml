@@ -140,4 +140,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'requests are failing'
-          description: 'The `outcome` label shows the cause. For `overloaded`, send fewer or smaller writes, or use faster disks and links.'
+          description: 'The `outcome` label shows the cause. For `overloaded`, send fewer or smaller writes, or use faster disks and links. If `paxoskv limit list` shows that a limit is reached, raise it with `paxoskv limit set`.'

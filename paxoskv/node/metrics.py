@@ -185,6 +185,12 @@ METRICS = (
         ("kind", "outcome"),
     ),
     Metric(
+        "server_expired_session_writes_total",
+        COUNTER,
+        "Writes that have met an expired session.",
+        lambda source: source.service.counts.expired_writes,
+    ),
+    Metric(
         "server_write_duration_seconds",
         HISTOGRAM,
         "Time from the arrival of a write at the leader to its answer.",

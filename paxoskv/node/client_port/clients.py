@@ -165,10 +165,12 @@ class ClientStream(FrameStream):
         # The metrics are kept by kind of request. `_kinds` maps the number of each open request to its kind. Writes are
         # left out of it to save time, so a number that is missing belongs to a write. An empty dict is not even asked.
         kind = self._kinds.pop(number, protocol.WRITE) if self._kinds else protocol.WRITE
-        if status == protocol.OK:
-            self._counts.served[kind] += 1
-        else:
+        if status != protocol.OK:
             self._counts.count(kind, status)
+        elif kind == protocol.WRITE and (code := _reply_code(answer)):
+            self._counts.count_reply(code)
+        else:
+            self._counts.served[kind] += 1
         self._in_flight -= 1
         self._has_answered = True  # The client needs no other sign of life for now: see `reassure`.
         self.send(pack(answer))
@@ -372,6 +374,15 @@ class ClientStream(FrameStream):
         if request[0] == protocol.WRITE and is_renewal(request[-1]):
             return self._in_flight <= 2 * self._clients.requests_max
         return bool(request[0] == protocol.CANCEL)
+
+
+def _reply_code(answer: tuple[Any, ...]) -> int:
+    """Return the code of the log's reply to a write, or 0. A forwarded answer comes from a peer, and is not checked."""
+    try:
+        code = answer[3][0]
+    except (LookupError, TypeError):
+        return 0
+    return code if type(code) is int else 0
 
 
 def _is_large_write(write: Request) -> bool:

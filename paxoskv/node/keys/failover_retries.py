@@ -42,7 +42,11 @@ class WriteResult(Struct):
 
 
 class Retries:
-    """Makes the attempts. prepare: returns the action that sends an encoded command on behalf of a caller."""
+    """Makes the attempts.
+
+    prepare: returns the action that sends an encoded command on behalf of a caller.
+    on_expired: called for each attempt that meets an expired session, which its caller does not see.
+    """
 
     def __init__(
         self,
@@ -50,11 +54,13 @@ class Retries:
         reads: Reads,
         scheduler: LoopScheduler,
         prepare: Callable[[Caller, bytes, Waiter], Act | None],
+        on_expired: Callable[[], None],
     ) -> None:
         self.engine = engine
         self.reads = reads
         self.scheduler = scheduler
         self.prepare = prepare
+        self.on_expired = on_expired
         self.sessions: dict[str | None, Session] = {}
         self.is_closed = False  # the node has ended
 
@@ -170,6 +176,7 @@ class Write(Struct, eq=False):
 
     def _on_expired(self, session: Session) -> None:
         """Move to a new session, unless an earlier attempt may have been applied in the old one."""
+        self.retries.on_expired()
         self.session = None
         session.abandon()
         if self.may_have_run or not self.is_wanted:

@@ -9,6 +9,7 @@ from typing import Any
 
 from paxoskv.internal.histogram import Histogram
 from paxoskv.internal.launch_method import describe_start
+from paxoskv.kv import replies
 from paxoskv.net import protocol
 from paxoskv.net.join_request_messages import digest_token, without_nonce
 from paxoskv.net.stream import Traffic
@@ -21,6 +22,17 @@ from paxoskv.paxos.messages import HeartbeatAck
 from paxoskv.paxos.settings import Role
 from paxoskv.storage.writer import JournalWriter
 from paxoskv.version import __version__, commit
+
+_STATUS_OF_LIMIT = {
+    replies.TOO_MANY_SESSIONS: protocol.OVERLOADED,
+    replies.TOO_MANY_REPLIES: protocol.OVERLOADED,
+    replies.TOO_MANY_LEASES: protocol.OVERLOADED,
+    replies.TOO_MANY_LEASE_KEYS: protocol.OVERLOADED,
+    replies.TOO_MANY_KEYS: protocol.OVERLOADED,
+    replies.REPLY_TOO_LARGE: protocol.OVERLOADED,
+    replies.VALUE_TOO_LARGE: protocol.TOO_LARGE,
+}
+"""How a write counts that a limit of the state machine has refused. etcd's errors for these count in the same way."""
 
 
 class Status:
@@ -100,7 +112,7 @@ class Counts:
 
     elections: those in which this node was a candidate. leader_changes: how often a node became leader, including the
     same node again. leader_since_s: when this node learned of the current leader, or lost the last one.
-    round_trips: heartbeat round-trip times, by peer.
+    round_trips: heartbeat round-trip times, by peer. expired_writes: the attempts that have met an expired session.
     """
 
     def __init__(self, engine: Engine, mesh: Mesh) -> None:
@@ -108,6 +120,7 @@ class Counts:
         self.served = dict.fromkeys((0, *protocol.KINDS), 0)  # by kind; puts and gets raise it directly (P42)
         self.refused: Counter[tuple[int, int]] = Counter()  # by kind and status
         self.traffic = Traffic()  # of the client port
+        self.expired_writes = 0
         self.elections = 0
         self.leader_changes = 0
         self.leader_since_s = engine.clock()
@@ -121,6 +134,16 @@ class Counts:
             self.served[kind] += 1
         else:
             self.refused[kind, status] += 1
+
+    def count_reply(self, code: int) -> None:
+        """Count a write by the code of its reply from the log. A result such as "lease not found" is no failure."""
+        if code == replies.SESSION_EXPIRED:
+            self.count_expired_write()
+        self.count(protocol.WRITE, _STATUS_OF_LIMIT.get(code, protocol.OK))
+
+    def count_expired_write(self) -> None:
+        """Count a write that has met an expired session. That is ordinary after a pause, so it is no failure either."""
+        self.expired_writes += 1
 
     @property
     def answered(self) -> Counter[tuple[int, int]]:

@@ -29,7 +29,9 @@ class Cluster:
         self.machine = Machine(KvLimits())
         self.attempts = deque()
         engine = SimpleNamespace(machine=self.machine, leads=True)
-        self.retries = Retries(engine, None, self.lab.scheduler, lambda _, *attempt: self.attempts.append(attempt))
+        self.retries = Retries(
+            engine, None, self.lab.scheduler, lambda _, *attempt: self.attempts.append(attempt), lambda: None
+        )
         self.outcomes = []
 
     def put(self, call=None, lease=0):
