@@ -113,7 +113,7 @@ async def write(node: NodeApi, caller: Caller, command: Operation, timeout_s: fl
         async with asyncio.timeout(timeout_s):
             result: WriteResult = await result_of(partial(node.write, caller, command, request))
     except (Refusal, TimeoutError) as error:
-        # A variable that outlasts this block must not hold the error, or a cycle would keep the value (P70).
+        # A variable that outlasts this block must not hold the error, or a cycle would keep the value (P79).
         status, reason = protocol.OUTCOME_UNKNOWN, "no node answered in time"
         if isinstance(error, Refusal):
             status, reason = error.status, error.message
@@ -124,7 +124,7 @@ async def write(node: NodeApi, caller: Caller, command: Operation, timeout_s: fl
         raise Refusal(status, f"{outcome}: {reason}") from None
     finally:
         request.is_open = False
-    node.counts.count(protocol.WRITE, protocol.OK)
+    node.counts.count_reply(result.code)
     if result.code == DENIED:
         raise Refusal.of_caller(caller, node.state.rights)
     if result.code == TOO_MANY_KEYS:
