@@ -2,8 +2,8 @@
 
     directory/checkpoint        the newest one
     directory/checkpoint.old    the previous one, used if the newest is damaged; a large one makes room for the next
-    directory/checkpoint.new    being written; removed at startup
-    directory/checkpoint.fetched     being received from a peer; removed at startup
+    directory/checkpoint.new    being written; removed at startup, unless it is complete and no other file is usable
+    directory/checkpoint.fetched     being received from a peer; the same applies
     directory/checkpoint.copy        being written for export; removed at startup
     directory/checkpoint.wrong       says why the state in the other files differs from the cluster's
 
@@ -28,6 +28,7 @@ from paxoskv.storage.errors import DiskFull
 
 NEWEST, OLDER = "checkpoint", "checkpoint.old"
 DRAFT, FETCHED, COPY = "checkpoint.new", "checkpoint.fetched", "checkpoint.copy"
+DRAFTS = (DRAFT, FETCHED)
 WRONG, DRAFT_WRONG = "checkpoint.wrong", "checkpoint.wrong.new"
 
 READ_BYTES = 1 << 20
@@ -85,9 +86,8 @@ class Checkpoints:
         """The CRC-32 of each file that has passed `read`. Comparing it costs a quarter of reading the pieces again."""
 
     async def look(self) -> None:
-        """Find the checkpoints at startup, and remove unfinished files. Raises: StorageError."""
-        for name in (DRAFT, FETCHED, COPY):
-            await self.folder.remove(name)
+        """Find the checkpoints at startup. The drafts stay until `remove_drafts`. Raises: StorageError."""
+        await self.folder.remove(COPY)
         self.heads = []
         for name in (NEWEST, OLDER):
             if (size := await self.folder.size(name)) is not None:
@@ -100,6 +100,11 @@ class Checkpoints:
             self.wrong = (await self._read(WRONG, 0, READ_BYTES)).decode(errors="replace")
         except CheckpointDamaged as error:
             self.wrong = f"the file with the reason cannot be read: {error}"
+
+    async def remove_drafts(self) -> None:
+        """Remove the files that the last process was writing or receiving. Raises: StorageError."""
+        for name in DRAFTS:
+            await self._remove(name)
 
     @property
     def slot(self) -> Slot:
@@ -227,7 +232,7 @@ class Checkpoints:
         Raises: CheckpointDamaged, if the file has no head; StorageError.
         """
         if len(self.heads) == 2:
-            await self._check_newest()  # Between the two renames, it is the only file that a start would find.
+            await self._check_newest()  # Between the two renames, it is the only published file.
         async with self._renaming:
             head = await self.head(name)
             if head.slot < self.slot:

@@ -79,7 +79,10 @@ class DirectoryContents:
 
 
 class ReadOnlyFolder(Folder):
-    """A folder that keeps its files. A real start removes unfinished ones."""
+    """A folder that keeps its files. A real start removes unfinished ones, and may publish a complete draft."""
+
+    async def publish(self, name: str, new_name: str) -> None:
+        """Do nothing."""
 
     async def remove(self, name: str) -> None:
         """Do nothing."""

@@ -8,7 +8,8 @@ from collections.abc import Callable
 
 from paxoskv.kv.snapshots.snapshot import BadSnapshot, NewerSnapshot
 from paxoskv.kv.state_machine import Machine
-from paxoskv.storage.checkpoints import CheckpointDamaged, Checkpoints
+from paxoskv.storage.checkpoint_framing import Head
+from paxoskv.storage.checkpoints import DRAFTS, CheckpointDamaged, Checkpoints
 from paxoskv.storage.errors import JournalCorrupt, UnknownFormat
 from paxoskv.storage.journal import Journal
 
@@ -38,26 +39,18 @@ async def read(
 async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine]) -> Machine:
     """Return a machine loaded from the newest intact checkpoint, and let the journal continue from it.
 
-    A journal that was never trimmed needs no checkpoint. Without one, the machine is empty.
+    A journal that was never trimmed needs no checkpoint. Without one, the machine is empty. Any other journal
+    may also continue from a draft, if nothing else is left.
     Raises: JournalCorrupt, if the journal continues a checkpoint that is missing; UnknownFormat; StorageError.
     """
     await checkpoints.look()
-    problems = []
-    for name, head in list(checkpoints.heads):
-        if head.slot < journal.compacted_slot:
-            problems.append(f"{name} ends at slot {head.slot}")
-            checkpoints.distrust(name)  # or it would displace the other file, which the journal continues
-            continue
-        machine = new()
-        try:
-            await read(checkpoints, name, machine, journal.identity.cluster)
-        except NewerSnapshot as error:
-            raise UnknownFormat(f"cannot read {name}: {error}. Upgrade this node") from error
-        except (CheckpointDamaged, BadSnapshot) as error:
-            problems.append(str(error))
-            log.error("a checkpoint is damaged", extra={"file": name, "reason": str(error)})
-            checkpoints.distrust(name)
-            continue
+    problems: list[str] = []
+    found = await _load_published(checkpoints, journal, new, problems)
+    if found is None and journal.compacted_slot:
+        found = await _load_draft(checkpoints, journal, new)
+    await checkpoints.remove_drafts()
+    if found is not None:
+        machine, head = found
         log.info("loaded", extra={"slot": machine.applied_slot, "keys": machine.keys})
         await journal.continue_from(head.slot, head.promised)
         return machine
@@ -71,4 +64,54 @@ async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Mac
         )
     machine = new()
     machine.cluster = journal.identity.cluster
+    return machine
+
+
+async def _load_published(
+    checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine], problems: list[str]
+) -> tuple[Machine, Head] | None:
+    """Load the newest usable checkpoint. Distrust those that are passed over, and add the reasons to `problems`."""
+    for name, head in list(checkpoints.heads):
+        if head.slot < journal.compacted_slot:
+            problems.append(f"{name} ends at slot {head.slot}")
+            checkpoints.distrust(name)  # or it would displace the other file, which the journal continues
+            continue
+        try:
+            return await _loaded(checkpoints, name, new(), journal), head
+        except (CheckpointDamaged, BadSnapshot) as error:
+            problems.append(str(error))
+            log.error("a checkpoint is damaged", extra={"file": name, "reason": str(error)})
+            checkpoints.distrust(name)
+    return None
+
+
+async def _load_draft(
+    checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine]
+) -> tuple[Machine, Head] | None:
+    """Load and publish a draft that is complete. A crash between the renames of `Checkpoints.rotate` leaves one."""
+    for name in DRAFTS:
+        if not await checkpoints.folder.size(name):
+            continue
+        try:
+            head = await checkpoints.head(name)
+            if head.slot < journal.compacted_slot:
+                raise BadSnapshot(f"it ends at slot {head.slot}, before the journal begins")
+            machine = await _loaded(checkpoints, name, new(), journal)
+            if machine.applied_slot != head.slot:
+                raise BadSnapshot(f"it claims to end at slot {head.slot}, and ends at {machine.applied_slot}")
+            await checkpoints.rotate(name)  # This syncs the file before it renames it.
+        except (CheckpointDamaged, BadSnapshot) as error:
+            log.info("the draft of a checkpoint is unusable", extra={"file": name, "reason": str(error)})
+            continue
+        log.warning("no checkpoint is usable, so a complete draft takes its place", extra={"file": name})
+        return machine, head
+    return None
+
+
+async def _loaded(checkpoints: Checkpoints, name: str, machine: Machine, journal: Journal) -> Machine:
+    """Like `read`, for a start. Raises: also UnknownFormat."""
+    try:
+        await read(checkpoints, name, machine, journal.identity.cluster)
+    except NewerSnapshot as error:
+        raise UnknownFormat(f"cannot read {name}: {error}. Upgrade this node") from error
     return machine

@@ -242,11 +242,12 @@ def test_a_bad_sector_stays_with_its_file(new_bench: NewBench) -> None:
     assert bench.marks.hits["bad sector met"] == 1
 
 
-@pytest.mark.parametrize(("beside", "is_ruined"), [(OLDER, False), (DRAFT, True), (FETCHED, True)])
-def test_damage_to_a_checkpoint_that_is_about_to_replace_the_older_one_ruins_the_disk(new_bench, beside, is_ruined):
+@pytest.mark.parametrize("is_large", [False, True])
+@pytest.mark.parametrize("beside", [DRAFT, FETCHED])
+def test_damage_beside_the_next_checkpoint_ruins_only_the_disk_of_a_large_state(new_bench, beside, is_large):
     disk = new_bench().disk
     disk.files = dict.fromkeys((NEWEST, OLDER, beside), bytes(100))
     node = Mock(disk=disk)
-    node.server.checkpointer.checkpoints.is_large = False
+    node.server.checkpointer.checkpoints.is_large = is_large
     rotten_checkpoint(Mock(victim=lambda rng: node), Random(1))
-    assert (disk.rotten, bool(disk.ruined)) == (True, is_ruined)
+    assert (disk.rotten, bool(disk.ruined)) == (True, is_large)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from random import Random
 
-from paxoskv.storage.checkpoints import DRAFT, FETCHED, NEWEST, OLDER
+from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.identity import Identity
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
@@ -126,12 +126,11 @@ def _disk_with_a_state_to_lose(scene: FaultTargets, rng: Random) -> Disk | None:
 
 
 def _may_remove_older_state(node: SimulatedNode) -> bool:
-    """Whether the node may have verified its newest checkpoint already, in order to remove or replace the older one."""
+    """Whether the node may have verified its newest checkpoint already, in order to remove the older one."""
     if node.server is None:
         return False
     checkpoints = node.server.checkpointer.checkpoints
-    is_next_complete = DRAFT in node.disk.files or FETCHED in node.disk.files
-    return is_next_complete or (checkpoints.is_large and checkpoints.saving.locked())
+    return checkpoints.is_large and checkpoints.saving.locked()
 
 
 @fault("lost record", "S13", "a stored record vanishes, as after a misdirected write", per_minute=6)

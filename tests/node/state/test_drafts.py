@@ -1,0 +1,77 @@
+"""A start uses the draft of a checkpoint only if it is complete, and nothing else is left (P80)."""
+
+import pytest
+
+from paxoskv.node.process.offline_inspection import ReadOnlyFolder
+from paxoskv.node.state.checkpoint_loading import load
+from paxoskv.storage.async_files import Folder
+from paxoskv.storage.checkpoint_framing import Head
+from paxoskv.storage.checkpoints import DRAFT, DRAFTS, FETCHED, NEWEST, OLDER, Checkpoints
+from paxoskv.storage.errors import JournalCorrupt
+from tests.node.state.directories import HIGH, directory, new, state_at
+from tests.storage.journals import opened
+
+
+async def killed_between_the_renames(path, draft=DRAFT, trimmed=4, is_damaged=True):
+    await directory(path, states=(4, 7), trimmed=trimmed)
+    (path / NEWEST).rename(path / draft)
+    if is_damaged:
+        (path / OLDER).write_bytes((path / OLDER).read_bytes()[:-1])
+
+
+async def started_at(path, folder=Folder):
+    async with opened(path) as journal:
+        return (await load(Checkpoints(folder(path)), journal, new)).applied_slot
+
+
+def files(path):
+    return {one.name for one in path.glob("checkpoint*")}
+
+
+@pytest.mark.parametrize("draft", DRAFTS)
+async def test_a_complete_draft_takes_the_place_of_a_damaged_checkpoint(tmp_path, draft):
+    await killed_between_the_renames(tmp_path, draft)
+    assert await started_at(tmp_path) == 7
+    assert files(tmp_path) == {NEWEST, OLDER}
+    assert await started_at(tmp_path) == 7
+
+
+async def test_a_torn_draft_does_not_hide_a_complete_one(tmp_path):
+    await killed_between_the_renames(tmp_path, FETCHED)
+    (tmp_path / DRAFT).write_bytes(b"half")
+    assert (await started_at(tmp_path), files(tmp_path)) == (7, {NEWEST, OLDER})
+
+
+@pytest.mark.parametrize(("trimmed", "is_damaged", "slot"), [(4, False, 4), (0, True, 0)])
+async def test_a_draft_that_is_not_needed_is_removed(tmp_path, trimmed, is_damaged, slot):
+    await killed_between_the_renames(tmp_path, trimmed=trimmed, is_damaged=is_damaged)
+    assert (await started_at(tmp_path), files(tmp_path)) == (slot, {OLDER})
+
+
+async def test_a_torn_draft_is_never_published(tmp_path):
+    await killed_between_the_renames(tmp_path)
+    whole = (tmp_path / DRAFT).read_bytes()
+    for size in (*range(0, len(whole), 1 + len(whole) // 20), len(whole) - 1):
+        (tmp_path / DRAFT).write_bytes(whole[:size])
+        with pytest.raises(JournalCorrupt, match="no intact checkpoint"):
+            await started_at(tmp_path)
+        assert files(tmp_path) == {OLDER}
+
+
+async def test_a_draft_that_ends_before_the_journal_begins_is_refused(tmp_path):
+    await killed_between_the_renames(tmp_path, trimmed=8)
+    with pytest.raises(JournalCorrupt, match="begins after slot 8"):
+        await started_at(tmp_path)
+
+
+async def test_a_draft_whose_head_names_another_slot_is_refused(tmp_path):
+    checkpoints = await directory(tmp_path, states=(), trimmed=6)
+    await checkpoints.save(Head(7, HIGH), state_at(4))
+    (tmp_path / NEWEST).rename(tmp_path / FETCHED)
+    with pytest.raises(JournalCorrupt, match="begins after slot 6"):
+        await started_at(tmp_path)
+
+
+async def test_an_inspection_reads_the_draft_and_changes_no_file(tmp_path):
+    await killed_between_the_renames(tmp_path)
+    assert (await started_at(tmp_path, ReadOnlyFolder), files(tmp_path)) == (7, {DRAFT, OLDER})
