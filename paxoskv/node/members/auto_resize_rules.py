@@ -352,18 +352,28 @@ def why_not_arrived(picture: ClusterView) -> str | None:
     return None
 
 
-def why_not_stop(picture: ClusterView) -> Wait | None:
+def staying(picture: ClusterView) -> set[int]:
+    """Return the members that are able, and have not said that they stop."""
+    return {node for node, one in picture.seen.items() if one.is_able and one.intent == STAYS}
+
+
+def why_not_stop(picture: ClusterView, expected: Collection[int] = ()) -> Wait | None:
     """Return why this node should not stop yet, or None if it may, or if waiting cannot help.
 
     Of several nodes that want to stop, the lowest goes first.
+    expected: the members that were `staying` while this node was needed, and have not said otherwise since. If they
+    fall silent, the quorum does not count as lost, because they may only have paused.
     """
     node, seen, needed = picture.node, picture.seen, picture.needed
     if node not in picture.voters:
         return None if picture.has_settled or node in seen else Wait("its removal is under way", ABSENCE_WAIT_S)
     others = [other for other in picture.voters if other != node]
     able = [other for other in others if seen[other].is_able]
-    if len(able) + 1 < needed or all(seen[other].intent != STAYS for other in able):
-        return None  # the quorum is lost already, or the whole cluster stops
+    may_return = [other for other in others if other in expected and other not in able]
+    if len(able) + len(may_return) + 1 < needed:
+        return None  # the quorum is lost already
+    if all(seen[other].intent != STAYS for other in able) and (able or not may_return):
+        return None  # the whole cluster stops
     if arriving := _arriving(picture):
         return Wait(f"node {arriving[0].node} is catching up, and has no vote yet", ARRIVAL_WAIT_S)
     if not picture.has_settled:

@@ -99,6 +99,7 @@ class Resizer:
         self._listed: frozenset[str] = frozenset()
         self._intent = STAYS
         self._leaving: asyncio.Event | None = None
+        self._expected: set[NodeId] = set()  # see `why_not_stop`
         self._records = _loaded(journal)
         self._is_unsaved = asyncio.Event()
         self._is_active = bool(self._records)
@@ -162,6 +163,8 @@ class Resizer:
         if peer not in self._reports:  # it may have restarted, and lost the last report of this node
             self._sent = None
         self._reports[peer] = report, self._engine.clock()
+        if report.intent != STAYS:  # It may be gone, and its report with it, before `_linger` looks again.
+            self._expected.discard(peer)
         self._is_active = True
         self._remember(records)
         self._note_listed(report.listed | self._listed)
@@ -363,7 +366,13 @@ class Resizer:
 
     async def _linger(self, leaving: asyncio.Event) -> None:
         began_s, told = self._engine.clock(), ""
-        while not leaving.is_set() and (wait := auto_resize_rules.why_not_stop(self._picture())) is not None:
+        self._expected.clear()
+        while not leaving.is_set():
+            picture = self._picture()
+            if (wait := auto_resize_rules.why_not_stop(picture, self._expected)) is None:
+                break
+            if wait.reason:
+                self._expected |= auto_resize_rules.staying(picture)
             if self._engine.clock() - began_s >= wait.at_most_s:
                 log.warning("this replica stops although it is needed", extra={"reason": wait.reason or "no answer"})
                 break

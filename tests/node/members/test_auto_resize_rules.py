@@ -275,6 +275,21 @@ def test_a_stop_waits_only_if_that_can_save_the_quorum(others, wait_s) -> None:
     assert (wait and wait.at_most_s) == wait_s
 
 
+@pytest.mark.parametrize(
+    ("others", "expected", "waits"),
+    [
+        pytest.param([AWAY, AWAY], {3}, True, id="the last peer has paused"),
+        pytest.param([AWAY, AWAY], {1}, False, id="the last peer has said that it stops"),
+        pytest.param([AWAY, lists(*THREE, intent=WANTS_TO_STOP)], {2}, False, id="all that run stop"),
+        pytest.param([AWAY, AWAY, AWAY, AWAY], {3}, False, id="too few could return"),
+    ],
+)
+def test_a_needed_replica_outwaits_the_silence_of_a_peer(others, expected, waits) -> None:
+    """P81."""
+    picture = cluster(lists(*THREE, intent=WANTS_TO_STOP), *others)
+    assert (auto_resize_rules.why_not_stop(picture, expected) is not None) == waits
+
+
 def test_only_the_lower_of_two_stopping_nodes_may_stop() -> None:
     seen = (lists(*THREE), *2 * [lists(*THREE, intent=WANTS_TO_STOP)])
     assert [auto_resize_rules.why_not_stop(cluster(*seen, node=node)) is None for node in (2, 3)] == [True, False]

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import faulthandler
+from dataclasses import replace
 
 import pytest
 
+from paxoskv.node.members.auto_resize_rules import ABSENCE_WAIT_S
 from paxoskv.node.members.cluster_resizer import Resizer
 from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.workloads import rolling_deploys
@@ -32,3 +34,41 @@ def test_a_replica_that_is_ready_too_early_is_seen(monkeypatch) -> None:
     monkeypatch.setattr(Resizer, "why_not_ready", lambda self: None)
     monkeypatch.setattr(rolling_deploys.Orchestrator, "_stop", lambda self, machine: machine.kill())
     assert run_plan(draw_deploys(1, 12)).rule == "P61"
+
+
+@pytest.mark.parametrize(("fate", "waited_s"), [("pauses", ABSENCE_WAIT_S), ("dies", ABSENCE_WAIT_S), ("stops", 2.0)])
+def test_a_needed_replica_gives_up_its_wait_only_if_its_last_peer_stops_too(monkeypatch, fate, waited_s) -> None:
+    """P81. A peer that stops is gone before the replica looks at its report."""
+    times_s = []
+
+    def deploy(self, replacements):
+        absent, needed, last = self._running
+        for machine in self._running:
+            machine.start(self._addresses)
+        self._check()
+        absent.kill()
+        self._wait(lambda: False, 2.0)
+        began_s, left = self._world.now, []
+        needed.node.process.report(lambda: left.append(needed.node.server.resizer.leave()))
+        self._wait(lambda: False, 2.05)
+        links = self._scene.network.links(self._scene.ids)
+        if fate == "pauses":
+            self._scene.cut(links, "hold")
+            self._wait(lambda: False, 3.0)
+            self._scene.restore(links)
+        else:
+            if fate == "stops":
+                last.node.process.report(last.node.server.resizer.leave, False)
+                self._wait(lambda: False, 0.01)
+            last.kill()
+        self._wait(left[0].is_set, 2 * ABSENCE_WAIT_S)
+        times_s.append(self._world.now - began_s)
+        needed.kill()
+        for machine in self._running:
+            machine.start(self._addresses)
+        self._check()
+
+    monkeypatch.setattr(rolling_deploys.Orchestrator, "run", deploy)
+    plan = draw_deploys(1, 1)
+    assert run_plan(replace(plan, habits={**plan.habits, "operations_max": 0})).violation == ""
+    assert times_s == [pytest.approx(waited_s, abs=0.5)]

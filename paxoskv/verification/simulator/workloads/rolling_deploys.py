@@ -292,14 +292,13 @@ class Orchestrator:
         """Return whether the cluster survives without the disk of a replica that has just stopped.
 
         A StatefulSet stops a pod even while others are not ready, but it never empties a volume. Whoever does that has
-        to see first that the others stay ready, because a fault can end the wait of a stop. Here the check is made only
-        while a second member is gone, so that the other replacements follow their stop at once. A removed member counts
-        for the quorum until its removal has taken effect.
+        to see first that the others stay ready, because a stop waits only for a limited time, and not at all during an
+        outage. Here the check is made only while a second member is gone, so that the other replacements follow their
+        stop at once.
         """
         members = self._members()
         others = [one for one in self._machines if one.address in members and one is not stopped]
-        servers = [one.node.server for one in others if one.node and one.node.server]
-        if all(one.listed for one in others) and all(server.changes.has_settled for server in servers):
+        if all(one.listed for one in others):
             return True
         self._wait(lambda: False, NOTICE_S)
         return all(one.is_ready for one in others if one.listed)
