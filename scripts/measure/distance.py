@@ -4,6 +4,8 @@ The far node is cut off while clients write 50 MB, which take at least 4 s on it
 keys, both stores usually send all 100 MB. If they write 100 MB and delete half, the near nodes are defragmented:
 paxoskv then sends a checkpoint of 50 MB, while etcd sends its log of all the writes.
 
+The burst through a follower has 5 MB, which take at least 2.5 s on its link to the leader.
+
 If only the first leader's syncs are slow, its followers choose values without it, so a put takes far less than a sync.
 """
 
@@ -36,10 +38,12 @@ from scripts.measure.recovery import CALM_S
 from scripts.measure.results import OURS, Table, rounded
 
 ROUNDS = 2
-PROXIED = ("trips", "catch-up", "syncs", "silence")
+PROXIED = ("trips", "catch-up", "syncs", "burst", "silence")
 SCENES = (*PROXIED, "bad-links")
 TRIPS_MS = (2, 30, 150)
 FAR = Disturbance(delay_ms=75, bytes_per_s=12_500_000)
+NARROW = Disturbance(bytes_per_s=2_000_000)
+BURST_PUTS = 100
 WRITERS = 8
 SYNC_S = 0.5
 KEYS, VALUE_BYTES = 1_000, 50_000
@@ -92,7 +96,7 @@ def measure(parent: Path, rounds: int, etcd: str | None, scenes: Collection[str]
                         record(side, row, value)
                 made.links.shape(NODES, HEALTHY)
 
-    with_defaults: dict[str, Scene] = {"trips": _trips, "catch-up": _catch_up, "syncs": _syncs}
+    with_defaults: dict[str, Scene] = {"trips": _trips, "catch-up": _catch_up, "syncs": _syncs, "burst": _burst}
     for side in [*commands] * rounds:
         try:
             if plays := [scene for name, scene in with_defaults.items() if name in scenes]:
@@ -173,6 +177,16 @@ async def _syncs(made: DistantCluster) -> Rows:
             put_s, get_s = await asyncio.gather(_median_s(put, 5), _median_s(get, 5, pause_s_max=SYNC_S))
         yield f"{title}: put, syncs", put_s / SYNC_S
         yield f"{title}: get beside the puts, ms", 1000 * get_s
+
+
+async def _burst(made: DistantCluster) -> Rows:
+    await asyncio.sleep(CALM_S)
+    _, follower, _ = await made.roles()
+    await made.put(follower)
+    made.links.shape(NODES, NARROW)
+    values, began_s = [os.urandom(VALUE_BYTES) for _ in range(BURST_PUTS)], time.monotonic()
+    await asyncio.gather(*(made.put(follower, b"burst/%d" % at, value) for at, value in enumerate(values)))
+    yield f"links of 2 MB/s: {BURST_PUTS} puts of 50 kB at once through a follower, s", time.monotonic() - began_s
 
 
 async def _silence(made: DistantCluster, uses_own_client: bool) -> Rows:

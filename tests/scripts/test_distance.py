@@ -21,6 +21,7 @@ def test_no_scene_is_faster_than_its_link_or_its_disk(tmp_path, monkeypatch):
         "slow syncs everywhere: put, syncs",
     ):
         assert table.spread(row, OURS, "value").median >= 1, row
+    assert table.spread("links of 2 MB/s: 100 puts of 50 kB at once through a follower, s", OURS, "value").median >= 2.5
     assert not list(tmp_path.iterdir())
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from paxoskv.client.transport.write_window import Lane
+from paxoskv.node.keys.write_forwarding import Forwards
 from paxoskv.verification.simulator import run_seed
 from paxoskv.verification.simulator.faults import overload
 
@@ -30,3 +31,11 @@ def test_a_run_sees_clients_that_send_everything_at_once(monkeypatch):
     monkeypatch.setattr(overload, "RATE_SHARE_MIN", 0)
     monkeypatch.setattr(Lane, "fits", lambda lane, place: True)
     assert "values were sent for each" in run_seed(6, 3, (overload.OVERLOAD,)).violation
+
+
+def test_a_run_sees_a_follower_that_does_not_serve_its_client(monkeypatch):
+    monkeypatch.setattr(overload, "BURST_S", 1.0)
+    monkeypatch.setattr(overload, "RATE_SHARE_MIN", 0)
+    monkeypatch.setattr(overload, "COPIES_MAX", 100)
+    monkeypatch.setattr(Forwards, "_is_full", lambda *_: True)
+    assert "a call through a follower failed" in run_seed(6, 3, (overload.OVERLOAD,)).violation

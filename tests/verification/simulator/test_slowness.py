@@ -2,6 +2,8 @@
 
 import pytest
 
+from paxoskv.node.keys.write_forwarding import Forwards
+from paxoskv.node.peers.mesh import Mesh
 from paxoskv.verification.simulator import run_seed
 from paxoskv.verification.simulator.faults import slowness
 from paxoskv.verification.simulator.plans.plan import Plan
@@ -65,6 +67,16 @@ def test_a_full_node_that_campaigns_for_ever_is_noticed(monkeypatch, makes_way):
         monkeypatch.setattr("paxoskv.paxos.election.Election.stand_back", lambda *_: None)
     result = run(monkeypatch, 0.0, 0.0, outage_trip_s=0.3)
     assert result.violation == "" if makes_way else "an outage beside a full disk" in result.violation
+
+
+def test_a_follower_that_takes_a_full_link_for_an_outage_is_noticed(monkeypatch):
+    """P72."""
+    forward = Mesh.forward
+    monkeypatch.setattr(Forwards, "_is_full", lambda *_: False)
+    monkeypatch.setattr(
+        Mesh, "forward", lambda mesh, to, *rest: not mesh.links[to].is_full() and forward(mesh, to, *rest)
+    )
+    assert "a follower" in run(monkeypatch, 0.002, 0.0).violation
 
 
 def test_an_early_renewal_that_is_not_repeated_is_noticed(monkeypatch):

@@ -13,7 +13,9 @@ from paxoskv.kv import operations
 from paxoskv.kv.limits import LARGE_BYTES
 from paxoskv.verification.simulator.fault_context import DEMANDING_HOST, FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
+from paxoskv.verification.simulator.faults.follower_client import through_a_follower
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
+from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.plans.large_values import UPLOAD_BYTES, WAITING_WRITE_BYTES, scaled_knobs
 from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
 
@@ -97,6 +99,7 @@ class _Burst:
         world, done_before, bytes_before = self._scene.world, self._done, self._received_bytes()
         began_s = world.now
         async with asyncio.TaskGroup() as puts:
+            puts.create_task(through_a_follower(self._scene, self._work_beside, self._demand))
             while world.now < began_s + BURST_S:
                 puts.create_task(self._put(self._rng.choice(writers)))
                 await asyncio.sleep(0.1 / PUTS_PER_S)
@@ -104,6 +107,14 @@ class _Burst:
         self._demand(share >= RATE_SHARE_MIN, f"puts succeeded at {share:.2f} of the usual rate")
         copies = (self._received_bytes() - bytes_before) / VALUE_BYTES / max(1, self._done - done_before)
         self._demand(copies <= COPIES_MAX, f"{copies:.1f} values were sent for each successful put")
+
+    async def _work_beside(self, client: Client, _: SimulatedNode) -> None:
+        """Hold a lock during the burst, and make small puts that need it."""
+        end_s = self._scene.world.now + BURST_S
+        async with client.lease(LOCK_TTL_S) as lease:
+            while self._scene.world.now < end_s:
+                await client.put("~forwarded", f"~forwarded{next(self._numbers)}", lease=lease)
+                await asyncio.sleep(0.5)
 
     async def _put(self, client: Client) -> None:
         judge, value = self._scene.judge, (b"~%d" % next(self._numbers)).ljust(VALUE_BYTES, b".")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from itertools import count
 from random import Random
 from statistics import median
 
@@ -12,8 +13,10 @@ from paxoskv.client.client import Client
 from paxoskv.errors import PaxoskvError
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
+from paxoskv.verification.simulator.faults.follower_client import through_a_follower
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES
+from paxoskv.verification.simulator.machines.node import SimulatedNode
 from paxoskv.verification.simulator.plans.plan import FaultEvent, Plan
 
 SLOWNESS = "slowness"
@@ -24,6 +27,8 @@ WEATHER_S, CALM_S = 15, 12.0
 OUTAGE_TRIPS_S = (None, 0.15, 0.3, 0.5)
 """The round trips during an outage beside a full disk. None stands for a run without one."""
 OUTAGE_STEP_S, RECOVERY_S = 3.0, 20.0
+BURST_PUTS, BURST_VALUE_BYTES, BURST_BYTES_PER_S = 40, 50_000, 2e6
+"""Small puts through a follower, which are several times as much as its link to the leader queues."""
 CALLS = 12
 SLACK_S = 0.015
 DEFAULT_TIMEOUT_S = 5.0
@@ -54,6 +59,7 @@ class _Demands:
         self._scene = scene
         self._rng = rng
         self._trip_s, self._sync_s = rng.choice(ROUND_TRIPS_S), rng.choice(SYNCS_S)
+        self._numbers = count()
 
     async def run(self) -> None:
         scene = self._scene
@@ -62,6 +68,7 @@ class _Demands:
         try:
             async with Client([f"127.0.0.1:{CLIENT_PORT + node}" for node in scene.ids], 60.0, 64) as client:
                 await self._serve_in(self._rng.choice(WEATHERS), client)
+                await through_a_follower(scene, self._burst, self._demand)
                 await self._serve_slowly(client)
                 await self._fail_over(client)
                 if trip_s := self._rng.choice(OUTAGE_TRIPS_S):
@@ -78,6 +85,7 @@ class _Demands:
         async with client.lease(), asyncio.TaskGroup() as calls:
             await asyncio.sleep(2.0)
             ballots = self._promises()
+            calls.create_task(through_a_follower(scene, self._keep_calling, self._demand))
             for tenth in range(10 * WEATHER_S):
                 for link, mood in moods.items():
                     if weather == "lost packets":
@@ -94,6 +102,29 @@ class _Demands:
                 disk.throttle_s = 0.0
         self._demand(self._promises() == ballots, f"there was an election during {weather}")
         await asyncio.sleep(CALM_S)
+
+    async def _keep_calling(self, client: Client, _: SimulatedNode) -> None:
+        end_s = self._scene.world.now + WEATHER_S
+        async with client.lease():
+            while self._scene.world.now < end_s:
+                await client.put("~forwarded", f"~forwarded{next(self._numbers)}")
+                await client.get("~forwarded")
+                await asyncio.sleep(0.5)
+
+    async def _burst(self, client: Client, follower: SimulatedNode) -> None:
+        """Fill the narrow link to the leader with small puts. Each has to cross it only once (P72)."""
+        assert follower.server is not None, "no node has been killed yet"
+        links, peers = self._scene.network.links(self._scene.ids), follower.server.mesh.links.values()
+        for link in links:
+            link.set_bandwidth(BURST_BYTES_PER_S)
+        before = sum(peer.traffic.sent_bytes for peer in peers)
+        values = [(b"~burst%d" % number).ljust(BURST_VALUE_BYTES, b".") for number in range(BURST_PUTS)]
+        await asyncio.gather(*(client.put("~forwarded", value) for value in values))
+        copies = (sum(peer.traffic.sent_bytes for peer in peers) - before) / BURST_VALUE_BYTES
+        self._demand(copies < BURST_PUTS + 1, f"a follower has sent {copies:.0f} values for {BURST_PUTS} puts")
+        await client.delete("~forwarded")
+        for link in links:
+            link.set_bandwidth(0)
 
     async def _call_within(self, call: Awaitable[object], weather: str) -> None:
         try:
