@@ -211,7 +211,7 @@ class Api:
             context.fail(errors.resume_later() if is_overloaded and _method_of(context).has_responses else error)
         finally:
             del self._tasks[task]
-            # A cancelled task keeps its traceback, and so this frame. A cycle would keep the request too (P70).
+            # A cancelled task keeps its traceback, and so this frame. A cycle would keep the request too (P79).
             call.on_cancel = task = None
 
     def _expire(self, context: Context) -> None:

@@ -139,7 +139,7 @@ async def _acquire(context: Context, name: bytes, lease: int, value: bytes) -> m
     context.node.write(context.caller, put_command(put), context.call, queued.set_result)
     try:
         if isinstance(reply := await asyncio.shield(queued), Refusal):
-            # `queued` holds the original, which would form a cycle with its traceback and keep the request (P70).
+            # `queued` holds the original, which would form a cycle with its traceback and keep the request (P79).
             raise Refusal(reply.status, reply.message)
         await context.fresh()
         if reply.code != APPLIED:

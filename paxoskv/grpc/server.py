@@ -27,7 +27,7 @@ SERVER_BYTES_MAX = 512 << 20
 RESERVED_BYTES = 256 << 10
 """Each connection may use this much even when others have used up the limit of the server.
 
-It has as much again to open lasting calls, and SMALL_BYTES for their requests, so that uploads end none of them (P70).
+It has as much again to open lasting calls, and SMALL_BYTES for their requests, so that uploads end none of them (P77).
 """
 PING_PAUSE_S = 0.05
 """A ping that follows another one within this time is answered when the time is over.
@@ -342,7 +342,7 @@ class ServerCall(http2.Stream):
             on_cancel()
 
     def _fits_reserve(self) -> bool:
-        """The reserves of many connections add up. Beyond twice the limit, a large call needs spare memory (P70)."""
+        """The reserves of many connections add up. Beyond twice the limit, a large call needs spare memory (P76)."""
         server = self.peer.server
         is_allowed = self._call_bytes + self._data_bytes <= 2 * _CALL_BYTES or not server.exceeds(2)
         return self.peer.request_bytes <= RESERVED_BYTES and (is_allowed or server.has_spare_memory())

@@ -1,4 +1,4 @@
-"""Finds the unfinished requests that must give way when a server has no room for another one (P70).
+"""Finds the unfinished requests that must give way when a server has no room for another one (P76).
 
 It looks at the calls only a few times a second, and only on a server that is half full, so other calls pay nothing.
 """

@@ -1,4 +1,4 @@
-"""Keeps the budgets for uploads and for writes in flight within the memory that a node has left (P70).
+"""Keeps the budgets for uploads and for writes in flight within the memory that a node has left (P78).
 
 Their full sizes follow from the quota, which knows nothing of what connections take. If they do not fit together, all
 shrink in proportion. Open requests are part of the measured memory, so a burst also lowers the budgets, and copies

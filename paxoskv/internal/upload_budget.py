@@ -1,4 +1,4 @@
-"""One budget for the requests that have begun to arrive at a node, but are not complete (P70).
+"""One budget for the requests that have begun to arrive at a node, but are not complete (P76).
 
 Only the bytes that have arrived count, so a client cannot take room by announcing a request. Nothing happens to an
 upload while the budget has room, however slow it is. Above the budget, some uploads are discarded. No connection is

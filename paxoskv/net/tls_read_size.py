@@ -1,4 +1,4 @@
-"""Accepts a TLS connection that reads its socket in short pieces, so that an upload does not make it grow (P70).
+"""Accepts a TLS connection that reads its socket in short pieces, so that an upload does not make it grow (P76).
 
 The event loop reads up to 256 KiB at a time into OpenSSL's buffer, which then keeps that size until the connection
 ends. The loop has no option for this, so its TLS protocol is made here, and is given less to read. Neither

@@ -124,7 +124,7 @@ async def result_of(request: Callable[[Done[T]], object]) -> T:
     try:
         raise outcome
     finally:
-        del outcome, future  # The refusal would form a cycle with its traceback, whose frames hold the request (P70).
+        del outcome, future  # The refusal would form a cycle with its traceback, whose frames hold the request (P79).
 
 
 def _resolve(future: asyncio.Future[T], outcome: T) -> None:

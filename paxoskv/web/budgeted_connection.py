@@ -1,4 +1,4 @@
-"""One HTTP/1 connection, whose unfinished requests count against the node's budget (P70).
+"""One HTTP/1 connection, whose unfinished requests count against the node's budget (P76).
 
 All received bytes count until a handler has a whole request or message. That covers whatever aiohttp holds meanwhile:
 headers, bodies, pipelined requests, and the frames of a WebSocket.
@@ -213,7 +213,7 @@ def connection_of(request: web.Request) -> Connection:
 
 
 def drop_traceback(error: object) -> None:
-    """aiohttp keeps its errors about a request in cycles. Their tracebacks and causes hold the received bytes (P70)."""
+    """aiohttp keeps its errors about a request in cycles. Their tracebacks and causes hold the received bytes (P79)."""
     if isinstance(error, (*MALFORMED, web.HTTPException, WebSocketError)):
         error.__traceback__ = error.__context__ = error.__cause__ = None
 

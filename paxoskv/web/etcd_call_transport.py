@@ -160,7 +160,7 @@ class HttpCall:
         was_open, self.is_open = self.is_open, False
         if was_open and self.on_cancel is not None:
             self.on_cancel()
-        # A call may be part of a cycle, and must not keep a request until the next garbage collection (P70).
+        # A call may be part of a cycle, and must not keep a request until the next garbage collection (P79).
         self.read_more = None
         self._held.clear()
         self.requests.clear()

@@ -113,7 +113,7 @@ class Gateway:
         bytes_max = min(BODIES_BYTES_MAX, self.api.grpc.request_bytes_max)
         if len(body) > UNCOUNTED_BYTES:
             bytes_max = min(bytes_max, self.api.grpc.data_bytes_max)
-        # A watch or a renewal must not fail because of the uploads of others (P70).
+        # A watch or a renewal must not fail because of the uploads of others (P77).
         if total_bytes > bytes_max and not (method.has_responses and len(body) <= UNCOUNTED_BYTES):
             raise _no_room(method)
         self._bodies_bytes = total_bytes

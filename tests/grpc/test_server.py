@@ -269,7 +269,7 @@ async def test_unfinished_requests_of_one_client_do_not_lock_others_out(server):
 
 
 async def test_the_reserves_of_many_connections_do_not_add_up_without_limit(server):
-    """P70."""
+    """P76."""
     server.request_bytes_max = 500_000
     for _ in range(20):
         await Raw(server).feed(HELLO + opening(1, b"/t/unread") + frame(DATA, 0, 1, bytes(10_000)) * 20)
@@ -299,7 +299,7 @@ STALLS = {
 
 @pytest.mark.parametrize("name", STALLS)
 async def test_stalled_uploads_give_way_only_when_their_room_is_needed(server, name):
-    """P70."""
+    """P76."""
     sent, checks = STALLS[name]
     server.stalls.is_stranger = lambda call: b"stranger" in call.metadata
     stalled = [await Raw(server).feed(HELLO + sent) for _ in range(6)]

@@ -1,4 +1,4 @@
-"""Which uploads are discarded when they exceed their budget (P70)."""
+"""Which uploads are discarded when they exceed their budget (P76)."""
 
 from dataclasses import dataclass
 

@@ -1,4 +1,4 @@
-"""A TLS connection with short reads behaves like any other, on both event loops (P70)."""
+"""A TLS connection with short reads behaves like any other, on both event loops (P76)."""
 
 import asyncio
 import gc

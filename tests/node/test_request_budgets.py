@@ -1,4 +1,4 @@
-"""The budgets for uploads and for writes in flight never exceed the memory that is left (P70)."""
+"""The budgets for uploads and for writes in flight never exceed the memory that is left (P78)."""
 
 import asyncio
 import json

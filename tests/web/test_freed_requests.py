@@ -1,4 +1,4 @@
-"""A request's memory is free once it has ended, on every port, and without the garbage collector (P70)."""
+"""A request's memory is free once it has ended, on every port, and without the garbage collector (P79)."""
 
 import asyncio
 import gc

@@ -1,4 +1,4 @@
-"""Uploads end no watch and no stream of renewals. One that has to end gets a code after which clients resume (P70)."""
+"""Uploads end no watch and no stream of renewals. One that has to end gets a code after which clients resume (P77)."""
 
 import asyncio
 import json

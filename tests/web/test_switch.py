@@ -42,7 +42,7 @@ async def test_the_protocol_gets_all_bytes_however_the_first_ones_are_split(sent
 
 @on_virtual_time
 async def test_uploads_that_wait_for_the_server_are_bounded_and_a_probe_may_still_wait():
-    """P70."""
+    """P76."""
     connections = [Connection(asyncio.Future(), room_bytes=20_000) for _ in range(4)]
     for connection, size_bytes in zip(connections, (10_000, 10_000, 10_000, 100), strict=True):
         connection.undecided.update(other.switch for other in connections)

@@ -1,4 +1,4 @@
-"""Unfinished requests over HTTP/1 share the node's budget (P70)."""
+"""Unfinished requests over HTTP/1 share the node's budget (P76)."""
 
 import gzip
 import re

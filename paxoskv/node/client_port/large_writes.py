@@ -1,4 +1,4 @@
-"""Lets large writes wait for room among the writes in flight, so that their values need not be sent again (P70).
+"""Lets large writes wait for room among the writes in flight, so that their values need not be sent again (P75).
 
 They wait in the node's memory, in the order of their arrival. Their connections go on serving other requests.
 """

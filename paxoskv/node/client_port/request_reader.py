@@ -1,4 +1,4 @@
-"""Reads the frames of a client within the node's budget for unfinished requests (P70)."""
+"""Reads the frames of a client within the node's budget for unfinished requests (P76)."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ async def start_puts(kv: client.Client, count: int, size_bytes: int) -> asyncio.
 @pytest.mark.parametrize(("count", "size_bytes"), [(1, 10), (1100, 10), (300, 30_000), (10, MB)])
 @pytest.mark.parametrize("idle_s", [None, 0, 2], ids=["without a session", "busy", "idle"])
 async def test_writes_that_were_started_before_the_close_are_stored(node: FakeNode, count, size_bytes, idle_s):
-    """P70."""
+    """P74."""
     async with client.connect(node.endpoint) as kv:
         await (kv.get("key") if idle_s is None else kv.put("key", "value"))
         await asyncio.sleep(idle_s or 0)

@@ -1,4 +1,4 @@
-"""A client bounds its open writes (P33). The others wait unsent and in order, and lose no room when they give up."""
+"""A client bounds its open writes (P33). The others wait unsent and in order, and lose no room when they give up (P70, P71)."""
 
 from __future__ import annotations
 

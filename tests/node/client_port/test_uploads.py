@@ -1,4 +1,4 @@
-"""Large requests wait or are refused, and other requests pass them (P70)."""
+"""Large requests wait or are refused, and other requests pass them (P75, P76)."""
 
 import asyncio
 import socket
