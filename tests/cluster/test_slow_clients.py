@@ -241,7 +241,7 @@ UNFINISHED = {
 
 @pytest.mark.parametrize("way", [own, *(pytest.param(way, marks=pytest.mark.long) for way in (gateway, websocket))])
 async def test_hundreds_of_unfinished_uploads_leave_memory_and_room_for_a_large_put(serving, way):
-    """P70."""
+    """P76."""
 
     def upload():
         socks = []
@@ -330,7 +330,7 @@ UPLOADS = {
 @pytest.mark.parametrize("serving", ["TLS"], indirect=True)
 @pytest.mark.parametrize("way", UPLOADS)
 async def test_clients_that_were_admitted_while_idle_can_all_upload_at_once(many_files, serving, way):
-    """P70."""
+    """P76."""
 
     def connect_and_then_upload():
         socks, step = [], 200_000

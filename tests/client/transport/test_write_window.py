@@ -1,4 +1,4 @@
-"""A client bounds its open writes (P33). The others wait unsent and in order, and lose no room when they give up (P70, P71)."""
+"""A client bounds its open writes (P33). Others wait unsent and in order (P71), and lose no room if they give up."""
 
 from __future__ import annotations
 
