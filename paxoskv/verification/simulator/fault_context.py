@@ -26,7 +26,7 @@ class FaultTargets:
 
     sync_s: how long a sync takes on a healthy disk.
     anything_goes: true during the fault phase. Afterwards, the scheduled steps of faults are dropped.
-    demanding: a client that demands progress during a fault. The fault phase lasts until it ends.
+    demanding: the clients that demand progress during a fault. The fault phase lasts until they end.
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class FaultTargets:
         self.judge = judge
         self.sync_s = sync_s
         self.anything_goes = True
-        self.demanding: Process | None = None
+        self.demanding: list[Process] = []
         self.rejoins = Rejoins(cluster, judge.model)
         self._rude = 0
         self._replacement: Replacement | None = None
@@ -128,17 +128,19 @@ class FaultTargets:
         lost = sum(bool(other.disk.ruined) for other in self.cluster.nodes.values() if other is not node)
         return lost < spare or rng.random() < 0.05
 
-    def demand(self, program: Coroutine[object, object, None]) -> None:
-        """Start the client that demands progress."""
+    def demand(self, program: Coroutine[object, object, None], host: int = DEMANDING_HOST) -> Process:
+        """Start a client that demands progress."""
 
         def on_exit(error: BaseException | None) -> None:
-            self.demanding = None
+            self.demanding.remove(process)
             if error is not None:
                 self.world.fail("bug", f"the impatient client ended: {error!r}")
 
-        self.demanding = process = Process(self.world, self.network, DEMANDING_HOST, "impatient client")
+        process = Process(self.world, self.network, host, "impatient client")
+        self.demanding.append(process)
         process.on_exit = on_exit
         process.start(program)
+        return process
 
     def rude(self, rng: Random) -> None:
         """Start a rude client."""

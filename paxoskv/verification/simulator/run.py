@@ -210,8 +210,8 @@ class Run(Watcher):
             self._users.end()
         for program in self._programs:
             program.kill()
-        if self._scene.demanding:
-            self._scene.demanding.die()
+        for process in self._scene.demanding:
+            process.die()
         self._scene.rejoins.close()
         self._cluster.close()
 

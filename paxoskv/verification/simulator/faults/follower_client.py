@@ -10,19 +10,16 @@ from paxoskv.errors import PaxoskvError
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.node import SimulatedNode
-from paxoskv.verification.simulator.machines.process import Process
 
 HOST = 91
 TIMEOUT_S = 5.0
 _LOOK_S = 0.05
 
+Calls = Callable[[Client, SimulatedNode], Awaitable[None]]
 
-async def through_a_follower(
-    scene: FaultTargets,
-    calls: Callable[[Client, SimulatedNode], Awaitable[None]],
-    demand: Callable[[bool, str], None],
-) -> None:
-    """Run `calls` with a client and its follower, and wait for their end. demand: fails the run, with a reason.
+
+async def through_a_follower(scene: FaultTargets, calls: Calls, fail: Callable[[str], None]) -> None:
+    """Run `calls` with a client and its follower, and wait for their end. fail: ends the run with a reason.
 
     The client is a process on a host of its own, because the scene's other clients may reach every node.
     """
@@ -35,16 +32,11 @@ async def through_a_follower(
         try:
             async with Client([f"127.0.0.1:{CLIENT_PORT + follower.node}"], TIMEOUT_S, 1024) as client:
                 await calls(client, follower)
-        except* PaxoskvError as errors:
-            demand(False, f"a call through a follower failed: {errors.exceptions[0]!r}")
+        except PaxoskvError as error:
+            fail(f"a call through a follower failed: {error!r}")
 
-    exits: list[BaseException | None] = []
-    process = Process(scene.world, scene.network, HOST, "client of a follower")
-    process.on_exit = exits.append
     scene.cut(hidden, "hold")
-    process.start(run())
-    while not exits:  # noqa: ASYNC110 - the loops of two processes cannot share an event
+    process = scene.demand(run(), HOST)
+    while process in scene.demanding:  # noqa: ASYNC110 - the loops of two processes cannot share an event
         await asyncio.sleep(_LOOK_S)
     scene.restore(hidden)
-    if exits[0] is not None:
-        scene.world.fail("bug", f"the client of a follower ended: {exits[0]!r}")

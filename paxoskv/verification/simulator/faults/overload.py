@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack
+from functools import partial
 from itertools import count
 from random import Random
 
@@ -99,7 +100,7 @@ class _Burst:
         world, done_before, bytes_before = self._scene.world, self._done, self._received_bytes()
         began_s = world.now
         async with asyncio.TaskGroup() as puts:
-            puts.create_task(through_a_follower(self._scene, self._work_beside, self._demand))
+            puts.create_task(through_a_follower(self._scene, self._work_beside, partial(self._demand, False)))
             while world.now < began_s + BURST_S:
                 puts.create_task(self._put(self._rng.choice(writers)))
                 await asyncio.sleep(0.1 / PUTS_PER_S)

@@ -13,7 +13,7 @@ from paxoskv.client.client import Client
 from paxoskv.errors import PaxoskvError
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
-from paxoskv.verification.simulator.faults.follower_client import through_a_follower
+from paxoskv.verification.simulator.faults.follower_client import Calls, through_a_follower
 from paxoskv.verification.simulator.machines.cluster import CLIENT_PORT
 from paxoskv.verification.simulator.machines.disk import ROOM_BYTES
 from paxoskv.verification.simulator.machines.node import SimulatedNode
@@ -68,7 +68,7 @@ class _Demands:
         try:
             async with Client([f"127.0.0.1:{CLIENT_PORT + node}" for node in scene.ids], 60.0, 64) as client:
                 await self._serve_in(self._rng.choice(WEATHERS), client)
-                await through_a_follower(scene, self._burst, self._demand)
+                await self._through_a_follower(self._burst, "a burst")
                 await self._serve_slowly(client)
                 await self._fail_over(client)
                 if trip_s := self._rng.choice(OUTAGE_TRIPS_S):
@@ -85,7 +85,7 @@ class _Demands:
         async with client.lease(), asyncio.TaskGroup() as calls:
             await asyncio.sleep(2.0)
             ballots = self._promises()
-            calls.create_task(through_a_follower(scene, self._keep_calling, self._demand))
+            calls.create_task(self._through_a_follower(self._keep_calling, weather))
             for tenth in range(10 * WEATHER_S):
                 for link, mood in moods.items():
                     if weather == "lost packets":
@@ -102,6 +102,9 @@ class _Demands:
                 disk.throttle_s = 0.0
         self._demand(self._promises() == ballots, f"there was an election during {weather}")
         await asyncio.sleep(CALM_S)
+
+    async def _through_a_follower(self, calls: Calls, during: str) -> None:
+        await through_a_follower(self._scene, calls, lambda why: self._demand(False, f"during {during}, {why}"))
 
     async def _keep_calling(self, client: Client, _: SimulatedNode) -> None:
         end_s = self._scene.world.now + WEATHER_S
