@@ -49,6 +49,9 @@ SAFETY_RULES = {
         66,
         67,
         69,
+        73,
+        80,
+        81,
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""

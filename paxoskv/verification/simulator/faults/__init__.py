@@ -4,7 +4,7 @@
 
 Where to start reading: `catalogue`, then by target: `links`, `bandwidth`, `partitions`, `processes`, `disks`,
 `elections`, `members`, `rival_leaders`, `slowness`, `overload`, `wrong_states`, `client_duplicates` (late duplicates)
-and `unknown_peers`.
+and `unknown_peers`. `follower_client` is a client for `slowness` and `overload`.
 """
 
 from __future__ import annotations
