@@ -4,7 +4,8 @@ The far node is cut off while clients write 50 MB, which take at least 4 s on it
 keys, both stores usually send all 100 MB. If they write 100 MB and delete half, the near nodes are defragmented:
 paxoskv then sends a checkpoint of 50 MB, while etcd sends its log of all the writes.
 
-The burst through a follower has 5 MB, which take at least 2.5 s on its link to the leader.
+The burst through a follower has 5 MB, which take at least 2.5 s on its link to the leader. paxoskv gets it
+from its own client, which cannot reach the leader.
 
 If only the first leader's syncs are slow, its followers choose values without it, so a put takes far less than a sync.
 """
@@ -19,7 +20,7 @@ import statistics
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -27,7 +28,7 @@ import click
 
 import paxoskv
 from paxoskv.grpc.status import RpcError
-from paxoskv.launcher.ports import LOOPBACK
+from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.verification.testbed.links.link_faults import HEALTHY, Disturbance
 from scripts.cluster import NODES, PATIENCE_S
 from scripts.etcd.tools import program
@@ -96,11 +97,14 @@ def measure(parent: Path, rounds: int, etcd: str | None, scenes: Collection[str]
                         record(side, row, value)
                 made.links.shape(NODES, HEALTHY)
 
-    with_defaults: dict[str, Scene] = {"trips": _trips, "catch-up": _catch_up, "syncs": _syncs, "burst": _burst}
+    with_defaults: dict[str, Scene] = {"trips": _trips, "catch-up": _catch_up, "syncs": _syncs}
     for side in [*commands] * rounds:
         try:
             if plays := [scene for name, scene in with_defaults.items() if name in scenes]:
                 asyncio.run(play(side, plays))
+            if "burst" in scenes:
+                with _hidden_leader(side) as flags:
+                    asyncio.run(play(side, [partial(_burst, uses_own_client=side == OURS)], flags))
             if "silence" in scenes:
                 asyncio.run(play(side, [partial(_silence, uses_own_client=side == OURS)], SAME_ELECTIONS[side]))
             if "bad-links" in scenes:
@@ -179,14 +183,31 @@ async def _syncs(made: DistantCluster) -> Rows:
         yield f"{title}: get beside the puts, ms", 1000 * get_s
 
 
-async def _burst(made: DistantCluster) -> Rows:
+@contextmanager
+def _hidden_leader(side: str) -> Iterator[list[str]]:
+    """Yield the flags with which nodes advertise a closed port, as behind NAT. etcd's clients never seek the leader."""
+    reserved = Ports()
+    try:
+        yield [f"--advertise-client={LOOPBACK}:{reserved.take()}"] if side == OURS else []
+    finally:
+        reserved.release()
+
+
+async def _burst(made: DistantCluster, uses_own_client: bool) -> Rows:
     await asyncio.sleep(CALM_S)
     _, follower, _ = await made.roles()
-    await made.put(follower)
-    made.links.shape(NODES, NARROW)
-    values, began_s = [os.urandom(VALUE_BYTES) for _ in range(BURST_PUTS)], time.monotonic()
-    await asyncio.gather(*(made.put(follower, b"burst/%d" % at, value) for at, value in enumerate(values)))
-    yield f"links of 2 MB/s: {BURST_PUTS} puts of 50 kB at once through a follower, s", time.monotonic() - began_s
+    values = [os.urandom(VALUE_BYTES) for _ in range(BURST_PUTS)]
+    async with AsyncExitStack() as stack:
+        put: Callable[[bytes, bytes], Awaitable[object]] = partial(made.put, follower)
+        if uses_own_client:
+            endpoint = f"{LOOPBACK}:{made.ports[follower].client}"
+            put = (await stack.enter_async_context(paxoskv.connect(endpoint, timeout_s=PATIENCE_S))).put
+        await put(b"key", b"value")
+        made.links.shape(NODES, NARROW)
+        began_s = time.monotonic()
+        await asyncio.gather(*(put(b"burst/%d" % at, value) for at, value in enumerate(values)))
+        took_s = time.monotonic() - began_s
+    yield f"links of 2 MB/s: {BURST_PUTS} puts of 50 kB at once through a follower, s", took_s
 
 
 async def _silence(made: DistantCluster, uses_own_client: bool) -> Rows:
