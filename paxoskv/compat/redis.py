@@ -50,10 +50,6 @@ class LockNotOwnedError(LockError):
     """The key has expired, was deleted, or holds another token."""
 
 
-class _ThreadState(threading.local):
-    token = acquisition = None
-
-
 class _TokenLock(ABC):
     """The logic of both classes. With a blocking client its coroutines never suspend, so `_run` needs no event loop.
 
@@ -81,7 +77,9 @@ class _TokenLock(ABC):
         self.blocking_timeout = blocking_timeout
         self.thread_local = bool(thread_local)
         self.raise_on_release_error = raise_on_release_error
-        self.local: Any = _ThreadState() if thread_local else SimpleNamespace(token=None, acquisition=None)
+        # No subclass with defaults: gevent may replace `threading.local` after the import, as with gunicorn --preload.
+        self.local: Any = threading.local() if thread_local else SimpleNamespace()
+        self.local.token = None
         self._ttl_s()
 
     def __repr__(self) -> str:
@@ -90,7 +88,7 @@ class _TokenLock(ABC):
     @property
     def fencing_token(self) -> int:
         """A number that increases with each holder. Raises: LockError unless this object has acquired the lock."""
-        token, revision = self.local.acquisition or (None, 0)
+        token, revision = self._stored("acquisition") or (None, 0)
         if token != self._token():
             raise self._error(LockError, "was acquired elsewhere, so pass its fencing token or guard with its token")
         return revision
@@ -132,8 +130,12 @@ class _TokenLock(ABC):
     def _key(self) -> bytes:
         return _to_bytes("name", self.name)
 
+    def _stored(self, attribute: str) -> Any:
+        """Return an attribute of `local`, or None. A new thread has none, and a program may replace all of `local`."""
+        return getattr(self.local, attribute, None)
+
     def _token(self) -> bytes:
-        if (token := self.local.token) is None:
+        if (token := self._stored("token")) is None:
             raise self._error(LockError, "has not been acquired by this caller, or was released")
         return _to_bytes("token", token)
 
@@ -207,7 +209,7 @@ class _TokenLock(ABC):
         return bool(await self._result(self.kv.get(self._key)))
 
     async def _is_owned(self) -> bool:
-        if (token := self.local.token) is None:
+        if (token := self._stored("token")) is None:
             return False
         return bool((await self._result(self.kv.get(self._key))).value == _to_bytes("token", token))
 
@@ -233,9 +235,9 @@ class _TokenLock(ABC):
 
     def _forget(self, token: bytes) -> None:
         # The next holder may share this object, and may have stored its own token already.
-        if (present := self.local.token) is not None and _to_bytes("token", present) == token:
+        if (present := self._stored("token")) is not None and _to_bytes("token", present) == token:
             self.local.token = None
-        if (acquisition := self.local.acquisition) is not None and acquisition[0] == token:
+        if (acquisition := self._stored("acquisition")) is not None and acquisition[0] == token:
             self.local.acquisition = None
 
     async def _delete(self, token: str | bytes) -> None:

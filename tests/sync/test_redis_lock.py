@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,6 +23,31 @@ def test_each_thread_has_its_own_token_unless_they_share_it(kv):
         assert pool.submit(lambda: kv.guarded(shared.guard).put("k", "v")).result()
         pool.submit(shared.release).result()
         assert not shared.locked()
+
+
+PRELOADED = """
+import sys
+from paxoskv import sync
+from paxoskv.compat.redis import Lock
+from gevent import monkey, spawn
+monkey.patch_all()
+with sync.connect(sys.argv[1], timeout_s=60) as kv, Lock(kv, "name") as lock:
+    print(lock.owned(), spawn(lock.owned).get())
+"""
+
+
+def test_each_greenlet_has_its_own_token_although_gevent_has_patched_after_the_import(node):
+    pytest.importorskip("gevent")
+    command = [sys.executable, "-W", "ignore", "-c", PRELOADED, node.endpoint]
+    assert subprocess.check_output(command, text=True, timeout=120) == "True False\n"
+
+
+def test_a_token_can_be_handed_over_in_a_new_local(kv):
+    giver, receiver = Lock(kv, "name"), Lock(kv, "name")
+    giver.acquire()
+    receiver.local = SimpleNamespace(token=giver.local.token)
+    receiver.release()
+    assert not giver.locked()
 
 
 def test_a_block_raises_if_the_lock_stays_taken(kv):
