@@ -109,11 +109,13 @@ class QueuePosition(LeasedKey):
         """Whether this place would have to wait if it joined now. False grants nothing, because only the log does.
 
         Of a long line, the node sends only the end. That would hide the holders of a full semaphore with a large limit.
+        A key that this client is removing does not count, because the read can overtake that write.
         """
         key = self._key_of(0)
         needs_all = (wait_queues.limit_of(key) or 0) > AHEAD_MAX
         line = await waiters_now(self._kv, self._directory, token=0 if needs_all else NUMBER_MAX)
-        return bool(wait_queues.blockers(self._directory, [entry.key for entry in line.entries], key))
+        ahead = [entry.key for entry in line.entries if not self._kv._state.keeper.is_revoking(entry.lease)]
+        return bool(wait_queues.blockers(self._directory, ahead, key))
 
     async def enter(self) -> None:
         """Join the end of the line. If this is cancelled, nothing outlasts the lease."""

@@ -174,6 +174,7 @@ class LeaseKeepalive:
         self._loop = asyncio.get_running_loop()
         self._kept: dict[KeptLease, None] = {}
         self._ending: dict[KeptLease, None] = {}
+        self._revoking: set[int] = set()
         self._renewals: dict[asyncio.Task[None], list[KeptLease]] = {}
         self._wake = asyncio.Event()
         self._wakes_s = math.inf
@@ -307,7 +308,14 @@ class LeaseKeepalive:
         The task returns whether the lease still existed, as far as known. If not, others may have taken over.
         kept: learns whether the lease had the key that it needs.
         """
-        return self._cleanups.begin(partial(self._revoke, lease, kept))
+        self._revoking.add(lease)
+        task = self._cleanups.begin(partial(self._revoke, lease, kept))
+        task.add_done_callback(lambda _: self._revoking.discard(lease))
+        return task
+
+    def is_revoking(self, lease: int) -> bool:
+        """Whether a task of `revoke` is still at work on a lease."""
+        return lease in self._revoking
 
     async def revoke_in_caller(self, kept: KeptLease, timeout_s: float) -> bool:
         """Revoke a lease like `revoke`, but start a task only if the first attempt fails or is cancelled.

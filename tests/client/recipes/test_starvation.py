@@ -120,6 +120,15 @@ async def test_a_reader_that_will_not_wait_joins_readers_but_passes_no_writer(no
     await asyncio.gather(*waiting, return_exceptions=True)
 
 
+async def test_a_key_that_the_same_client_is_removing_does_not_refuse_a_try(node, kv):
+    lock = Lock(kv, "name")
+    await lock.acquire()
+    slow_writes(node)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(lock.release(), WRITE_S / 10)
+    assert await Lock(kv, "name").acquire(blocking=False)
+
+
 async def test_the_read_grants_nothing(node, kv):
     slow_writes(node)
     locks = [Lock(kv, "name") for _ in range(10)]
