@@ -15,7 +15,7 @@ from paxoskv.client.steps import range_options
 from paxoskv.client.store import Store
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.cluster_features import LINE_READS, TOKENS
-from paxoskv.errors import BadRequest, Compacted, PermissionDenied
+from paxoskv.errors import BadRequest, Compacted, PermissionDenied, TooLarge
 from paxoskv.kv import wait_queues
 from paxoskv.kv.wait_queues import split
 from paxoskv.net import protocol
@@ -62,9 +62,12 @@ async def _of_both_kinds(kv: Store, directory: bytes, options: int, token: int) 
         with suppress(Compacted):  # between two pages
             for feature, narrow in (*choices, (LINE_READS, only_line)):
                 if internals_for_recipes.features(kv).supports(feature):
-                    with suppress(BadRequest):
+                    try:
                         return await _read(kv, directory, narrow, token)
-                    internals_for_recipes.features(kv).on_refused(feature)
+                    except TooLarge:
+                        raise  # The name is too long for any node, so this says nothing about the feature.
+                    except BadRequest:
+                        internals_for_recipes.features(kv).on_refused(feature)
             return await _read(kv, directory, options, token)
 
 

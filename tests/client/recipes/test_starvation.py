@@ -9,8 +9,10 @@ from functools import partial
 
 import pytest
 
-from paxoskv import BadRequest, Election, Lock, NoAnswer, PeriodicJob, RWLock, Semaphore
+from paxoskv import BadRequest, Election, Lock, NoAnswer, PeriodicJob, RWLock, Semaphore, TooLarge
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.lease import GIVE_UP_S
+from paxoskv.client.transport.cluster_features import TOKENS
 from paxoskv.kv.wait_queues import AHEAD_MAX
 from paxoskv.net import protocol
 from tests.client.fake import hold, refuse, serve
@@ -127,6 +129,13 @@ async def test_a_key_that_the_same_client_is_removing_does_not_refuse_a_try(node
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(lock.release(), WRITE_S / 10)
     assert await Lock(kv, "name").acquire(blocking=False)
+
+
+async def test_a_name_that_is_too_long_does_not_make_the_node_look_old(node, kv):
+    node.always["range"] = refuse(protocol.TOO_LARGE)
+    with pytest.raises(TooLarge):
+        await Lock(kv, "name").acquire(blocking=False)
+    assert internals_for_recipes.features(kv).supports(TOKENS)
 
 
 async def test_the_read_grants_nothing(node, kv):
