@@ -280,13 +280,17 @@ class LeaseKeepalive:
             self.lose(kept)
 
     def begin_exit(self) -> None:
+        """Begin to close, because the process ends."""
+        self.is_exiting = True
+        self.begin_closing()
+
+    def begin_closing(self) -> None:
         """Close, and tell all holders of a loss, but renew their leases until `revoke_all`.
 
         In between, the holders can stop and their large writes can finish, before any successor starts.
         """
-        if self.is_exiting:
+        if self.is_closed:
             return
-        self.is_exiting = True
         told = list(self._kept)
         self.close()
         for kept in told:

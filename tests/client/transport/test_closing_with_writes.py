@@ -9,7 +9,7 @@ import pytest
 
 from paxoskv import Lock, Queue, client
 from paxoskv.client.client import CLOSE_S_MAX, GOODBYE_S
-from paxoskv.errors import OutcomeUnknown, Unavailable
+from paxoskv.errors import LeaseLost, OutcomeUnknown, Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, hold, refuse, serve
 from tests.support import eventually
@@ -158,3 +158,32 @@ async def test_a_cancelled_close_fails_the_waiting_writes_at_once(node: FakeNode
             await asyncio.wait_for(kv.close(), 0.1)
     ends = await asyncio.wait_for(puts, 0.1)
     assert [type(end) for end in ends] == [OutcomeUnknown] * 6 + [Unavailable] * 2
+
+
+async def test_a_close_that_waits_for_large_writes_takes_no_item_from_a_queue(node: FakeNode):
+    """At the exit, the thread that waits for the item would never get it."""
+    async with client.connect(node.endpoint) as kv, client.connect(node.endpoint) as other:
+        await Lock(kv, "lock").acquire()
+        getting = asyncio.create_task(Queue(kv, "queue").get())
+        node.always["put"] = lambda near, request: (hold if len(request[2]) > MB else serve)(near, request)
+        puts = await start_puts(kv, 1, MB)
+        closing = asyncio.create_task(kv.close())
+        await asyncio.sleep(0.5)
+        await Queue(other, "queue").put("item")
+        await asyncio.gather(closing, puts, getting, return_exceptions=True)
+        assert await Queue(other, "queue").size() == 1
+
+
+async def test_a_holder_that_stops_during_the_close_does_not_release_before_the_large_writes(node: FakeNode):
+    async with client.connect(node.endpoint) as kv:
+        await (lock := Lock(kv, "lock")).acquire()
+        node.always["put"] = hold
+        puts = await start_puts(kv, 1, MB)
+        closing = asyncio.create_task(kv.close())
+        await asyncio.sleep(0.5)
+        with suppress(LeaseLost):
+            await lock.release()
+        assert not node.received("revoke")
+        node.release()
+        await asyncio.gather(closing, puts)
+    assert len(node.received("revoke")) == 1
