@@ -187,3 +187,17 @@ async def test_a_holder_that_stops_during_the_close_does_not_release_before_the_
         node.release()
         await asyncio.gather(closing, puts)
     assert len(node.received("revoke")) == 1
+
+
+async def test_a_large_write_that_is_unsent_after_an_outage_is_not_sent_with_the_release(node: FakeNode):
+    async with client.connect(node.endpoint) as kv:
+        await Lock(kv, "lock", ttl_s=60).acquire()
+        await asyncio.sleep(2)  # The next writes first test the connection.
+        await node.stop()
+        puts = await start_puts(kv, 4, MB)
+        closing = asyncio.create_task(kv.close())
+        await asyncio.sleep(CLOSE_S_MAX + 0.5)
+        await node.start()
+        await closing
+    assert [type(end) for end in await puts] == [Unavailable] * 4
+    assert (len(node.received("put")), len(node.received("revoke"))) == (0, 1)
