@@ -5,7 +5,7 @@ import copy
 
 import pytest
 
-from paxoskv import Lock, SessionExpired, client
+from paxoskv import Lock, OutcomeUnknown, SessionExpired, Unavailable, client
 from paxoskv.kv.commands import NUMBER_MAX
 from tests.client.fake import apply_and_drop, hold, serve
 from tests.support import eventually
@@ -93,3 +93,18 @@ async def test_a_reconnect_costs_no_commit_and_a_close_waits_for_the_next_write(
         await asyncio.sleep(0.05)
     assert (await put).written
     assert node.store.session_count == 1
+
+
+async def test_a_session_that_was_opened_but_not_used_yet_skips_numbers_too(node, monkeypatch):
+    skip_by(monkeypatch, 1000)
+    node.always["put"] = node.always["close"] = hold
+    async with client.connect(node.endpoint) as kv:
+        with pytest.raises(OutcomeUnknown):
+            await kv.with_timeout(0.1).put("k", "in doubt")
+    async with kv:
+        with pytest.raises(Unavailable):  # The old session cannot be ended.
+            await kv.with_timeout(0.1).put("k", "unsent")
+        node.always.clear()
+        node.cut()
+        await kv.put("k", "v")
+    assert node.commands("put")[-1][1:4] == (2, 1001, 1000)
