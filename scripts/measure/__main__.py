@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import json
 import signal
 import sys
@@ -10,6 +11,7 @@ from typing import Any
 
 import click
 
+import paxoskv
 from scripts.measure import distance, loads, locks, overload, page, recovery, size, whole_run
 from scripts.measure.meters import require_proc
 from scripts.measure.results import Table
@@ -45,6 +47,9 @@ output_option = click.option(
 def main() -> None:
     """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare`."""
     require_proc()
+    # pip compiles what it installs. In a checkout with PYTHONDONTWRITEBYTECODE, each node would compile at every start.
+    if not compileall.compile_dir(Path(paxoskv.__file__).parent, quiet=2):
+        click.echo("warning: paxoskv's bytecode cannot be written, so each start of a node takes longer", err=True)
 
 
 def _comparison_command(name: str, comparison: loads.Comparison) -> None:

@@ -8,7 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
-from importlib.util import find_spec
+from importlib.util import cache_from_source, find_spec
 from itertools import repeat
 from types import SimpleNamespace
 from xml.etree import ElementTree
@@ -175,6 +175,14 @@ def test_a_wrong_option_is_refused_before_anything_starts(arguments, message):
     result = CliRunner().invoke(main, arguments.split())
     assert result.exit_code
     assert message in result.output
+
+
+def test_the_nodes_get_bytecode_even_if_python_writes_none(tmp_path, monkeypatch):
+    (source := tmp_path / "__init__.py").touch()
+    monkeypatch.setattr("paxoskv.__file__", str(source))
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    assert CliRunner().invoke(main, ["size", "--help"]).exit_code == 0
+    assert os.path.exists(cache_from_source(source))
 
 
 # A busy machine
