@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,7 +21,7 @@ from paxoskv.internal.launch_method import CLUSTER, STARTER_VARIABLE
 from paxoskv.launcher.node_process_signals import send, state_of
 from paxoskv.launcher.nodes import poll
 from paxoskv.launcher.process import NodeProcess
-from paxoskv.node.config import settings
+from paxoskv.node.config import ConfigError, settings
 from paxoskv.node.runtime import exits
 from paxoskv.storage.data_directory import reason_of_quarantine
 from paxoskv.storage.lockfile import holder
@@ -149,12 +150,16 @@ def explain_exit(code: int) -> str:
 
 def with_processes(layout: Layout, found: Survey) -> Survey:
     """Add each node's number, process ID, process state and log file to a survey, even if the node is silent."""
-    rows = []
+    rows, is_ours = [], True
     for node, row in zip(layout.nodes, found.rows, strict=False):  # the rows of remote members follow
         pid = pid_of(layout, node)
+        if pid is None and row["role"] is not None:  # Another cluster may have the ports of one that is stopped.
+            with suppress(ConfigError):
+                told, row = row, cluster_status.as_member(row, node, layout.config(node).cluster_id)
+                is_ours &= row["role"] is not None or told.get("cluster") != found.cluster
         known = {"node": node, "pid": pid, "process": state_of(pid), "log": str(layout.log_file(node))}
         rows.append({**row, **known, **_quarantine(layout, node)})
-    elsewhere = [row for row in found.rows[len(rows) :] if row["node"] not in layout.nodes]
+    elsewhere = [row for row in found.rows[len(rows) :] if is_ours and row["node"] not in layout.nodes]
     return Survey((*rows, *elsewhere))
 
 

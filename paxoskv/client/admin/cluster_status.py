@@ -58,9 +58,13 @@ class Survey:
 
     @cached_property
     def cluster(self) -> str | None:
-        """The cluster of most nodes that answer. In a tie, it is that of the first."""
-        named = [row.get("cluster") for row in self.rows if row["role"] is not None]
-        return max((one for one in named if type(one) is str), key=named.count, default=None)
+        """The cluster of most nodes that answer. In a tie, it is the first of those that have ever had a leader.
+
+        A node that was founded with a wrong list is a cluster of its own, which never had one.
+        """
+        named = [row["cluster"] for row in self.rows if row["role"] is not None and type(row.get("cluster")) is str]
+        begun = [row.get("cluster") for row in self.rows if row.get("commit_slot")]
+        return max(named, key=lambda one: (named.count(one), one in begun), default=None)
 
     @cached_property
     def witness(self) -> Mapping[str, Any] | None:

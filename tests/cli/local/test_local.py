@@ -210,3 +210,12 @@ def test_the_foreground_remembers_a_killed_node_after_its_directory_is_wiped(tmp
     wipe(layout)
     watcher.update(Survey(()))
     assert watcher.last_endings() - {DONE} == {UNAVAILABLE}
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+def test_another_cluster_on_the_ports_of_a_stopped_one_is_not_taken_for_it(tmp_path: Path, is_ours: bool) -> None:
+    layout = born(tmp_path, {}, nodes=1)
+    told = {"cluster": layout.config(1).cluster_id if is_ours else "another", "role": "leader", "ballot": (1, 1)}
+    rows = tuple(cluster_status.answered(f"127.0.0.1:{node}", {**told, "node": node}) for node in (1, 2, 3))
+    found = processes.with_processes(layout, Survey(rows))
+    assert (found.serves, len(found.rows)) == ((True, 3) if is_ours else (False, 1))

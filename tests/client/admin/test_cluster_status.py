@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from paxoskv.client.admin import cluster_status, diagnosis
 from tests.cli.statuses import play, reports
 from tests.client.fake import hold
@@ -90,3 +92,10 @@ async def test_a_node_is_not_taken_for_every_member_that_advertises_its_address(
         True,
         [f"{node.endpoint}: node 1 answers there"] * 2,
     )
+
+
+@pytest.mark.parametrize(("commit_slot", "asked"), [(0, "second"), (1, "first")])
+async def test_a_node_that_never_had_a_leader_does_not_outvote_a_working_cluster(trio, commit_slot, asked):
+    trio[0].always["status"] = reports(role="follower", cluster="first", commit_slot=commit_slot)
+    trio[1].always["status"] = reports(role="leader", cluster="second", commit_slot=9)
+    assert (await cluster_status.ask_all([trio[0].endpoint, trio[1].endpoint], 5.0)).cluster == asked
