@@ -139,7 +139,8 @@ class Access(NamedTuple):
 
         With a user it would prefer a password in the environment to that token, so the user is omitted in that case.
         """
-        return Access(self.ca, self.cert, self.key, None if self.token and self.has_password() else self.user)
+        user = None if self.token and self.has_password() else self.user
+        return Access(self.ca, self.cert, self.key, user, scheme=self.scheme)  # Errors show no user of a URL.
 
     def _direct_password(self) -> str | None:
         return self._own_url_password() or os.environ.get(PASSWORD_VARIABLE) or None

@@ -235,3 +235,11 @@ def test_a_refusal_does_not_show_a_user_that_may_hold_the_password(call: Call, a
     monkeypatch.setenv("PAXOSKV_PASSWORD", PASSWORD)
     outcome = call("get", "k")
     assert (outcome.code, "refuses the login" in outcome.err, "HIDDEN" in outcome.err) == (77, True, False)
+
+
+@pytest.mark.parametrize("password", ["", PASSWORD])
+def test_the_shell_does_not_show_the_user_of_its_url(call: Call, address, files, monkeypatch, password):
+    monkeypatch.setenv("PAXOSKV_PASSWORD", password)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"get k\n")))
+    outcome = call("shell", "--endpoints", f"paxoskvs://rootHIDDEN@{address}{files}")
+    assert (outcome.code, "HIDDEN" in outcome.err) == (77, False)
