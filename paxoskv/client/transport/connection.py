@@ -105,7 +105,7 @@ class Connection(FrameStream):
         self._mismatch: ProtocolMismatch | None = None
         self._decided = self._loop.create_future()
         self.gone = self._loop.create_future()
-        self._welcomed = False
+        self._welcomed = self._was_cut = False
         self._login_answer: asyncio.Future[Fields | None] | None = None
 
     async def welcome(self) -> None:
@@ -114,7 +114,7 @@ class Connection(FrameStream):
         if self._mismatch is not None:
             raise self._mismatch
         if self.closed_because is not None:
-            raise Unavailable(f"{self.endpoint}: {self.closed_because}")
+            raise self._closed_before(None if self._welcomed else WELCOME_STEP)
 
     async def log_in(self, login: Login) -> None:
         """Log in, trying each secret in turn. Raises: LoginFailed; LoginDoubted; Unavailable."""
@@ -127,7 +127,7 @@ class Connection(FrameStream):
             except TimeoutError:
                 raise Unavailable(f"{self.endpoint}: no {LOGIN_STEP} within {LOGIN_TIMEOUT_S:g} s") from None
             if answer is None:
-                raise Unavailable(f"{self.endpoint}: {self.closed_because}")
+                raise self._closed_before(LOGIN_STEP)
             _, status, said, *more = answer
             if status == protocol.OK:
                 login.token = text(said)
@@ -137,6 +137,11 @@ class Connection(FrameStream):
         is_final = any(more[1:2])  # it follows retry_after_ms
         kind = LoginFailed if is_final else LoginDoubted
         raise kind(f"{self.endpoint} refuses {login.who}: {words(said)}{login.hint}")
+
+    def _closed_before(self, step: str | None) -> Unavailable:
+        """Return the error for a closed connection. It names the step, unless the node has given a reason."""
+        missing = f", with no {step} yet" if step and self._was_cut else ""
+        return Unavailable(f"{self.endpoint}: {self.closed_because}{missing}")
 
     @property
     def is_gone(self) -> bool:
@@ -244,6 +249,7 @@ class Connection(FrameStream):
         """Report a rejected certificate. Under TLS 1.3 the rejection arrives after the handshake seems complete."""
         if isinstance(error, ssl.SSLError) and not self._welcomed:
             self._mismatch = to_tls_error(self.endpoint, error)
+        self._was_cut = self.closed_because is None
         super().connection_lost(error)
 
     def data_received(self, data: bytes) -> None:

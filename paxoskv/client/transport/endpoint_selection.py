@@ -231,8 +231,12 @@ class EndpointSelector:
         elif endpoint not in self._problems or SLOW_LOOKUP in str(self._problems[endpoint]):
             self._note(endpoint, Silence(f"{endpoint}: no answer yet"))
 
-    def _on_step(self, attempt: object, endpoint: Endpoint, step: str) -> None:
-        self._steps[attempt] = endpoint, step
+    def _on_step(self, attempt: object, endpoint: Endpoint, step: str | None) -> None:
+        """step: the one that an attempt begins, or None once it has failed."""
+        if step is None:
+            self._steps.pop(attempt, None)
+        else:
+            self._steps[attempt] = endpoint, step
         if self._channel.connection is None:
             self._report_trouble()
 
@@ -327,6 +331,7 @@ class EndpointSelector:
             self._note(endpoint, self._security.routes.explained(endpoint, problem))
             if isinstance(problem, LoginFailed) and not isinstance(problem, LoginDoubted):
                 self._failed_logins.append(problem)
+            self._on_step(attempt, endpoint, None)
             return None
         finally:
             self._steps.pop(attempt, None)

@@ -7,7 +7,13 @@ import ssl
 import pytest
 
 from paxoskv import LoginFailed, Unavailable, client
+from paxoskv.client.arguments import parse_endpoint
+from paxoskv.client.transport.connection import dial
+from paxoskv.client.transport.login import Login, Security
+from paxoskv.client.transport.probe import Probe
 from paxoskv.net import protocol
+from paxoskv.net.frames import frame
+from tests.client.fake import drop
 
 pytestmark = pytest.mark.core
 
@@ -80,3 +86,21 @@ async def test_a_silent_port_is_not_said_to_owe_a_welcome_before_the_tls_handsha
         finally:
             for writer in writers:
                 writer.transport.abort()
+
+
+@pytest.mark.parametrize("step", ["welcome", "answer to the login"])
+@pytest.mark.real_time
+async def test_a_connection_that_ends_without_a_reason_names_the_step(node, step):
+    node.always["login"] = drop
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as proxy:
+        endpoint = f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}" if step == "welcome" else node.endpoint
+        with pytest.raises(Unavailable, match=f", with no {step} yet"):
+            await dial(parse_endpoint(endpoint), Probe(), 30, Security(login=Login("ana", "secret")))
+
+
+async def test_an_attempt_that_has_failed_is_not_said_to_be_waiting(trio):
+    silent, refusing = trio[:2]
+    silent.greeting = b""
+    refusing.greeting = frame(protocol.encode(protocol.MAGIC, 0, "too many clients"))
+    with pytest.raises(Unavailable, match=f"{refusing.endpoint}: refused: too many clients"):
+        await client.connect([silent.endpoint, refusing.endpoint], user="ana", password="secret", timeout_s=3).open()
