@@ -46,3 +46,11 @@ async def test_a_bad_pair_counts_the_keys_of_all_earlier_parts(node, monkeypatch
             await kv.put_all([*PAIRS, last])
     assert f"incomplete: {node.store.machine.keys} keys were written" in str(failed.value)
     assert node.store.machine.keys >= 2 * KEYS_MAX
+
+
+async def test_an_error_of_another_family_keeps_its_text_and_gets_a_note(node):
+    async with client.connect(node.endpoint) as kv:
+        with pytest.raises(TypeError) as failed:
+            await kv.put_all([*PAIRS, ("key", 5)])
+    assert str(failed.value) == "the value must be str or bytes, not int"
+    assert failed.value.__notes__[0].startswith(f"put_all is incomplete: {node.store.machine.keys} keys were written")

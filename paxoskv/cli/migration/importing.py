@@ -166,7 +166,7 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Im
         async def run(kv: Store) -> None:
             nonlocal work
             work = _Import(kv, rules, progress)
-            with reporting("the import", work.tally):
+            with reporting("the import", work.tally, NotText):
                 await work.run(_batches(_chosen(read_entries(file, format, remarks), rules, skipped)))
 
         try:
@@ -366,7 +366,6 @@ class _Import:
 
     def _count(self, what: str, lines: list[Line]) -> None:
         self.counts[what] += len(lines)
-        self.tally.written += len(lines)
         lost = [line for line in lines if line.has_lease and self._ttl_s(line) is None]
         self.has_lost_ttls |= any(line.ttl_s is not None for line in lost)
         self.counts["lost_lease"] += len(lost)
@@ -386,5 +385,7 @@ class _Import:
             half = len(lines) // 2
             first, second = await self._each(lines[:half], make), await self._each(lines[half:], make)
             return {is_done: first[is_done] + second[is_done] for is_done in (True, False)}
+        # This is counted here, because the other half of a split write may still fail. A comparison has no results.
+        self.tally.written += sum(len(one.results) for one in results)
         outcomes = list(zip(lines, results, strict=True))
         return {is_done: [line for line, one in outcomes if one.succeeded is is_done] for is_done in (True, False)}

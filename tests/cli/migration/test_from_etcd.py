@@ -111,3 +111,13 @@ def test_a_lookup_that_hangs_is_named_and_does_not_delay_the_exit(monkeypatch):
         assert not ended.is_set()
     finally:
         released.set()
+
+
+async def test_a_failure_of_etcd_says_what_was_written(shell, monkeypatch):
+    async def copy_and_fail(mirror, _):
+        await mirror._write([[KeyWrite(b"a", b"1")]])
+        raise Failure(3, "etcd_unavailable", "cannot read from etcd")
+
+    monkeypatch.setattr(Mirror, "run", copy_and_fail)
+    outcome = await shell("import", "--from-etcd", "etcd.test:2379")
+    assert (outcome.code, "the import is incomplete: 1 key was written" in outcome.err) == (3, True)

@@ -200,3 +200,16 @@ async def test_a_ttl_that_cannot_be_kept_is_not_guessed(
 async def test_a_file_that_is_not_there_is_named(shell: Shell, tmp_path: Path) -> None:
     assert "cannot read" in (await shell("import", str(tmp_path / "none"))).err
     assert "cannot write" in (await shell("export", "--file", str(tmp_path / "none" / "f"))).err
+
+
+async def test_the_error_counts_the_keys_of_a_write_that_was_split(shell: Shell, tmp_path: Path) -> None:
+    keys = {"k" * 5000 if number == 7 else f"k{number}": "v" for number in range(10)}
+    outcome = await shell("import", written(tmp_path / "f", keys))
+    assert (len(shell.keys(b"")), "the import is incomplete: 7 keys were written" in outcome.err) == (7, True)
+
+
+async def test_a_line_that_is_no_text_is_reported_with_the_written_keys(shell: Shell, tmp_path: Path) -> None:
+    lines = [json.dumps({"key": f"k{number}", "value": "v" * 500}).encode() for number in range(300)]
+    (tmp_path / "f").write_bytes(b"\n".join([*lines, b'{"key": "\xff", "value": ""}']))
+    outcome = await shell("import", str(tmp_path / "f"))
+    assert (outcome.code, f"incomplete: {len(shell.keys(b''))} keys were written" in outcome.err) == (2, True)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import click
 
 from paxoskv.cli.common.async_runner import perform
-from paxoskv.cli.common.failures import DONE, UsageFailure
+from paxoskv.cli.common.failures import DONE, Failure, UsageFailure
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
@@ -53,7 +53,7 @@ def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes,
         mirror = Mirror(source, target, overwrite, options.delete, progress, revision)
         if options.once:
             mirror.stop()
-        with reporting("the import", mirror.tally):
+        with reporting("the import", mirror.tally, Failure):
             await mirror.run(lambda: _on_following(mirror, progress))
         return mirror
 
