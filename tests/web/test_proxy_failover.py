@@ -9,6 +9,7 @@ import pytest
 from aiohttp import web
 
 from tests.support import LOOPBACK, eventually
+from tests.web import proxies
 from tests.web.nodes import config_in, running
 from tests.web.proxies import PROXIES, missing, shown_for, standing
 
@@ -26,7 +27,7 @@ def proxy(request):
 
 
 class Node:
-    """Answers with its number and the URL. A request with `?slow` takes 2.5 s, and one with `?crash` gets no answer."""
+    """Answers with its number and the URL. `?slow` takes 2.5 s, `?busy` gets 503, and `?crash` gets no answer."""
 
     def __init__(self, number, state):
         self.number, self.state, self.posts = number, state, []
@@ -40,14 +41,15 @@ class Node:
             await asyncio.sleep(2.5)
         if "crash" in request.query:
             request.transport.abort()
-        is_refused = self.state == LOADING or (self.state == NO_QUORUM and request.path == "/readyz")
+        is_unready = self.state == NO_QUORUM and request.path == "/readyz"
+        is_refused = self.state == LOADING or is_unready or "busy" in request.query
         return web.Response(status=503 if is_refused else 200, text=f"{self.number} {request.path_qs}")
 
 
 @asynccontextmanager
-async def through(proxy, directory, ports, addresses):
+async def through(proxy, directory, ports, addresses, changes=()):
     """Yield a function that sends a request through the proxy, and returns the status and the text."""
-    changes = {f"{LOOPBACK}:{7500 + number}": address for number, address in enumerate(addresses, 1)}
+    changes = dict(changes) | {f"{LOOPBACK}:{7500 + number}": address for number, address in enumerate(addresses, 1)}
     changes["timeout connect 2s"] = "timeout connect 2s\n    default-server fall 1"  # only to save time
     [port] = ports.take(1)
     async with (
@@ -65,7 +67,7 @@ async def through(proxy, directory, ports, addresses):
 
 
 @asynccontextmanager
-async def with_nodes(proxy, directory, ports, *states):
+async def with_nodes(proxy, directory, ports, *states, changes=()):
     nodes, taken = [Node(number, state) for number, state in enumerate(states, 1)], ports.take(3)
     async with AsyncExitStack() as stack:
         for node, port in zip(nodes, taken, strict=True):
@@ -74,10 +76,8 @@ async def with_nodes(proxy, directory, ports, *states):
                 await runner.setup()
                 stack.push_async_callback(runner.cleanup)
                 await web.TCPSite(runner, LOOPBACK, port).start()
-        yield (
-            await stack.enter_async_context(through(proxy, directory, ports, [f"{LOOPBACK}:{n}" for n in taken])),
-            nodes,
-        )
+        addresses = [f"{LOOPBACK}:{port}" for port in taken]
+        yield await stack.enter_async_context(through(proxy, directory, ports, addresses, changes)), nodes
 
 
 async def served_by(number, ask, path="/page/keys?prefix=a%2Fb"):
@@ -144,6 +144,31 @@ async def test_other_requests_may_be_slow_and_no_post_is_sent_twice(proxy, tmp_p
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
 async def test_a_slow_read_of_the_page_does_not_move_other_requests(tmp_path, ports):
-    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD) as (ask, _):
-        assert (await ask("/page/keys?slow"))[0] in (502, 504)
+    async with with_nodes("nginx", tmp_path, ports, READY, READY, DEAD) as (ask, _):
+        assert await ask("/page/keys?slow") == (200, "1 /page/keys?slow")
         assert await ask("/v3/kv/put", "POST") == (200, "1 /v3/kv/put")
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+@pytest.mark.parametrize("states", [(READY, DEAD, DEAD), (DEAD, READY, DEAD)])
+@pytest.mark.parametrize(("path", "status"), [("/page/value?slow", 200), ("/page/keys?busy", 503)])
+async def test_nginx_keeps_the_last_node_after_it_was_slow_or_busy(states, path, status, tmp_path, ports):
+    number = states.index(READY) + 1
+    async with with_nodes("nginx", tmp_path, ports, *states) as (ask, nodes):
+        assert await ask(path) == (status, f"{number} {path}")
+        assert await ask("/") == (200, f"{number} /")
+        assert await ask("/page/keys?text=a") == (200, f"{number} /page/keys?text=a")
+        assert await ask("/page/login", "POST") == (200, f"{number} /page/login")
+        assert (await ask("/page/key?crash", "POST"))[0] == 502
+        assert nodes[number - 1].posts == ["/page/login", "/page/key?crash"]
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_all_workers_of_nginx_avoid_a_frozen_node(tmp_path, ports, monkeypatch):
+    several = proxies._SURROUNDINGS["nginx"].replace("master_process off", "worker_processes 4")
+    monkeypatch.setitem(proxies._SURROUNDINGS, "nginx", several)
+    spread = {";\n    server_name": " reuseport;\n    server_name"}  # otherwise one idle worker takes all connections
+    async with with_nodes("nginx", tmp_path, ports, FROZEN, READY, DEAD, changes=spread) as (ask, _):
+        await served_by(2, ask)
+        answers = await asyncio.gather(*(ask("/page/key", "POST", PAGE_S) for _ in range(8)))
+        assert answers == [(200, "2 /page/key")] * 8
