@@ -39,6 +39,8 @@ _ADVICE_FOR_SCRIPTS = "A read does not settle this. To make a write safe to repe
 
 _URL_LOGIN = re.compile(r"(?<=://).*(?=@)|(?<=password=)\S+", re.DOTALL)
 """click quotes a word that it does not expect, which may be a URL that lacks its --endpoints."""
+_MISPLACED_LOGIN = re.compile(r"\b(paxoskvs?:/+)\S*@")
+"""Other errors quote a file name or a user, which may be such a URL too. A path has lost one of its slashes."""
 
 _KINDS: tuple[tuple[type[Exception], int, str], ...] = (
     (DamagedChoices, CORRUPT, "corrupt"),
@@ -107,7 +109,8 @@ def report(error: Exception, as_json: bool) -> int:
     """Print `error`, and return the exit code."""
     if os.environ.get(TRACEBACK_VARIABLE):
         trace = "".join(traceback.format_exception(error))
-        click.echo(_URL_LOGIN.sub("***", trace) if isinstance(error, click.UsageError) else trace, err=True, nl=False)
+        trace = _URL_LOGIN.sub("***", trace) if isinstance(error, click.UsageError) else trace
+        click.echo(_MISPLACED_LOGIN.sub(r"\1***@", trace), err=True, nl=False)
     opening = "{"
     if isinstance(error, Unfinished) and isinstance(error.__cause__, Exception):
         error, opening = error.__cause__, ""
@@ -117,7 +120,7 @@ def report(error: Exception, as_json: bool) -> int:
         click.echo(error.format_message(), err=True)
         return USAGE
     code, kind, message = _describe(error)
-    line = " ".join(message.split())
+    line = _MISPLACED_LOGIN.sub(r"\1***@", " ".join(message.split()))
     print_message(line)
     if as_json:
         with suppress(OutputLost):  # the error is on stderr, and its exit code matters more

@@ -209,6 +209,8 @@ URL = "paxoskv://ana:HIDDEN@127.0.0.1:1"
         (f"{URL} # ours", "get k", "ends with a comment"),
         ("127.0.0.1:1\rPAXOSKV_PASSWORD=HIDDEN", "get k", "old Mac line endings"),
         (URL, "get k --timeout 0.1", "no node answered"),
+        ("127.0.0.1:1", "import paxoskv://ana:HIDDEN@127.0.0.1:1", "No such file"),
+        ("127.0.0.1:1", "get k --user paxoskv://ana:HIDDEN@127.0.0.1:1", "must log in"),
         *(
             ("redis://:HIDDEN@127.0.0.1:1", line, "not shown")
             for line in ("get k", "status", "bench --op get", "login --forget")
