@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import sys
 from asyncio.subprocess import Process
 from contextlib import suppress
 from typing import Any
@@ -37,6 +38,8 @@ class _Children:
             self._reap_orphans()
 
     def _reap_orphans(self) -> None:
+        if sys.platform != "linux":  # Only Linux has such containers, and macOS may lack `waitid`.
+            return
         self._started = [process for process in self._started if process.returncode is None]
         with suppress(ChildProcessError):  # there are no children
             while not self._starting and (ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)):
