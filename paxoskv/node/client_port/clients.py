@@ -175,9 +175,13 @@ class ClientStream(FrameStream):
         self._has_answered = True  # The client needs no other sign of life for now: see `reassure`.
         self.send(pack(answer))
 
-    def answer_all(self, kind: int, answers: Sequence[Sequence[object]]) -> None:
+    def answer_all(self, kind: int, answers: Sequence[Sequence[Any]]) -> None:
         """Send up to BUNDLE_MAX short answers, all of them OK, to requests of one kind."""
-        self._counts.served[kind] += len(answers)
+        # Only a leader answers puts together. The replies are its own, so they need not pass `_reply_code`.
+        codes = [answer[3][0] for answer in answers if answer[3][0]] if kind == protocol.WRITE else []
+        for code in codes:
+            self._counts.count_reply(code)
+        self._counts.served[kind] += len(answers) - len(codes)
         self._in_flight -= len(answers)
         self._has_answered = True
         self.send_frame(frame(pack(answers)))

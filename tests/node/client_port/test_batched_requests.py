@@ -134,6 +134,13 @@ async def test_a_bundle_of_puts_is_executed_once_and_leaves_nothing_in_flight(po
     assert (port.service.counts.served[protocol.WRITE], port.service.bytes_in_flight) == (13, 0)
 
 
+async def test_each_put_of_a_bundle_is_counted_by_its_reply(port, client):
+    puts = await puts_of(client, b"a", b"b")
+    expired = [(protocol.WRITE, 100 + seq, commands.put(999, seq, 0, b"k", b"v")) for seq in (1, 2, 3)]
+    await answers_to(client, *puts, *expired)
+    assert (port.service.counts.served[protocol.WRITE], port.service.counts.expired_writes) == (6, 3)
+
+
 @pytest.mark.parametrize(
     ("command", "status"),
     [
