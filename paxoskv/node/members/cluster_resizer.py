@@ -391,7 +391,8 @@ class Resizer:
             self._announce(STAYS)
 
     def _announce(self, intent: int) -> None:
-        if self._listed and intent != self._intent:
+        # An ordinary node among replicas announces its stop too, or they would take it for a pause and wait (P81).
+        if self._is_active and intent != self._intent:
             self._intent = intent
             self._report()
 

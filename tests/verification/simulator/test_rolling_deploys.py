@@ -72,3 +72,30 @@ def test_a_needed_replica_gives_up_its_wait_only_if_its_last_peer_stops_too(monk
     plan = draw_deploys(1, 1)
     assert run_plan(replace(plan, habits={**plan.habits, "operations_max": 0})).violation == ""
     assert times_s == [pytest.approx(waited_s, abs=0.5)]
+
+
+def test_a_needed_replica_gives_up_its_wait_if_its_last_peer_is_an_ordinary_node_that_stops(monkeypatch) -> None:
+    """P81."""
+    has_left = []
+
+    def deploy(self, replacements):
+        absent, needed, ordinary = self._running
+        ordinary._is_replica = False
+        for machine in self._running:
+            machine.start([absent.address, needed.address])
+        self._wait(lambda: False, 5.0)
+        self._stop(absent)
+        left = []
+        needed.node.process.report(lambda: left.append(needed.node.server.resizer.leave()))
+        has_left.append(self._wait(lambda: any(one.is_set() for one in left), 2.0))
+        self._stop(ordinary)
+        has_left.append(self._wait(left[0].is_set, 0.5))
+        needed.kill()
+        for machine in self._running:
+            machine.start([absent.address, needed.address])
+        self._wait(lambda: False, 5.0)
+
+    monkeypatch.setattr(rolling_deploys.Orchestrator, "run", deploy)
+    plan = draw_deploys(1, 1)
+    assert run_plan(replace(plan, habits={**plan.habits, "operations_max": 0})).violation == ""
+    assert has_left == [False, True]
