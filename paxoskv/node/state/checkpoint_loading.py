@@ -47,8 +47,9 @@ async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Mac
     problems: list[str] = []
     found = await _load_published(checkpoints, journal, new, problems)
     if found is None and journal.compacted_slot:
-        found = await _load_draft(checkpoints, journal, new)
-    await checkpoints.remove_drafts()
+        found = await _load_draft(checkpoints, journal, new, problems)
+    if found is not None or not journal.compacted_slot:  # A refusal may be due to a setting that can be corrected.
+        await checkpoints.remove_drafts()
     if found is not None:
         machine, head = found
         log.info("loaded", extra={"slot": machine.applied_slot, "keys": machine.keys})
@@ -86,11 +87,11 @@ async def _load_published(
 
 
 async def _load_draft(
-    checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine]
+    checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine], problems: list[str]
 ) -> tuple[Machine, Head] | None:
     """Load and publish a draft that is complete. A crash between the renames of `Checkpoints.rotate` leaves one."""
     for name in DRAFTS:
-        if not await checkpoints.folder.size(name):
+        if await checkpoints.folder.size(name) is None:
             continue
         try:
             head = await checkpoints.head(name)
@@ -100,8 +101,12 @@ async def _load_draft(
             if machine.applied_slot != head.slot:
                 raise BadSnapshot(f"it claims to end at slot {head.slot}, and ends at {machine.applied_slot}")
             await checkpoints.rotate(name)  # This syncs the file before it renames it.
-        except (CheckpointDamaged, BadSnapshot) as error:
+        except CheckpointDamaged as error:
             log.info("the draft of a checkpoint is unusable", extra={"file": name, "reason": str(error)})
+            await checkpoints.folder.remove(name)
+            continue
+        except BadSnapshot as error:
+            problems.append(f"{name} cannot be used: {error}")
             continue
         log.warning("no checkpoint is usable, so a complete draft takes its place", extra={"file": name})
         return machine, head

@@ -2,6 +2,8 @@
 
 import pytest
 
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.state_machine import Machine
 from paxoskv.node.process.offline_inspection import ReadOnlyFolder
 from paxoskv.node.state.checkpoint_loading import load
 from paxoskv.storage.async_files import Folder
@@ -75,3 +77,11 @@ async def test_a_draft_whose_head_names_another_slot_is_refused(tmp_path):
 async def test_an_inspection_reads_the_draft_and_changes_no_file(tmp_path):
     await killed_between_the_renames(tmp_path)
     assert (await started_at(tmp_path, ReadOnlyFolder), files(tmp_path)) == (7, {DRAFT, OLDER})
+
+
+async def test_a_start_with_a_mistaken_limit_keeps_the_draft_and_names_the_cause(tmp_path):
+    await killed_between_the_renames(tmp_path)
+    async with opened(tmp_path) as journal:
+        with pytest.raises(JournalCorrupt, match="other limits"):
+            await load(Checkpoints(Folder(tmp_path)), journal, lambda: Machine(KvLimits(sessions_max=5)))
+    assert await started_at(tmp_path) == 7
