@@ -11,8 +11,11 @@ import paxoskv
 from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client_config import certificate_issuing
 from paxoskv.errors import WrongHostName
+from paxoskv.net import dialling
 from paxoskv.net.certificate_names import names_in
+from paxoskv.net.dialling import Target
 from paxoskv.net.tls import Files, certificate_of_client
+from paxoskv.node.settings import parse_address
 from tests.nodes import PATIENCE_S, Running, config_in
 from tests.support import LOOPBACK
 
@@ -90,3 +93,15 @@ async def test_another_name_is_still_refused(tmp_path, ports, caplog):
         with pytest.raises(WrongHostName):
             await paxoskv.node_status(config.advertise_client, ssl=ssl, timeout_s=PATIENCE_S)
     assert WARNING in caplog.text
+
+
+async def test_the_other_spelling_is_tried_at_the_same_address(tmp_path, ports, monkeypatch):
+    """The next address of the name is that of a frozen node."""
+    monkeypatch.setattr(certificate_issuing, "names_in_certificate", lambda host: [host])
+    [config], ssl = nodes_in(tmp_path, ports, 1, "kv.test.")
+    async with Running(config):
+        with socket.create_server((LOOPBACK, 0)) as frozen:
+            addresses = parse_address(config.listen_client), frozen.getsockname()
+            monkeypatch.setattr(dialling, "_resolve", lambda *_: [Target(socket.AF_INET, one) for one in addresses])
+            async with paxoskv.connect(config.advertise_client, ssl=ssl, timeout_s=PATIENCE_S) as kv:
+                await kv.put("greeting", "hello")
