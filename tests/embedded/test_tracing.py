@@ -79,6 +79,7 @@ async def test_each_call_makes_one_span(data, members):
     async with serve(data, members, tracer_provider=traces.provider) as kv:
         await kv.put("greeting", "hello")
         await kv.scoped("shop/").get("cart")
+        await kv.ready()  # a probe makes none
         await kv.backup(data.with_name("backup"))
     assert traces.take() == ["put", "get", "backup"]
 
@@ -89,6 +90,7 @@ def test_each_blocking_call_makes_one_span_within_that_of_its_caller(data, membe
     kv = serve(data, members, paxoskv.sync, tracer_provider=traces.provider)
     with kv, traces.tracer.start_as_current_span("request"):
         kv.put("greeting", "hello")
+        kv.ready()
         kv.backup(data.with_name("backup"))
     assert traces.tree() == [("put", "request"), ("backup", "request"), ("request", None)]
 
