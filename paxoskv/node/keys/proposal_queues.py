@@ -63,17 +63,18 @@ class SmallQueue(deque[Submitted]):
         self.may_be_heavy = False  # whether a command may take longer than a plain put
         self.was_full = False  # whether the last batch left some commands behind
         self._changes = LeaseChanges()
-        self._fixed = 0  # No renewal passes this many commands at the start. They include all renewals.
+        self._fixed = 0  # No renewal passes this many commands at the start. They include those that have passed.
 
     def add(self, one: Submitted) -> None:
-        """Queue a command. A renewal passes the others, unless one of them grants or revokes one of its leases."""
-        if not isinstance(one.fields, KeepAlive):
+        """Queue a command. A renewal passes the others, unless one of them grants or revokes one of its leases.
+
+        It then waits like any write, so that it holds up no other renewal.
+        """
+        if isinstance(one.fields, KeepAlive) and not self._changes.concern(one.fields):
+            self._insert(self._fixed, one)
+        else:
             self._changes.add(changed_lease(one.fields))
             self.append(one)
-            return
-        if self._changes.concern(one.fields):
-            self._fixed = len(self)
-        self._insert(self._fixed, one)
 
     def add_first(self, one: Submitted) -> None:
         """Queue a command of the leader before all others."""

@@ -46,7 +46,7 @@ def test_renewals_pass_the_writes_and_stay_in_order(size_bytes):
 def test_a_renewal_passes_the_changes_of_other_leases_but_none_of_its_own(change):
     harness, both = with_full_links(), commands.keep_alive([LEASE + 1, LEASE])
     harness.submit(change, OTHER_RENEWAL, both, put(2), OTHER_RENEWAL)
-    assert order(harness) == [OTHER_RENEWAL, change, both, OTHER_RENEWAL, put(2)]
+    assert order(harness) == [OTHER_RENEWAL, OTHER_RENEWAL, change, both, put(2)]
 
 
 def test_a_renewal_that_follows_the_revocation_finds_no_lease():

@@ -328,16 +328,30 @@ def test_renewals_pass_the_writes_that_wait_here_and_in_the_link():
 @pytest.mark.parametrize("place", ["here", "in the link"])
 @pytest.mark.parametrize("size_bytes", [10, 100_000])
 @pytest.mark.parametrize("change", LEASE_CHANGES)
-def test_a_renewal_keeps_its_place_between_the_changes_of_its_lease(change, size_bytes, place):
+def test_a_renewal_follows_a_change_of_its_lease_and_holds_up_no_other(change, size_bytes, place):
     harness, fields = ForwardsHarness(10_000_000), admit_own(LEASE_CHANGES[change])[1]
     harness.has_room = place == "in the link"
     harness.submit(2, 1, bytes(size_bytes), fields)
     harness.has_room = False
     harness.submit(2, 2, b"renewal", RENEWAL)
     harness.submit(2, 3, b"other renewal", OTHER_RENEWAL)
-    harness.submit(2, 4, b"later change", fields)
+    assert harness.urgent == [b"other renewal"]
+    later = b"later change".ljust(size_bytes)
+    harness.submit(2, 4, later, fields)
     harness.make_room()
-    assert harness.commands == [bytes(size_bytes), b"renewal", b"other renewal", b"later change"]
+    assert [one for one in harness.commands if one not in harness.urgent] == [bytes(size_bytes), b"renewal", later]
+
+
+def test_a_renewal_that_follows_a_revocation_makes_no_small_write_wait_for_large_ones():
+    """P46."""
+    harness = ForwardsHarness(100_000_000)
+    for number in range(10):
+        harness.submit(2, number, bytes(1_000_000))
+    harness.submit(2, 10, b"revoke", admit_own(LEASE_CHANGES["revoke"])[1])
+    harness.submit(2, 11, b"renewal", RENEWAL)
+    harness.submit(2, 12, b"small")
+    assert len(harness.sent) < 13
+    assert harness.commands[-3:] == [b"revoke", b"renewal", b"small"]
 
 
 def test_a_change_that_is_answered_holds_up_no_renewal():
