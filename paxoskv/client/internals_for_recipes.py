@@ -35,6 +35,11 @@ def is_exiting(kv: Calls) -> bool:
     return kv._state.keeper.is_exiting
 
 
+def is_revoking(kv: Calls, lease: int) -> bool:
+    """Whether the client is revoking a lease in the background."""
+    return kv._state.keeper.is_revoking(lease)
+
+
 def is_down(kv: Calls) -> bool:
     """Whether an outage has outlasted a failover."""
     now_s = kv._state.now_s()

@@ -114,7 +114,7 @@ class QueuePosition(LeasedKey):
         key = self._key_of(0)
         needs_all = (wait_queues.limit_of(key) or 0) > AHEAD_MAX
         line = await waiters_now(self._kv, self._directory, token=0 if needs_all else NUMBER_MAX)
-        ahead = [entry.key for entry in line.entries if not self._kv._state.keeper.is_revoking(entry.lease)]
+        ahead = [entry.key for entry in line.entries if not internals_for_recipes.is_revoking(self._kv, entry.lease)]
         return bool(wait_queues.blockers(self._directory, ahead, key))
 
     async def enter(self) -> None:
