@@ -13,7 +13,7 @@ import pytest
 
 from paxoskv import JSON, client, sync
 from paxoskv.client import Cache, Counter, Event, Lock, ops
-from paxoskv.client.calls.keys import KEYS_MAX
+from paxoskv.client.calls.bulk_writes import KEYS_MAX
 from paxoskv.errors import BadRequest, NotANumber, TooLarge
 from tests.client.fake import FakeNode, refuse
 from tests.virtual_time import in_thread

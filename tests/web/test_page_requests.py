@@ -55,8 +55,8 @@ async def test_a_change_that_fails_says_whether_it_may_have_been_applied():
             (Refusal(protocol.DENIED, "why"), protocol.DENIED, 403, "nothing was changed: why"),
             (Refusal(protocol.TOO_LARGE, "why"), protocol.TOO_LARGE, 400, "why"),
             (WriteResult(replies.DENIED, 1, 1, ()), protocol.OK, 403, "no role of the user ana"),
-            (WriteResult(replies.TOO_MANY_KEYS, 1, 1, ()), protocol.OK, 400, "too many keys for one change"),
-            (WriteResult(replies.VALUE_TOO_LARGE, 1, 1, ()), protocol.OK, 400, "the store refused the change"),
+            (WriteResult(replies.TOO_MANY_KEYS, 1, 1, ()), protocol.OVERLOADED, 400, "too many keys for one change"),
+            (WriteResult(replies.VALUE_TOO_LARGE, 1, 1, ()), protocol.TOO_LARGE, 400, "the store refused the change"),
         ):
             served.node.api.write = partial(write, outcome)
             began_s, answer = NOW.now_s, await served.post("/page/folder", id=b"a/", modified=None)
