@@ -38,16 +38,23 @@ class _Children:
             self._reap_orphans()
 
     def _reap_orphans(self) -> None:
-        if sys.platform != "linux":  # Only Linux has such containers, and macOS may lack `waitid`.
-            return
         self._started = [process for process in self._started if process.returncode is None]
         with suppress(ChildProcessError):  # there are no children
-            while not self._starting and (ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)):
-                if any(process.pid == ended.si_pid for process in self._started):
+            while not self._starting and (ended := _ended_child()):
+                if any(process.pid == ended for process in self._started):
                     # It hides the others until asyncio has reaped it, which causes no further signal.
                     asyncio.get_running_loop().call_later(_AGAIN_S, self._reap_orphans)
                     return
-                os.waitpid(ended.si_pid, 0)
+                os.waitpid(ended, 0)
+
+
+def _ended_child() -> int:
+    """Return the process ID of a child that has ended, without reaping it, or 0. Raises: ChildProcessError."""
+    ended = 0
+    if sys.platform == "linux":  # Only Linux has such containers, and macOS may lack `waitid`.
+        found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        ended = found.si_pid if found else 0
+    return ended
 
 
 start_program = _Children().start
