@@ -79,7 +79,8 @@ class Checkpoints:
         self.saving = asyncio.Lock()
         self.wrong = ""
         self.moved_bytes = 0  # read and written so far
-        self.is_late: Callable[[], bool] = lambda: False  # whether the journal grows faster than a checkpoint advances
+        self.is_late: Callable[[], bool] = lambda: False
+        """Whether to hurry, because the node starts or the journal grows faster than a checkpoint advances."""
         self._renaming = asyncio.Lock()
         self._sizes: dict[str, int] = {}
         self._crcs: dict[str, int] = {}

@@ -115,8 +115,11 @@ async def _load_draft(
 
 async def _loaded(checkpoints: Checkpoints, name: str, machine: Machine, journal: Journal) -> Machine:
     """Like `read`, for a start. Raises: also UnknownFormat."""
+    checkpoints.is_late = lambda: True  # No request is served yet, so small steps would only cost thread switches.
     try:
         await read(checkpoints, name, machine, journal.identity.cluster)
     except NewerSnapshot as error:
         raise UnknownFormat(f"cannot read {name}: {error}. Upgrade this node") from error
+    finally:
+        checkpoints.is_late = lambda: False
     return machine
