@@ -77,14 +77,17 @@ def for_authority(key: Key, cluster: str, validity: Validity) -> Pair:
 def for_node(issuer: Pair, number: int | str, hosts: Sequence[str], validity: Validity) -> Pair:
     """Return the certificate of a node that clients reach at `hosts`. Raises: ValueError for a bad host."""
     name = node_name(number, issuer.cluster)
-    spellings = (spelling for host in hosts for spelling in names_in_certificate(host))
-    names = [x509.DNSName(name), *map(_general_name, dict.fromkeys(spellings))]
-    for host in names:
-        if isinstance(host, x509.DNSName) and names_another_node(host.value, number, issuer.cluster):
+    names: list[x509.GeneralName] = [x509.DNSName(name)]
+    for host in hosts:
+        spellings = map(_general_name, names_in_certificate(host))
+        # Peers compare a final dot too, so a host that has one names no node as long as it keeps the dot.
+        harmless = [one for one in spellings if not names_another_node(str(one.value), number, issuer.cluster)]
+        if not harmless:
             raise ValueError(
-                f"the host {host.value} names another node of the cluster {issuer.cluster}, so node {number} could pose"
+                f"the host {host} names another node of the cluster {issuer.cluster}, so node {number} could pose"
                 " as that node: leave it out, or give the machine's address instead"
             )
+        names += [one for one in harmless if one not in names]
     return _issue(issuer, name, [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH], names, validity)
 
 

@@ -105,3 +105,11 @@ async def test_the_other_spelling_is_tried_at_the_same_address(tmp_path, ports, 
             monkeypatch.setattr(dialling, "_resolve", lambda *_: [Target(socket.AF_INET, one) for one in addresses])
             async with paxoskv.connect(config.advertise_client, ssl=ssl, timeout_s=PATIENCE_S) as kv:
                 await kv.put("greeting", "hello")
+
+
+@pytest.mark.parametrize("host", ["node-2.test.", "NODE-2.Test.", "node-any.test.", "\uff4eode-2.test."])
+def test_the_name_of_another_node_is_listed_only_with_its_dot(tmp_path, host):
+    """Peers compare the dot too, so only the other spelling would let node 1 pose as that node."""
+    Authority.found(certs := tmp_path / "certs", "test", 100).node(1, [host], 100)
+    certificate = certificate_of_client(Files(ca=certs / "ca.pem", cert=certs / "node-1.pem", key=certs / "node-1.key"))
+    assert names_in(certificate) == ["node-1.test", host.encode("idna").decode().lower()]
