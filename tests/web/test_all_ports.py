@@ -294,6 +294,16 @@ async def test_an_edit_from_the_page_without_room_for_a_session_counts_as_overlo
     assert node.api.counts.answered == {(protocol.WRITE, protocol.OVERLOADED): 1}
 
 
+async def test_a_burst_that_waits_for_room_among_its_own_replies_counts_as_no_failure(tmp_path, ports):
+    config, count, value = config_in(tmp_path, ports), 24, bytes(1 << 20)
+    assert count * len(value) > config.kv_limits.session_reply_bytes_max
+    async with running(config) as visitor, AsyncExitStack() as stack:
+        kv = (await connected(stack, config, ClientPort)).kv
+        await kv.put("k", value)
+        await asyncio.gather(*(kv.put("k", "", if_absent=True, previous=True) for _ in range(count)))
+        assert not (await counted(visitor.session))["write", "overloaded"]
+
+
 async def test_a_write_that_meets_an_expired_session_is_counted_apart_and_as_no_failure(tmp_path, ports):
     config = config_in(tmp_path, ports)
     async with running(config) as visitor, AsyncExitStack() as stack:

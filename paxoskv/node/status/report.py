@@ -25,14 +25,16 @@ from paxoskv.version import __version__, commit
 
 _STATUS_OF_LIMIT = {
     replies.TOO_MANY_SESSIONS: protocol.OVERLOADED,
-    replies.TOO_MANY_REPLIES: protocol.OVERLOADED,
     replies.TOO_MANY_LEASES: protocol.OVERLOADED,
     replies.TOO_MANY_LEASE_KEYS: protocol.OVERLOADED,
     replies.TOO_MANY_KEYS: protocol.OVERLOADED,
     replies.REPLY_TOO_LARGE: protocol.OVERLOADED,
     replies.VALUE_TOO_LARGE: protocol.TOO_LARGE,
 }
-"""How a write counts that a limit of the state machine has refused. etcd's errors for these count in the same way."""
+"""How a write counts that a limit of the state machine has refused. etcd's errors for these count in the same way.
+
+TOO_MANY_REPLIES is no failure: it only paces a client's own burst, and the client sends the write again by itself.
+"""
 
 
 class Status:
