@@ -36,7 +36,7 @@ def is_exiting(kv: Calls) -> bool:
 
 
 def is_revoking(kv: Calls, lease: int) -> bool:
-    """Whether the client is revoking a lease in the background."""
+    """Whether the client is revoking a lease, other than that of a refused try."""
     return kv._state.keeper.is_revoking(lease)
 
 

@@ -180,6 +180,10 @@ class LeasedKey:
         self.lease._entered().on_end()
         self.log_loss(self.lease.is_lost)
 
+    def mark_refused(self) -> None:
+        """Record that the key was blocked in its line, and that its owner will not wait."""
+        self.lease._entered().was_refused = True
+
     def mark_deleted(self) -> None:
         """Count the lease as lost, because a read has not found the key."""
         self._exists = False

@@ -110,6 +110,7 @@ class QueuePosition(LeasedKey):
 
         Of a long line, the node sends only the end. That would hide the holders of a full semaphore with a large limit.
         A key that this client is removing does not count, because the read can overtake that write.
+        That of a refused try does count. Otherwise every try would join behind it, and be refused in its turn.
         """
         key = self._key_of(0)
         needs_all = (wait_queues.limit_of(key) or 0) > AHEAD_MAX

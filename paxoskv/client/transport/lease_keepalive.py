@@ -102,11 +102,12 @@ class KeptLease:
     on_end: called when it is no longer kept. founding: the keeper's count of foundings when it was granted.
     limit: its `max_hold_s`, if any, unless something else has ended it first.
     describe_loss: returns the warning about its loss. None while no holder relies on it.
+    was_refused: its key has joined a waiting line for a caller that will not wait, and was blocked there.
     """
 
     limit: HoldLimit | None = None
     describe_loss: Callable[[KeptLease], str] | None = None
-    is_loss_logged = False
+    is_loss_logged = was_refused = False
 
     def __init__(
         self, id: int, ttl_s: float, sent_s: float, clock: Callable[[], float], lease_owner: LeaseOwner
@@ -312,14 +313,15 @@ class LeaseKeepalive:
         The task returns whether the lease still existed, as far as known. If not, others may have taken over.
         kept: learns whether the lease had the key that it needs.
         """
-        self._revoking.add(lease)
+        if kept is None or not kept.was_refused:
+            self._revoking.add(lease)
         task = self._cleanups.begin(partial(self._revoke, lease, kept))
         task.add_done_callback(lambda _: self._revoking.discard(lease))
         return task
 
     def is_revoking(self, lease: int) -> bool:
-        """Whether a task of `revoke` is still at work on a lease."""
-        return lease in self._revoking
+        """Whether `revoke_in_caller`, or a task of `revoke`, is still at work on a lease that was not refused."""
+        return lease in self._revoking or any(kept.id == lease for kept in self._ending)
 
     async def revoke_in_caller(self, kept: KeptLease, timeout_s: float) -> bool:
         """Revoke a lease like `revoke`, but start a task only if the first attempt fails or is cancelled.

@@ -59,10 +59,10 @@ async def try_once(lock, timeout_s, work_s=WORK_S):
     return token
 
 
-async def count_runs(make, timeout_s):
+async def count_runs(make, timeout_s, rate=RATE):
     rng, callers = random.Random(1), []
-    for _ in range(int(RATE * SECONDS)):
-        await asyncio.sleep(rng.expovariate(RATE))
+    for _ in range(int(rate * SECONDS)):
+        await asyncio.sleep(rng.expovariate(rate))
         callers.append(asyncio.create_task(try_once(make(), timeout_s)))
     return sum(map(bool, await asyncio.gather(*callers)))
 
@@ -78,6 +78,11 @@ async def test_many_impatient_callers_keep_a_lock_busy(node, kv, make, holders, 
     runs = await count_runs(partial(make, kv), timeout_s)
     assert runs >= holders * SECONDS / WORK_S / 2
     assert node.store.machine.keys == 0
+
+
+async def test_refused_tries_of_one_client_do_not_keep_each_other_from_a_semaphore(node, kv):
+    slow_writes(node)
+    assert await count_runs(partial(Semaphore, kv, "name", 3), 0, rate=1600) >= 3 * SECONDS / WORK_S / 2
 
 
 async def test_a_lasting_holder_does_not_let_the_other_places_of_a_semaphore_starve(node, kv):
@@ -129,6 +134,24 @@ async def test_a_key_that_the_same_client_is_removing_does_not_refuse_a_try(node
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(lock.release(), WRITE_S / 10)
     assert await Lock(kv, "name").acquire(blocking=False)
+
+
+@pytest.mark.parametrize("make", RECIPES.values(), ids=RECIPES)
+async def test_a_try_follows_a_release_that_another_task_of_the_client_has_begun(node, kv, make):
+    done = asyncio.Event()
+
+    async def work():
+        lock = make(kv)
+        await lock.acquire()
+        done.set()
+        await lock.release()
+
+    slow_writes(node)
+    worker = asyncio.create_task(work())
+    await done.wait()
+    is_acquired = await make(kv).acquire(blocking=False)
+    await worker
+    assert is_acquired
 
 
 async def test_a_name_that_is_too_long_does_not_make_the_node_look_old(node, kv):
