@@ -321,7 +321,7 @@ class LeaseKeepalive:
 
     def is_revoking(self, lease: int) -> bool:
         """Whether `revoke_in_caller`, or a task of `revoke`, is still at work on a lease that was not refused."""
-        return lease in self._revoking or any(kept.id == lease for kept in self._ending)
+        return lease in self._revoking
 
     async def revoke_in_caller(self, kept: KeptLease, timeout_s: float) -> bool:
         """Revoke a lease like `revoke`, but start a task only if the first attempt fails or is cancelled.
@@ -330,8 +330,12 @@ class LeaseKeepalive:
         """
         deadline_s = self._loop.time() + timeout_s
         self._ending[kept] = None
+        self._revoking.add(kept.id)
         try:
-            await self._write_revoke(kept.id, kept, deadline_s)
+            try:
+                await self._write_revoke(kept.id, kept, deadline_s)
+            finally:
+                self._revoking.discard(kept.id)  # before `revoke` adds it again for its task
         except LeaseNotFound:
             return self.is_closed  # Closing may have revoked it first.
         except PaxoskvError:
