@@ -9,15 +9,17 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 from paxoskv import connect
 from paxoskv.kv import commands
+from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.node.state.checkpoint_schedule import SLOT_S, START_S_MIN
 from paxoskv.paxos.ballot import Vote
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.storage.journal import Journal
-from scripts.cluster import PATIENCE_S, Cluster, cluster, paxoskv, reserved_base, wait_for
+from scripts.cluster import PATIENCE_S, Cluster, cluster, paxoskv, wait_for
 from scripts.measure.meters import processor_s
 from scripts.measure.results import OURS, Table
 
@@ -69,8 +71,11 @@ async def _gap_s(made: Cluster, leader_pid: int) -> float:
 
 
 def _starts_s(parent: Path, rounds: int) -> list[float]:
-    with tempfile.TemporaryDirectory(prefix=".serve-", dir=parent) as directory, reserved_base(1) as base:
-        command = [sys.executable, "-c", SERVE, directory, f"127.0.0.1:{base + 1}"]
+    with tempfile.TemporaryDirectory(prefix=".serve-", dir=parent) as directory, ExitStack() as stack:
+        # An embedded node would take the UDP marks of `reserved_base` for a predecessor, and wait for it to stop.
+        reserved = Ports()
+        stack.callback(reserved.release)
+        command = [sys.executable, "-c", SERVE, directory, f"{LOOPBACK}:{reserved.take()}"]
         _first, *later = (float(subprocess.check_output(command)) for _ in range(1 + rounds))
     return later
 

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from importlib.util import cache_from_source, find_spec
@@ -379,6 +380,17 @@ def test_a_disturbed_run_changes_no_page_and_can_be_resumed_on_the_same_commit(r
     assert run.invoke("--resume").exit_code == 0
     assert run.taken == [("recovery", None), ("size", None), ("distance", None)]
     assert run.page() != before
+
+
+def test_the_measured_embedded_node_has_no_predecessor_to_wait_for(tmp_path, monkeypatch):
+    def serve(command):
+        host, _, port = command[-1].rpartition(":")
+        with socket.socket(type=socket.SOCK_DGRAM) as claim:
+            claim.bind((host, int(port)))
+        return b"0.5"
+
+    monkeypatch.setattr(recovery.subprocess, "check_output", serve)
+    assert recovery._starts_s(tmp_path, 2) == [0.5, 0.5]
 
 
 # Real loads
