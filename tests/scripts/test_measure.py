@@ -383,14 +383,16 @@ def test_a_disturbed_run_changes_no_page_and_can_be_resumed_on_the_same_commit(r
 
 
 def test_the_measured_embedded_node_has_no_predecessor_to_wait_for(tmp_path, monkeypatch):
-    def serve(command):
-        host, _, port = command[-1].rpartition(":")
-        with socket.socket(type=socket.SOCK_DGRAM) as claim:
-            claim.bind((host, int(port)))
-        return b"0.5"
+    kinds, bind = set(), socket.socket.bind
 
-    monkeypatch.setattr(recovery.subprocess, "check_output", serve)
+    def noting_bind(self, address):
+        kinds.add(self.type)
+        bind(self, address)
+
+    monkeypatch.setattr(socket.socket, "bind", noting_bind)
+    monkeypatch.setattr(recovery.subprocess, "check_output", lambda _: b"0.5")
     assert recovery._starts_s(tmp_path, 2) == [0.5, 0.5]
+    assert kinds == {socket.SOCK_STREAM}  # A bound UDP port is the sign of a predecessor.
 
 
 # Real loads
