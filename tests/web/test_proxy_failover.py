@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import product
 
 import aiohttp
 import pytest
@@ -57,9 +58,9 @@ async def through(proxy, directory, ports, addresses, changes=()):
         aiohttp.ClientSession(f"http://{LOOPBACK}:{port}", connector=aiohttp.TCPConnector(force_close=True)) as session,
     ):
 
-        async def ask(path, method="GET", limit_s=PATIENCE_S):
+        async def ask(path, method="GET", limit_s=PATIENCE_S, **options):
             with suppress(TimeoutError):
-                async with asyncio.timeout(limit_s), session.request(method, f"/paxoskv{path}") as response:
+                async with asyncio.timeout(limit_s), session.request(method, f"/paxoskv{path}", **options) as response:
                     return response.status, await response.text()
             return 0, ""
 
@@ -172,3 +173,43 @@ async def test_all_workers_of_nginx_avoid_a_frozen_node(tmp_path, ports, monkeyp
         await served_by(2, ask)
         answers = await asyncio.gather(*(ask("/page/key", "POST", PAGE_S) for _ in range(8)))
         assert answers == [(200, "2 /page/key")] * 8
+
+
+ROUTES = ["/", "/page/page.js", "/page/keys?text=a%26b", "/page/key", "/page/a%20b", "/metrics", "/v3/kv/put"]
+METHODS = {"GET", "HEAD", "POST", "DELETE"}
+PASSWORD = "auth_basic staff; auth_basic_user_file ../users;"
+STAFF = {"Authorization": "Basic YW5hOnNlY3JldA=="}  # ana:secret
+RULES = {
+    "auth_basic": (PASSWORD, 401, METHODS),
+    "deny": ("deny all;", 403, METHODS),
+    "limit_except GET": (f"limit_except GET {{ {PASSWORD} }}", 401, {"POST", "DELETE"}),
+    "limit_except POST": (f"limit_except POST {{ {PASSWORD} }}", 401, METHODS - {"POST"}),
+    "if": ('if ($http_authorization = "") { return 403; }', 403, METHODS),
+}
+"""An operator's lines, the status that they give a stranger, and the methods that they cover."""
+FIRST_LINE, LAST_LINE = "location /paxoskv/ {", "proxy_pass http://paxoskv_nodes/;"
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+@pytest.mark.parametrize("states", [(READY, DEAD, DEAD), (DEAD, READY, DEAD)])
+@pytest.mark.parametrize("place", [FIRST_LINE, LAST_LINE], ids=["first", "last"])
+@pytest.mark.parametrize("rule", RULES)
+async def test_the_access_rules_of_nginx_cover_every_route(rule, place, states, tmp_path, ports):
+    (lines, refusal, covered), number = RULES[rule], states.index(READY) + 1
+    (tmp_path / "users").write_text("ana:{PLAIN}secret\n")
+    async with with_nodes("nginx", tmp_path, ports, *states, changes={place: f"{place} {lines}"}) as (ask, _):
+        for _ in range(2):
+            for path, method in product(ROUTES, sorted(METHODS)):
+                assert (await ask(path, method))[0] == (refusal if method in covered else 200), (method, path)
+                if rule != "deny":
+                    text = "" if method == "HEAD" else f"{number} {path}"
+                    assert await ask(path, method, headers=STAFF) == (200, text)
+            await ask("/page/keys?busy", headers=STAFF)  # The page's upstream has no node left for the second round.
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_other_settings_of_the_location_apply_to_what_is_not_the_page(tmp_path, ports):
+    changes = {FIRST_LINE: f"{FIRST_LINE} proxy_method POST;"}
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, nodes):
+        await ask("/v3/watch")
+        assert nodes[0].posts == ["/v3/watch"]
