@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 
 from paxoskv import BadRequest, GuardFailed, Lock as OwnLock, OutcomeUnknown, Unavailable, client, sync
-from paxoskv.compat.redis import AsyncLock, Lock, LockError, LockNotOwnedError
+from paxoskv.compat.redis import AsyncLock, Lock, LockError, LockNotOwnedError, _warn_of_script
 from tests.client.fake import hold
 from tests.support import eventually
 
@@ -190,3 +190,23 @@ async def test_the_wrong_kind_of_client_is_refused(node, kv):
         Lock(kv, "name")
     with pytest.raises(TypeError, match="Lock is for blocking code"):
         AsyncLock(sync.connect(node.endpoint), "name")
+
+
+@pytest.mark.parametrize("is_on_class", [False, True])
+@pytest.mark.parametrize(
+    ("name", "remedy"),
+    [("lua_extend", "replace_ttl=True"), ("lua_release", "do_release"), ("lua_reacquire", "do_reacquire")],
+)
+async def test_an_assigned_script_gets_one_warning_with_the_remedy(kv, caplog, name, remedy, is_on_class):
+    _warn_of_script.cache_clear()
+    setattr(AsyncLock(kv, "name"), name, None)
+    assert not caplog.messages
+    kind = type("Scripted", (AsyncLock,), {name: "script"} if is_on_class else {})
+    for _ in range(2):
+        async with kind(kv, "name", timeout=10) as lock:
+            if not is_on_class:
+                setattr(lock, name, "script")
+            assert getattr(lock, name) == "script"
+    [warning] = caplog.messages
+    assert name in warning
+    assert remedy in warning
