@@ -88,6 +88,35 @@ def may_be_damaged(entry: Mapping[str, Any]) -> bool:
     return any(isinstance(text := entry.get(name), str) and _REPLACED_BYTE.search(text) for name in ("key", "value"))
 
 
+_BASE64_LINES: Final = re.compile(r"[A-Za-z0-9+/\r\n]+=?=?\r?\n?")
+ENCODED_DUMP_REMEDY: Final = (
+    r"""use `jq '.value_base64 = (.value | gsub("\\s"; "")) | del(.value)' FILE | paxoskv import - --overwrite`"""
+)
+
+
+def is_encoded_dump(entry: Mapping[str, Any]) -> bool:
+    """Whether an entry seems to be from `redis-dump --base64`, whose "size" is that of the value before encoding."""
+    if entry.get("type") == "string" and isinstance(value := entry.get("value"), str):
+        with suppress(ValueError):
+            return 0 < _number("size", entry.get("size")) <= len(value) * 3 / 4 and bool(_BASE64_LINES.fullmatch(value))
+    return False
+
+
+_REDIS_TYPES: Final = ("string", "list", "set", "zset", "hash")
+NESTED_DUMP_ADVICE: Final = (
+    "looks like a dump of redis-dump-load. To import its strings as keys, use"
+    """ `jq 'to_entries[] | {key} + .value | select(.type == "string")' FILE | paxoskv import -`"""
+)
+
+
+def is_nested_dump(document: Mapping[str, Any]) -> bool:
+    """Whether a document seems to be from redis-dump-load, which maps each key to its type and value."""
+    return bool(document) and all(
+        isinstance(entry, dict) and entry.keys() - _EXPIRIES == {"type", "value"} and entry["type"] in _REDIS_TYPES
+        for entry in document.values()
+    )
+
+
 def ttl_of(entry: Mapping[str, Any]) -> float | None:
     """Return the seconds that a converted entry has left, 0 if it has expired, or None if it names no expiry.
 
