@@ -234,3 +234,17 @@ async def test_a_node_that_swaps_exits_only_just_before_it_would_be_killed(tmp_p
     failure = await memory.exhaustion(found)
     assert failure.code == OUT_OF_MEMORY
     assert "the limit of the cgroup (memory and swap) is 1,07" in str(failure)
+
+
+@pytest.mark.parametrize("allowed_mib", [512, None])
+@pytest.mark.parametrize(
+    ("version", "of_group", "of_machine", "swaps"),
+    [(1, 0, 60, False), (1, 60, 0, True), (1, None, 0, False), (2, None, 0, False), (2, None, 1, True)],
+)
+def test_a_container_has_no_swap_at_a_swappiness_of_0(tmp_path, version, of_group, of_machine, swaps, allowed_mib):
+    expected = cgroup_limits(tmp_path, with_swap(version, allowed_mib, 2000 if swaps else 0))
+    files = with_swap(version, allowed_mib, 2000) | {"proc/sys/vm/swappiness": f"{of_machine}\n"}
+    if of_group is not None:
+        files["sys/fs/cgroup/memory/memory.swappiness"] = f"{of_group}\n"
+    assert cgroup_limits(tmp_path, files) == expected
+    assert memory.limits(tmp_path)[0].field is None, "the machine still swaps when its own memory runs out"
