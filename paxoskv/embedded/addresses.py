@@ -147,6 +147,12 @@ def _wait_for_predecessor(host: str, port: int) -> None:
 
     The node of a killed application needs a moment to stop. If its directory was removed, no lock shows that it runs.
     """
+    if _claim(host, port):
+        return
+    log.warning(
+        f"waiting up to {_PREDECESSOR_S:g} s for UDP port {port} on {host}, with which an embedded node reserves its"
+        " peer port. An earlier node may still be stopping. If another program uses that port, choose another peer port"
+    )
     end_s = time.monotonic() + _PREDECESSOR_S
     while not _claim(host, port) and time.monotonic() < end_s:
         time.sleep(_POLL_S)

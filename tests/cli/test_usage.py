@@ -183,6 +183,10 @@ def test_every_command_has_help_that_says_all_in_full(call: Call) -> None:
         ("version", "paxoskv --version"),
         ("gte k", "paxoskv get"),
         ("cluster stop", "paxoskv cluster down"),
+        ("cluster stop --dir 2", "paxoskv cluster down"),
+        ("cluster stop 2", "paxoskv cluster kill 2"),
+        ("cluster stop --dir c leader", "paxoskv cluster kill leader"),
+        ("stop 2", "paxoskv cluster kill 2"),
         ("lease renew 7", "paxoskv lease keep-alive"),
     ],
 )

@@ -229,7 +229,9 @@ def test_the_wait_for_a_predecessor_is_bounded_and_a_replaced_port_is_logged(mac
     machine.taken = {7401, 7501}
     _, chosen = addresses.choose(to_options("d", A, None, {}), former="")
     assert (chosen["listen_peer"], machine.now_s) == (A, pytest.approx(5, abs=0.1))
-    assert [(record.usual, record.address) for record in caplog.records] == [(7501, chosen["listen_http"])]
+    waiting, replaced = caplog.records
+    assert "UDP port 7401 on 127.0.0.1" in waiting.message
+    assert (replaced.usual, replaced.address) == (7501, chosen["listen_http"])
 
 
 @pytest.mark.parametrize(
