@@ -125,7 +125,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'a CA expires soon'
-          description: 'Renew or replace it as described in `paxoskv docs security`. No restart is needed. All clients are refused once it expires.'
+          description: 'Renew it as described in `paxoskv docs security`, or replace it as in `paxoskv docs repairs`. No restart is needed. All clients are refused once it expires.'
       # A failing job is "running" during each retry, so the rule looks back. A node that is behind sees old records.
       - alert: PaxoskvJobInTrouble
         expr: 'max by (job, state) (max_over_time(paxoskv_jobs{state=~"failed|hung|overdue"}[2m]) and on (job, instance) paxoskv_server_is_leader == 1) > 0'

@@ -8,9 +8,8 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).parents[1]
 PAGES = ("README.md", "CHANGELOG.md", *(f"docs/{path.name}" for path in sorted((ROOT / "docs").glob("*.md"))))
-ON_THREE_MACHINES = tuple(
-    f"docs/{name}.md" for name in ("deployment", "security", "backup", "operations", "monitoring", "troubleshooting")
-)
+_OPERATORS_GUIDE = ("deployment", "security", "backup", "operations", "monitoring", "troubleshooting")
+ON_THREE_MACHINES = tuple(f"docs/{name}.md" for name in (*_OPERATORS_GUIDE, "rare-cases", "repairs"))
 """The pages whose examples build on each other, in their order. `tests/cluster/test_three_machines.py` runs them."""
 
 

@@ -94,11 +94,6 @@ def test_the_map_of_the_source_has_every_package() -> None:
     assert [path for path in stated if not path.exists()] == []
 
 
-def test_the_kill_tests_that_the_manual_names_exist() -> None:
-    named = set(re.findall(r"`(test_\w+)`", read("docs/development.md").partition("\n## ")[0]))
-    assert set() < named <= set(re.findall(r"def (test_\w+)", read("tests/cluster/test_kills.py")))
-
-
 def commands(page: str) -> list[str]:
     """Return the command lines of blocks that are only shown, since they need other machines or much time."""
     shown = "\n".join(block.text for block in blocks(page) if not block.language).replace("\\\n", " ")

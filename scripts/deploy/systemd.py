@@ -17,8 +17,8 @@ FROM_THE_MANUAL = {
     "draw.sh": ("backup.md", "> restore.env"),
     "restore.sh": ("backup.md", "source restore.env"),
     "serve.py": ("embedding.md", '"/var/lib/app"'),
-    "draw-embedded.sh": ("embedding.md", "REVISION="),
-    "restore-embedded.sh": ("embedding.md", "paxoskv restore"),
+    "draw-embedded.sh": ("repairs.md", "REVISION="),
+    "restore-embedded.sh": ("repairs.md", "paxoskv restore"),
 }
 
 

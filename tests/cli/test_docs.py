@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from paxoskv.cli.docs import pages
 from tests.cli.conftest import Call
 from tests.manual import PAGES, ROOT, read
 
@@ -35,7 +36,7 @@ def test_every_released_topic_stays(call: Call) -> None:
     released = (
         "readme tutorial jobs frameworks embedding testing troubleshooting client recipes settings transactions api"
         " commands etcd export web limits changelog deployment operations members security backup monitoring repairs"
-        " speed how-it-works development proof rules"
+        " speed how-it-works development proof rules index local glossary redis three"
     )
     assert set(released.split()) <= {topic["topic"] for topic in call("docs", "-o", "json").document["topics"]}
 
@@ -47,7 +48,7 @@ def test_every_released_topic_stays(call: Call) -> None:
         ("export", "Files from other stores"),
         ("members", "Moving a node"),
         ("web", "Behind a proxy"),
-        ("repairs", "Damaged checkpoints"),
+        ("proxies", "Host names"),
     ],
 )
 def test_a_topic_within_a_page_prints_its_own_section(call: Call, topic: str, subheading: str) -> None:
@@ -55,6 +56,16 @@ def test_a_topic_within_a_page_prints_its_own_section(call: Call, topic: str, su
     (heading,) = re.findall(r"^## (.+)$", text, re.MULTILINE)
     assert heading.lower().startswith(topic)
     assert f"\n### {subheading}\n" in text
+
+
+def test_the_topics_and_sections_that_messages_and_deployment_files_name_exist() -> None:
+    files = [*(ROOT / "paxoskv").rglob("*.py"), *(page.path for page in pages().values())]
+    text = re.sub(r'"\n +f?"', "", "".join(file.read_text(encoding="utf-8") for file in files))
+    named = set(re.findall(r"(?:“([^”]+)” in )?`paxoskv docs ([a-z][^` ]+)`(?:, ([A-Z][a-z ]+)\))?", text))
+    assert ("Replacing the CA", "repairs", "") in named
+    for before, topic, after in named:
+        page, heading = pages()[topic].read(), before or after
+        assert not heading or f"# {heading}\n" in page
 
 
 def test_every_file_for_deployments_is_printed(call: Call) -> None:
@@ -69,6 +80,8 @@ def test_every_file_for_deployments_is_printed(call: Call) -> None:
         *[("cron", "jobs"), ("Django", "frameworks"), ("pytest", "testing"), ("restore", "backup"), ("p29", "rules")],
         *[("lease", "transactions"), ("watch", "transactions"), ("election", "recipes"), ("rate limit", "recipes")],
         *[("auth", "security"), ("config", "settings"), ("env", "commands"), ("test", "testing")],
+        *[("fencing", "recipes"), ("guard", "recipes"), ("faults", "known-faults"), ("gevent", "rare-cases")],
+        *[("traces", "monitoring"), ("proxy", "proxies"), ("APScheduler", "migrating"), ("stolen", "repairs")],
     ],
 )
 def test_a_word_finds_the_page_about_it(call: Call, word: str, topic: str) -> None:
@@ -111,5 +124,5 @@ def test_the_wheel_brings_the_manual_and_its_licence(tmp_path: Path) -> None:
     (metadata,) = (tmp_path / "installed").glob("*.dist-info/METADATA")
     about = email.message_from_bytes(metadata.read_bytes())  # what `pip show` prints
     assert (about["License-Expression"], about["License"], about["License-File"]) == ("Apache-2.0", None, "LICENSE")
-    pages = ("README.md", "docs/client.md", "deploy/node.example.toml", "deploy/alerts.yml", "deploy/dashboard.json")
-    assert told == [(ROOT / path).read_bytes() for path in pages]
+    paths = ("README.md", "docs/client.md", "deploy/node.example.toml", "deploy/alerts.yml", "deploy/dashboard.json")
+    assert told == [(ROOT / path).read_bytes() for path in paths]

@@ -1,4 +1,4 @@
-"""The code of the page "Coming from Redis", with shorter times. This module is a replica, and the app of Celery.
+"""The code of "Coming from Redis", and the recipes that it recommends. This module is a replica, and Celery's app.
 
 A replica runs every pattern again and again, each in its own thread. It appends a line to the file `events` for each
 run that has ended as the page promises: the pattern, the process, the times of its work, and a detail.
@@ -10,6 +10,7 @@ import threading
 import time
 import traceback
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -20,6 +21,11 @@ import paxoskv
 from tests.manual import blocks
 
 STEP_LIMIT_S = 2.0
+
+
+@dataclass(frozen=True)
+class Options:
+    batch_size: int = 100
 
 
 class Event(NamedTuple):
@@ -46,9 +52,6 @@ def note(pattern, detail="", times=None):
 def pasted(names, is_replica):
     """Run the page's blocks in one namespace. Celery's worker needs only the tasks."""
     shorter = {
-        "max_hold_s=600": "max_hold_s=0.5",
-        "max_hold_s=120": f"max_hold_s={STEP_LIMIT_S}",
-        "wait(5)": "wait(0.1)",
         "0 6 * * *": "* * * * * *",
         "7501": os.environ["HTTP_PORT"],
     }
@@ -104,7 +107,29 @@ def timed(pattern, call):
         note(pattern, times=times)
 
 
-def hang(build_index):
+def unless_busy(kv, work):
+    lock = paxoskv.sync.Lock(kv, "clean-up")
+    if lock.acquire(blocking=False):
+        with lock:
+            work()
+
+
+def holding(recipe, kv, name, work, **options):
+    with recipe(kv, name, **options):
+        work()
+
+
+def poll_for_ever(kv):
+    election = paxoskv.sync.Election(kv, "poller")
+
+    def poll():
+        while not election.lost.wait(0.1):
+            note("poll")
+
+    election.lead(poll)
+
+
+def hang(kv):
     """Run work that ends only when another replica has begun it too."""
 
     def work():
@@ -113,21 +138,20 @@ def hang(build_index):
             time.sleep(0.1)
 
     try:
-        build_index(work)
+        holding(paxoskv.sync.Lock, kv, "index", work, max_hold_s=0.5)
     except paxoskv.LeaseLost as error:
         note("index", error)
 
 
-def progress(import_all):
+def progress(kv):
     times = []
 
-    def steps():
+    with paxoskv.sync.Lock(kv, "import", max_hold_s=STEP_LIMIT_S) as lock:
         times.append(time.monotonic())
         while time.monotonic() < times[0] + 1.2 * STEP_LIMIT_S:
-            yield partial(time.sleep, 0.1)
+            time.sleep(0.1)
+            lock.extend()
         times.append(time.monotonic())
-
-    import_all(steps())
     note("import", times=times)
 
 
@@ -143,17 +167,19 @@ def repeat(run):
 def main():
     _, page = make_app(is_replica=True)
     signals.before_task_publish.connect(lambda **_: note("export", "sent"), sender="export", weak=False)
+    kv = page["kv"]
+    options = paxoskv.sync.Settings(kv, "options/", Options)
     runs = [
-        partial(timed, "clean-up", page["clean_up"]),
-        partial(timed, "edit", partial(page["edit"], 7)),
-        partial(timed, "migrate", page["migrate"]),
-        partial(timed, "query", partial(page["query"], "red")),
+        partial(timed, "clean-up", partial(unless_busy, kv)),
+        partial(timed, "edit", partial(holding, paxoskv.sync.Lock, kv, "datasets/7", timeout_s=30)),
+        partial(timed, "migrate", partial(holding, paxoskv.sync.Lock, kv, "migration")),
+        partial(timed, "query", partial(holding, paxoskv.sync.Semaphore, kv, "queries/red", limit=2, max_hold_s=900)),
         partial(timed, "tooz", partial(page["resize"], 7)),
-        partial(hang, page["build_index"]),
-        partial(progress, page["import_all"]),
-        partial(page["poll_for_ever"], partial(note, "poll")),
+        partial(hang, kv),
+        partial(progress, kv),
+        partial(poll_for_ever, kv),
         partial(page["request_export"], "ana"),
-        lambda: note("options", page["options"].current.batch_size),
+        lambda: note("options", options.current.batch_size),
     ]
     for run in runs:
         threading.Thread(target=repeat, args=[run], daemon=True).start()

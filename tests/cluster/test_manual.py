@@ -165,7 +165,7 @@ def test_the_crontab_line_runs_its_command_once(tmp_path: Path, monkeypatch: pyt
 
 def test_the_existing_scheduler_runs_until_the_client_closes() -> None:
     scheduler = pytest.importorskip("apscheduler.schedulers.background").BackgroundScheduler(timezone="UTC")
-    (example,) = (block.text for block in blocks("docs/jobs.md") if "scheduler.pause" in block.text)
+    (example,) = (block.text for block in blocks("docs/migrating.md") if "scheduler.pause" in block.text)
     scheduler.add_job((has_run := threading.Event()).set, misfire_grace_time=None)
     with testing.node() as node, ThreadPoolExecutor() as threads:
         with node.client() as kv:

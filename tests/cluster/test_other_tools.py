@@ -49,7 +49,7 @@ async def test_curl_reads_the_key_that_etcdctl_wrote(tmp_path: Path, ports: Port
 @pytest.mark.linux
 @needs("redis-server", "redis-cli")
 async def test_the_strings_of_redis_are_exported(tmp_path: Path, ports: PortLease, call) -> None:
-    (loop,) = (block.text for block in blocks("docs/commands.md") if "redis-cli" in block.text)
+    (loop,) = (block.text for block in blocks("docs/migrating.md") if "redis-cli" in block.text)
     server = [*mortal(), "redis-server", "--port", "0", "--unixsocket", "redis", "--save", ""]
     with subprocess.Popen(server, cwd=tmp_path, stdout=subprocess.DEVNULL) as redis:  # noqa: ASYNC220
         try:

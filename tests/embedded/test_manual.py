@@ -35,15 +35,15 @@ def shown(page, word):
 async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members, monkeypatch, restores):
     monkeypatch.setenv("PAXOSKV_SECRET", SECRET)
 
-    def example(word, number):
-        text = shown("docs/embedding.md", word).replace('me="app-1', f'me="app-{number}')
+    def example(page, word, number):
+        text = shown(page, word).replace('me="app-1', f'me="app-{number}')
         text = text.replace("--node $N", f"--node {number}").replace("/var/lib/app", f"{tmp_path}/data/{number}")
         return re.sub(r"app-(\d):7401", lambda host: sorted(members[:3])[int(host[1]) - 1], text)
 
     async def start(stack):
         clients = []
         for number in (1, 2, 3):
-            exec(example("paxoskv.serve(", number), names := {})
+            exec(example("docs/embedding.md", "paxoskv.serve(", number), names := {})
             clients.append(await stack.enter_async_context(names["kv"]))
         stack.push_async_callback(lambda: asyncio.gather(*(kv.close() for kv in clients)))  # or each waits for the rest
         for kv in clients:
@@ -60,7 +60,9 @@ async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members,
     monkeypatch.setenv("TOKEN", "second")
     monkeypatch.setenv("REVISION", "1800000000000000")
     for number in (1, 2, 3):
-        command = await asyncio.create_subprocess_shell(example("paxoskv restore", number), cwd=tmp_path)
+        command = await asyncio.create_subprocess_shell(
+            example("docs/repairs.md", "paxoskv restore", number), cwd=tmp_path
+        )
         assert await command.wait() == 0
     async with AsyncExitStack() as stack:
         kv = await start(stack)

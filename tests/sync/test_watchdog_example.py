@@ -14,7 +14,7 @@ ENDINGS = {"exit": ("", 0), "own exit code": ("raise SystemExit(7)\n", 7), "loss
 
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_the_watchdog_ends_the_process_only_after_a_loss(node, kv, ending):
-    (example,) = (block.text for block in blocks("docs/recipes.md") if "os._exit" in block.text)
+    (example,) = (block.text for block in blocks("docs/rare-cases.md") if "os._exit" in block.text)
     last_lines, code = ENDINGS[ending]
     # The pause lets the watchdog begin its wait.
     command = [sys.executable, "-c", f"{example}threading.Event().wait(0.2)\n{last_lines}"]

@@ -40,7 +40,7 @@ def problems(survey: Survey) -> Iterator[Problem]:
     if ending:
         remedy = (
             "Renew or replace it; no restart is needed. `paxoskv certs show FILE` finds it in a node's CA file or"
-            " certificate file. See “Replacing the CA” in `paxoskv docs security`."
+            " certificate file. See “Replacing the CA” in `paxoskv docs repairs`."
         )
         what = f"A CA {min(ending.values())[1]}, which invalidates all its certificates"
         yield Problem(WARNING, what, remedy, tuple(ending))
