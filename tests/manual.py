@@ -30,3 +30,9 @@ def blocks(page: str) -> list[Block]:
     fence = r"^```{}\n(.*?)^```\n"
     found = re.finditer(fence.format(r"(\w*)") + f"(?:{fence.format('output')})?", read(page), re.DOTALL | re.MULTILINE)
     return [Block(*match.groups()) for match in found]
+
+
+def shown(page: str, word: str) -> str:
+    """Return the one block of a page that contains a word."""
+    (text,) = (block.text for block in blocks(page) if word in block.text)
+    return text

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.embedded.conftest import PATIENCE_S, SECRET
-from tests.manual import blocks, read
+from tests.manual import read, shown
 from tests.support import eventually, processes_with, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.linux]
@@ -24,11 +24,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.linux]
 @pytest.fixture(autouse=True)
 def path(monkeypatch):
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-
-
-def shown(page, word):
-    (text,) = (block.text for block in blocks(page) if word in block.text)
-    return text
 
 
 @pytest.mark.parametrize("restores", [False, pytest.param(True, marks=pytest.mark.long)])
