@@ -124,6 +124,15 @@ def test_the_copy_of_a_killed_node_undoes_a_repair_that_fails(terminal: Terminal
     assert terminal.written() == "last"
 
 
+def test_a_node_whose_move_breaks_off_starts_from_the_original_and_not_from_the_copy(terminal: Terminal) -> None:
+    terminal.start()
+    terminal.run("paxoskv cluster down", "cp -a .paxoskv moved")
+    terminal.run("head -c 5000 .paxoskv/node1/journal.db >moved/node1/journal.db")
+    assert terminal.paste("paxoskv cluster start 1 --dir moved").returncode == 5
+    terminal.run("paxoskv cluster start 1")
+    assert terminal.written() == "later"
+
+
 def test_a_directory_that_was_moved_away_outlasts_a_failed_restore_of_its_node(terminal: Terminal) -> None:
     """These are the steps for an embedded cluster, and for mismatched initial states."""
     terminal.start()
