@@ -105,8 +105,10 @@ def is_encoded_dump(entry: Mapping[str, Any]) -> bool:
 _REDIS_TYPES: Final = ("string", "list", "set", "zset", "hash")
 NESTED_DUMP_ADVICE: Final = (
     "looks like a dump of redis-dump-load. To import its strings as keys, use"
-    """ `jq 'to_entries[] | {key} + .value | select(.type == "string")' FILE | paxoskv import -`"""
+    """ `jq 'to_entries[] | {key} + .value | select(.type == "string") | del(select(.ttl < 0).expireat)' FILE"""
+    " | paxoskv import -`"
 )
+"""The tool can give a permanent key a negative "ttl" and a past "expireat", for which --keep-ttl would skip the key."""
 
 
 def is_nested_dump(document: Mapping[str, Any]) -> bool:

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from tests.cli.migration.parsing import pairs
+from tests.cli.migration.parsing import pairs, read
 
 VALUES = {"visits": b"41", "long": "ä".encode() * 100, "empty": b""}
 
@@ -56,6 +56,13 @@ def converted(message, text):
 async def test_the_command_in_the_warning_gives_the_original_values(imported, text):
     lines = converted((await imported(text)).err, text)
     assert pairs(lines) == [(key.encode(), value) for key, value in VALUES.items()]
+
+
+@pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
+@pytest.mark.parametrize(("ttl", "left_s"), [(-0.001, None), (5, 0)])
+async def test_the_command_tells_a_permanent_key_from_an_expired_one(imported, ttl, left_s):
+    text = json.dumps({"k": {"type": "string", "value": "v", "ttl": ttl, "expireat": 1e9}})
+    assert [line.ttl_s for line in read(converted((await imported(text)).err, text))] == [left_s]
 
 
 @pytest.mark.parametrize("keys", [["error"], range(3000)], ids=["a field of exports", "too many for settings"])
