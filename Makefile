@@ -58,7 +58,7 @@ test-rest: $(INSTALLED)  ## the tests that `make test` leaves out, except the lo
 test-all: $(INSTALLED)  ## all tests except the long ones
 	@exec $(PYTEST) $(ARGS)
 
-test-deploy: $(INSTALLED)  ## run the unit under systemd in qemu, and the alerts in Prometheus; needs root, and Linux
+test-deploy: $(INSTALLED)  ## run the files of deploy/ with their real tools, and cut the power of machines in qemu; needs root, and Linux
 	@exec $(BIN)/python -m scripts.deploy
 
 docs: $(INSTALLED)  ## build the manual as a site with search, in build/manual/site; a warning fails

@@ -8,6 +8,7 @@ from contextlib import nullcontext
 import click
 
 from scripts.deploy import alerts, containers, kubernetes, machine, stamps, systemd
+from scripts.deploy.power import trial as power
 
 STEPS: dict[str, Callable[[], None]] = {
     "download": machine.download,
@@ -16,6 +17,7 @@ STEPS: dict[str, Callable[[], None]] = {
     "image": containers.image,
     "compose": containers.compose,
     "embedded-compose": containers.embedded_compose,
+    "power": power.run,
     "kubernetes": kubernetes.run,
     "alerts": alerts.run,
 }
@@ -29,17 +31,18 @@ def main(steps: tuple[str, ...]) -> None:
     A trial that passes leaves a stamp in build/release, so `make release` does not repeat it.
 
     \b
-    download          fetch a Debian system for the virtual machine
-    systemd           follow the header of the unit in that machine
+    download          fetch Debian for the virtual machines
+    systemd           follow the header of the unit in one of them
     backups           run the timer there, and the manual's restores
     image             build the image there with podman
     compose           follow the header of compose.yaml with that image
     embedded-compose  do the same with embedded-compose.yaml
+    power             cut the power of three such machines
     kubernetes        follow the headers of both Kubernetes files
     alerts            let Prometheus watch a healthy cluster under load
 
     All but the last need root on x86-64 Linux. On Debian, the programs come with
-    `apt install mmdebstrap qemu-system-x86 e2fsprogs prometheus bubblewrap`.
+    `apt install mmdebstrap qemu-system-x86 e2fsprogs iproute2 prometheus bubblewrap`.
     KUBERNETES_BIN names a folder with the programs of conda-forge's
     kubernetes-server and kubernetes-client.
     """

@@ -12,11 +12,10 @@ import sys
 import time
 from pathlib import Path
 
-import click
-
 import paxoskv
-from scripts.deploy.files import BUILD, DEPLOY, ROOT, save_header
+from scripts.deploy.files import BUILD, DEPLOY, save_header
 from scripts.deploy.kubelet import Kubelet, make_network
+from scripts.deploy.namespaces import check_apart, run_apart
 from scripts.etcd.kubernetes.control_plane import TESTER, binaries, control_plane
 from scripts.etcd.run import Run
 from scripts.etcd.tools import program
@@ -37,10 +36,7 @@ def run() -> None:
     binaries()
     program("bwrap", "bubblewrap")
     program("prometheus", "prometheus")
-    shutil.rmtree(DIRECTORY, ignore_errors=True)
-    apart = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-    if subprocess.call([*apart, sys.executable, "-m", __name__], cwd=ROOT, timeout=TIMEOUT_S):
-        raise click.ClickException(f"the trial did not pass; the logs are in {DIRECTORY}")
+    run_apart(__name__, DIRECTORY, TIMEOUT_S)
 
 
 def _trial() -> int:
@@ -69,6 +65,5 @@ def _trial() -> int:
 
 
 if __name__ == "__main__":
-    if os.getpid() != 1:
-        sys.exit("this module changes its network and mounts: run `python -m scripts.deploy kubernetes` instead")
+    check_apart("kubernetes")
     sys.exit(_trial())

@@ -1,6 +1,7 @@
 """A virtual machine with Debian, where systemd is PID 1 and podman has a kernel to itself.
 
 The machine is emulated, so it needs no KVM. It has no network device. The scripts in guest/ run inside it.
+`power.machines` builds a cluster from the same parts.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -24,17 +25,24 @@ RELEASE, ITS_PYTHON = "trixie", "3.13"
 DEBIAN = BUILD / f"{RELEASE}.tar"
 BASE = BUILD / f"{RELEASE}-python.tar"
 """Stands in for the base image, so that the trial needs no registry."""
+LEAN = BUILD / f"{RELEASE}-power.tar"
+"""A system without other servers, for machines that boot several times."""
 WHEELS = BUILD / "wheels"
 # The cloud kernel mounts ext4 on NVMe without an initial RAM disk. Its package demands a tool to make one all the same.
-PACKAGES = (
-    "systemd-sysv,dbus,python3-venv,linux-image-cloud-amd64,tiny-initramfs,openssl,e2fsprogs,iproute2,prometheus,"
-    "podman,crun,netavark,aardvark-dns,nftables,catatonit,docker-compose,docker-cli,nfs-kernel-server"
+BOOTABLE = "systemd-sysv,dbus,python3-venv,linux-image-cloud-amd64,tiny-initramfs,e2fsprogs,iproute2"
+CONTAINERS = "podman,crun,netavark,aardvark-dns,nftables,catatonit,docker-compose,docker-cli"
+SYSTEMS = (
+    (DEBIAN, "minbase", f"{BOOTABLE},{CONTAINERS},openssl,prometheus,nfs-kernel-server"),
+    (BASE, "essential", "python3-venv"),
+    (LEAN, "minbase", f"{BOOTABLE},xfsprogs,btrfs-progs"),
 )
 TRIAL = "trial"
 """The directory in the machine that holds the wheel and the scripts."""
 KERNEL_ARGUMENTS = (
     "root=/dev/nvme0n1 rootwait rw console=ttyS0 panic=-1 quiet mitigations=off systemd.show_status=error"
-    f" systemd.run=/{TRIAL}/main.sh systemd.run_success_action=poweroff-force systemd.run_failure_action=poweroff-force"
+)
+RUN_SCRIPT = (
+    f"systemd.run=/{TRIAL}/main.sh systemd.run_success_action=poweroff-force systemd.run_failure_action=poweroff-force"
 )
 DISK_BYTES = 4 << 30
 TIMEOUT_S = 3600
@@ -45,7 +53,7 @@ def download() -> None:
     """Build the Debian systems unless they exist, and fetch the packages that the images need."""
     _check_machine()
     BUILD.mkdir(parents=True, exist_ok=True)
-    for archive, variant, packages in ((DEBIAN, "minbase", PACKAGES), (BASE, "essential", "python3-venv")):
+    for archive, variant, packages in SYSTEMS:
         if not archive.exists():
             click.echo(f"building {archive}, which takes a few minutes")
             draft = archive.with_stem("unfinished")
@@ -66,22 +74,25 @@ def running(script: str, volume: Path | None = None) -> Iterator[Path]:
 
     volume: the file of the second disk, which is blank by default. Raises: ClickException unless the script succeeds.
     """
-    _check_machine()
-    if not (DEBIAN.exists() and BASE.exists() and WHEELS.exists()):
-        raise click.ClickException(f"{BUILD} is incomplete: run `python -m scripts.deploy download` first")
-    qemu, mke2fs = program("qemu-system-x86_64", "qemu-system-x86"), program("mke2fs", "e2fsprogs")
+    check_ready(DEBIAN, BASE)
     with tempfile.TemporaryDirectory(dir=BUILD) as directory:
         root, disks = Path(directory, "root"), (Path(directory, "disk"), volume or Path(directory, "volume"))
-        click.echo("installing paxoskv in the root image")
-        _fill(root)
+        fill(root, DEBIAN)
         (root / TRIAL / script).rename(root / TRIAL / "trial.sh")
         yield root / TRIAL
-        for disk in disks:
-            disk.touch()
-            os.truncate(disk, DISK_BYTES)
-        output(mke2fs, "-q", "-t", "ext4", "-d", root, disks[0])
+        pack(root, disks[0])
+        _make_disk(disks[1])
         click.echo("booting")
-        _boot(qemu, next(root.glob("boot/vmlinuz-*")), disks)
+        _boot(root, disks)
+
+
+def check_ready(*systems: Path) -> None:
+    """Check that machines can be built from these archives, and can run. Raises: ClickException."""
+    _check_machine()
+    if not all(path.exists() for path in (*systems, WHEELS)):
+        raise click.ClickException(f"{BUILD} is incomplete: run `python -m scripts.deploy download` first")
+    program("qemu-system-x86_64", "qemu-system-x86")
+    program("mke2fs", "e2fsprogs")
 
 
 def before_boot(trial: Path, commands: str) -> None:
@@ -102,11 +113,12 @@ def _build_wheel(directory: Path) -> Path:
     return next(directory.glob("paxoskv-*.whl"))
 
 
-def _fill(root: Path) -> None:
+def fill(root: Path, system: Path) -> None:
     """Unpack Debian, add the scripts, and install paxoskv with the first command in the header of the unit."""
+    click.echo("installing paxoskv in the root image")
     trial = root / TRIAL
     shutil.copytree(Path(__file__).with_name("guest"), trial)
-    output("tar", "-xf", DEBIAN, "-C", root)
+    output("tar", "-xf", system, "-C", root)
     (root / "etc/resolv.conf").write_text("")  # mmdebstrap has copied that of the host
     (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
     shutil.copytree(WHEELS, trial / "wheels")
@@ -114,21 +126,39 @@ def _fill(root: Path) -> None:
     before_boot(trial, header_blocks((DEPLOY / "paxoskv@.service").read_text())[0].partition("\n")[0])
 
 
-def _boot(qemu: str, kernel: Path, disks: tuple[Path, Path]) -> None:
-    """Run the machine until it powers off. The first serial port is its console, and the second has our output."""
-    console = BUILD / "console.log"
+def pack(root: Path, disk: Path) -> None:
+    """Make the file of a disk that holds the folder `root`."""
+    _make_disk(disk)
+    output("mke2fs", "-q", "-t", "ext4", "-d", root, disk)
+
+
+def _make_disk(disk: Path) -> None:
+    disk.touch()
+    os.truncate(disk, DISK_BYTES)
+
+
+def emulator(root: Path, disks: Sequence[Path], console: Path, kernel_arguments: str) -> list[str]:
+    """Return the command that boots the kernel in the folder `root`, with the system on the first disk."""
     command = [
-        *("timeout", "--foreground", str(TIMEOUT_S), qemu, "-accel", "tcg", "-m", "4G", "-no-reboot"),
+        *("qemu-system-x86_64", "-accel", "tcg", "-no-reboot"),
         # The machine's clock counts instructions, so that a slow or busy host does not cause timeouts in it.
         *("-icount", "shift=0"),
         *("-nodefaults", "-display", "none", "-nic", "none"),
-        *("-kernel", str(kernel), "-append", KERNEL_ARGUMENTS),
+        *("-kernel", str(next(root.glob("boot/vmlinuz-*"))), "-append", f"{KERNEL_ARGUMENTS} {kernel_arguments}"),
         *("-device", "nvme,serial=disks"),
-        *("-serial", f"file:{console}", "-serial", "stdio"),
+        *("-serial", f"file:{console}"),
     ]
     for number, disk in enumerate(disks, start=1):
         command += ["-drive", f"file={disk},format=raw,if=none,id=disk{number},cache=unsafe"]
         command += ["-device", f"nvme-ns,drive=disk{number},nsid={number}"]
+    return command
+
+
+def _boot(root: Path, disks: tuple[Path, Path]) -> None:
+    """Run the machine until it powers off. The first serial port is its console, and the second has our output."""
+    console = BUILD / "console.log"
+    command = ["timeout", "--foreground", str(TIMEOUT_S), *emulator(root, disks, console, RUN_SCRIPT)]
+    command += ["-m", "4G", "-serial", "stdio"]
     last = ""
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, errors="replace") as vm:
         assert vm.stdout is not None

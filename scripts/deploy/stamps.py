@@ -17,12 +17,13 @@ TRIED = {
     "image": ("Containerfile",),
     "compose": ("compose.yaml",),
     "embedded-compose": ("embedded-compose.yaml", "embedded-app.py"),
+    "power": ("paxoskv@.service",),
     "kubernetes": ("kubernetes.yaml", "embedded-kubernetes.yaml", "embedded-app.py"),
     "alerts": ("alerts.yml",),
 }
 """The files that each trial runs. Its stamp depends on these alone, and not on the package."""
 _PREPARATIONS = {
-    **dict.fromkeys(("systemd", "backups", "image"), ("download",)),
+    **dict.fromkeys(("systemd", "backups", "image", "power"), ("download",)),
     **dict.fromkeys(("compose", "embedded-compose"), ("download", "image")),
 }
 _PROSE = re.compile(r"^ *#(?!   ).*\n", re.MULTILINE)
