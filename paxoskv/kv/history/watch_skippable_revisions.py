@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from heapq import merge
 from itertools import islice
 
 from paxoskv.kv.history.recent_changes import KeptEvent
@@ -46,7 +45,7 @@ class GapSearch:
             # No gap is left. This includes a node that is loading a state, whose keys cannot be read.
             self.is_done = True
             return True
-        keys = merge(store.stored_keys(start, end), history.deleted_keys(start, end, descending=False))
+        keys = history.with_deleted(store.stored_keys(start, end), start, end, oldest)
         found: list[tuple[bytes, bytes]] = []
         for key in islice(keys, STEP_KEYS_MAX):
             packed = store.stored(key)
