@@ -93,9 +93,12 @@ def is_over(until_s: float | None) -> bool:
 
 
 @asynccontextmanager
-async def asking(kv: Store, what: str, until_s: float | None) -> AsyncIterator[None]:
+async def asking(
+    kv: Store, what: str, until_s: float | None, why_late: Callable[[], str] = lambda: ""
+) -> AsyncIterator[None]:
     """Run a block that queries the store, allowing it `ANSWER_S` beyond the deadline unless the cluster is down.
 
+    why_late: returns what has used up that time although the nodes answered, if the block knows of anything.
     Raises: NoAnswer for a failure after the deadline; Unavailable instead of OutcomeUnknown, because the caller
     abandons the attempt and so certainly holds nothing.
     """
@@ -103,7 +106,7 @@ async def asking(kv: Store, what: str, until_s: float | None) -> AsyncIterator[N
         if until_s is None:
             yield
         else:
-            async with _time_limit(kv, what, until_s):
+            async with _time_limit(kv, what, until_s, why_late):
                 yield
     except (NoAnswer, QuotaExceeded):  # Both already say what has happened.
         raise
@@ -118,7 +121,7 @@ async def asking(kv: Store, what: str, until_s: float | None) -> AsyncIterator[N
 
 
 @asynccontextmanager
-async def _time_limit(kv: Store, what: str, until_s: float) -> AsyncIterator[None]:
+async def _time_limit(kv: Store, what: str, until_s: float, why_late: Callable[[], str]) -> AsyncIterator[None]:
     loop = asyncio.get_running_loop()
     limit = asyncio.timeout_at(until_s + ANSWER_S)
     timer: asyncio.TimerHandle
@@ -137,6 +140,8 @@ async def _time_limit(kv: Store, what: str, until_s: float) -> AsyncIterator[Non
     except TimeoutError:
         if not limit.expired():
             raise
+        if internals_for_recipes.is_served(kv) and (reason := why_late()):
+            raise NoAnswer(f"{what}: {reason}") from None
         internals_for_recipes.mark_down(kv)  # The caller's cleanup must not wait any longer.
         raise NoAnswer(f"{what}: no node answered in time. Check that a majority is running") from None
     finally:
