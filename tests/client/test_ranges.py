@@ -31,7 +31,7 @@ def keys(entries: tuple[client.Entry, ...]) -> list[bytes]:
     return [entry.key for entry in entries]
 
 
-async def test_pages_are_what_the_range_held_when_the_first_was_read(node: FakeNode, node: FakeNode) -> None:
+async def test_pages_are_what_the_range_held_when_the_first_was_read(node: FakeNode) -> None:
     node.has_empty_pages = False
     async with client.connect(node.endpoint) as kv:
         for key in ("a/1", "a/2", "a/3", "a/4"):
@@ -44,7 +44,7 @@ async def test_pages_are_what_the_range_held_when_the_first_was_read(node: FakeN
     assert first.revision == second.revision == 4
 
 
-async def test_pages_run_backwards_as_well(node: FakeNode, node: FakeNode) -> None:
+async def test_pages_run_backwards_as_well(node: FakeNode) -> None:
     node.has_empty_pages = False
     async with client.connect(node.endpoint) as kv:
         for key in ("a/1", "a/2", "a/3"):
