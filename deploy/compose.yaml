@@ -23,13 +23,23 @@
 # and 5 times the data plus 200 MiB for each node. Copy them to another machine:
 #   mkdir -p -m 700 backups && podman compose cp backup:/data/. backups
 #
-# To restore the backup monday.db, verify it, delete the volumes of the nodes, and fill new ones. Keep .env afterward:
-#   podman compose down
-#   paxoskv inspect monday.db && podman volume rm --force deploy_node1 deploy_node2 deploy_node3 &&
+# To restore the backup monday.db, verify it, save the volumes of the nodes, and fill new ones. Keep .env afterward.
+# Keep backups/nodeN-TIME.tar until the new cluster works. `paxoskv recover` makes a backup from an unpacked one:
+#   (
+#     set -e
+#     paxoskv inspect monday.db
+#     podman compose down
+#     now=$(date +%s)
+#     mkdir -p -m 700 backups
+#     for n in 1 2 3; do
+#       podman compose run --rm -T --entrypoint tar node$n cf - -C /data . > backups/node$n-$now.tar
+#     done
+#     sync
+#     podman volume rm --force deploy_node1 deploy_node2 deploy_node3
 #     echo PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16) >> .env
-#   revision=$(date +%s)000000
-#   for n in 1 2 3; do podman compose run --rm -T node$n restore - --node $n --revision $revision < monday.db; done
-#   podman compose up -d --wait
+#     for n in 1 2 3; do podman compose run --rm -T node$n restore - --node $n --revision ${now}000000 < monday.db; done
+#     podman compose up -d --wait
+#   )
 #
 # Prometheus on the host scrapes the nodes like this:
 #   scrape_configs:
