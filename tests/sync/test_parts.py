@@ -311,3 +311,31 @@ def test_the_methods_of_a_mocked_face_are_no_coroutines(face: type) -> None:
     names = [name for name in dir(face) if not name.startswith("_")]
     assert len(names) > 2
     assert [name for name in names if isinstance(getattr(mock, name), AsyncMock)] == []
+
+
+def test_a_typed_update_pauses_after_conflicts_without_a_loop_of_its_own(kv):
+    def change(count):
+        if count < 4:
+            kv.incr("key")
+        return 10 * count
+
+    kv.put("key", "0")
+    assert kv.typed(int).update("key", change) == 40
+
+
+def test_a_claim_whose_caller_is_interrupted_just_before_its_block_uses_up_no_attempt(kv, monkeypatch, caplog):
+    queue, call = sync.Queue(kv, "name", max_attempts=1, retry_delay_s=600), LoopThread.call
+    queue.put("1")
+    claim = queue.claim()
+
+    def interrupted(*arguments):
+        monkeypatch.setattr(LoopThread, "call", call)
+        assert call(*arguments).number == 1
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(LoopThread, "call", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        claim.__enter__()
+    with queue.claim(PATIENCE_S) as item:
+        assert item.attempts == 1
+    assert not caplog.records

@@ -343,3 +343,12 @@ async def test_a_registration_is_entered_once_and_raises_a_bug_at_its_end(kv, mo
     await asyncio.sleep(1)
     with pytest.raises(ZeroDivisionError):
         await registration.__aexit__(None, None, None)
+
+
+async def test_the_members_of_a_service_are_all_keys_below_its_name_except_those_of_recipes(kv):
+    by_hand = {"web/.hidden/1": "a", "web/.lock": "b", "web/1": ""}
+    await kv.put_many(by_hand)
+    await client.Queue(kv, "web/admin").put("item")
+    async with client.Lock(kv, "web"), Registration(kv, "web/admin", "c") as nested:
+        assert [entry.key for entry in await Registration.members(kv, "web")] == [*map(str.encode, by_hand), nested.key]
+        assert len(await Registration.members(kv, "web/.lock")) == 1, "this directory is not below the name"

@@ -139,3 +139,20 @@ async def test_misuse_is_told(kv: client.Client) -> None:
     async with feeds:
         with pytest.raises(RuntimeError, match="is already"):
             await feeds.__aenter__()
+
+
+@pytest.mark.parametrize(("theirs", "warnings"), [(["c", b"ab", "c"], 0), (["a", "bc"], 2), (["ab"], 2)])
+async def test_each_member_warns_once_if_the_lists_of_parts_differ(kv, other, caplog, theirs, warnings):
+    async with Partitioner(kv, "name", ["ab", "c"]) as one, Partitioner(other, "name", theirs) as two:
+        for member in (one, two, one, two):
+            await member.share()
+            await member.changed(0)
+    assert caplog.text.count("the partitioner 'name': another member lists different parts") == warnings
+
+
+async def test_a_member_without_a_digest_causes_no_warning_and_the_digest_never_changes(kv, caplog):
+    async with Partitioner(kv, "name", ["a", "b"]) as member, kv.lease(10) as lease:
+        assert [entry.value async for entry in kv.scan("name/")] == [b"facdde7abf1eac5b"]
+        await kv.put(f"name/.partitioner/members/{lease.id:016x}", "", lease=lease)
+        assert await member.share() == ["a"]
+    assert not caplog.records

@@ -14,6 +14,7 @@ from paxoskv.kv.estimates import memory_growth
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, FakeStore, hold, refuse
+from tests.support import eventually
 
 pytestmark = pytest.mark.usefixtures("unwatched")
 
@@ -253,3 +254,58 @@ async def test_a_sweep_spares_the_counters_of_recent_items(kv, monkeypatch):
     for _ in range(3):
         await fail(queue)
     assert (await kv.count(queue._keys.counters)).key_count == 3
+
+
+async def held_up_claim(node, kv, step):
+    """Return the task of a claim that waits for the answer to one of its requests."""
+    await Queue(kv, "name").put("1")
+    node.plan[step].append(hold)
+    claiming = asyncio.create_task(Queue(kv, "name").claim().__aenter__())
+    await eventually(lambda: node.held)
+    return claiming
+
+
+async def assert_unused(node, kv):
+    async with Queue(kv, "name", max_attempts=1).claim(8) as item:
+        assert item.attempts == 1
+    await eventually(lambda: not node.store.machine.leases)
+
+
+@pytest.mark.parametrize("step", ["acquire", "get"])
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_a_claim_that_is_cancelled_before_its_block_uses_up_no_attempt(node, kv, other, step, is_late):
+    claiming = await held_up_claim(node, kv, step)
+    claiming.cancel()
+    if is_late:
+        await asyncio.wait([claiming])
+    node.release()
+    await asyncio.wait([claiming])
+    await assert_unused(node, other)
+
+
+async def test_the_attempt_of_a_cancelled_claim_returns_after_an_outage(node, kv, other):
+    claiming = await held_up_claim(node, kv, "get")
+    await node.stop()
+    await asyncio.sleep(4.5)
+    claiming.cancel()
+    await asyncio.wait([claiming], timeout=0.1)
+    assert claiming.cancelled()
+    await node.start()
+    await assert_unused(node, other)
+
+
+async def test_the_attempt_returns_although_the_worker_is_cancelled_again_and_closes_its_client(node, other):
+    async with client.connect(node.endpoint) as kv:
+        claiming = await held_up_claim(node, kv, "get")
+        while claiming.cancel():  # noqa: ASYNC110 - anyio cancels in every turn of the loop
+            await asyncio.sleep(0)
+    await assert_unused(node, other)
+
+
+async def test_a_cancelled_claim_that_has_lost_its_race_leaves_the_winner_alone(node, kv, other):
+    claiming = await held_up_claim(node, kv, "acquire")
+    async with Queue(other, "name").claim():
+        claiming.cancel()
+        node.release()
+        await asyncio.wait([claiming])
+        assert (await kv.get(Queue(kv, "name")._keys.attempts(1))).value == b"1"

@@ -201,3 +201,13 @@ async def test_a_large_write_that_is_unsent_after_an_outage_is_not_sent_with_the
         await closing
     assert [type(end) for end in await puts] == [Unavailable] * 4
     assert (len(node.received("put")), len(node.received("revoke"))) == (0, 1)
+
+
+@pytest.mark.parametrize("has_lock", [False, True])
+async def test_a_waiting_write_that_closing_refuses_says_so(node: FakeNode, has_lock):
+    async with client.connect(node.endpoint, timeout_s=30) as kv:
+        lock = Lock(kv, "lock")
+        await (lock.acquire() if has_lock else kv.put("key", "value"))
+        node.always["put"] = hold
+        puts = await start_puts(kv, 10, MB)
+    assert {str(end) for end in await puts if isinstance(end, Unavailable)} == {"not applied: the client was closed"}

@@ -1,0 +1,68 @@
+"""What a move to the leader does to writes (P25)."""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+
+from paxoskv import client
+from paxoskv.client.client import SILENCE_S_MAX
+from paxoskv.client.transport.session import SILENT_S_MAX
+from paxoskv.errors import SessionExpired
+from paxoskv.kv import commands
+from paxoskv.net import protocol
+from tests.client.fake import hold
+from tests.support import eventually
+
+pytestmark = pytest.mark.core
+
+
+async def put_before_a_move(kv, trio, *, is_follower, idle_s=2 * SILENT_S_MAX):
+    """Return a put whose answer the first node owes when it names the second as the leader."""
+    await kv.put("key", "old")
+    if is_follower:
+        trio[0].tell(protocol.LEADER, 0, "")
+    await asyncio.sleep(idle_s)
+    trio[0].plan["put"].append(hold)
+    putting = asyncio.create_task(kv.put("key", "new"))
+    await eventually(lambda: trio[0].held)
+    for node in trio:
+        node.point_to(trio[1])
+    return putting
+
+
+async def test_a_write_under_an_expired_session_gets_the_answer_of_its_follower_before_the_client_moves(trio):
+    async with client.connect(trio[0].endpoint) as kv:
+        putting = await put_before_a_move(kv, trio, is_follower=True)
+        trio[0].store.expire_sessions()
+        await asyncio.sleep(0.3)
+        trio[0].release()
+        await putting
+        await eventually(lambda: not trio[0].connections)
+        assert (await kv.get("key")).entry.version == 2
+
+
+async def test_the_outcome_is_unknown_if_that_follower_never_answers(trio):
+    async with client.connect(trio[0].endpoint) as kv:
+        putting = await put_before_a_move(kv, trio, is_follower=True)
+        trio[0].store.expire_sessions()
+        with pytest.raises(SessionExpired):
+            await asyncio.wait_for(putting, SILENCE_S_MAX + 0.1)
+
+
+@pytest.mark.parametrize(("is_follower", "idle_s"), [(False, 2), (True, 0.1)], ids=["deposed leader", "no silence"])
+async def test_no_other_write_delays_the_move(trio, is_follower, idle_s):
+    async with client.connect(trio[0].endpoint) as kv:
+        assert await asyncio.wait_for(await put_before_a_move(kv, trio, is_follower=is_follower, idle_s=idle_s), 0.005)
+
+
+async def test_a_busy_client_encodes_a_write_once_after_a_move(trio, monkeypatch):
+    async with client.connect(trio[0].endpoint) as kv:
+        trio[1].plan["put"].append(hold)
+        putting = await put_before_a_move(kv, trio, is_follower=False, idle_s=0)
+        await eventually(lambda: trio[1].held)
+        monkeypatch.setattr(commands, "write", encode := Mock(wraps=commands.write))
+        await kv.incr("other")
+        trio[1].release()
+        await putting
+        assert encode.call_count == 1
