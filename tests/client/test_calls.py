@@ -85,6 +85,7 @@ async def test_cas_at_an_impossible_revision_is_refused(node: FakeNode, revision
 
 
 async def test_range_pages_through_a_prefix(node: FakeNode) -> None:
+    node.has_empty_pages = False
     async with client.connect(node.endpoint) as kv:
         for key in ("a/1", "a/2", "a/3", "b"):
             await kv.put(key, "v")
@@ -114,6 +115,7 @@ async def test_range_by_bounds_and_of_everything(node: FakeNode) -> None:
 
 
 async def test_scan_pages_by_itself(node: FakeNode) -> None:
+    node.has_empty_pages = False
     async with client.connect(node.endpoint, timeout_s=60) as kv:
         await asyncio.gather(*(kv.put(f"k{number:04}", "v") for number in range(1500)))
         keys = [entry.key async for entry in kv.scan("k")]
