@@ -10,9 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 
 import paxoskv
-from scripts.measure import distance, loads, locks, overload, page, recovery, size, whole_run
+from scripts.measure import distance, growth, loads, locks, overload, page, recovery, size, whole_run
+from scripts.measure.growth_units import RECIPES
 from scripts.measure.meters import require_proc
 from scripts.measure.results import Table
 from scripts.measure.rigs import OPERATIONS, Work
@@ -45,7 +47,7 @@ output_option = click.option(
 
 @click.group()
 def main() -> None:
-    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare`."""
+    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare` and `growth`."""
     require_proc()
     # pip compiles what it installs. In a checkout with PYTHONDONTWRITEBYTECODE, each node would compile at every start.
     if not compileall.compile_dir(Path(paxoskv.__file__).parent, quiet=2):
@@ -163,6 +165,42 @@ def distance_command(has_rival: bool, rounds: int | None, etcd: str, output: str
 def overload_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
     """Measure too many writers, whose puts time out after 5 s, beside a lease. A round takes about 4 minutes."""
     _show(overload.measure(rounds=rounds or overload.ROUNDS, etcd=etcd if has_rival else None, **options), output)
+
+
+@main.command("growth")
+@click.option("--recipe", "names", type=click.Choice(list(RECIPES)), multiple=True, help="Repeatable. Default: all.")
+@click.option(
+    "--workers",
+    type=click.IntRange(2, 100),
+    multiple=True,
+    default=growth.WORKERS,
+    show_default=True,
+    help="Repeatable. The smallest number of workers ages the store.",
+)
+@click.option(
+    "--units", type=click.IntRange(1), default=growth.Age().units, show_default=True, help="How many units age a store."
+)
+@click.option(
+    "--seconds",
+    type=click.IntRange(1),
+    default=growth.Age().slow_s,
+    show_default=True,
+    help="How long a slow recipe ages.",
+)
+@dir_option
+@output_option
+def growth_command(
+    names: tuple[str, ...], workers: tuple[int, ...], units: int, seconds: int, parent: Path, output: str
+) -> None:
+    """Measure one unit of work of each recipe, with few and many workers, on a new store and on an aged one.
+
+    The command fails if requests, writes or bytes grow with age by more than half.
+    """
+    age = growth.Age(units, seconds)
+    rows = [row for name in names or RECIPES for row in growth.measure(parent, name, sorted(set(workers)), age)]
+    click.echo(msgspec.json.encode({"rows": rows}) if output == "json" else growth.markdown(rows))
+    if excesses := list(growth.excesses(rows)):
+        raise click.ClickException("\n".join(["these counts have grown with age by more than half:", *excesses]))
 
 
 @main.command("page")
