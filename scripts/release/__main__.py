@@ -65,6 +65,7 @@ BUSY = {
     "tests": f"{AS_USER} .ci/other-sqlite --or-fail python {PYTEST} --ignore=tests/hosts -m 'not long and not root'",
     "root": f"{AS_ROOT} python {PYTEST} -m root",
     "memory": f"{MEMORY} && {MEMORY} --tls",
+    "endurance": "python -m scripts.endurance --seed $SEED",
     "previous": "python -m scripts.release.previous",
     "mutants": "make mutants",
     "fuzz": "python -m scripts.fuzz --jobs 2 --inputs 300000 --seed $SEED",

@@ -1,0 +1,75 @@
+"""Use every recipe for a long time, while leaders are killed: python -m scripts.endurance --help
+
+`workloads` uses the recipes, each through a `worker` in a `process`. They report `events`, which `run` collects for the
+`judge`.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import signal
+import sys
+from pathlib import Path
+
+import click
+
+from paxoskv.kv.limits import KvLimits
+from scripts.cluster import cluster
+from scripts.endurance.events import Raised
+from scripts.endurance.run import Run
+from scripts.endurance.workloads import QUICK, WORKLOADS
+
+
+@click.command(context_settings={"show_default": True})
+@click.option(
+    "--only",
+    type=click.Choice(list(QUICK)),
+    multiple=True,
+    help="Repeatable. Run only these workloads, beside the scheduler.",
+)
+@click.option("--units", type=click.IntRange(1), default=10_000, help="Of each recipe, except the scheduler.")
+@click.option("--rounds", type=click.IntRange(1), default=20, help="The leader is killed in every second round.")
+@click.option(
+    "--session-s",
+    type=click.IntRange(1, 86_400),
+    default=KvLimits().session_idle_ms // 1000,
+    help="How long the nodes keep an idle session. The run takes at least as long.",
+)
+@click.option("--seed", type=int, default=lambda: random.randrange(10**9), help="Chooses the moments of the kills.")
+@click.option(
+    "--dir",
+    "parent",
+    type=click.Path(file_okay=False, exists=True, writable=True, path_type=Path),
+    default=Path("."),
+    help="Where the cluster keeps its data.",
+)
+def main(only: tuple[str, ...], units: int, rounds: int, session_s: int, seed: int, parent: Path) -> None:
+    """Let worker processes use every recipe on a new cluster, while another program writes and leaders are killed.
+
+    Further clients use the recipes once at the start, and again after their sessions have ended.
+
+    The run fails on any exception while the cluster is healthy, on an undocumented one at any time, on a stall, and on
+    work that is lost or doubled.
+    """
+    click.echo(f"seed {seed}", err=True)
+    os.environ["PAXOSKV_SESSION_IDLE_S"] = str(session_s)
+    names = [name for name in WORKLOADS if name in (only or QUICK) or name not in QUICK]
+    with cluster(parent) as nodes:
+        run = Run(nodes, names, session_s, seed)
+        faults = run.faults(units, rounds)
+    click.echo(f"{'workload':<30}{'units':>8}{'exceptions':>12}{'longest pause':>15}")
+    for name, ledger in run.ledgers.items():
+        click.echo(f"{name:<30}{ledger.units:>8,}{len(ledger.of(Raised)):>12,}{ledger.pause_s:>13.1f} s")
+    outages_s = sum(outage.ended_s - outage.began_s for outage in run.outages)
+    click.echo(f"Killed leaders: {len(run.outages)}. A node was missing for {outages_s:.0f} s in all.")
+    for fault in faults:
+        click.echo(f"FAULT {fault}")
+    if faults:
+        raise click.ClickException(f"the run with seed {seed} has failed; see the lines that begin with FAULT")
+    click.echo("Every recipe has kept its promise.")
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))  # so that the cluster is removed
+    main()

@@ -1,0 +1,82 @@
+"""What the workers report. All times are those of the machine's monotonic clock, which its processes share."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class _Event(msgspec.Struct, frozen=True, tag=True, array_like=True):
+    workload: str
+
+
+class Done(_Event, frozen=True):
+    """Work has ended without an exception. units: 0 for a step that only prepares a unit."""
+
+    ended_s: float
+    units: int = 1
+
+
+class Raised(_Event, frozen=True):
+    """Work has ended with an exception, or the client has logged one.
+
+    is_documented: whether the manual tells programs to expect it in an outage.
+    is_in_doubt: whether a write may have been applied without being reported.
+    """
+
+    began_s: float
+    ended_s: float
+    kind: str
+    text: str
+    is_documented: bool = False
+    is_in_doubt: bool = False
+
+
+class Counted(_Event, frozen=True):
+    """A worker has increased a count by one. All workers together must report each number from 1 on exactly once."""
+
+    series: str
+    number: int
+
+
+class Owed(_Event, frozen=True):
+    """A piece of work, such as an item or a job's period, must be `Served` exactly once."""
+
+    piece: str
+
+
+class Due(_Event, frozen=True):
+    """A piece of work is `Owed`, unless there was an outage between these times."""
+
+    piece: str
+    began_s: float
+    ended_s: float
+
+
+class Served(_Event, frozen=True):
+    """A worker has done a piece of work."""
+
+    piece: str
+
+
+class Held(_Event, frozen=True):
+    """A worker has held some of the places of a lock or semaphore, which has `limit` of them."""
+
+    began_s: float
+    ended_s: float
+    places: int
+    limit: int
+
+
+class Met(_Event, frozen=True):
+    """A party has waited at a barrier. No party may go on before all parties of the same meeting have arrived."""
+
+    meeting: str
+    began_s: float
+    ended_s: float
+
+
+class Rested(_Event, frozen=True):
+    """A worker has done all that it was told to do."""
+
+
+Event = Done | Raised | Counted | Owed | Due | Served | Held | Met | Rested

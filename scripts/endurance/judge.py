@@ -1,0 +1,119 @@
+"""Decides from the workers' events whether the recipes have kept their promises. It reads no clock and no store."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple, TypeVar
+
+from scripts.endurance.events import Counted, Done, Due, Event, Held, Met, Owed, Raised, Rested, Served
+
+STALL_S = 30.0
+"""Three default TTLs. After a failover, a key that nobody uses any more may block the others for one of them."""
+
+EventT = TypeVar("EventT", bound=Event)
+
+
+class Outage(NamedTuple):
+    """The time from the kill of a leader until all nodes follow a leader again."""
+
+    began_s: float
+    ended_s: float
+
+
+class Ledger:
+    """The events of one workload, from all its workers.
+
+    busy: how many workers have not rested yet. pause_s: the longest time in which busy workers finished no unit.
+    """
+
+    def __init__(self) -> None:
+        self.units = self.busy = 0
+        self.pause_s = self._progress_s = 0.0
+        self._events: list[Event] = []
+
+    def expect(self, workers: int, now_s: float) -> None:
+        """Note that workers were given work."""
+        self.busy += workers
+        self._progress_s = now_s
+
+    def add(self, event: Event) -> None:
+        """Note an event. Those of different workers may arrive in any order."""
+        if isinstance(event, Rested):
+            self.busy -= 1
+        elif isinstance(event, Done):
+            self.units += event.units
+            self.pause_s = max(self.pause_s, self._paused_s(event.ended_s))
+            self._progress_s = max(self._progress_s, event.ended_s)
+        else:
+            self._events.append(event)
+
+    def of(self, kind: type[EventT]) -> list[EventT]:
+        """Return the events of one kind."""
+        return [event for event in self._events if isinstance(event, kind)]
+
+    def has_stalled(self, now_s: float) -> bool:
+        """Whether no unit has ended for too long. One stuck worker shows as soon as the others rest."""
+        return max(self.pause_s, self._paused_s(now_s)) > STALL_S
+
+    def faults_so_far(self, outages: Sequence[Outage], now_s: float) -> Iterator[str]:
+        """Yield the faults that no later event can excuse."""
+        if self.has_stalled(now_s):
+            yield f"stalled: no unit has ended for more than {STALL_S:g} s"
+        yield from self._exceptions(outages)
+        if twice := [one.piece for one, times in Counter(self.of(Served)).items() if times > 1]:
+            yield f"doubled work: served more than once: {_some(twice)}"
+        if twice := [f"{one.series}={one.number}" for one, times in Counter(self.of(Counted)).items() if times > 1]:
+            yield f"lost work: a count has reached the same number again: {_some(twice)}"
+        yield from self._overlaps()
+        yield from self._early_parties()
+
+    def faults_at_end(self, outages: Sequence[Outage]) -> Iterator[str]:
+        """Yield what is missing after all workers have ended. Each write in doubt excuses one missing report."""
+        doubts = sum(one.is_in_doubt for one in self.of(Raised))
+        owed = {one.piece for one in self.of(Owed)} | {one.piece for one in self.of(Due) if _is_healthy(one, outages)}
+        if len(lost := sorted(owed - {one.piece for one in self.of(Served)})) > doubts:
+            yield f"lost work: never served, with {doubts} writes in doubt: {_some(lost)}"
+        counts = defaultdict(set)
+        for one in self.of(Counted):
+            counts[one.series].add(one.number)
+        skipped = [f"{name}={at}" for name, seen in counts.items() for at in range(1, max(seen)) if at not in seen]
+        if len(skipped) > doubts:
+            yield f"doubled work: a count has skipped numbers, with {doubts} writes in doubt: {_some(skipped)}"
+
+    def _paused_s(self, now_s: float) -> float:
+        return now_s - self._progress_s if self.busy else 0.0
+
+    def _exceptions(self, outages: Sequence[Outage]) -> Iterator[str]:
+        texts = defaultdict(list)
+        for one in self.of(Raised):
+            if not one.is_documented:
+                texts[f"undocumented {one.kind}"].append(one.text)
+            elif _is_healthy(one, outages):
+                texts[f"{one.kind} on a healthy cluster"].append(one.text)
+        for what, alike in texts.items():
+            yield f"{what} ({len(alike):,} in all). The first:\n{alike[0]}"
+
+    def _overlaps(self) -> Iterator[str]:
+        holds, taken = self.of(Held), 0
+        steps = [step for one in holds for step in ((one.began_s, one.places), (one.ended_s, -one.places))]
+        for at_s, places in sorted(steps):
+            taken += places
+            if taken > holds[0].limit:
+                yield f"too many holders: {taken} of {holds[0].limit} places were taken at {at_s:.3f} s"
+                return
+
+    def _early_parties(self) -> Iterator[str]:
+        complete_s: defaultdict[str, float] = defaultdict(float)
+        for one in self.of(Met):
+            complete_s[one.meeting] = max(complete_s[one.meeting], one.began_s)
+        if early := [one.meeting for one in self.of(Met) if one.ended_s < complete_s[one.meeting]]:
+            yield f"a party went on before all had arrived: {_some(early)}"
+
+
+def _is_healthy(during: Raised | Due, outages: Sequence[Outage]) -> bool:
+    return not any(during.began_s <= outage.ended_s and outage.began_s <= during.ended_s for outage in outages)
+
+
+def _some(names: Sequence[str]) -> str:
+    return f"{', '.join(names[:5])} ({len(names):,} in all)"

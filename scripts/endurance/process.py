@@ -1,0 +1,51 @@
+"""A worker process, with a thread for each workload. It reads orders from stdin, and writes events to stdout."""
+
+from __future__ import annotations
+
+import faulthandler
+import logging
+import random
+import signal
+import sys
+import threading
+from contextlib import ExitStack
+
+import click
+import msgspec
+
+from paxoskv import sync
+from scripts.endurance.events import Event
+from scripts.endurance.worker import LoggedErrors, Worker
+from scripts.endurance.workloads import WORKLOADS, idle_twins
+
+_WRITING = threading.Lock()
+
+
+def _report(event: Event) -> None:
+    with _WRITING:
+        click.echo(msgspec.json.encode(event))
+
+
+def main(endpoints: list[str], place: int, seed: int, names: list[str]) -> None:
+    """Work until stdin ends. Each of its lines gives the units of one round, by workload."""
+    faulthandler.register(signal.SIGTERM, chain=True)  # After a stall, this shows where each thread waits.
+    handlers = [logging.StreamHandler(), LoggedErrors(_report)]
+    logging.basicConfig(format=f"%(asctime)s worker {place}: %(message)s", handlers=handlers)
+    chance = random.Random(seed)
+    with ExitStack() as clients:
+
+        def connect() -> sync.Client:
+            """List the nodes in any order, as a host name with several addresses does."""
+            return clients.enter_context(sync.connect(chance.sample(endpoints, len(endpoints))))
+
+        shared, workers = connect(), {}
+        for name, work in ({name: WORKLOADS[name] for name in names} | idle_twins(names)).items():
+            workers[name] = Worker(shared if name in names else connect(), name, place, _report)
+            threading.Thread(target=workers[name].run, args=(work,), name=name, daemon=True).start()
+        for line in sys.stdin:
+            for name, units in msgspec.json.decode(line, type=dict[str, int]).items():
+                workers[name].orders.put(units)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1].split(","), int(sys.argv[2]), int(sys.argv[3]), sys.argv[4:])
