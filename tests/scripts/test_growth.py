@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import paxoskv
-from scripts.measure import growth
+from scripts.measure import growth, growth_units
 from scripts.measure.__main__ import main
 from scripts.measure.growth_units import RECIPES, Recipe
 
@@ -41,7 +41,8 @@ def test_a_missing_metric_is_not_taken_for_zero():
 
 
 @pytest.mark.parametrize("name", RECIPES)
-async def test_each_unit_of_a_recipe_changes_the_store(name, paxoskv_node):
+async def test_each_unit_of_a_recipe_changes_the_store(name, paxoskv_node, monkeypatch):
+    monkeypatch.setattr(growth_units, "PERIOD_S", 0.25)
     endpoints = paxoskv_node.endpoints
     async with paxoskv.connect(endpoints) as one, paxoskv.connect(endpoints) as other:
         async with RECIPES[name].start([one, other]) as batch:
