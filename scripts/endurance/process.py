@@ -18,6 +18,9 @@ from scripts.endurance.events import Event
 from scripts.endurance.worker import LoggedErrors, Worker
 from scripts.endurance.workloads import WORKLOADS, idle_twins
 
+READY = b"ready\n"
+"""The line that tells that all clients are connected. The time until then is no stall of a recipe."""
+
 _WRITING = threading.Lock()
 
 
@@ -42,6 +45,8 @@ def main(endpoints: list[str], place: int, seed: int, names: list[str]) -> None:
         for name, work in ({name: WORKLOADS[name] for name in names} | idle_twins(names)).items():
             workers[name] = Worker(shared if name in names else connect(), name, place, _report)
             threading.Thread(target=workers[name].run, args=(work,), name=name, daemon=True).start()
+        with _WRITING:
+            click.echo(READY, nl=False)
         for line in sys.stdin:
             for name, units in msgspec.json.decode(line, type=dict[str, int]).items():
                 workers[name].orders.put(units)

@@ -20,6 +20,7 @@ from paxoskv import sync
 from scripts.cluster import NODES, PATIENCE_S, Cluster, wait_for
 from scripts.endurance.events import Event
 from scripts.endurance.judge import Ledger, Outage
+from scripts.endurance.process import READY
 from scripts.endurance.worker import WORKERS, Worker
 from scripts.endurance.workloads import QUICK, idle_twins, neighbour
 
@@ -34,6 +35,7 @@ class Run:
         self._busy, self._idle = list(names), list(idle_twins(names))
         self._quick = [name for name in names if name in QUICK]
         self._events: SimpleQueue[Event] = SimpleQueue()
+        self._ready: list[bytes] = []
         self._processes: list[subprocess.Popen[bytes]] = []
 
     def faults(self, units: int, rounds: int) -> list[str]:
@@ -41,6 +43,7 @@ class Run:
         with ExitStack() as programs:
             try:
                 self._processes = [programs.enter_context(self._process(place)) for place in range(WORKERS)]
+                wait_for("the start of the workers", lambda: len(self._ready) == WORKERS)
                 with self._neighbour():
                     self._work(units, rounds)
                 self._end()
@@ -158,7 +161,10 @@ class Run:
     def _read(self, lines: Iterable[bytes]) -> None:
         decoder = msgspec.json.Decoder(Event)
         for line in lines:
-            self._events.put(decoder.decode(line))
+            if line == READY:
+                self._ready.append(line)
+            else:
+                self._events.put(decoder.decode(line))
 
     @contextmanager
     def _neighbour(self) -> Iterator[None]:
