@@ -17,11 +17,10 @@ from tests.support import eventually
 pytestmark = pytest.mark.core
 
 
-async def put_before_a_move(kv, trio, *, is_follower, idle_s=2 * SILENT_S_MAX):
+async def put_before_a_move(kv, trio, *, leader, idle_s=2 * SILENT_S_MAX):
     """Return a put whose answer the first node owes when it names the second as the leader."""
     await kv.put("key", "old")
-    if is_follower:
-        trio[0].tell(protocol.LEADER, 0, "")
+    trio[0].tell(protocol.LEADER, leader, "")  # Without an address, the client cannot move yet.
     await asyncio.sleep(idle_s)
     trio[0].plan["put"].append(hold)
     putting = asyncio.create_task(kv.put("key", "new"))
@@ -33,7 +32,7 @@ async def put_before_a_move(kv, trio, *, is_follower, idle_s=2 * SILENT_S_MAX):
 
 async def test_a_write_under_an_expired_session_gets_the_answer_of_its_follower_before_the_client_moves(trio):
     async with client.connect(trio[0].endpoint) as kv:
-        putting = await put_before_a_move(kv, trio, is_follower=True)
+        putting = await put_before_a_move(kv, trio, leader=2)
         trio[0].store.expire_sessions()
         await asyncio.sleep(0.3)
         trio[0].release()
@@ -44,22 +43,24 @@ async def test_a_write_under_an_expired_session_gets_the_answer_of_its_follower_
 
 async def test_the_outcome_is_unknown_if_that_follower_never_answers(trio):
     async with client.connect(trio[0].endpoint) as kv:
-        putting = await put_before_a_move(kv, trio, is_follower=True)
+        putting = await put_before_a_move(kv, trio, leader=2)
         trio[0].store.expire_sessions()
         with pytest.raises(SessionExpired):
             await asyncio.wait_for(putting, SILENCE_S_MAX + 0.1)
 
 
-@pytest.mark.parametrize(("is_follower", "idle_s"), [(False, 2), (True, 0.1)], ids=["deposed leader", "no silence"])
-async def test_no_other_write_delays_the_move(trio, is_follower, idle_s):
+@pytest.mark.parametrize(
+    ("leader", "idle_s"), [(1, 2), (0, 2), (2, 0.1)], ids=["deposed", "stepped down", "no silence"]
+)
+async def test_no_other_write_delays_the_move(trio, leader, idle_s):
     async with client.connect(trio[0].endpoint) as kv:
-        assert await asyncio.wait_for(await put_before_a_move(kv, trio, is_follower=is_follower, idle_s=idle_s), 0.005)
+        assert await asyncio.wait_for(await put_before_a_move(kv, trio, leader=leader, idle_s=idle_s), 0.005)
 
 
 async def test_a_busy_client_encodes_a_write_once_after_a_move(trio, monkeypatch):
     async with client.connect(trio[0].endpoint) as kv:
         trio[1].plan["put"].append(hold)
-        putting = await put_before_a_move(kv, trio, is_follower=False, idle_s=0)
+        putting = await put_before_a_move(kv, trio, leader=1, idle_s=0)
         await eventually(lambda: trio[1].held)
         monkeypatch.setattr(commands, "write", encode := Mock(wraps=commands.write))
         await kv.incr("other")
