@@ -65,12 +65,12 @@ async def test_a_lookup_overlooks_no_free_item_whatever_changes_between_its_read
     monkeypatch.setattr(kv, "count", disturbed(kv.count))
     for _ in range(250):
         first = await change()
-        number, revision = await keys.free(1, Hints(claims=random.choice([0, 3, 40])))
-        if number is None:
-            assert not free_at[revision]
+        found = await keys.free(1, Hints(claims=random.choice([0, 3, 40])))
+        if isinstance(found, free_items.NoneFree):
+            assert not free_at[found.revision]
         else:
             always = set.intersection(*(then for at, then in free_at.items() if at >= first))
-            assert number <= min(always, default=number)
+            assert found <= min(always, default=found)
 
 
 @pytest.mark.usefixtures("short_pages")
@@ -80,9 +80,9 @@ async def test_each_rank_names_its_own_item_even_if_pages_end_early(kv, monkeypa
     monkeypatch.setattr(serving, "PAGE_BYTES_MAX", page_bytes)
     keys = Queue(kv, "name")._keys
     await kv.put_many({keys.item(number): "" for number in range(1, 31)})
-    await kv.put_many({keys.claim(number): "" for number in range(1, 31) if number not in free})
+    done = await kv.put_many({keys.claim(number): "" for number in range(1, 31) if number not in free})
     for rank in range(1, 7):
-        assert (await keys.free(rank, Hints()))[0] == max(free[:rank], default=None)
+        assert await keys.free(rank, Hints()) == max(free[:rank], default=free_items.NoneFree(done.revision))
 
 
 async def test_a_claim_needs_one_lookup_among_few_claims_and_costs_no_more_among_very_many(node, kv):
@@ -95,6 +95,7 @@ async def test_a_claim_needs_one_lookup_among_few_claims_and_costs_no_more_among
         costs.append((len(node.payloads) - before[0], node.told_keys - before[1]))
     assert {requests for requests, _ in costs[:128]} == {3}
     assert len(set(costs[140:])) == 1, costs
+    assert costs[-1][0] == 6
 
 
 @pytest.mark.parametrize("how", ["claim", "get"])
@@ -158,10 +159,10 @@ async def test_an_error_after_lost_races_names_its_true_cause(node, kv, other, m
     async def overtaken(*arguments):
         if not next(left, 0):
             node.always["range"] = hold
-        number, revision = await free(*arguments)
+        number = await free(*arguments)
         await other.put(queue._keys.claim(number), "")
         await asyncio.sleep(0.13)
-        return number, revision
+        return number
 
     monkeypatch.setattr(queue._keys, "free", overtaken)
     with pytest.raises(NoAnswer, match=cause):
