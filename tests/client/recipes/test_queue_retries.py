@@ -309,3 +309,11 @@ async def test_a_cancelled_claim_that_has_lost_its_race_leaves_the_winner_alone(
         node.release()
         await asyncio.wait([claiming])
         assert (await kv.get(Queue(kv, "name")._keys.attempts(1))).value == b"1"
+
+
+async def test_the_attempt_returns_if_the_client_closes_before_the_cancelled_worker_has_run(node, other):
+    async with client.connect(node.endpoint) as kv:
+        claiming = await held_up_claim(node, kv, "get")
+        claiming.cancel()
+    await asyncio.wait([claiming])
+    await assert_unused(node, other)
