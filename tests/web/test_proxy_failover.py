@@ -213,3 +213,19 @@ async def test_other_settings_of_the_location_apply_to_what_is_not_the_page(tmp_
     async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, nodes):
         await ask("/v3/watch")
         assert nodes[0].posts == ["/v3/watch"]
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_an_if_block_at_the_end_of_the_location_applies_to_every_route(tmp_path, ports):
+    block = "if ($request_method = GET) { error_page 502 = @sorry; }"
+    changes = {LAST_LINE: f"{LAST_LINE} {block}", FIRST_LINE: f"location @sorry {{ return 200 sorry; }} {FIRST_LINE}"}
+    async with with_nodes("nginx", tmp_path, ports, DEAD, DEAD, DEAD, changes=changes) as (ask, _):
+        assert {await ask(path) for path in ROUTES} == {(200, "sorry")}
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_a_later_file_of_nginx_may_set_the_size_of_maps(tmp_path, ports):
+    """nginx refuses this setting after the first `map` of any file."""
+    changes = {"\nserver {": "\nmap_hash_bucket_size 128;\nserver {"}
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, _):
+        assert await ask("/") == (200, "1 /")
