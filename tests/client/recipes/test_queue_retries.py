@@ -13,7 +13,7 @@ from paxoskv.kv import command_schema
 from paxoskv.kv.estimates import memory_growth
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
-from tests.client.fake import FakeNode, FakeStore, hold, refuse
+from tests.client.fake import FakeNode, FakeStore, hold, refuse, serve
 from tests.support import eventually
 
 pytestmark = pytest.mark.usefixtures("unwatched")
@@ -317,3 +317,12 @@ async def test_the_attempt_returns_if_the_client_closes_before_the_cancelled_wor
         claiming.cancel()
     await asyncio.wait([claiming])
     await assert_unused(node, other)
+
+
+async def test_an_attempt_that_cannot_be_given_back_is_logged_and_its_item_returns(node, kv, caplog):
+    claiming = await held_up_claim(node, kv, "get")
+    node.plan["txn"] += [serve, refuse(protocol.DENIED)]
+    claiming.cancel()
+    async with Queue(kv, "name").claim(1) as item:
+        assert item.attempts == 2
+    assert "item 1 may count an attempt that never began" in caplog.text
