@@ -69,8 +69,7 @@ def cut_twice(machines: Sequence[Machine], trial: Path) -> None:
 def _enable(machine: Machine) -> None:
     machine.mount_new_disk(STATE)
     start = manual_block(*FROM_THE_MANUAL["start.sh"])
-    # systemctl does not sync the link that enables a unit. The disk of the data gets no such help once the node runs.
-    machine.call(agent.shell, f"chmod 700 {STATE}; sync; N={machine.number}\n{start}sync --file-system /etc")
+    machine.call(agent.shell, f"chmod 700 {STATE}; sync; N={machine.number}\n{start}")
 
 
 def _cut(machines: Sequence[Machine]) -> None:
