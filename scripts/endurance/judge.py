@@ -69,10 +69,12 @@ class Ledger:
         yield from self._early_parties()
 
     def faults_at_end(self, outages: Sequence[Outage]) -> Iterator[str]:
-        """Yield what is missing after all workers have ended. Each write in doubt excuses one missing report."""
+        """Yield what is missing after all workers have ended. Each write in doubt excuses one item or count."""
         doubts = sum(one.is_in_doubt for one in self.of(Raised))
-        owed = {one.piece for one in self.of(Owed)} | {one.piece for one in self.of(Due) if _is_healthy(one, outages)}
-        if len(lost := sorted(owed - {one.piece for one in self.of(Served)})) > doubts:
+        served = {one.piece for one in self.of(Served)}
+        if missed := sorted({one.piece for one in self.of(Due) if _is_healthy(one, outages)} - served):
+            yield f"lost work: never served, although the cluster was healthy: {_some(missed)}"
+        if len(lost := sorted({one.piece for one in self.of(Owed)} - served)) > doubts:
             yield f"lost work: never served, with {doubts} writes in doubt: {_some(lost)}"
         counts = defaultdict(set)
         for one in self.of(Counted):

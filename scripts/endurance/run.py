@@ -52,6 +52,8 @@ class Run:
                 return [*self._faults_so_far(), f"The run ended early: {error.message}"]
         self._collect()
         missing = [f"{name}: {one}" for name, kept in self.ledgers.items() for one in kept.faults_at_end(self.outages)]
+        if self._fewest() < units:
+            missing.append(f"A recipe has done only {self._fewest():,} of {units:,} units.")
         return self._faults_so_far() + missing
 
     def _work(self, units: int, rounds: int) -> None:
@@ -67,6 +69,7 @@ class Run:
                 err=True,
             )
             time.sleep(max(0, began_s + self._session_s * number / rounds - time.monotonic()))
+        self._collect()
         if self._fewest() < units and not self._faults_so_far():  # Some units have failed in outages.
             self._round(self._busy, math.ceil((units - self._fewest()) / WORKERS))
         click.echo("waiting for the sessions of the idle clients to end", err=True)

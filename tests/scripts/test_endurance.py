@@ -47,6 +47,7 @@ def counted(*numbers):
         ([Owed("w", "a"), NOT_APPLIED], "lost work"),
         ([Owed("w", "a"), Owed("w", "b"), IN_DOUBT], "lost work"),
         ([Due("w", "a", 13, 18)], "lost work"),
+        ([Due("w", "a", 13, 18), IN_DOUBT], "lost work"),
         ([*counted(1, 2, 2), IN_DOUBT], "lost work"),
         ([Owed("w", "a"), Served("w", "a"), Served("w", "a"), IN_DOUBT], "doubled work"),
         (counted(1, 3), "doubled work"),
@@ -174,6 +175,7 @@ def test_a_workload_notices_a_broken_recipe(name, owner, attribute, broken, faul
 
 
 @pytest.mark.cluster
+@pytest.mark.long
 def test_a_short_run_uses_every_recipe_before_and_after_a_kill_and_the_end_of_sessions(tmp_path):
     options = ["--units=8", "--rounds=1", "--session-s=10", "--seed=1", f"--dir={tmp_path}"]
     done = subprocess.run(
