@@ -26,6 +26,12 @@ source restore.sh
 eventually prints hello inside node3 get greeting
 echo "ok  a backup of the service is restored on new volumes"
 
+mkdir unpacked
+tar -xf backups/node2-*.tar -C unpacked
+paxoskv recover unpacked rescued.db
+grep -q later rescued.db
+echo "ok  a volume that the restore has saved holds the write that followed the backup"
+
 podman compose down --volumes
 has_backup_since down
 echo "ok  the backups outlast down --volumes"
