@@ -11,8 +11,9 @@ from paxoskv.client import Queue, consumer_memory, internals_for_recipes, ops
 from paxoskv.client.consumer_memory import ConsumerMemory, Hints
 from paxoskv.client.recipes import free_items
 from paxoskv.errors import NoAnswer
+from paxoskv.net import protocol
 from tests.client import serving
-from tests.client.fake import hold, serve
+from tests.client.fake import hold, refuse, serve
 
 pytestmark = pytest.mark.usefixtures("unwatched")
 
@@ -168,3 +169,21 @@ async def test_an_error_after_lost_races_names_its_true_cause(node, kv, other, m
     with pytest.raises(NoAnswer, match=cause):
         await take(queue, how, 0)
     assert internals_for_recipes.is_down(kv) == (races == 1)
+
+
+@pytest.mark.parametrize("how", ["get", "claim"])
+async def test_a_role_may_allow_the_claims_and_the_items_separately(node, kv, how):
+    queue = Queue(kv, "name")
+
+    def within_one_directory(connection, request):
+        spans_both = queue._keys.claims in request and protocol.prefix_end(queue._keys.items) in request
+        denied.append(spans_both)
+        (refuse(protocol.DENIED) if spans_both else serve)(connection, request)
+
+    denied = []
+    node.plan["range"] += [within_one_directory] * 20
+    await queue.put("1")
+    assert await take(queue, how, 0) == b"1"
+    with pytest.raises(TimeoutError):
+        await take(queue, how, 0)
+    assert any(denied)

@@ -8,7 +8,7 @@ import pytest
 from paxoskv import client
 from paxoskv.client import Queue, ops
 from paxoskv.client.recipes import queue as queues
-from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, TooLarge
+from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, TooLarge, Unavailable
 from paxoskv.kv import command_schema
 from paxoskv.kv.estimates import memory_growth
 from paxoskv.kv.limits import KvLimits
@@ -326,3 +326,12 @@ async def test_an_attempt_that_cannot_be_given_back_is_logged_and_its_item_retur
     async with Queue(kv, "name").claim(1) as item:
         assert item.attempts == 2
     assert "item 1 may count an attempt that never began" in caplog.text
+
+
+async def test_no_block_begins_once_closing_gives_its_attempt_back(node, other):
+    async with client.connect(node.endpoint) as kv:
+        claiming = await held_up_claim(node, kv, "get")
+        node.plan["txn"].append(lambda *request: (node.release(), serve(*request)))
+    with pytest.raises(Unavailable, match="the client was closed"):
+        await claiming
+    await assert_unused(node, other)
