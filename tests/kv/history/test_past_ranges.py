@@ -56,6 +56,23 @@ def test_a_page_does_not_walk_a_prefix_that_was_deleted_and_loaded_again(monkeyp
     assert len(walked) <= (0 if version else 5)
 
 
+def test_a_small_page_looks_at_none_of_the_keys_that_were_deleted_elsewhere():
+    class Start(bytes):
+        compared = 0
+
+        def __le__(self, other):
+            self.compared += 1
+            return super().__le__(other)
+
+    d, start = Driver(), Start(b"0998")
+    revision = load(d, 1000)
+    for number in range(999):
+        d.delete(b"%04d" % number)
+    page = d.machine.query(Query(start, b"1", revision=revision))
+    assert [record[0] for record in page.records] == [b"0998", b"0999"]
+    assert start.compared < 10
+
+
 def change(d, random, keys):
     key, value = random.choice(keys), random.randbytes(2)
     match random.randrange(12):
