@@ -24,6 +24,7 @@
 #   mkdir -p -m 700 backups && podman compose cp backup:/data/. backups
 #
 # To restore the backup monday.db, verify it, save the volumes of the nodes, and fill new ones. Keep .env afterward.
+# If a volume cannot be saved, the commands stop and delete nothing. To give it up, take it out of the first loop.
 # Keep backups/nodeN-TIME.tar until the new cluster works. `paxoskv recover` makes a backup from an unpacked one:
 #   (
 #     set -e
