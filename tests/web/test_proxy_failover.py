@@ -216,11 +216,28 @@ async def test_other_settings_of_the_location_apply_to_what_is_not_the_page(tmp_
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
-async def test_an_if_block_at_the_end_of_the_location_applies_to_every_route(tmp_path, ports):
+@pytest.mark.parametrize("place", [FIRST_LINE, LAST_LINE], ids=["first", "last"])
+async def test_an_if_block_of_the_location_applies_to_what_is_not_the_page(place, tmp_path, ports):
     block = "if ($request_method = GET) { error_page 502 = @sorry; }"
-    changes = {LAST_LINE: f"{LAST_LINE} {block}", FIRST_LINE: f"location @sorry {{ return 200 sorry; }} {FIRST_LINE}"}
+    changes = {place: f"{place} {block}", "\nserver {": "\nserver { location @sorry { return 200 sorry; }"}
     async with with_nodes("nginx", tmp_path, ports, DEAD, DEAD, DEAD, changes=changes) as (ask, _):
-        assert {await ask(path) for path in ROUTES} == {(200, "sorry")}
+        assert {await ask(path) for path in ("/metrics", "/v3/kv/put")} == {(200, "sorry")}
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_the_page_passes_a_frozen_node_although_an_if_block_matches(tmp_path, ports):
+    changes = {LAST_LINE: f"{LAST_LINE} if ($request_method = GET) {{ set $is_read 1; }}"}
+    async with with_nodes("nginx", tmp_path, ports, FROZEN, READY, DEAD, changes=changes) as (ask, _):
+        await served_by(2, ask)
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_a_rule_on_the_path_covers_the_page(tmp_path, ports):
+    changes = {LAST_LINE: f"{LAST_LINE} if ($uri ~ ^/paxoskv/page/) {{ return 403; }}"}
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, _):
+        assert await ask("/") == (200, "1 /")
+        assert (await ask("/page/keys"))[0] == 403
+        assert (await ask("/-page/page/keys"))[0] == 404
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
