@@ -19,6 +19,8 @@ from paxoskv.client.tracing.operations import CLIENT, OPERATIONS
 from tests.client.fake import apply_and_drop, drop, hold
 from tests.client.traces import Traces, break_provider
 
+pytestmark = pytest.mark.usefixtures("untraced_afterward")
+
 
 @pytest.fixture
 def traces():

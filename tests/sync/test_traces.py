@@ -18,6 +18,8 @@ from paxoskv import sync
 from tests.client.traces import Hook, Traces, break_provider
 from tests.sync.interrupts import PATIENCE_S, await_true
 
+pytestmark = pytest.mark.usefixtures("untraced_afterward")
+
 PERIOD_S = 10**6
 
 
