@@ -186,4 +186,4 @@ async def test_a_role_may_allow_the_claims_and_the_items_separately(node, kv, ho
     assert await take(queue, how, 0) == b"1"
     with pytest.raises(TimeoutError):
         await take(queue, how, 0)
-    assert any(denied)
+    assert denied.count(True) == 1, "each refusal is a line in the audit log"
