@@ -237,7 +237,28 @@ async def test_a_rule_on_the_path_covers_the_page(tmp_path, ports):
     async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, _):
         assert await ask("/") == (200, "1 /")
         assert (await ask("/page/keys"))[0] == 403
-        assert (await ask("/-page/page/keys"))[0] == 404
+        assert (await ask("/-page"))[0] == 404
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+@pytest.mark.parametrize("rule", [name for name, (_, _, covered) in RULES.items() if "POST" in covered])
+async def test_no_path_avoids_the_access_rules_after_a_rewrite(rule, tmp_path, ports):
+    """A request that an operator's line has rewritten may enter internal locations."""
+    lines = RULES[rule][0]
+    (tmp_path / "users").write_text("ana:{PLAIN}secret\n")
+    alias = "rewrite ^/paxoskv/old/(.*) /paxoskv/$1 last;"
+    changes = {LAST_LINE: f"{LAST_LINE} {lines}", FIRST_LINE: f"{alias} {FIRST_LINE}"}
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, nodes):
+        for path in ("/v3/kv/put", "/page/key", "/-page", "/-page/v3/kv/put", "/-page/page/key"):
+            assert (await ask(f"/old{path}", "POST"))[0] >= 400, path
+        assert nodes[0].posts == []
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_a_location_may_refuse_everything_except_the_page(tmp_path, ports):
+    changes = {FIRST_LINE: f"location ~ ^/paxoskv/(?!page/|$) {{ deny all; }} {FIRST_LINE}"}
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, _):
+        assert [(await ask(path))[0] for path in ("/", "/page/keys", "/metrics")] == [200, 200, 403]
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
