@@ -54,6 +54,8 @@ PHONE = (320, 640)
 
 
 GONE = -32000
+PROBE = "livez?probe"
+"""A request that the page itself never sends, and that changes nothing."""
 
 CANCEL_A_MISS = """(wanted) => {
     window.hasMissed = false;
@@ -84,6 +86,7 @@ class Tab:
         self._socket = socket
         self._number = 0
         self._answers: dict[int, asyncio.Future[dict[str, Any]]] = {}
+        self._is_holding = False
 
     async def hear(self) -> None:
         """Take what the browser says, until it ends."""
@@ -93,6 +96,8 @@ class Tab:
                 self._answers.pop(told["id"]).set_result(told)
             elif told["method"] in ("Runtime.exceptionThrown", "Log.entryAdded"):
                 self.complaints.append(json.dumps(told["params"]))
+            elif told["method"] == "Fetch.requestPaused":
+                self._is_holding = True
 
     async def call(self, method: str, **parameters: Any) -> dict[str, Any]:
         """Have the browser do something, and return what comes of it."""
@@ -207,11 +212,22 @@ class Tab:
         await self.type(text)
 
     async def hold(self, pattern: str) -> None:
-        """Keep requests from being answered, by their addresses; `*` stands for anything. "" ends that."""
-        if pattern:
-            await self.call("Fetch.enable", patterns=[{"urlPattern": pattern}])
-        else:
+        """Keep requests from being answered, by their addresses; `*` stands for anything. "" ends that.
+
+        The browser confirms a hold before the page's process knows of it, and a key press can reach that process
+        first. So this waits until a request has been held.
+        """
+        if not pattern:
             await self.call("Fetch.disable")
+            return
+
+        async def probe() -> bool:
+            await self.run(f"void fetch('{PROBE}')")
+            return self._is_holding
+
+        self._is_holding = False
+        await self.call("Fetch.enable", patterns=[{"urlPattern": one} for one in (pattern, f"*{PROBE}")])
+        await eventually(probe, UNTIL_S, f"the hold of {pattern}")
 
     async def picture(self) -> bytes:
         """Return what is shown, as a PNG."""
@@ -224,6 +240,11 @@ class Browser:
     def __init__(self, session: aiohttp.ClientSession, main: Tab) -> None:
         self._session = session
         self._main = main
+
+    async def page_processes(self) -> list[int]:
+        """Return the ids of the processes that run pages."""
+        processes = (await self._main.call("SystemInfo.getProcessInfo"))["processInfo"]
+        return [one["id"] for one in processes if one["type"] == "renderer"]
 
     @asynccontextmanager
     async def tab(self, beside: Tab | None = None) -> AsyncIterator[Tab]:

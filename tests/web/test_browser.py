@@ -1,12 +1,16 @@
-"""The helper that starts a browser for the tests of the page."""
+"""The helper that starts and steers a browser for the tests of the page."""
 
 from __future__ import annotations
 
+import asyncio
+import os
+import signal
 from pathlib import Path
 
 import pytest
 
 from tests.web import browser
+from tests.web.conftest import standing
 
 
 async def test_a_browser_that_does_not_start_fails_with_its_own_message(
@@ -19,3 +23,27 @@ async def test_a_browser_that_does_not_start_fails_with_its_own_message(
     with pytest.raises(AssertionError, match=r"ended with code 7\. It printed:\na library is missing"):
         async with browser.browser(tmp_path / "profile"):
             pass
+
+
+@pytest.mark.skipif(browser.CHROMIUM is None, reason="Chromium is not installed")
+async def test_a_key_press_does_not_overtake_a_hold_if_the_page_gets_no_processor_time(tmp_path: Path) -> None:
+    async with standing(tmp_path, nodes=1) as stage, stage.tab() as tab:
+        await tab.sees("Members")
+        await tab.run("void (onkeydown = () => (window.sent = fetch('readyz').then(() => (window.isAnswered = true))))")
+        processes = await stage.browser.page_processes()
+        try:
+            for process in processes:
+                os.kill(process, signal.SIGSTOP)
+            holding = asyncio.create_task(tab.hold("*readyz"))
+            done, _ = await asyncio.wait([holding], timeout=0.5)
+        finally:
+            for process in processes:
+                os.kill(process, signal.SIGCONT)
+        await holding
+        assert not done, "the page cannot know of the hold yet"
+        await tab.press("Escape")
+        await tab.until("window.sent !== undefined")
+        await tab.run("fetch('livez').then(() => null)")
+        assert not await tab.run("window.isAnswered")
+        await tab.hold("")
+        await tab.until("window.isAnswered")

@@ -9,7 +9,7 @@ import pytest
 import paxoskv
 from paxoskv.web.entry_encoding import to_id
 from tests.support import eventually
-from tests.web.browser import CHROMIUM, PHONE
+from tests.web.browser import CHROMIUM, PHONE, PROBE, UNTIL_S
 from tests.web.conftest import Stage, enforced, log_in
 
 pytestmark = [
@@ -116,6 +116,8 @@ async def test_rows_do_not_stay_below_a_prefix_that_they_do_not_have(stage: Stag
         await tab.call(
             "Network.emulateNetworkConditions", offline=True, latency=0, downloadThroughput=-1, uploadThroughput=-1
         )
+        # The browser confirms that before the process that sends its requests has it.
+        await eventually(lambda: tab.run(f"fetch('{PROBE}').then(() => false, () => true)"), UNTIL_S)
         await tab.run("location.hash = '#keys?prefix=elsewhere/'")
         await tab.sees("The node cannot be reached", ".list")
         assert await tab.run(NAMES) == []
