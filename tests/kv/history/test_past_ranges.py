@@ -73,6 +73,26 @@ def test_a_small_page_looks_at_none_of_the_keys_that_were_deleted_elsewhere():
     assert start.compared < 10
 
 
+@pytest.mark.parametrize(("descending", "first"), [(False, b"0000"), (True, b"0099")])
+def test_a_small_page_does_not_walk_the_deleted_keys_beyond_its_limit(monkeypatch, descending, first):
+    d = Driver()
+    revision = load(d, 100)
+    for number in range(100):
+        d.delete(b"%04d" % number)
+    tombstones = d.machine.store.history._tombstones
+    walked, irange = [], tombstones.irange
+
+    def counted(*arguments, **options):
+        for key in irange(*arguments, **options):
+            walked.append(key)
+            yield key
+
+    monkeypatch.setattr(tombstones, "irange", counted)
+    page = d.machine.query(Query(b"0", b"1", limit=1, revision=revision, descending=descending))
+    assert [record[0] for record in page.records] == [first]
+    assert 1 <= len(walked) <= 5
+
+
 def change(d, random, keys):
     key, value = random.choice(keys), random.randbytes(2)
     match random.randrange(12):
