@@ -238,6 +238,7 @@ async def test_a_rule_on_the_path_covers_the_page(tmp_path, ports):
         assert await ask("/") == (200, "1 /")
         assert (await ask("/page/keys"))[0] == 403
         assert (await ask("/-page"))[0] == 404
+        assert await ask("/%0A") == (200, "1 /%0A"), "only a line break, and not the page"
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
@@ -252,6 +253,25 @@ async def test_no_path_avoids_the_access_rules_after_a_rewrite(rule, tmp_path, p
         for path in ("/v3/kv/put", "/page/key", "/-page", "/-page/v3/kv/put", "/-page/page/key"):
             assert (await ask(f"/old{path}", "POST"))[0] >= 400, path
         assert nodes[0].posts == []
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+@pytest.mark.parametrize("flag", ["", "last"])
+@pytest.mark.parametrize("closed", ["= /paxoskv/page/key", "~ ^/paxoskv/page/key$"])
+async def test_a_rewritten_path_meets_its_own_location(closed, flag, tmp_path, ports):
+    alias = f"rewrite ^/paxoskv/old/(.*) /paxoskv/$1 {flag};"
+    changes = {LAST_LINE: f"{alias} {LAST_LINE}", FIRST_LINE: f"location {closed} {{ deny all; }} {FIRST_LINE}"}
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, _):
+        for path, method in product(ROUTES, ("GET", "POST")):
+            status, text = await ask(f"/old{path}", method)
+            assert status == 403 if path == "/page/key" else (status, text) == (200, f"1 {path}"), (method, path)
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_the_names_in_the_file_of_nginx_may_get_a_hyphen(tmp_path, ports):
+    """The name of a variable cannot have one, so it must not contain what an operator replaces."""
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes={"paxoskv_": "kv-staging_"}) as (ask, _):
+        assert await ask("/") == (200, "1 /")
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
