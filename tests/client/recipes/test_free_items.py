@@ -10,7 +10,7 @@ from paxoskv import client
 from paxoskv.client import Queue, consumer_memory, internals_for_recipes, ops
 from paxoskv.client.consumer_memory import ConsumerMemory, Hints
 from paxoskv.client.recipes import free_items
-from paxoskv.errors import NoAnswer
+from paxoskv.errors import NoAnswer, PermissionDenied
 from paxoskv.net import protocol
 from tests.client import serving
 from tests.client.fake import hold, refuse, serve
@@ -187,3 +187,19 @@ async def test_a_role_may_allow_the_claims_and_the_items_separately(node, kv, ho
     with pytest.raises(TimeoutError):
         await take(queue, how, 0)
     assert denied.count(True) == 1, "each refusal is a line in the audit log"
+
+
+async def test_a_role_that_was_taken_away_for_a_while_leaves_no_hint(node, kv):
+    keys, hints = Queue(kv, "name")._keys, Hints()
+    node.plan["range"] += [refuse(protocol.DENIED)] * 2
+    with pytest.raises(PermissionDenied):
+        await keys.free(1, hints)
+    assert hints == Hints()
+
+
+async def test_a_consumer_that_may_wait_forgets_the_refusal_of_a_narrower_role(node, kv):
+    queue = Queue(kv, "name")
+    node.plan["range"].append(refuse(protocol.DENIED))
+    with pytest.raises(TimeoutError):
+        await queue.get(1)
+    assert internals_for_recipes.consumer_memory(kv).take(queue._keys.items).may_read_both
