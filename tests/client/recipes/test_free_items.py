@@ -1,7 +1,7 @@
 """How consumers find free items, and what that costs."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from random import Random
 
 import pytest
@@ -197,9 +197,15 @@ async def test_a_role_that_was_taken_away_for_a_while_leaves_no_hint(node, kv):
     assert hints == Hints()
 
 
-async def test_a_consumer_that_may_wait_forgets_the_refusal_of_a_narrower_role(node, kv):
+@pytest.mark.parametrize("may_watch", [False, True])
+async def test_only_an_event_makes_a_consumer_forget_the_refusal_of_its_role(node, kv, may_watch):
     queue = Queue(kv, "name")
     node.plan["range"].append(refuse(protocol.DENIED))
-    with pytest.raises(TimeoutError):
-        await queue.get(1)
-    assert internals_for_recipes.consumer_memory(kv).take(queue._keys.items).may_read_both
+    if not may_watch:
+        node.plan["watch"].append(refuse(protocol.DENIED))
+    getting = asyncio.create_task(queue.get(5))
+    await asyncio.sleep(1)
+    await queue.put("1")
+    with nullcontext() if may_watch else pytest.raises(PermissionDenied):
+        assert await getting == b"1"
+    assert internals_for_recipes.consumer_memory(kv).take(queue._keys.items).may_read_both == may_watch
