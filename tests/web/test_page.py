@@ -127,6 +127,7 @@ async def test_the_page_shows_that_a_paused_node_does_not_answer(stage: Stage) -
     await stage.kv.put("still/key", "value")
     async with stage.tab() as tab:
         await tab.sees("leads", "#members")
+        await tab.sees("Node 2", "#members a")  # The page knows its address only if it has answered in time.
         stage.cluster[1].pause()
         try:
             await tab.sees("This node does not answer", "h1")
