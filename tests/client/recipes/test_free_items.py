@@ -84,6 +84,17 @@ async def test_each_rank_names_its_own_item_even_if_pages_end_early(kv, monkeypa
     done = await kv.put_many({keys.claim(number): "" for number in range(1, 31) if number not in free})
     for rank in range(1, 7):
         assert await keys.free(rank, Hints()) == max(free[:rank], default=free_items.NoneFree(done.revision))
+        for passed in (1, 2, 9, 27, 30):
+            later = [number for number in free if number > passed]
+            assert await keys.free_after(passed, rank) == max(later[:rank], default=None)
+
+
+async def test_an_item_that_returns_ahead_of_many_delayed_ones_costs_six_reads(node, kv):
+    keys = Queue(kv, "name")._keys
+    await kv.put_all((keys.item(number), "") for number in range(1, 5002))
+    await kv.put_all((keys.claim(number), "") for number in range(2, 5002))
+    assert await keys.free(1, Hints(claims=5000)) == 1
+    assert len(node.received("range")) == 6
 
 
 async def test_a_claim_needs_one_lookup_among_few_claims_and_costs_no_more_among_very_many(node, kv):
