@@ -204,6 +204,17 @@ def next_batch(watch: Watch) -> Awaitable[Batch]:
     return watch._next_batch(False)
 
 
+async def confirmation(watch: Watch) -> None:
+    """Wait until a node has accepted a watch. Raises: the error with which it has ended instead."""
+    stream = await watch._begun()
+    while not stream.was_confirmed:
+        if stream.error is not None:
+            raise stream.error
+        stream.news.clear()
+        watch._state.channel.streams.notify_of_progress(stream)
+        await stream.news.wait()
+
+
 def _drop(loop: asyncio.AbstractEventLoop, keepalive: WatchKeepalive, stream: WatchStream) -> None:
     """Close the stream of a garbage-collected watch. This may run on any thread."""
     with suppress(RuntimeError):  # the loop is closed

@@ -1,12 +1,39 @@
-"""Mishaps at a fake node: a cluster that is founded again, and a write whose outcome stays unknown."""
+"""Mishaps at a fake node: refused connections, a cluster founded again, and a write with an unknown outcome."""
 
 import pytest
 
 from paxoskv import client
+from paxoskv.client.transport import endpoint_selection
 from paxoskv.errors import OutcomeUnknown
 from tests.client.fake import FakeNode, FakeStore, hold
 
 PATIENCE_S = 60.0
+
+
+class Door:
+    """Refuses the connections to some nodes. attempts: how many it has refused."""
+
+    def __init__(self, nodes, monkeypatch):
+        self.attempts = 0
+        self._nodes = nodes
+        self._errors = {}
+        self._dial = endpoint_selection.dial
+        monkeypatch.setattr(endpoint_selection, "dial", self._answer)
+
+    def shut(self, *errors):
+        """Close all connections. errors: one for each node, or one for all."""
+        self._errors = {node.endpoint: error for node, error in zip(self._nodes, errors * 3, strict=False)}
+        for node in self._nodes:
+            node.cut()
+
+    def open(self):
+        self._errors = {}
+
+    async def _answer(self, endpoint, *arguments):
+        if error := self._errors.get(str(endpoint)):
+            self.attempts += 1
+            raise error(f"{endpoint} says {error.__name__}")
+        return await self._dial(endpoint, *arguments)
 
 
 def found_again(node: FakeNode) -> None:

@@ -66,6 +66,9 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
 
     Entering raises Unavailable during an outage. With begin_empty=True, the cache instead starts empty at revision 0,
     and loads the keys when the outage ends.
+
+    While the cluster refuses the cache, reading it raises that error, such as PermissionDenied or Overloaded. It
+    follows the keys again within seconds after the refusal has passed.
     """
 
     @overload

@@ -3,17 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass
+from random import Random
 
 from paxoskv.client import internals_for_recipes
 from paxoskv.client.arguments import interval
 from paxoskv.client.calls.watches import read_all, retried
 from paxoskv.client.events import Batch
-from paxoskv.client.recipes.retry import READ_ERRORS, cancel_all
+from paxoskv.client.recipes.retry import READ_ERRORS, REFUSALS, cancel_all
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
-from paxoskv.errors import Compacted, PaxoskvError
+from paxoskv.client.transport.request import LONGEST_S, backoff_s
+from paxoskv.client.watch import Watch, confirmation
+from paxoskv.errors import AnotherCluster, Compacted, Overloaded, PaxoskvError
+
+WATCH_REFUSALS = (*REFUSALS, Overloaded)
+"""Errors that end a watch, although a later one may be accepted."""
+
+_PAUSE_S_MAX = 2.0
+"""The backoff of requests is stretched to this, because each try may cost a node the check of a password."""
 
 
 @dataclass
@@ -30,6 +39,9 @@ class Mirror:
     unchanged: the present state, or the first one until that is loaded.
     """
 
+    _follows_new_cluster = False
+    """For subclasses: whether to go on after the cluster was founded again. `revision` then does go backward."""
+
     def __init__(self, kv: Store, prefix: bytes, what: str) -> None:
         self._kv = kv
         self._prefix = prefix
@@ -45,9 +57,13 @@ class Mirror:
         self._changed: dict[bytes, Entry | None] = {}
         self._moved = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
+        self._refusal: PaxoskvError | None = None
+        self._was_refused = False
 
     async def open(self, may_begin_empty: bool) -> None:
         """Load the keys, and follow them from then on. Raises: Unavailable, unless it may begin empty."""
+        if self._was_refused:  # A program that has seen the error may start over without closing.
+            await self.close()
         if self.is_open:
             raise RuntimeError(f"a {self._what} can only be entered once at a time: close it first")
         self._reset()
@@ -71,7 +87,7 @@ class Mirror:
 
     @property
     def is_open(self) -> bool:
-        """Whether it follows the keys."""
+        """Whether it follows the keys, or waits for a refusal to pass."""
         return self._task is not None and not self._task.done()
 
     def get(self, key: bytes) -> Entry | None:
@@ -85,6 +101,12 @@ class Mirror:
         return self._entries
 
     def check(self) -> None:
+        """Raises: as `check_open`; the refusal that keeps it from following the keys, if any."""
+        self.check_open()
+        if (refusal := self._refusal) is not None:
+            raise copy(refusal)  # Each raise would lengthen the traceback of the original.
+
+    def check_open(self) -> None:
         """Raises: RuntimeError unless it is open; the error that ended it, if any (P38)."""
         if self._task is None:
             raise RuntimeError(f"the {self._what} is not entered: use it in a `with` or `async with` block")
@@ -106,23 +128,57 @@ class Mirror:
             await self.move_on()
 
     async def move_on(self) -> None:
-        """Wait until another revision is shown."""
+        """Wait until another revision is shown. Raises: as `check`."""
         self.check()
+        await self.wait_for_news()
+
+    async def wait_for_news(self) -> None:
+        """Wait until it shows another revision, is refused, or ends."""
         self._moved.clear()
         await self._moved.wait()
 
     async def _follow(self) -> None:
-        if self.first_revision is None:
-            await retried(self._load)
+        follow = self._load_and_watch if self.first_revision is None else self._watch
+        tries = 0
         while True:
-            with suppress(Compacted):
-                async with self._kv.watch(self._prefix, revision=self.revision + 1) as watch:
-                    async for batch in watch.batches(progress=True):
-                        await self._apply(batch)
+            try:
+                await follow()
+            except Compacted:
+                follow = self._load_and_watch
+            except WATCH_REFUSALS as refusal:
+                if isinstance(refusal, AnotherCluster) and not self._follows_new_cluster:
+                    raise
+                tries = 1 if self._refusal is None else tries + 1
+                self._on_refused(refusal)
+                await asyncio.sleep(backoff_s(tries, Random()) / LONGEST_S * _PAUSE_S_MAX)
+                follow = self._watch_and_load
+
+    async def _watch(self) -> None:
+        async with self._kv.watch(self._prefix, revision=self.revision + 1) as watch:
+            await self._apply_all(watch)
+
+    async def _load_and_watch(self) -> None:
+        await retried(self._load)
+        await self._watch()
+
+    async def _watch_and_load(self) -> None:
+        """Load the keys only once a node has accepted the watch, so that a refused try is cheap.
+
+        Resuming at `revision` would not do, because without a watch nobody notices that the cluster is founded again.
+        """
+        now = await retried(self._kv.sync)
+        async with self._kv.watch(self._prefix, revision=now.revision + 1) as watch:
+            await confirmation(watch)
             await retried(self._load)
+            await self._apply_all(watch)
 
     async def _load(self) -> None:
         entries, revision = await read_all(self._kv, interval(self._prefix, None, None))
+        if revision < self.revision and not self._follows_new_cluster:
+            raise AnotherCluster(
+                f"the store is at revision {revision}, but the {self._what} had reached {self.revision}, so its nodes"
+                " were wiped or restored without a new cluster token. Restart the program"
+            )
         self._entries = {entry.key: entry for entry in sorted(entries, key=lambda entry: entry.created)}
         await self._on_change(revision)
         if self.first_revision is None:
@@ -130,6 +186,12 @@ class Mirror:
         else:
             self.unchanged = Unchanged(revision)
         self._move(revision)
+        self._refusal = None
+
+    async def _apply_all(self, watch: Watch) -> None:
+        async for batch in watch.batches(progress=True):
+            if batch.revision > self.revision:  # The watch may have begun before the keys were loaded.
+                await self._apply(batch)
 
     async def _apply(self, batch: Batch) -> None:
         """Apply a revision atomically for readers in other threads, which look at `_changed` first."""
@@ -148,6 +210,10 @@ class Mirror:
 
     async def _on_change(self, revision: int) -> None:
         """For subclasses: the entries may have changed."""
+
+    def _on_refused(self, refusal: PaxoskvError) -> None:
+        self._refusal, self._was_refused = refusal, True
+        self._moved.set()
 
     def _move(self, revision: int) -> None:
         self.revision = self.unchanged.until = revision

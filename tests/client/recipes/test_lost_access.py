@@ -8,10 +8,10 @@ from dataclasses import dataclass
 import pytest
 
 from paxoskv import Cache, Election, Registration, Scheduler, Settings, connect
-from paxoskv.client.transport import endpoint_selection
 from paxoskv.errors import CertificateRefused, LoginFailed, Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import refuse
+from tests.client.mishaps import Door
 from tests.support import eventually
 
 PATIENCE_S = 30.0
@@ -23,32 +23,6 @@ each_refusal = pytest.mark.parametrize("refusal", [CertificateRefused, LoginFail
 @dataclass
 class Config:
     rate: int = 1
-
-
-class Door:
-    """Refuses the connections to some nodes. attempts: how many it has refused."""
-
-    def __init__(self, nodes, monkeypatch):
-        self.attempts = 0
-        self._nodes = nodes
-        self._errors = {}
-        self._dial = endpoint_selection.dial
-        monkeypatch.setattr(endpoint_selection, "dial", self._answer)
-
-    def shut(self, *errors):
-        """Close all connections. errors: one for each node, or one for all."""
-        self._errors = {node.endpoint: error for node, error in zip(self._nodes, errors * 3, strict=False)}
-        for node in self._nodes:
-            node.cut()
-
-    def open(self):
-        self._errors = {}
-
-    async def _answer(self, endpoint, *arguments):
-        if error := self._errors.get(str(endpoint)):
-            self.attempts += 1
-            raise error(f"{endpoint} says {error.__name__}")
-        return await self._dial(endpoint, *arguments)
 
 
 @pytest.fixture
