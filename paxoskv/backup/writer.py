@@ -23,6 +23,7 @@ from paxoskv.backup.schema import (
     is_text,
     seal,
 )
+from paxoskv.internal.file_modes import keep_mode
 from paxoskv.kv.key_records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.limits import COUNT_MAX, Caps
 from paxoskv.kv.permissions import Permissions
@@ -161,6 +162,8 @@ class BackupWriter:
             self._check_version()
             raise
         self._check_name()
+        with self._draft.open("rb") as draft:  # Only now, because the mode may forbid writing.
+            keep_mode(draft.fileno(), self._path)
         self._draft.rename(self._path)
         backup.path = self._path
         sync(self._path.parent)

@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from paxoskv.client_config import choices
 from paxoskv.client_config.access import SECRET_VARIABLE, VARIABLES, Access, BadEnvironment
 from paxoskv.client_config.url import split_url
+from paxoskv.internal.file_modes import PRIVATE, create_draft
 from paxoskv.internal.text_encoding import to_utf8
 
 ENDPOINTS_VARIABLE = "PAXOSKV_ENDPOINTS"
@@ -117,7 +118,9 @@ def _changed() -> Iterator[dict[str, tuple[str, str]]]:
         known = _read()
         yield known
         draft = f"{stem}.{os.getpid()}"
-        with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as stream:
+        with suppress(FileNotFoundError):
+            os.unlink(draft)
+        with open(create_draft(draft, file, PRIVATE), "w") as stream:
             json.dump(known, stream)
         os.replace(draft, file)
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.client_config.access import Access, BadEnvironment
+from paxoskv.internal.file_modes import create_draft
 from paxoskv.internal.text_encoding import to_utf8
 
 if TYPE_CHECKING:
@@ -104,7 +105,8 @@ def write(directory: Path, choices: Choices) -> None:
 def write_whole(file: Path, text: str) -> None:
     """Create or replace a file atomically and durably."""
     draft = file.with_name(f"{file.name}.new")
-    with draft.open("w") as stream:
+    draft.unlink(missing_ok=True)
+    with open(create_draft(draft, file), "w") as stream:
         stream.write(text)
         stream.flush()
         os.fsync(stream.fileno())

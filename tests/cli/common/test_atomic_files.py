@@ -3,7 +3,6 @@
 import errno
 import os
 import stat
-from pathlib import Path
 
 import pytest
 
@@ -14,10 +13,10 @@ from paxoskv.cli.common.failures import DONE, Failure
 
 def test_a_signal_while_the_draft_is_opened_leaves_no_file(tmp_path, monkeypatch):
     def interrupt(path, *_, **__):
-        path.touch()
+        path.write_text("")
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(Path, "open", interrupt)
+    monkeypatch.setattr(os, "open", interrupt)
     with pytest.raises(KeyboardInterrupt), replaced(tmp_path / "export"):
         pass
     assert list(tmp_path.iterdir()) == []
