@@ -6,12 +6,16 @@ import asyncio
 import os
 import re
 import shutil
+import subprocess
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from tests.manual import read
-from tests.support import LOOPBACK, can_bind, eventually
+import pytest
+
+from scripts.upgrade import COMMITS
+from tests.manual import ROOT, read
+from tests.support import LOOPBACK, RUNS_LONG_TESTS, can_bind, eventually
 
 HOST = "kv.localhost"
 """Browsers look for every name below `localhost` on their own machine."""
@@ -57,6 +61,15 @@ def shown_for(proxy: str, certificates: Path | None = None) -> str:
         return shown
     shown = re.sub(r"^( +)# ", r"\1", shown.replace("proxy_pass http:", "proxy_pass https:"), flags=re.MULTILINE)
     return shown.replace(" certs/", f" {certificates}/")
+
+
+def released_for(proxy: str, version: str) -> str:
+    """Return the configuration of an earlier release. A clone without it skips the test, except in a long run."""
+    try:
+        return subprocess.check_output(["git", "show", f"{COMMITS[version]}:{_FILES[proxy]}"], cwd=ROOT, text=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        give_up = pytest.fail if RUNS_LONG_TESTS else pytest.skip
+        give_up(f"this test needs git and the whole history: {error}")
 
 
 def _write(proxy: str, directory: Path, shown: str, changes: Mapping[str, str]) -> None:

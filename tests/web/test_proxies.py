@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,10 +17,11 @@ from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client.admin import users
 from paxoskv.kv import permissions
 from paxoskv.net import passwords
+from tests.released.history import versions
 from tests.support import LOOPBACK, PortLease, eventually
 from tests.web.browser import CHROMIUM, browser
 from tests.web.nodes import config_in, running
-from tests.web.proxies import HOST, PROXIES, missing, shown_for, standing
+from tests.web.proxies import HOST, PROXIES, missing, released_for, shown_for, standing
 
 PATHS = ("/paxoskv/", "/")
 VISIT = """(async () => {
@@ -51,17 +54,20 @@ async def behind(tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPat
         }
 
 
+@pytest.mark.parametrize("release", [None, *versions(since="0.10.0")])
 @pytest.mark.parametrize("proxy", PROXIES)
 async def test_all_of_the_page_works_behind_a_proxy(
-    proxy: str, behind: dict[str, str], tmp_path: Path, ports: PortLease
+    proxy: str, release: str | None, behind: dict[str, str], tmp_path: Path, ports: PortLease
 ) -> None:
+    """An operator who upgrades the nodes may keep the proxy's file of an earlier release."""
     if missing(proxy) or CHROMIUM is None:
         pytest.skip(f"{proxy if missing(proxy) else 'Chromium'} is not installed")
+    shown = released_for(proxy, release) if release else shown_for(proxy)
     async with browser(tmp_path / "profile") as chromium:
         for number, (path, port) in enumerate(zip(PATHS, ports.take(2), strict=True)):
             changes = behind | {"/paxoskv/": path}
             async with (
-                standing(proxy, tmp_path / f"{proxy}{number}", port, shown_for(proxy), changes) as address,
+                standing(proxy, tmp_path / f"{proxy}{number}", port, shown, changes) as address,
                 chromium.tab() as page,
             ):
                 await page.call("Page.navigate", url=address + path.rstrip("/"))
@@ -98,8 +104,17 @@ async def test_a_proxy_lets_no_foreign_site_through(
         assert await status(Host=HOST, Origin="http://evil.example") == 403
 
 
+@pytest.fixture
+def frozen() -> Iterator[str]:
+    """The address of a node whose kernel accepts connections, but which never answers."""
+    with socket.create_server((LOOPBACK, 0)) as listener:
+        yield f"{LOOPBACK}:{listener.getsockname()[1]}"
+
+
 @pytest.mark.parametrize("proxy", PROXIES)
-async def test_a_proxy_shows_a_certificate_where_nodes_want_one(proxy: str, tmp_path: Path, ports: PortLease) -> None:
+async def test_with_tls_a_proxy_shows_its_certificate_and_passes_a_frozen_node(
+    proxy: str, frozen: str, tmp_path: Path, ports: PortLease
+) -> None:
     if missing(proxy):
         pytest.skip(f"{proxy} is not installed")
     certs = tmp_path / "certs"
@@ -115,8 +130,9 @@ async def test_a_proxy_shows_a_certificate_where_nodes_want_one(proxy: str, tmp_
         tls_cert=certs / "node-1.pem",
         tls_key=certs / "node-1.key",
     )
-    [port] = ports.take(1)
-    changes = {f"{LOOPBACK}:7501": str(config.http_address)}
+    port, dead = ports.take(2)
+    addresses = frozen, str(config.http_address), f"{LOOPBACK}:{dead}"
+    changes = {f"{LOOPBACK}:{number}": address for number, address in enumerate(addresses, 7501)}
     shown = shown_for(proxy, certs)
     async with (
         running(config, ssl=tls_context(certs / "ca.pem")),
@@ -128,7 +144,8 @@ async def test_a_proxy_shows_a_certificate_where_nodes_want_one(proxy: str, tmp_
             async with session.get("/paxoskv/page/keys") as response:
                 return response.status == 200
 
-        await eventually(is_served, 20, "the proxy to be let in")
+        async with asyncio.timeout(50):  # by default, nginx waits 60 s for a handshake
+            await eventually(is_served, 40, "the proxy to be let in")
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
