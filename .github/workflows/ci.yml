@@ -34,9 +34,12 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3  # it fetches another build of SQLite
         with:
           init-shell: none
+      # Chromium's sandbox needs user namespaces, which Ubuntu denies to ordinary users.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
         env:
           PAXOSKV_CI_SUDO: "1"
+          PAXOSKV_REQUIRE_BROWSER: "1"
 
   macos:
     if: github.event_name != 'schedule'

@@ -28,7 +28,7 @@ RECORD_NAME = "attempts.jsonl"
 
 # The commands find the seed of their attempt in the shell variable SEED.
 PYTEST = "-m pytest -n 4 --dist worksteal -o faulthandler_timeout=600 --durations=20 --hypothesis-seed=$SEED"
-AS_USER = "PAXOSKV_LONG_TESTS=1 .ci/without-root --or-fail"
+AS_USER = "PAXOSKV_LONG_TESTS=1 PAXOSKV_REQUIRE_BROWSER=1 .ci/without-root --or-fail"
 AS_ROOT = "{ test $(id -u) = 0 || ! echo 'This step needs root.'; } && PAXOSKV_LONG_TESTS=1"
 VERIFY = "paxoskv verify --seed $SEED"
 SLOW_SYNCS = f"{VERIFY} --seconds 30 --faults slow-fsync-kill"

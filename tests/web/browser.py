@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import os
+import re
 import shutil
 import tempfile
 from collections.abc import AsyncIterator
@@ -13,11 +15,15 @@ from pathlib import Path
 from typing import IO, Any
 
 import aiohttp
+import pytest
 
 from tests.cluster.clusters import mortal
 from tests.support import eventually
 
-CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome", "chrome"))), None)
+IS_REQUIRED = os.environ.get("PAXOSKV_REQUIRE_BROWSER") == "1"
+"""If so, a test that gets no browser fails instead of being skipped."""
+NAMES = ("chromium", "chromium-browser", "google-chrome", "chrome")
+CHROMIUM = next(filter(None, map(shutil.which, NAMES)), NAMES[0] if IS_REQUIRED else None)
 FLAGS = (
     "--headless",
     "--disable-gpu",
@@ -33,10 +39,8 @@ FLAGS = (
     "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,InitialWebUI,WebUIReloadButton,PreloadTopChromeWebUI,"
     "SpareRendererForSitePerProcess",
     "--remote-debugging-port=0",
-    # The sandbox starts neither for root nor where user namespaces are denied, as on Ubuntu 24.04. The browser opens
-    # only our own pages.
-    "--no-sandbox",
 )
+SANDBOX_FAILURE = re.compile("No usable sandbox|The SUID sandbox helper binary|Failed to move to new namespace")
 START_S = 60
 LOOK_S = 0.05
 UNTIL_S = 60
@@ -279,7 +283,7 @@ async def steered(session: aiohttp.ClientSession, path: str) -> AsyncIterator[Ta
 
 
 async def _started(process: asyncio.subprocess.Process, directory: Path, output: IO[bytes]) -> list[str]:
-    """Return the port and the path at which a new browser is steered.
+    """Return the port and the path at which a new browser is steered. Skip the test if its sandbox cannot start.
 
     Raises: AssertionError with the browser's output, if it ends or does not start in time.
     """
@@ -294,7 +298,10 @@ async def _started(process: asyncio.subprocess.Process, directory: Path, output:
         return await eventually(address, START_S, f"the start of {CHROMIUM}")
     except AssertionError as error:
         output.seek(0)
-        raise AssertionError(f"{error}. It printed:\n{output.read().decode(errors='replace')}") from None
+        printed = output.read().decode(errors="replace")
+        if SANDBOX_FAILURE.search(printed) and not IS_REQUIRED:
+            pytest.skip("Chromium's sandbox cannot start: allow user namespaces, or install chromium-sandbox")
+        raise AssertionError(f"{error}. It printed:\n{printed}") from None
 
 
 @asynccontextmanager
@@ -303,6 +310,8 @@ async def browser(directory: Path) -> AsyncIterator[Browser]:
     assert CHROMIUM is not None
     with tempfile.TemporaryFile() as output:
         command = [*mortal(), CHROMIUM, *FLAGS, f"--user-data-dir={directory}"]
+        if os.geteuid() == 0:
+            command.append("--no-sandbox")  # Chromium has no sandbox for root
         process = await asyncio.create_subprocess_exec(*command, stdout=output, stderr=output, start_new_session=True)
         try:
             port, path = await _started(process, directory, output)

@@ -13,16 +13,40 @@ from tests.web import browser
 from tests.web.conftest import standing
 
 
-async def test_a_browser_that_does_not_start_fails_with_its_own_message(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    program = tmp_path / "chromium"
-    program.write_text("#!/bin/sh\necho 'a library is missing' >&2; exit 7\n")
-    program.chmod(0o755)
-    monkeypatch.setattr(browser, "CHROMIUM", str(program))
-    with pytest.raises(AssertionError, match=r"ended with code 7\. It printed:\na library is missing"):
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """A function that starts a shell script in place of the browser."""
+
+    async def start(script):
+        program = tmp_path / "chromium"
+        program.write_text(f"#!/bin/sh\n{script}\n")
+        program.chmod(0o755)
+        monkeypatch.setattr(browser, "CHROMIUM", str(program))
         async with browser.browser(tmp_path / "profile"):
             pass
+
+    return start
+
+
+async def test_a_browser_that_does_not_start_fails_with_its_own_message(start):
+    with pytest.raises(AssertionError, match=r"ended with code 7\. It printed:\na library is missing"):
+        await start("echo 'a library is missing' >&2; exit 7")
+
+
+@pytest.mark.parametrize("user", [0, 1000])
+async def test_only_root_runs_the_browser_without_its_sandbox(start, user, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    with pytest.raises(AssertionError, match="--headless") as raised:
+        await start('echo "$@"')
+    assert ("--no-sandbox" in str(raised.value)) == (user == 0)
+
+
+@pytest.mark.parametrize("is_required", [False, True])
+async def test_a_failed_sandbox_skips_a_test_unless_the_browser_is_required(start, is_required, monkeypatch):
+    monkeypatch.setattr(browser, "IS_REQUIRED", is_required)
+    with pytest.raises((AssertionError, pytest.skip.Exception), match="sandbox") as raised:
+        await start("echo 'No usable sandbox!' >&2; exit 1")
+    assert (raised.type is AssertionError) == is_required
 
 
 @pytest.mark.skipif(browser.CHROMIUM is None, reason="Chromium is not installed")
