@@ -1,0 +1,152 @@
+"""Reports the fields of a typed value that do not come back from JSON as they were written.
+
+A plain `!=` would also report objects without `__eq__`, private attributes, NaN, and input that the class is meant to
+convert, such as a list for a set. The comparison runs the application's code, and passes over any part that raises.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from datetime import datetime
+from enum import Enum
+from functools import lru_cache
+from os import PathLike
+from typing import Any
+
+import msgspec
+
+from paxoskv.client.safe_logging import Log
+from paxoskv.client.warn_once import warn_once
+
+log = Log(__name__)
+
+_CHANGED = (
+    "%s will not be read back as it was written. Declare its exact type, give a field one `alias` for both directions,"
+    " do not exclude it, and let its validator undo its serializer. JSON has no infinity or NaN. If the change is"
+    f" intended, silence the logger {__name__}"
+)
+
+_SCALARS = frozenset({str, int, float, bool, type(None)})
+_COLLECTIONS = (list, tuple, deque, set, frozenset)
+_MISSING = object()
+
+_Place = tuple[type | None, str]
+"""A class and one of its fields. The class is None for the value as a whole."""
+
+_Pair = tuple[Any, Any, _Place]
+"""A part as it was given, the same part as it was read back, and the innermost field that holds it."""
+
+
+def warn_if_changed(kind: object, given: object, read: object) -> None:
+    """Log each field that differs, once. The keys of a dict are data, and are never named."""
+    changed: dict[_Place, None] = {}
+    _compare(given, read, (None, ""), changed)
+    for owner, field in changed:
+        warn_once(log, _CHANGED, f"{_full_name(owner)}.{field}" if owner else f"a value of {_full_name(kind)}")
+
+
+def _full_name(kind: object) -> str:
+    return f"{kind.__module__}.{kind.__qualname__}" if isinstance(kind, type) else str(kind)
+
+
+def _compare(given: Any, read: Any, place: _Place, changed: dict[_Place, None]) -> None:
+    """Add the places at which two values differ to `changed`."""
+    try:
+        if (pairs := _parts(given, read, place)) is not None:
+            for one, other, inner in pairs:
+                _compare(one, other, inner, changed)
+        elif not _means_the_same(given, read):
+            changed[place] = None
+    except Exception:  # noqa: BLE001 - a write must not fail because its value cannot be compared, like numpy's arrays
+        return
+
+
+def _parts(given: Any, read: Any, place: _Place) -> Iterable[_Pair] | None:
+    """Return the parts that are still to be compared, or None if the values have no matching parts."""
+    kind, read_kind = type(given), type(read)
+    if (names := _field_names(kind)) is not None:
+        is_related = kind is read_kind or issubclass(kind, read_kind) or issubclass(read_kind, kind)
+        return _fields(given, read, names) if is_related else None
+    with suppress(Exception):  # The other items still count if one cannot be compared.
+        if given == read:  # For a large collection, this is many times faster than a look at each item.
+            return ()
+    if isinstance(given, Mapping):
+        return _entries(given, read, place)
+    if isinstance(given, _COLLECTIONS) and isinstance(read, _COLLECTIONS):
+        return _items(given, read, place)
+    return None
+
+
+def _fields(given: object, read: object, names: Iterable[str]) -> Iterator[_Pair]:
+    # `getattr` is the last resort, because it warns of a field that pydantic knows as deprecated.
+    ours, theirs = getattr(given, "__dict__", {}), getattr(read, "__dict__", {})
+    for name in names:
+        one = ours[name] if name in ours else getattr(given, name, _MISSING)
+        other = theirs[name] if name in theirs else getattr(read, name, _MISSING)
+        if one is not _MISSING and not (type(one) in _SCALARS and type(one) is type(other) and one == other):
+            yield one, other, (type(given), name)
+
+
+def _entries(given: Mapping[Any, Any], read: Any, place: _Place) -> Iterable[_Pair] | None:
+    if (names := _field_names(type(read))) is not None:  # A dict may stand for an object.
+        stored = getattr(read, "__dict__", {})
+        return (
+            (given[name], stored[name] if name in stored else getattr(read, name), (type(read), name))
+            for name in names
+            if name in given
+        )
+    if not isinstance(read, Mapping):
+        return None
+    if given.keys() == read.keys():
+        return ((value, read[key], place) for key, value in given.items())
+    return _items([*given.items()], [*read.items()], place)
+
+
+def _items(given: Collection[Any], read: Collection[Any], place: _Place) -> Iterable[_Pair] | None:
+    if isinstance(read, set | frozenset):
+        with suppress(TypeError):  # An item is not hashable.
+            if (given := set(given)) == read:
+                return ()
+        given, read = sorted(given, key=str), sorted(read, key=str)
+    if len(given) != len(read):
+        return None
+    return ((one, other, place) for one, other in zip(given, read, strict=True))
+
+
+def _means_the_same(given: Any, read: Any) -> bool:
+    """Whether nothing is known to be lost between two values that have no matching parts."""
+    if given == read or (given != given and read != read):  # NaN differs from itself.
+        return True
+    if isinstance(given, datetime) and isinstance(read, datetime):
+        return given.isoformat() == read.isoformat()  # In the hour in which clocks change, `==` fails across zones.
+    if type(given) is type(read):
+        return type(given).__eq__ is object.__eq__ and not isinstance(given, Enum)  # No copy could be equal.
+    if type(given) in _SCALARS:
+        return _is_converted(given, read)
+    return isinstance(given, Iterator) or isinstance(read, Iterator)  # Looking at its items would use them up.
+
+
+def _is_converted(given: Any, read: Any) -> bool:
+    """Whether text or a number has only got its declared type, such as a date, a UUID or an enum."""
+    kind = type(read)
+    if isinstance(given, str) and isinstance(read, bytes | PathLike):
+        return bool(read == (given.encode() if kind is bytes else kind(given)))
+    try:
+        return bool(msgspec.convert(given, kind, strict=False) == read)
+    except (TypeError, ValueError):
+        return read is not None and str(read) == given
+
+
+@lru_cache(maxsize=256)
+def _field_names(kind: Any) -> tuple[str, ...] | None:
+    """Return the declared fields of a dataclass, a struct, a model or a class of attrs, and None for another class."""
+    if dataclasses.is_dataclass(kind):
+        return tuple(field.name for field in dataclasses.fields(kind))
+    if hasattr(kind, "__attrs_attrs__"):
+        return tuple(field.name for field in kind.__attrs_attrs__)
+    if hasattr(kind, "__pydantic_validator__"):
+        return (*kind.model_fields, *(["model_extra"] if kind.model_config.get("extra") == "allow" else []))
+    return getattr(kind, "__struct_fields__", None)
