@@ -133,6 +133,7 @@ __all__ = [
     "TypedEntry",
     "TypedEvent",
     "TypedStore",
+    "TypedTransaction",
     "TypedWatch",
     "Unavailable",
     "UnknownAuthority",

@@ -44,7 +44,7 @@ from paxoskv.sync.recipes import (
     Semaphore,
 )
 from paxoskv.sync.scheduler import Scheduler
-from paxoskv.sync.store import Lease, Lost, Store, Transaction, TypedStore, TypedWatch, Watch
+from paxoskv.sync.store import Lease, Lost, Store, Transaction, TypedStore, TypedTransaction, TypedWatch, Watch
 
 __all__ = [
     "Barrier",
@@ -69,6 +69,7 @@ __all__ = [
     "Store",
     "Transaction",
     "TypedStore",
+    "TypedTransaction",
     "TypedWatch",
     "Watch",
     "close_all",

@@ -14,13 +14,12 @@ from typing import Any, Generic, Self, TypeVar
 from paxoskv import client as aio
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.calls.base import LeaseLike, Text
-from paxoskv.client.calls.keys import Items
+from paxoskv.client.calls.keys import Items, KeyCalls
+from paxoskv.client.conflicts import Conflicts
 from paxoskv.client.events import Event
 from paxoskv.client.ops import Compare
 from paxoskv.client.partial_writes import Tally, reporting
-from paxoskv.client.transaction import pause_s
 from paxoskv.client.typed import decode_event
-from paxoskv.errors import Compacted
 from paxoskv.sync.facade import (
     Attribute,
     Bound,
@@ -42,6 +41,8 @@ from paxoskv.sync.facade import (
 )
 
 T = TypeVar("T")
+R = TypeVar("R")
+TransactionT = TypeVar("TransactionT")
 
 _PART_KEYS = 10_000
 """`put_all` hands this many keys at a time to the loop's thread."""
@@ -174,6 +175,14 @@ class TypedStore(Local[aio.TypedStore[T]], Generic[T]):
     delete = here(aio.TypedStore[T].delete)
     update = here(aio.TypedStore[T].update)
 
+    def transact(self, work: TypedWork[T, R], *, timeout_s: float | None = None) -> R:
+        """Run an atomic read-modify-write like the client's `transact`. `work` takes a `TypedTransaction`."""
+
+        def wrap(transaction: aio.Transaction) -> TypedTransaction[T]:
+            return TypedTransaction(aio.TypedTransaction(transaction, self._aio._codec), self)
+
+        return _transacted(self, self._aio._store, work, timeout_s, wrap)
+
     def scan(self, prefix: Text | None = None) -> Iterator[tuple[bytes, T]]:
         """Yield all keys that begin with `prefix`, with their values, at one revision.
 
@@ -221,13 +230,28 @@ class Transaction(Part[aio.Transaction]):
     """The object through which the work of `transact` reads and writes: `paxoskv.Transaction`, blocking."""
 
     get = blocking(aio.Transaction.get)
-    _commit = blocking(aio.Transaction._commit)
     put = direct(aio.Transaction.put)
     delete = direct(aio.Transaction.delete)
 
 
+class TypedTransaction(Local[aio.TypedTransaction[T]], Generic[T]):
+    """A transaction whose values are Python values: `paxoskv.TypedTransaction`, blocking."""
+
+    def __init__(self, aio: aio.TypedTransaction[T], whole: Facade[Any]) -> None:
+        super().__init__(aio, whole)
+        stand_in: Any = StandIn(aio._transaction, whole)
+        self._local = type(aio)(stand_in, aio._codec)
+
+    get = here(aio.TypedTransaction[T].get)
+    put = direct(aio.TypedTransaction[T].put)
+    delete = direct(aio.TypedTransaction[T].delete)
+
+
 Work = Callable[[Transaction], T]
 """What `transact` does."""
+
+TypedWork = Callable[[TypedTransaction[T]], R]
+"""What the `transact` of a typed view does."""
 
 
 class Store(Facade[aio.Store]):
@@ -273,26 +297,17 @@ class Store(Facade[aio.Store]):
     typed = making(aio.Store.typed, TypedStore)
     whole_key = direct(aio.Store.whole_key)
 
-    def transact(self, work: Work[T]) -> T:
+    def transact(self, work: Work[T], *, timeout_s: float | None = None) -> T:
         """Run an atomic read-modify-write over several keys, and return the result of `work`.
 
         work: a function that takes a `Transaction`. It reads a consistent snapshot, and its writes are
         committed atomically when it returns. It runs again if a key that it read has changed, so it should have no side
-        effects. The timeout limits each request, and not these repetitions.
+        effects. Calls of the client inside it are no part of the transaction.
+        timeout_s: once this has passed, a conflict raises TimeoutError, with nothing written. It interrupts no attempt.
+        The client's timeout limits only each request.
         Raises: TooLarge if it reads or writes too many keys; any error from `work`, with nothing written.
         """
-        attempts = 0
-        while True:
-            time.sleep(pause_s(attempts))
-            attempts += 1
-            transaction = Transaction(aio.Transaction(self._aio), self)
-            try:
-                result = work(transaction)
-                if transaction._commit():
-                    return result
-            except Compacted:
-                if not transaction._aio._is_overtaken:
-                    raise
+        return _transacted(self, self._aio, work, timeout_s, lambda transaction: Transaction(transaction, self))
 
     def put_all(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> int:
         """Set any number of keys in concurrent transactions, and return their number. This is not atomic.
@@ -316,6 +331,29 @@ def asyncio_store(kv: Store) -> aio.Store:
     if not isinstance(kv, Store):
         raise TypeError(f"this recipe needs a client from `paxoskv.sync.connect`, or a view of one, not {type(kv)}")
     return kv._aio
+
+
+def _transacted(
+    view: Facade[Any],
+    kv: KeyCalls,
+    work: Callable[[TransactionT], T],
+    timeout_s: float | None,
+    wrap: Callable[[aio.Transaction], TransactionT],
+) -> T:
+    """Run `work` on this thread, like `paxoskv.client.transaction.transacted`. kv: the store behind `view`."""
+    conflicts = Conflicts(work, timeout_s, kv._timeout_s)
+    while True:
+        transaction = aio.Transaction(kv)
+        try:
+            result = work(wrap(transaction))
+        except BaseException as error:
+            if not transaction._fail(error):
+                raise
+        else:
+            transaction._end(work, result)
+            if view._running().request(transaction._commit()):
+                return result
+        time.sleep(conflicts.next_pause_s())
 
 
 async def _wait(event: asyncio.Event, timeout_s: float | None) -> bool:

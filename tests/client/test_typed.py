@@ -26,8 +26,8 @@ CALLS = [
     ),
     (call.put_many([("k", [1])], **WRITING), call.put_many([("k", b"[1]")], **WRITING)),
     (
-        call.cas("k", [1], absent="a", revision=7, keep_lease="b"),
-        call.cas("k", b"[1]", absent="a", revision=7, keep_lease="b"),
+        call.cas("k", [1], absent="a", revision=7, keep_lease="b", ttl_s=9),
+        call.cas("k", b"[1]", absent="a", revision=7, keep_lease="b", ttl_s=9),
     ),
     (call.watch("k", **WATCHING), call.watch("k", **WATCHING)),
     (call.watch_key("k", **WATCHING), call.watch_key("k", **WATCHING)),

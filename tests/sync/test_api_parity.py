@@ -17,7 +17,7 @@ from tests.support import PortLease
 
 pytestmark = pytest.mark.core
 
-PARTS = ["Lease", "Store", "Transaction", "TypedStore", "TypedWatch", "Watch"]
+PARTS = ["Lease", "Store", "Transaction", "TypedStore", "TypedTransaction", "TypedWatch", "Watch"]
 RECIPES = [
     "Barrier",
     "Cache",

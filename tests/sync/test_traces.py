@@ -60,9 +60,10 @@ def test_each_call_is_one_span(node, traced, traces):
     traced.typed(int).update("n", lambda before: 1)
     assert list(traced.typed(int).scan("n")) == [(b"n", 1)]
     traced.transact(lambda transaction: transaction.put("b", transaction.get("n")))
+    traced.typed(int).transact(lambda transaction: transaction.put("b", transaction.get("n")))
     with traced.lease():
         assert next(traced.observe("n")).value == b"1"
-    expected = "put ttl put_all scan update scan transact lease.grant lease.end"
+    expected = "put ttl put_all scan update scan transact transact lease.grant lease.end"
     assert traces.take() == expected.split()
 
 

@@ -80,7 +80,7 @@ JOB = Operations("run last_run reset is_done finish")
 OPERATIONS: dict[type, Operations] = {
     Store: STORE,
     TypedStore: STORE._replace(
-        calls="cas delete find get get_many put put_many scan update", store=lambda kv: kv._store
+        calls="cas delete find get get_many put put_many scan transact update", store=lambda kv: kv._store
     ),
     Lease: Operations(
         "end detach",

@@ -1,0 +1,241 @@
+"""`transact` and `update` lose no write without a word, and can end."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from contextlib import suppress
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv import JSON, BadRequest, InvalidValue, testing
+from paxoskv.client.warn_once import warn_once
+
+pytestmark = [pytest.mark.core, pytest.mark.real_time]
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with testing.node() as node, node.client(timeout_s=60) as kv:
+        yield kv
+
+
+@pytest.fixture
+def blocking(shared, request):
+    warn_once.cache_clear()
+    return shared.scoped(f"{request.node.name}/")
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """The time of the conflicts, which only the test moves."""
+    clock = SimpleNamespace(now_s=0, monotonic=lambda: clock.now_s)
+    monkeypatch.setattr("paxoskv.client.conflicts.time", clock)
+    return clock
+
+
+def warnings_of(caplog):
+    return [one.getMessage() for one in caplog.records if one.name.startswith("paxoskv.client")]
+
+
+@pytest.mark.parametrize("error", [None, ZeroDivisionError, asyncio.CancelledError])
+async def test_a_write_after_the_end_of_the_work_raises(kv, blocking, error):
+    leaked = []
+
+    def work(transaction):
+        leaked.append(transaction)
+        if error:
+            raise error
+
+    async def async_work(transaction):
+        work(transaction)
+
+    for view, blocking_view in (kv, blocking), (kv.typed(str), blocking.typed(str)):
+        with suppress(error or ()):
+            await view.transact(async_work)
+        with suppress(error or ()):
+            blocking_view.transact(work)
+    assert len(leaked) == 4
+    for transaction in leaked:
+        for write in partial(transaction.put, "k", "v"), partial(transaction.delete, "k"):
+            with pytest.raises(RuntimeError, match="the transaction has ended"):
+                write()
+
+
+async def test_a_task_that_writes_during_the_commit_raises(kv):
+    async def late(transaction):
+        transaction.put("late", "v")
+
+    async def work(transaction):
+        transaction.put("k", "v")
+        return asyncio.create_task(late(transaction))
+
+    task = await kv.transact(work)
+    with pytest.raises(RuntimeError, match="the transaction has ended"):
+        await task
+
+
+def generator(transaction):
+    yield transaction.put("k", "v")
+
+
+async def coroutine(transaction):
+    transaction.put("k", "v")
+
+
+async def async_generator(transaction):
+    yield transaction.put("k", "v")
+
+
+@pytest.mark.parametrize("work", [generator, coroutine, async_generator])
+async def test_work_that_has_not_run_is_reported_once_and_cannot_write_later(kv, blocking, caplog, work):
+    async def returning(transaction):
+        return work(transaction)
+
+    for result in blocking.transact(work), blocking.typed(str).transact(partial(work)), await kv.transact(returning):
+        with pytest.raises(RuntimeError, match="the transaction has ended"):
+            (anext(result) if work is async_generator else result).send(None)
+    first, second = warnings_of(caplog)
+    assert f"written nothing, because its work {work.__name__} (" in first
+    assert "returning" in second
+
+
+def test_work_may_return_a_generator_that_does_not_write(blocking, caplog):
+    assert [*blocking.transact(lambda transaction: transaction.put("k", "v") or (key for key in "k"))] == ["k"]
+    assert not warnings_of(caplog)
+    assert [*blocking.transact(lambda transaction: (transaction.get(key) for key in "k"))] == [b"v"]
+
+
+async def test_an_awaited_put_names_its_cause(kv):
+    async def work(transaction):
+        await transaction.put("k", "v")
+
+    for view in kv, kv.typed(str):
+        with pytest.raises(TypeError, match="no `await` for a transaction's `put`"):
+            await view.transact(work)
+    assert not await kv.get("k")
+
+
+def test_the_limit_counts_keys_and_not_their_writes(blocking):
+    keys = [str(number) for number in range(128)]
+
+    def work(transaction):
+        for key in keys:
+            transaction.delete(key)
+            transaction.put(key, "first", keep_lease=True)
+            transaction.put(key, "last", keep_lease=True)
+
+    blocking.put_many(dict.fromkeys(keys, "old"), ttl_s=600)
+    blocking.transact(work)
+    assert [(entry.value, entry.lease) for entry in blocking.scan()] == [(b"last", 0)] * 128
+
+
+@pytest.fixture(params=["transact", "typed transact", "update"])
+def conflicting(request, blocking, clock):
+    """A call that sets `n` to -1. Its first five attempts take 25 s each, and conflict."""
+
+    def change(_):
+        if clock.now_s < 125:
+            clock.now_s += 25
+            blocking.incr("n")
+        return -1
+
+    return {
+        "transact": partial(blocking.transact, lambda one: one.put("n", str(change(one.get("n"))))),
+        "typed transact": partial(blocking.typed(int).transact, lambda one: one.put("n", change(one.get("n")))),
+        "update": partial(blocking.typed(int).update, "n", change),
+    }[request.param]
+
+
+@pytest.mark.parametrize(("timeout_s", "attempts"), [(0, 1), (90, 4)])
+def test_a_timeout_raises_between_attempts_with_nothing_written(blocking, conflicting, caplog, timeout_s, attempts):
+    with pytest.raises(BadRequest, match="timeout_s"):
+        conflicting(timeout_s=-1)
+    with pytest.raises(TimeoutError, match="not applied"):
+        conflicting(timeout_s=timeout_s)
+    assert (int(blocking.get("n").value), warnings_of(caplog)) == (attempts, [])
+
+
+def test_a_call_without_a_timeout_warns_once_and_goes_on(blocking, conflicting, caplog):
+    conflicting()
+    (warning,) = warnings_of(caplog)
+    assert "attempt 3, after 75.0 s" in warning
+    assert "through the client" in warning
+    assert blocking.get("n").value == b"-1"
+
+
+async def test_the_asyncio_client_times_out_and_warns_too(kv, clock, caplog):
+    async def work(transaction):
+        clock.now_s += 1000
+        await transaction.get("n")
+        if clock.now_s < 5000:
+            await kv.incr("n")
+        transaction.put("k", "v")
+
+    for view in kv, kv.typed(JSON):
+        with pytest.raises(TimeoutError, match="not applied"):
+            await view.transact(work, timeout_s=1)
+    assert not await kv.get("k")
+    await kv.transact(work)
+    assert len(warnings_of(caplog)) == 1
+    await kv.scoped("late/").transact(work, timeout_s=1)
+    assert await kv.get("late/k"), "a late attempt without a conflict commits"
+
+
+@dataclasses.dataclass
+class Account:
+    balance: int
+
+
+def test_a_typed_transaction_keeps_the_unknown_fields_of_what_it_has_read(blocking):
+    def work(transaction):
+        for _ in range(2):
+            transaction.put("read", Account(transaction.get("read").balance + 1), ttl_s=600)
+        transaction.put("unread", transaction.get("deleted"))
+        transaction.delete("deleted")
+        assert transaction.get("deleted") is None
+        transaction.put("deleted", Account(0))
+
+    blocking.put_many(dict.fromkeys(["deleted", "read", "unread"], '{"balance":1,"new":2}'))
+    blocking.typed(Account).transact(work)
+    assert [(entry.value, entry.expires) for entry in blocking.scan()] == [
+        (b'{"balance":0}', False),
+        (b'{"balance":3,"new":2}', True),
+        (b'{"balance":1}', False),
+    ]
+    with pytest.raises(InvalidValue, match="in the value of the key 'read'"):
+        blocking.typed(int).transact(work)
+
+
+def test_update_gives_a_ttl_only_to_a_new_key_and_cas_to_any(blocking):
+    view = blocking.typed(int)
+    revision = view.put("old", 1).revision
+    for key, ttl_s in ("new", 600), ("new", 9000), ("old", 600):
+        view.update(key, lambda _: 2, ttl_s=ttl_s)
+    assert not view.cas("old", 3, revision=revision, ttl_s=600)
+    assert 0 < blocking.ttl("new") <= 600
+    assert blocking.ttl("old") is None
+    assert view.cas("new", 3, revision=view.find("new").revision, ttl_s=9000)
+    assert blocking.ttl("new") > 600
+
+
+@pytest.mark.parametrize(("ttl_s", "error"), [(0, BadRequest), (10**12, BadRequest), ("1", TypeError)])
+def test_update_checks_its_ttl_like_incr_even_if_the_key_exists(blocking, ttl_s, error):
+    blocking.put("k", "1")
+    for call in partial(blocking.incr, "k"), partial(blocking.typed(int).update, "k", abs):
+        with pytest.raises(error):
+            call(ttl_s=ttl_s)
+
+
+@pytest.mark.parametrize(
+    ("codec", "value", "count"),
+    [(JSON, {"hunter2": 1}, 1), (JSON, [], 1), (Account | None, Account(1), 1), (JSON, "[", 0), (JSON, None, 0)],
+)
+def test_an_update_that_wipes_a_document_warns_once(blocking, caplog, codec, value, count):
+    for _ in range(2):
+        blocking.typed(codec).put("k", value)
+        blocking.typed(codec).update("k", lambda _: None)
+    assert blocking.get("k").value == b"null"
+    assert ["must also return it" in one and "hunter2" not in one for one in warnings_of(caplog)] == [True] * count
