@@ -25,6 +25,8 @@ DEPLOY = Path(__file__).parents[1] / "deploy"
 EXAMPLE = DEPLOY / "node.example.toml"
 DEFAULT_LINE = re.compile(r"^# (?=(\w+) = )", re.MULTILINE)
 NOT_A_DEFAULT = {
+    "etcd_token_s",
+    "tls_revoked_keys",
     "phase2_quorum",
     "history_events_max",
     "history_bytes_max",

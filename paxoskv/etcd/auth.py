@@ -105,7 +105,7 @@ async def status(context: Context, _: object) -> m.AuthStatusResponse:
 
 
 async def authenticate(context: Context, request: m.AuthenticateRequest) -> m.AuthenticateResponse:
-    """Answer Authenticate with a token that every node accepts for as long as the password is valid."""
+    """Answer Authenticate with a token that every node accepts until the password changes, or for `etcd_token_s`."""
     await context.fresh()
     known = context.machine.rights
     if not known.is_enforced and not (request.name in known.users and _needs_early_token(context)):
@@ -117,8 +117,7 @@ async def authenticate(context: Context, request: m.AuthenticateRequest) -> m.Au
         if refusal.status != protocol.DENIED:
             raise
         raise (errors.login_failed if context.machine.rights.is_enforced else errors.auth_not_enabled)() from None
-    is_password = not request.password.startswith(TOKEN_PREFIX)  # a token that expires must not buy one that lasts
-    return m.AuthenticateResponse(token=logins.lasting(login.token) if is_password else login.token)
+    return m.AuthenticateResponse(token=logins.lasting(login.token, request.password))
 
 
 def _needs_early_token(context: Context) -> bool:

@@ -11,6 +11,7 @@ A node without a leader cannot grant a lease. A login there is valid only on tha
 from __future__ import annotations
 
 import hmac
+import math
 import secrets
 import time
 from collections.abc import Callable
@@ -58,17 +59,17 @@ class Logins:
         self._now_s = now_s
         self._own: dict[bytes, None] = {}
 
-    def begin(self, user: str, epoch: int, lease: int, slot: int) -> str:
+    def begin(self, user: str, epoch: int, lease: int, slot: int, end_s: float = math.inf) -> str:
         """Return the cookie for an authenticated user. lease: granted in `slot`, or 0 if there is none.
 
-        epoch: the version of the password that was checked, which may have changed since.
+        epoch: the version of the password that was checked, which may have changed since. end_s: the latest expiry.
         """
         nonce = b"" if lease else secrets.token_bytes(16)
         if nonce:
             self._own[nonce] = None
             if len(self._own) > OWN_MAX:
                 del self._own[next(iter(self._own))]
-        return sign(self._key, Login(user, epoch, int(self._now_s()) + LOGIN_S, lease, slot, nonce))
+        return sign(self._key, Login(user, epoch, int(min(self._now_s() + LOGIN_S, end_s)), lease, slot, nonce))
 
     def read(self, request: web.Request) -> Login | None:
         """Return the login of a request, or None if it has no valid one. Raises: as `check`."""
