@@ -16,11 +16,14 @@ from paxoskv.net.founding_messages import Answer, Question, decode_answer, decod
 from paxoskv.net.frames import HELLO_FRAME_BYTES_MAX
 from paxoskv.net.peer_handshake import Refused, decode_hello, decode_request
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.revoked_keys import RevokedKeys
 from paxoskv.net.stream import FrameStream
-from paxoskv.net.tls import client_side, server_side
+from paxoskv.net.tls import Files, LiveClient, LiveServer, ReloadingContext, peer_side, server_side
+from paxoskv.net.tls_revalidation import close_if_revoked
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.members.waits import State, Unready, reminding
 from paxoskv.node.process.joining import in_words
+from paxoskv.node.runtime.certificate_reload import REVOKED_ANSWERS, log_refusal
 from paxoskv.node.runtime.ports import bind, cannot_listen
 from paxoskv.node.settings import parse_address
 from paxoskv.storage.errors import StorageError
@@ -46,11 +49,8 @@ class FoundingPort:
         self._config = config
         others = {node: address for node, address in config.cluster.items() if node != config.node}
         self.members = list(others.values())
-        self._serving: ssl.SSLContext | None = None
-        dialling = None
-        if config.tls is not None:
-            self._serving, dialling = server_side(config.tls.files), client_side(config.tls.files)
-            dialling.check_hostname = False  # a node is identified by its node name, not by its host
+        self._revoked = RevokedKeys(config.tls_revoked_keys)
+        self._serving, dialling = (None, None) if config.tls is None else _contexts(config.tls.files, self._revoked)
         self._diallers = {
             node: Dialler(*parse_address(config.routes.get(node, address)), dialling)
             for node, address in others.items()
@@ -66,6 +66,14 @@ class FoundingPort:
 
     async def decide(self, on_listening: Callable[[], None], is_empty: Callable[[], bool]) -> Outcome | None:
         """Return the outcome, or None if the directory is not empty any more. Raises: NodeFailure, StorageError."""
+        async with self._revoked.reloading(self._close_revoked):
+            return await self._decide(on_listening, is_empty)
+
+    def _close_revoked(self) -> None:
+        for connection in list(self._connections):
+            connection.close_if_revoked()
+
+    async def _decide(self, on_listening: Callable[[], None], is_empty: Callable[[], bool]) -> Outcome | None:
         loop, founding, address = asyncio.get_running_loop(), self._founding, self._config.listen_peer
         with await bind(address, "peers") as sock, reminding(self._unready):
             try:
@@ -150,6 +158,15 @@ class FoundingPort:
         return answer
 
 
+def _contexts(files: Files, revoked: RevokedKeys) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """Return the contexts for serving and for dialling. They follow the files, because a key may be replaced."""
+    serving, on_failure = ReloadingContext(files, server_side), partial(log_refusal, "peers")
+    return (
+        LiveServer(serving, b"", on_failure, revoked.check, REVOKED_ANSWERS["peers"]),
+        LiveClient(ReloadingContext(files, peer_side), None, revoked.check),
+    )
+
+
 class _Connection(FrameStream):
     """A connection that receives one payload from a node, and then closes."""
 
@@ -163,6 +180,10 @@ class _Connection(FrameStream):
         super().connection_made(transport)
         if self._is_secure and not names_a_node(transport.get_extra_info("peercert") or {}):
             self.refuse("its certificate is not that of a node")
+
+    def close_if_revoked(self) -> None:
+        if self._transport is not None:
+            close_if_revoked(self._transport)
 
     def on_payload(self, payload: bytes) -> None:
         try:

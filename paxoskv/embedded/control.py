@@ -179,6 +179,10 @@ def _secrets(secret: str | Iterable[str] | None, values: Mapping[str, object]) -
         return ()
     if file := next((key for key in (*TLS_FILES, "tls_client_ca") if key in values), None):
         raise ConfigError(f"secret and {file} are both set: the secret replaces all certificate files")
+    if "tls_revoked_keys" in values:
+        raise ConfigError(
+            "secret and tls_revoked_keys are both set: whoever has the secret can make new keys, so change it"
+        )
     try:
         return to_secrets(secret)
     except BadRequest as error:

@@ -4,7 +4,7 @@ Every payload is one msgpack array. A connection opens with a hello and its answ
 
     hello    client -> server   [MAGIC, PROTOCOL {, features}]
     welcome  server -> client   [MAGIC, PROTOCOL, cluster, node, leader, leader_endpoint {, endpoints {, features}}]
-    refusal  server -> client   [MAGIC, 0, reason {, WANTS_TLS}], then the connection closes
+    refusal  server -> client   [MAGIC, 0, reason {, WANTS_TLS or KEY_REVOKED}], then the connection closes
 
 endpoints: of the members, as far as the node knows, so that a client that knows one of them finds all.
 features: names of extensions. The welcome repeats those of the hello that the node supports, and is shorter if there
@@ -161,6 +161,8 @@ SIZED_PARTS = "sized parts"
 CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES, HOLDING, TOKENS, JOB_NAMES, SIZED_PARTS)
 WANTS_TLS = 1
 """Marks a refusal that was sent in plain text because the port requires TLS."""
+KEY_REVOKED = 2
+"""Marks a refusal of the key in the client's certificate."""
 
 WRITE = 1
 GET = 2

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 HANDSHAKE_TIMEOUT_S = 5.0
 """The time that a server allows for a handshake. asyncio's default is a minute."""
 
+KEY_IS_REVOKED = "the key of the certificate is revoked: issue a certificate with a new key"
+
 _PLAIN_TEXT = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST")
 """OpenSSL's error reasons when the other side does not speak TLS at all."""
 _WRONG_TIME = (9, 10)
@@ -71,10 +73,11 @@ class Files(NamedTuple):
 
     def stamp(self) -> tuple[object, ...]:
         """Return a value that changes when a file is written or replaced. A missing file has a stamp too."""
-        return tuple(_stamp(file) for file in self if file is not None)
+        return tuple(stamp_of(file) for file in self if file is not None)
 
 
-def _stamp(file: Path) -> tuple[int, ...]:
+def stamp_of(file: Path) -> tuple[int, ...]:
+    """Return the part of `Files.stamp` for one file."""
     try:
         status = file.stat()
     except OSError as error:
@@ -85,6 +88,13 @@ def _stamp(file: Path) -> tuple[int, ...]:
 def client_side(files: Files) -> ssl.SSLContext:
     """Return a context for connecting, which checks certificate and host name. Raises: BadCertificates."""
     return _load(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), files)
+
+
+def peer_side(files: Files) -> ssl.SSLContext:
+    """Like `client_side`, for dialling a peer. A peer is identified by its node name, not by its host."""
+    context = client_side(files)
+    context.check_hostname = False
+    return context
 
 
 def server_side(files: Files, clients: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ssl.SSLContext:
@@ -183,6 +193,11 @@ def certificate_of(server: ssl.SSLContext, client: ssl.SSLContext, host: str | N
     return _shake_hands(server, client, names[-1])[1].getpeercert() or {}
 
 
+def binary_certificate_of(server: ssl.SSLContext, client: ssl.SSLContext) -> bytes:
+    """Like `certificate_of`, but return DER."""
+    return _shake_hands(server, client, None)[1].getpeercert(binary_form=True) or b""
+
+
 def certificate_of_client(files: Files) -> dict[str, Any]:
     """Return a client's own certificate in the form of `getpeercert`, even if it has expired. Raises: BadCertificates.
 
@@ -215,6 +230,8 @@ def explain(error: ssl.SSLError) -> str:
     """Return in a few words why a handshake failed."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"the certificate is not accepted: {why_rejected(error)}"
+    if isinstance(error, _Revoked):
+        return KEY_IS_REVOKED
     if error.reason == "PEER_DID_NOT_RETURN_A_CERTIFICATE":
         return "no certificate was given"
     if error.reason in _PLAIN_TEXT:
@@ -244,7 +261,36 @@ class _Expired(ssl.SSLError):
     reason = "THE_CERTIFICATE_HAS_EXPIRED"
 
 
-class _Handshake(ssl.SSLObject):
+class _Revoked(ssl.SSLError):
+    """The other side's certificate is valid, but its key is revoked."""
+
+    reason = "THE_KEY_IS_REVOKED"
+
+
+class _RevocableSide(ssl.SSLObject):
+    """Either side of a connection. Its handshake fails if the other's key is revoked, also in a resumed session."""
+
+    is_revoked: Callable[[bytes], bool] | None = None
+    _certificate: bytes | None = None  # It is kept, because `getpeercert` fails while the other side renegotiates.
+
+    def do_handshake(self) -> None:
+        super().do_handshake()
+        if self.is_revoked is not None:
+            self._certificate = self.getpeercert(binary_form=True)
+            if self.has_revoked_key():
+                raise _Revoked(ssl.SSL_ERROR_SSL, KEY_IS_REVOKED)
+
+    def has_revoked_key(self) -> bool:
+        return self.is_revoked is not None and self._certificate is not None and self.is_revoked(self._certificate)
+
+
+def has_revoked_key(transport: asyncio.BaseTransport) -> bool:
+    """Whether the key of the other side of an open connection has been revoked since the handshake."""
+    side = None if transport.is_closing() else transport.get_extra_info("ssl_object")
+    return isinstance(side, _RevocableSide) and side.has_revoked_key()
+
+
+class _Handshake(_RevocableSide):
     """The server side of a connection. It reports a failed handshake to the client before the connection closes.
 
     An event loop drops unsent data as soon as a handshake raises. So the error is delayed until the next call, which
@@ -273,13 +319,23 @@ class _Handshake(ssl.SSLObject):
             if self.answer is None:
                 raise
             self.failure = error
-            self.outgoing.write(self.answer(error) or b"")
+            self._refuse(self.answer(error) or b"")
             raise ssl.SSLWantReadError from None
         finally:
             if self.answered is not None and self.outgoing.pending:
                 if not self.answered.done():
                     self.answered.set_result(None)
                 self.answered = None
+
+    def _refuse(self, answer: bytes) -> None:
+        if not isinstance(self.failure, _Revoked):
+            self.outgoing.write(answer)
+            return
+        # OpenSSL has completed this handshake, so it sends no alert, and the client expects encrypted data.
+        with suppress(ssl.SSLError):  # `unwrap` would wait for the client.
+            if answer:
+                self.write(answer)
+            self.unwrap()
 
 
 def _has_expired(certificate: Mapping[str, Any] | None) -> bool:
@@ -311,17 +367,24 @@ class LiveServer(ssl.SSLContext):
 
     present: returns a context made by `server_side`. plain_answer: sent to a client that speaks plain text.
     on_failure: called with the reason when a handshake fails.
+    is_revoked: whether to refuse a certificate, given in DER. revoked_answer: sent to such a client.
     """
 
     def __new__(cls, *_: object) -> Self:
         return super().__new__(cls, ssl.PROTOCOL_TLS_SERVER)
 
     def __init__(
-        self, present: Callable[[], ssl.SSLContext], plain_answer: bytes, on_failure: Callable[[str], None]
+        self,
+        present: Callable[[], ssl.SSLContext],
+        plain_answer: bytes,
+        on_failure: Callable[[str], None],
+        is_revoked: Callable[[bytes], bool] | None = None,
+        revoked_answer: bytes = b"",
     ) -> None:
         self._present = present
         self._plain_answer = plain_answer
         self._on_failure = on_failure
+        self._is_revoked, self._revoked_answer = is_revoked, revoked_answer
         self._answered: asyncio.Future[None] | None = None
 
     def next_answer(self) -> asyncio.Future[None]:
@@ -334,10 +397,13 @@ class LiveServer(ssl.SSLContext):
         side = self._present().wrap_bio(incoming, outgoing, *more, **named)
         assert isinstance(side, _Handshake), "a context of `server_side` makes these"
         side.answer, side.outgoing, side.answered = self._answer, outgoing, self._answered
+        side.is_revoked = self._is_revoked
         return side
 
     def _answer(self, error: ssl.SSLError) -> bytes | None:
         self._on_failure(explain(error))
+        if isinstance(error, _Revoked):
+            return self._revoked_answer
         return self._plain_answer if is_plain_text(error) else None
 
 
@@ -345,14 +411,21 @@ class LiveClient(ssl.SSLContext):
     """A client context that uses the result of `present` for each new connection.
 
     host: the server name to request instead of the real one. See `add_sni_context`.
+    is_revoked: see `LiveServer`. It is for nodes, which dial only from an event loop.
     """
 
     def __new__(cls, *_: object) -> Self:
         return super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)
 
-    def __init__(self, present: Callable[[], ssl.SSLContext], host: str | None = None) -> None:
+    def __init__(
+        self,
+        present: Callable[[], ssl.SSLContext],
+        host: str | None = None,
+        is_revoked: Callable[[bytes], bool] | None = None,
+    ) -> None:
         self._present = present
         self._host = host
+        self._is_revoked = is_revoked
         self._protocols: list[str] = []
 
     def set_alpn_protocols(self, alpn_protocols: Iterable[str]) -> None:
@@ -371,7 +444,13 @@ class LiveClient(ssl.SSLContext):
 
     def wrap_bio(self, *arguments: Any, **named: Any) -> ssl.SSLObject:
         """Return our side of a new connection of an event loop."""
-        return self._context().wrap_bio(*arguments, **named | ({"server_hostname": self._host} if self._host else {}))
+        context = self._context()
+        if self._is_revoked is not None:
+            context.sslobject_class = _RevocableSide
+        side = context.wrap_bio(*arguments, **named | ({"server_hostname": self._host} if self._host else {}))
+        if isinstance(side, _RevocableSide):
+            side.is_revoked = self._is_revoked
+        return side
 
     def wrap_socket(self, *arguments: Any, **named: Any) -> ssl.SSLSocket:
         """Return our side of a new connection of a blocking program."""
@@ -379,20 +458,21 @@ class LiveClient(ssl.SSLContext):
 
 
 class ReloadingContext:
-    """Returns the `client_side` context of the files, rebuilt when they change. Broken files leave it unchanged."""
+    """Returns the context that `make` builds from the files, anew when they change. Broken files leave it unchanged."""
 
-    def __init__(self, files: Files) -> None:
-        self._files = files
+    def __init__(self, files: Files, make: Callable[[Files], ssl.SSLContext] = client_side) -> None:
+        self._files, self._make = files, make
         self._stamp = files.stamp()
-        self._present = client_side(files)
+        self._present = make(files)
 
     def __reduce__(self) -> tuple[object, ...]:
+        assert self._make is client_side, "only clients are pickled"
         return type(self), (self._files,)
 
     def __call__(self) -> ssl.SSLContext:
         stamp = self._files.stamp()
         if stamp != self._stamp:
             with suppress(BadCertificates):  # they may be half written: the next connection retries
-                self._present = client_side(self._files)
+                self._present = self._make(self._files)
                 self._stamp = stamp
         return self._present

@@ -1,7 +1,7 @@
 """Closes connections whose remote certificate is no longer valid.
 
 TLS checks a certificate only when a connection is made. A connection that lasts for months would outlive the expiry of
-its certificate, or the removal of its certificate authority from the files.
+its certificate, the revocation of its key, or the removal of its certificate authority from the files.
 """
 
 from __future__ import annotations
@@ -12,9 +12,11 @@ import ssl
 import time
 from collections.abc import Callable, Iterable
 from itertools import islice
+from typing import cast
 from weakref import WeakSet
 
 from paxoskv.net.stream import FrameStream
+from paxoskv.net.tls import KEY_IS_REVOKED, has_revoked_key
 
 CLOSED_AT_ONCE_MIN = 100
 CLOSED_AT_ONCE_SHARE = 30
@@ -48,6 +50,12 @@ class TlsConnections:
         if certificate:
             end_s = float(ssl.cert_time_to_seconds(certificate["notAfter"])) if has_end else math.inf
             self._standing[transport] = end_s
+            close_if_revoked(transport)  # The list may have changed since its handshake.
+
+    def close_revoked(self) -> None:
+        """Close the connections of all revoked keys at once."""
+        for transport in list(self._standing):
+            close_if_revoked(transport)
 
     def look(self) -> None:
         """Close the invalid connections, or some of them if there are many."""
@@ -65,6 +73,15 @@ class TlsConnections:
 
     def _is_withdrawn(self, transport: asyncio.BaseTransport) -> bool:
         return transport.get_extra_info("ssl_object").context not in self._contexts
+
+
+def close_if_revoked(transport: asyncio.BaseTransport) -> None:
+    """Close a connection if the other side's key is revoked. Data that still waits to be sent is dropped."""
+    if has_revoked_key(transport):
+        if isinstance(protocol := transport.get_protocol(), FrameStream):
+            protocol.abort(KEY_IS_REVOKED)
+        else:
+            cast(asyncio.Transport, transport).abort()
 
 
 def _close(transport: asyncio.BaseTransport, reason: str) -> None:

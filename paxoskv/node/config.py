@@ -149,6 +149,7 @@ class NodeConfig(ConfigFields):
             clients_ca=Files(self.tls_client_ca or self.tls_ca, self.tls_cert, self.tls_key),
             clients=ssl.CERT_REQUIRED if self.tls_client_auth == "required" else ssl.CERT_OPTIONAL,
             host=parse_address(self.advertise_client).host,
+            revoked_keys=self.tls_revoked_keys,
         )
 
     @property
@@ -199,6 +200,8 @@ class NodeConfig(ConfigFields):
         missing = [name for name, file in files.items() if file is None]
         if missing and (len(missing) < len(files) or self.tls_client_ca is not None):
             raise ConfigError(f"{missing[0]} is not set: TLS needs all of tls_cert, tls_key and tls_ca")
+        if missing and self.tls_revoked_keys is not None:
+            raise ConfigError("tls_revoked_keys needs TLS: set tls_cert, tls_key and tls_ca, or remove the setting")
 
     def _check_addresses(self) -> None:
         ports = {"listen_client": self.listen_client, "listen_peer": self.listen_peer}

@@ -1,1 +1,1 @@
-"""Commands on access: `users`, `roles`, and `certs` with its `certificate_authority`."""
+"""Commands on access: `users`, `roles`, and `certs` with its `certificate_authority` and `revocation`."""

@@ -10,7 +10,7 @@ from statistics import median
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import astuple
 
-from paxoskv.client.admin import certificate_diagnosis, quota_usage
+from paxoskv.client.admin import certificate_diagnosis, quota_usage, revocation_diagnosis
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client.admin.member_diagnosis import (
     BEHIND_SLOTS,
@@ -84,6 +84,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_limits(survey),
         *_versions(survey),
         *certificate_diagnosis.problems(survey),
+        *revocation_diagnosis.problems(survey),
         *_slow_disks(survey),
         *_clocks(survey),
     ]

@@ -14,8 +14,8 @@ from __future__ import annotations
 import asyncio
 import json
 import ssl
-from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from itertools import cycle
 from pathlib import Path
@@ -29,7 +29,8 @@ from paxoskv.net.join_request_messages import Offer, digest_token, is_other_toke
 from paxoskv.net.one_shot_request import exchange
 from paxoskv.net.peer_handshake import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
 from paxoskv.net.protocol import MAGIC, ProtocolError, decode, encode
-from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
+from paxoskv.net.revoked_keys import RevokedKeys
+from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain, peer_side
 from paxoskv.net.wire_error_strings import NO_MEMBER, OTHER_TOKEN, SAME_TOKEN, WRONG_LENGTH
 from paxoskv.node.config_fields import REJOIN_DELAY_S
 from paxoskv.node.peers.roster import JOINED_NAME, Joined, read_joined, save_joined
@@ -198,10 +199,8 @@ def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dic
 async def _wait(
     wanted: JoinRequest, values: Mapping[str, Any], report: Callable[[str], None], waiting: Waiting
 ) -> Joined | None:
-    async with ServiceManager().extended_timeout("waiting to join"), waiting(values):
-        return await _wait_for_answer(
-            wanted, report, partial(_has_come, wanted, values["directory"]), _dialling(values)
-        )
+    async with ServiceManager().extended_timeout("waiting to join"), waiting(values), _dialling(values) as dialling:
+        return await _wait_for_answer(wanted, report, partial(_has_come, wanted, values["directory"]), dialling)
 
 
 async def _wait_for_answer(
@@ -281,22 +280,20 @@ def _has_come(wanted: JoinRequest, directory: Path) -> bool:
     return wanted.has_lost and has_journal(directory)
 
 
-def _dialling(values: Mapping[str, Any]) -> ssl.SSLContext | None:
-    """Return the TLS context, or None without TLS. Raises: ConfigError."""
+@asynccontextmanager
+async def _dialling(values: Mapping[str, Any]) -> AsyncIterator[ssl.SSLContext | None]:
+    """Yield the TLS context, or None without TLS. Raises: ConfigError."""
     ca, cert, key = (values.get(name) for name in ("tls_ca", "tls_cert", "tls_key"))
     if ca is None or cert is None or key is None:
-        return None
+        yield None
+        return
     try:
-        renewed = ReloadingContext(Files(ca, cert, key))
+        renewed = ReloadingContext(Files(ca, cert, key), peer_side)
+        revoked = RevokedKeys(values.get("tls_revoked_keys"))
     except BadCertificates as error:
         raise ConfigError(f"no TLS: {error}") from None
-
-    def present() -> ssl.SSLContext:
-        context = renewed()
-        context.check_hostname = False  # a node is identified by its node name, not by its host
-        return context
-
-    return LiveClient(present)
+    async with revoked.reloading():
+        yield LiveClient(renewed, None, revoked.check)
 
 
 class _NotYet(Exception):

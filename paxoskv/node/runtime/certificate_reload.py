@@ -1,4 +1,4 @@
-"""The certificates of a node. They are read at startup, and again whenever their files change."""
+"""The certificates and revoked keys of a node. They are read at startup, and whenever their files change."""
 
 from __future__ import annotations
 
@@ -10,23 +10,31 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import cast
 
 from msgspec import to_builtins
 
+from paxoskv.net import protocol
 from paxoskv.net.certificate_lifetimes import DAY_S, Lifetime, of_intermediates
 from paxoskv.net.certificate_names import UNKNOWN_NODE, PeerNames, cluster_of, names_a_node
 from paxoskv.net.dialling import ANSWER_S_MAX
+from paxoskv.net.frames import frame
+from paxoskv.net.peer_handshake import encode_refusal
+from paxoskv.net.revoked_keys import CHECK_S, RevokedKeys
 from paxoskv.net.tls import (
+    KEY_IS_REVOKED,
     BadCertificates,
     Files,
     LiveClient,
     LiveServer,
     add_sni_context,
+    binary_certificate_of,
     certificate_of,
     certificates_in,
     client_side,
     mistake_in,
+    peer_side,
     server_side,
 )
 from paxoskv.net.tls_handshake_throttle import TlsServer
@@ -37,8 +45,6 @@ from paxoskv.node.runtime.tls_memory_admission import Admission
 
 log = logging.getLogger("paxoskv.node.runtime.credentials")  # Users filter logs by this name.
 
-CHECK_S = 1.0
-"""The interval between checks of the files. They are read once two checks agree, so that none is half written."""
 SOON_DAYS = 14
 """A certificate that expires within this time causes a daily warning, unless it is fresh: see `Lifetime.due_s`."""
 AUTHORITY_SOON_DAYS = 60
@@ -47,6 +53,13 @@ _CERTIFICATE_WARNING = "the certificate expires soon: renew it"
 _AUTHORITY_WARNING = (
     "a CA expires soon, which invalidates all its certificates: renew or replace it, or remove it from the file"
 )
+
+REVOKED_ANSWERS = {
+    "peers": frame(encode_refusal(KEY_IS_REVOKED)),
+    "clients": frame(protocol.encode(protocol.MAGIC, 0, KEY_IS_REVOKED, protocol.KEY_REVOKED)),
+    "probes": b"",  # No answer suits both versions of HTTP.
+}
+"""What each port sends to the holder of a revoked key, before it closes the connection."""
 
 MEMBERS_HOST = "members.paxoskv.internal"
 """The server name that a node sends to the client port of a peer when clients have a separate CA. With this name the
@@ -66,6 +79,7 @@ class TlsSettings:
     clients_ca: Files
     clients: ssl.VerifyMode
     host: str
+    revoked_keys: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +88,7 @@ class _Loaded:
 
     cluster: the cluster that the certificate names. lifetime: that of the certificate. intermediates: those of the CAs
     in its file. authorities: see `authorities_in`. believed: every certificate in the CA files for peers and for
-    clients, including certificates of single clients.
+    clients, including certificates of single clients. certificate: the node's own, in DER.
     """
 
     for_peers: ssl.SSLContext
@@ -86,6 +100,7 @@ class _Loaded:
     intermediates: list[Lifetime]
     authorities: Mapping[bytes, Lifetime]
     believed: tuple[frozenset[bytes], ...]
+    certificate: bytes
 
     @property
     def contexts(self) -> tuple[ssl.SSLContext, ...]:
@@ -102,18 +117,19 @@ class Credentials:
     def __init__(self, terms: TlsSettings) -> None:
         self._terms = terms
         self._stamp = self._stamps()
-        self._loaded = _load(terms)
+        self._loaded, self._revoked = _load_at_start(terms)
+        self._conflict = ""
         self._reminded_s: dict[str, float] = {}
         self._tls_connections = TlsConnections(self._loaded.contexts)
         self._with_long_reads: list[Admission] = []
         self.peers = PeerNames(
-            LiveClient(lambda: self._loaded.dialling),
+            LiveClient(lambda: self._loaded.dialling, None, self._revoked.check),
             self._loaded.cluster,
-            partial(self._tls_connections.add, has_end=False),  # a forgotten renewal must not stop the whole cluster
+            self._track_peer,
         )
         self.asking = self.peers.dialling
         if terms.clients_ca != terms.files:
-            self.asking = LiveClient(lambda: self._loaded.dialling, MEMBERS_HOST)
+            self.asking = LiveClient(lambda: self._loaded.dialling, MEMBERS_HOST, self._revoked.check)
         self._remind()
 
     @property
@@ -151,7 +167,16 @@ class Credentials:
             "certificate_days_left": lambda: self.days_left,
             "authority_days_left": lambda: self.authority_days_left,
             "certificate_lifetimes": lambda: to_builtins(self.lifetimes),
+            "revoked_keys": self._revoked_status,
         }
+
+    def _revoked_status(self) -> dict[str, object] | None:
+        if self._revoked.file is None:
+            return None
+        return {**self._revoked.summary(), "problem": self._revoked.problem or self._conflict}
+
+    def _track_peer(self, transport: asyncio.BaseTransport) -> None:
+        self._tls_connections.add(transport, has_end=False)  # a forgotten renewal must not stop the whole cluster
 
     def serve(
         self,
@@ -170,11 +195,13 @@ class Credentials:
         context = LiveServer(
             lambda: cast(ssl.SSLContext, getattr(self._loaded, f"for_{whom}")),
             plain_answer,
-            partial(_on_failure, whom),
+            partial(log_refusal, whom),
+            self._revoked.check,
+            REVOKED_ANSWERS[whom],
         )
         server = partial(TlsServer, sock, make, context, backlog)
-        if whom == "peers":  # their connections are tracked only after they have identified themselves
-            return server(partial(has_files_left, SPARE_OF_PEERS), timeout_s=ANSWER_S_MAX)
+        if whom == "peers":
+            return server(partial(has_files_left, SPARE_OF_PEERS), self._track_peer, timeout_s=ANSWER_S_MAX)
         admission = Admission(memory.Gauge(memory.limits()), with_long_reads=self._with_long_reads)
         port = server(
             has_files_left,
@@ -196,6 +223,8 @@ class Credentials:
         seen, problem = self._stamp, ""
         while True:
             await asyncio.sleep(check_s)
+            if await self._revoked.reload():
+                self._tls_connections.close_revoked()
             stamp = self._stamps()
             if stamp == seen != self._stamp:
                 former, problem = problem, await self._renew()
@@ -208,7 +237,15 @@ class Credentials:
                     )
             seen = stamp
             self._tls_connections.look()
+            self._report_conflict()
             self._remind()
+
+    def _report_conflict(self) -> None:
+        former, self._conflict = self._conflict, _conflict(self._terms, self._loaded, self._revoked)
+        if self._conflict not in ("", former):
+            log.error(
+                "a key that this node needs is revoked: it will not start again", extra={"reason": self._conflict}
+            )
 
     async def _renew(self) -> str:
         """Load the files. Return the problem with them, or "" if there is none."""
@@ -216,6 +253,8 @@ class Credentials:
             loaded = await asyncio.to_thread(_load, self._terms)
             if loaded.cluster != self._loaded.cluster:
                 raise BadCertificates(f"the new certificate is of cluster {loaded.cluster}, not {self._loaded.cluster}")
+            if self._revoked.lists(loaded.certificate) and not self._revoked.lists(self._loaded.certificate):
+                raise BadCertificates(KEY_IS_REVOKED)
         except BadCertificates as error:
             return str(error)
         withdrawn = _withdrawn(self._loaded, loaded)
@@ -242,15 +281,34 @@ class Credentials:
 
 def check_certificates(terms: TlsSettings) -> None:
     """Check that a node could start with these files. Raises: BadCertificates."""
-    _load(terms)
+    _load_at_start(terms)
+
+
+def _load_at_start(terms: TlsSettings) -> tuple[_Loaded, RevokedKeys]:
+    """Raises: BadCertificates."""
+    loaded, revoked = _load(terms), RevokedKeys(terms.revoked_keys)
+    if conflict := _conflict(terms, loaded, revoked):
+        raise BadCertificates(conflict)
+    return loaded, revoked
+
+
+def _conflict(terms: TlsSettings, loaded: _Loaded, revoked: RevokedKeys) -> str:
+    """Return why the list of revoked keys forbids a start with these certificates, and the remedy, or ""."""
+    if revoked.lists(loaded.certificate):
+        return f"{revoked.file} revokes the key of {terms.files.cert}: give this node a new key and certificate"
+    if any(map(revoked.lists, loaded.authorities)):
+        return (
+            f"{revoked.file} lists the key of a trusted CA, whose certificates stay valid all the same: remove that CA"
+            " from the CA file, or its key from the list"
+        )
+    return ""
 
 
 def _load(terms: TlsSettings) -> _Loaded:
     """Read all files, and test the certificate as both server and client. Raises: BadCertificates."""
     believed = certificates_in(terms.files.ca), certificates_in(terms.clients_ca.ca)
     for_peers, for_clients = server_side(terms.files), server_side(terms.clients_ca, terms.clients)
-    dialling = client_side(terms.files)
-    dialling.check_hostname = False  # `PeerNames` looks for the name of a node instead
+    dialling = peer_side(terms.files)
     try:
         certificate = certificate_of(for_peers, dialling)
         cluster = cluster_of(certificate, terms.node)
@@ -269,8 +327,9 @@ def _load(terms: TlsSettings) -> _Loaded:
     for_probes.set_alpn_protocols(["http/1.1", "h2"])
     authorities = authorities_in(for_peers) | authorities_in(for_clients)
     lifetime, intermediates = Lifetime.of(certificate), of_intermediates(terms.files, time.time())
+    own = binary_certificate_of(for_peers, dialling)
     return _Loaded(
-        for_peers, for_clients, for_probes, dialling, cluster, lifetime, intermediates, authorities, believed
+        for_peers, for_clients, for_probes, dialling, cluster, lifetime, intermediates, authorities, believed, own
     )
 
 
@@ -299,5 +358,6 @@ def _check_host(terms: TlsSettings, serving: ssl.SSLContext) -> None:
         )
 
 
-def _on_failure(whom: str, reason: str) -> None:
+def log_refusal(whom: str, reason: str) -> None:
+    """Log a failed handshake at the port for `whom`."""
     log.warning("connection refused", extra={"port": f"for {whom}", "reason": f"TLS: {reason}"})
