@@ -23,13 +23,14 @@ def pki(certs, tmp_path, monkeypatch):
 
 def test_a_key_is_listed_once_and_other_commands_warn_of_it(certs, pki):
     (pki / LIST_NAME).write_bytes(b"# caf\xe9")
+    (pki / LIST_NAME).chmod(0o640)
     assert certs("revoke", "client-ana.pem") == (DONE, {"file": str(pki / LIST_NAME), "added": 1, "count": 1})
     for command in "renew", "show":
         assert certs(command)[0] == DONE
         assert ("client-ana.pem is revoked" in certs.warnings, "bob" in certs.warnings) == (True, False)
     assert certs("revoke", "client-ana.pem", "client-bob.pem")[1]["added"] == 1
     assert (pki / LIST_NAME).read_bytes().startswith(b"# caf\xe9\n# 'client-ana.pem', revoked on ")
-    assert len(read_list(pki / LIST_NAME)) == 2
+    assert (len(read_list(pki / LIST_NAME)), (pki / LIST_NAME).stat().st_mode & 0o777) == (2, 0o640)
 
 
 @pytest.mark.parametrize(
