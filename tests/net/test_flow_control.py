@@ -171,6 +171,16 @@ def test_a_mark_whose_answer_is_lost_is_repeated() -> None:
     assert not pipe.lane.carries("value")
 
 
+def test_a_late_answer_does_not_look_early_because_its_mark_was_repeated() -> None:
+    pipe = Pipe(1e6)
+    pipe.lane.send(cut(bytes(MIB)))
+    position = pipe.lane.in_flight
+    pipe.now += 1.0
+    pipe.lane.look()
+    pipe.lane.on_marked(position)
+    assert pipe.lane.in_flight < WINDOW_BYTES_START
+
+
 def test_the_answer_to_a_mark_of_the_former_connection_says_nothing() -> None:
     """P31."""
     former = Pipe(1e6)
