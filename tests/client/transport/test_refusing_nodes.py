@@ -1,0 +1,141 @@
+"""A client keeps a node that refuses some of its requests until another node has answered."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import paxoskv.client as client
+from paxoskv.client.transport.connection import LOGIN_TIMEOUT_S
+from paxoskv.errors import DiskFull, PaxoskvError, Unavailable
+from paxoskv.net import protocol
+from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse
+from tests.support import eventually
+
+pytestmark = pytest.mark.core
+
+UNAVAILABLE = refuse(protocol.UNAVAILABLE)
+
+
+def connect(nodes: list[FakeNode], **options: str):
+    """Connect to the first node. No node names a leader, so that only refusals move the client."""
+    for node in nodes:
+        node.leader = 0
+    return client.connect([node.endpoint for node in nodes], timeout_s=30, **options)
+
+
+@pytest.mark.parametrize("refused", ["get", "watch"])
+async def test_refusals_do_not_end_a_write_at_the_only_node(node: FakeNode, refused: str) -> None:
+    async with connect([node]) as kv:
+        node.plan["put"].append(hold)
+        put = asyncio.create_task(kv.put("k", "v"))
+        await eventually(lambda: node.held)
+        node.plan[refused] += [UNAVAILABLE] * 7
+        await kv.get("k")
+        async with kv.watch("k"):
+            await eventually(lambda: not node.plan[refused])
+        node.release()
+        await put
+        await eventually(lambda: len(node.connections) == 1)
+    assert len(node.received("put")) == 1
+
+
+async def test_a_lock_is_renewed_while_the_client_dials_silent_nodes(trio: list[FakeNode]) -> None:
+    behind, *others = trio
+    async with connect(trio) as kv, client.Lock(kv, "lock", ttl_s=1) as lock:
+        for other in others:
+            other.greeting = b""
+        behind.always["get"] = UNAVAILABLE
+        with pytest.raises(Unavailable):
+            await kv.with_timeout(5).get("k")
+        assert lock.is_held
+        assert all(other.accepted for other in others)
+    await eventually(lambda: not any(node.connections for node in trio))
+
+
+@pytest.mark.usefixtures("each_client")
+async def test_a_node_that_accepts_no_more_connections_is_kept(node: FakeNode) -> None:
+    async with connect([node]) as kv:
+        node.greeting = b""
+        node.plan["get"] += [UNAVAILABLE] * 3
+        assert (await kv.get("k")).entry is None
+        await eventually(lambda: len(node.connections) == 1)
+
+
+@pytest.mark.usefixtures("each_client")
+async def test_the_client_moves_to_another_node_behind_the_same_address(node: FakeNode) -> None:
+    async with connect([node]) as kv:
+        [first] = node.connections
+        node.number = 2
+        node.plan["get"] += [UNAVAILABLE] * 3
+        await kv.get("k")
+        await eventually(lambda: first not in node.connections)
+    assert node.accepted == 2
+
+
+async def test_a_move_after_three_refusals_keeps_watches_and_runs_a_write_once(trio: list[FakeNode]) -> None:
+    cut_off, other, _ = trio
+    async with connect(trio) as kv, kv.watch("k") as watch:
+        cut_off.plan["put"].append(lambda _, request: cut_off.store.apply(request[2]))
+        put = asyncio.create_task(kv.put("k", "first"))
+        await eventually(lambda: cut_off.store.applied)
+        cut_off.always["get"] = UNAVAILABLE
+        await asyncio.wait_for(kv.get("k"), 0.1)
+        await put
+        await kv.put("k", "second")
+        events = aiter(watch)
+        assert [(await anext(events)).value for _ in range(2)] == [b"first", b"second"]
+    assert (len(cut_off.received("get")), len(other.received("put")), len(other.store.applied)) == (3, 2, 2)
+
+
+@pytest.mark.parametrize(("status", "error"), [(protocol.UNAVAILABLE, Unavailable), (protocol.DISK_FULL, DiskFull)])
+async def test_a_move_leaves_no_doubt_about_a_refused_write(
+    trio: list[FakeNode], status: int, error: type[PaxoskvError]
+) -> None:
+    """A fourth attempt at the first node would still be unanswered when the third node sends its welcome."""
+    first, silent, third = trio
+    async with connect(trio) as kv:
+        first.plan["put"] += [*[refuse(status)] * 3, hold]
+        silent.greeting = b""
+        third.always["put"] = refuse(status, retry_after_ms=5000)
+        with pytest.raises(error, match="not applied"):
+            await kv.with_timeout(1).put("k", "v")
+    assert third.received("put")
+
+
+async def test_a_write_that_is_cancelled_during_a_search_is_not_sent_again(trio: list[FakeNode]) -> None:
+    """P39."""
+    first, silent, third = trio
+    async with connect(trio) as kv:
+        first.always["put"], silent.greeting = UNAVAILABLE, b""
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(kv.put("k", "v"), 0.3)
+        await eventually(lambda: not first.connections)
+        assert (await kv.get("k")).entry is None
+    assert not third.received("put")
+
+
+async def test_a_connection_that_is_lost_during_a_search_is_replaced_at_once(node: FakeNode) -> None:
+    async with connect([node]) as kv:
+        node.greeting = b""
+        node.plan["get"] += [UNAVAILABLE] * 3
+        get = asyncio.create_task(kv.get("k"))
+        await eventually(lambda: node.accepted == 2)
+        node.greeting = None
+        node.connections[0].transport.abort()
+        await asyncio.wait_for(get, 0.1)
+        await eventually(lambda: len(node.connections) == 1)
+
+
+async def test_a_stalled_check_does_not_delay_the_search(trio: list[FakeNode]) -> None:
+    first, stalled, third = trio
+
+    def fail(connection: FakeConnection, request: Request) -> None:
+        (UNAVAILABLE if stalled.held else refuse(protocol.OVERLOADED))(connection, request)
+
+    first.always["login"] = third.always["login"] = raw(protocol.OK, "token")
+    first.always["put"], stalled.always["login"] = fail, hold
+    async with connect(trio, user="ann", password="secret") as kv:
+        await asyncio.wait_for(kv.put("k", "v"), LOGIN_TIMEOUT_S / 2)
+    assert third.received("put")
