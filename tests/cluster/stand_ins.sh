@@ -1,13 +1,15 @@
 # Stand-ins for the commands of the manual that need root, systemd, other machines or a package index.
 # A machine is the folder $MACHINES/ADDRESS. On a machine, $ROOT is its own folder. $PROGRAM is the installed paxoskv.
 
-pip() { touch paxoskv-0-py3-none-any.whl; }
+if [ -z "${WITH_REAL_PIP-}" ]; then
+    pip() { mkdir -p dist && touch dist/paxoskv-0-py3-none-any.whl; }
 
-# python3 -m venv DIRECTORY. Its pip only checks that the wheel is there.
-python3() {
-    mkdir -p "$3/bin" && ln -s "$PROGRAM" "$3/bin/"
-    printf '#!/bin/sh\ntest -f "$2"\n' >"$3/bin/pip" && chmod +x "$3/bin/pip"
-}
+    # python3 -m venv DIRECTORY. Its pip only checks that the wheel is there.
+    python3() {
+        mkdir -p "$3/bin" && ln -s "$PROGRAM" "$3/bin/"
+        printf '#!/bin/sh\ntest -f "$2"\n' >"$3/bin/pip" && chmod +x "$3/bin/pip"
+    }
+fi
 
 groupadd() { :; }
 useradd() { :; }
@@ -21,6 +23,13 @@ scp() {
     local host=${target%%:*} path=${target#*:}
     cp "${@:1:$#-1}" "$MACHINES/${host#root@}${path:-/root}/"
 }
+
+# ssh root@ADDRESS COMMANDS
+ssh() (
+    ROOT=$MACHINES/${1#root@}
+    unset "${!PAXOSKV_@}"
+    cd "$ROOT/root" && eval "${2//\/opt\//$ROOT/opt/}"
+)
 
 # Runs a node, which holds a file lock until it has ended. It ends by itself if the test is killed.
 in_background() (
@@ -45,7 +54,7 @@ systemctl() {
         "enable --now paxoskv-backup.timer") test -s "$ROOT/etc/systemd/system/$unit"; return ;;
         "start paxoskv-backup.service") run_backup_unit; return ;;
         stop*) [ ! -f "$ROOT/run/pid" ] || stop_node; return ;;
-        "enable --now"*) ;;
+        "enable --now"* | start*) ;;
         *) return 1 ;;
     esac
     mkdir -p -m 755 "$state/private/paxoskv" "$state/paxoskv"
