@@ -25,6 +25,7 @@ from scripts.measure import __main__ as measure
 from tests.manual import PAGES, ROOT, blocks, read
 
 LINK = re.compile(r"\]\(([^()\s]+)\)")
+BESIDE_SCRIPTS = tuple(str(path.relative_to(ROOT)) for path in sorted(ROOT.glob("scripts/*/README.md")))
 
 
 def anchors(text: str) -> set[str]:
@@ -40,7 +41,7 @@ def is_dead(page: str, link: str) -> bool:
     return not path.exists() or (anchor != "" and anchor not in anchors(path.read_text(encoding="utf-8")))
 
 
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize("page", PAGES + BESIDE_SCRIPTS)
 def test_links_lead_somewhere(page: str) -> None:
     links = [link for link in LINK.findall(read(page)) if "://" not in link]
     assert [link for link in links if is_dead(page, link)] == []
@@ -77,7 +78,7 @@ def test_every_exit_code_has_its_meaning() -> None:
     assert {int(code) for code in re.findall(r"^\| (\d+) \|", read("docs/commands.md"), re.MULTILINE)} == codes
 
 
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize("page", PAGES + BESIDE_SCRIPTS)
 def test_files_that_a_page_names_exist(page: str) -> None:
     named = re.findall(r"`((?:paxoskv|tests|scripts|deploy)/[\w./@-]+)`", read(page))
     assert [path for path in named if not (ROOT / path).exists()] == []
@@ -100,7 +101,7 @@ def commands(page: str) -> list[str]:
     return re.findall(r"^(?:paxoskv|\.venv/bin/python -m scripts\.measure) .+$", shown, re.MULTILINE)
 
 
-@pytest.mark.parametrize("line", [line for page in PAGES for line in commands(page)])
+@pytest.mark.parametrize("line", [line for page in PAGES + BESIDE_SCRIPTS for line in commands(page)])
 def test_commands_that_are_only_shown_can_be_understood(line: str) -> None:
     program, *words = shlex.split(re.sub(r"\$\(.*?\)|\$[A-Z]+", "1", line), comments=True)
     group, (verb, *arguments) = (app.root, words) if program == "paxoskv" else (measure.main, words[2:])

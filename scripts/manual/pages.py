@@ -50,7 +50,8 @@ def copy(root: Path, source: Path) -> None:
 
 
 def _with_links_to_pages(text: str) -> str:
-    text = re.sub(r"\[([^]]+)\]\((?:\.\./)?(?:paxoskv|tests)/[^)]+\)", r"`\1`", text)  # The site has no source code.
+    # The site has no source code.
+    text = re.sub(r"\[([^]]+)\]\((?:\.\./)?(?:paxoskv|scripts|tests)/[^)]+\)", r"`\1`", text)
     text = re.sub(r"\]\(((?:\.\./)?(?:deploy/[^)]+|LICENSE))\)", r"](\1.md)", text)
     return re.sub(r"\]\(((?:\.\./)?deploy)/?\)", r"](\1/index.md)", text)
 

@@ -1,4 +1,4 @@
-"""Cuts the power of three emulated machines. docs/proof.md describes the method.
+"""Cuts the power of three emulated machines. scripts/deploy/README.md describes the method.
 
 `life` records a `timeline` on the `machines`. `recovery` finds the files that each cut in it would leave, `replay`
 starts nodes from them, and `verdicts` counts the results. `live` cuts the power of running machines, and boots them.
