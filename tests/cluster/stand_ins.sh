@@ -2,12 +2,13 @@
 # A machine is the folder $MACHINES/ADDRESS. On a machine, $ROOT is its own folder. $PROGRAM is the installed paxoskv.
 
 if [ -z "${WITH_REAL_PIP-}" ]; then
-    pip() { mkdir -p dist && touch dist/paxoskv-0-py3-none-any.whl; }
+    # Each build is another version.
+    pip() { [ "$1" = install ] || { mkdir -p dist && touch "dist/paxoskv-$$-py3-none-any.whl"; }; }
 
-    # python3 -m venv DIRECTORY. Its pip only checks that the wheel is there.
+    # python3 -m venv DIRECTORY. Its pip only checks that it gets exactly one wheel.
     python3() {
         mkdir -p "$3/bin" && ln -s "$PROGRAM" "$3/bin/"
-        printf '#!/bin/sh\ntest -f "$2"\n' >"$3/bin/pip" && chmod +x "$3/bin/pip"
+        printf '#!/bin/sh\ntest $# = 2 && test -f "$2"\n' >"$3/bin/pip" && chmod +x "$3/bin/pip"
     }
 fi
 
