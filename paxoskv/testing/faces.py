@@ -13,6 +13,7 @@ from paxoskv import Client, connect, sync
 from paxoskv.sync.facade import Facade, awaiting, blocking
 from paxoskv.sync.loop_thread import LoopThread
 from paxoskv.testing.engine import ClusterEngine
+from paxoskv.testing.real_sleep import keep_real_sleep
 from paxoskv.testing.single import NodeEngine
 
 B = TypeVar("B")
@@ -227,6 +228,7 @@ class EngineContext(Generic[B, C]):
     def _begin(self) -> LoopThread:
         if self._thread is not None:
             raise RuntimeError(f"a {self._what} can only be entered once: create a new one")
+        keep_real_sleep()
         self._thread = LoopThread(self._what)
         return self._thread
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import os
 import zlib
@@ -265,7 +264,7 @@ async def test_a_journal_file_that_changes_underneath_raises_a_storage_error(
     async def between_two_looks(_: float) -> None:
         change(directory)
 
-    monkeypatch.setattr(asyncio, "sleep", between_two_looks)
+    monkeypatch.setattr("paxoskv.storage.file_safeguards.asyncio.sleep", between_two_looks)
     with pytest.raises(error, match=message):
         await guard(directory)
 

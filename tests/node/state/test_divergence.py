@@ -297,7 +297,7 @@ async def test_heavy_writes_to_a_large_state_shorten_the_pauses_for_a_while(tmp_
         pauses_s.clear()
         for part in (one.checkpointer, one.divergence):
             with monkeypatch.context() as patch, suppress(TimeoutError):
-                patch.setattr(asyncio, "sleep", sleep)
+                patch.setattr(f"{part.__module__}.asyncio.sleep", sleep)
                 await part.run()
         return pauses_s
 
