@@ -6,6 +6,7 @@ each new use here. `sys._getframe` and `sys._current_frames` are documented, and
 
 import asyncio
 import importlib.util
+import multiprocessing
 import subprocess
 import sys
 from concurrent.futures import Future
@@ -32,6 +33,7 @@ OF_MODULES = {
     "asyncio:_set_running_loop": "client/process_hooks.py",
     "threading:_register_atexit": "client/process_hooks.py",
     "multiprocessing.util:Finalize": "client/process_hooks.py",
+    "multiprocessing.process:_dangling.copy": "testing/redirection.py",
     "logging:_lock": "client/safe_logging.py",
     "logging:_handlerList": "client/safe_logging.py",
     "logging:_at_fork_reinit_lock_weakset.data": "client/safe_logging.py",
@@ -49,6 +51,7 @@ OF_OBJECTS = {
     "loop._ssock": "client/process_hooks.py",
     "task._log_destroy_pending": "client/transport/background_tasks.py",
     "future._condition": "client/native_threads.py",
+    "process._config": "testing/redirection.py",
 }
 
 OF_PATCHED_PROGRAMS = {
@@ -88,6 +91,7 @@ async def test_an_object_has_the_private_attribute(name):
         loop=loop,
         task=asyncio.current_task(),
         future=Future(),
+        process=multiprocessing.current_process(),
     )
     owner, _, attribute = name.partition(".")
     assert hasattr(getattr(objects, owner), attribute), OF_OBJECTS[name]

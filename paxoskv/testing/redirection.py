@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import multiprocessing.process
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from paxoskv import sync
@@ -17,9 +19,16 @@ from paxoskv.client_config.access_fallbacks import ENDPOINTS_VARIABLE
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.sync.client import _OPEN
 from paxoskv.testing.faces import RUNNING, AsyncCluster, AsyncNode, Cluster, Node, node
+from paxoskv.testing.real_sleep import keep_real_sleep
 
 _WAS_OPEN: WeakKeyDictionary[sync.Client, bool] = WeakKeyDictionary()
 """The blocking clients that are closed between two tests, so that a forgotten thread cannot reach the real cluster."""
+
+_TARGETS: list[str] = []
+"""The endpoints of the open `redirect` blocks, the innermost last."""
+
+_NODES_OF_PARENT: set[Endpoint] = set()
+"""The test nodes of the process that has spawned this one."""
 
 
 @contextmanager
@@ -30,8 +39,8 @@ def redirect(to: Node | AsyncNode | Cluster | AsyncCluster | None = None) -> Ite
             self.enterContext(paxoskv.testing.redirect())
 
     This includes clients that exist already, that name their endpoints, or that `serve` has created. They use no TLS
-    and no login, and start no node. Only clients of `paxoskv.testing`'s own nodes are left alone. A subprocess gets
-    PAXOSKV_ENDPOINTS.
+    and no login, and start no node. Only clients of `paxoskv.testing`'s own nodes are left alone. A child of
+    `multiprocessing` that starts within the block is redirected too. Any other subprocess gets PAXOSKV_ENDPOINTS.
 
     Blocking clients disconnect at the start, which ends their locks, caches and schedulers. They and their settings
     open at the next use. After the block, those that have connected are closed until `open`, `with` or the next
@@ -46,19 +55,50 @@ def redirect(to: Node | AsyncNode | Cluster | AsyncCluster | None = None) -> Ite
         _close_clients()
         if stuck := [client for client in OPENED if client._is_open_here() and _is_of_application(client)]:
             raise RuntimeError(f"{stuck[0]!r} is open, and would keep its cluster: open it after `redirect`")
-        stack.callback(_set_variable, os.environ.get(ENDPOINTS_VARIABLE))
-        # The other spelling tells a client that reads the variable from one that a test has made for this node.
-        _set_variable(endpoints.replace(LOOPBACK, "localhost"))
-        REDIRECTIONS.append(partial(_point, parse_endpoints(endpoints), stack.enter_context(ExitStack())))
-        stack.callback(REDIRECTIONS.pop)
-        stack.callback(_close_clients)
-        _revive_clients()
+        _begin(endpoints, stack)
         yield
 
 
+def _begin(endpoints: str, undo: ExitStack) -> None:
+    """Redirect the clients that connect from now on, here and in new children."""
+    undo.callback(_set_variable, os.environ.get(ENDPOINTS_VARIABLE))
+    # The other spelling tells a client that reads the variable from one that a test has made for this node.
+    _set_variable(endpoints.replace(LOOPBACK, "localhost"))
+    REDIRECTIONS.append(partial(_point, parse_endpoints(endpoints), undo.enter_context(ExitStack())))
+    undo.callback(REDIRECTIONS.pop)
+    _TARGETS.append(endpoints)
+    undo.callback(_TARGETS.pop)
+    # A fork server would not see a new environment variable. But each `Process` copies its creator's `_config`, and
+    # takes that into its child. `_dangling` has those that have made their copy already.
+    processes: Any = multiprocessing.process
+    for process in (processes.current_process(), *processes._dangling.copy()):
+        process._config[__name__] = _Inheritance()
+    undo.callback(_close_clients)
+    _revive_clients()
+
+
+class _Inheritance:
+    """Is pickled when a child of `multiprocessing` starts, and redirects the child before its work is unpickled."""
+
+    def __reduce__(self) -> tuple[Callable[..., object], tuple[object, ...]]:
+        return (_begin_in_child, (_TARGETS[-1], _test_nodes())) if _TARGETS else (object, ())
+
+
+def _begin_in_child(endpoints: str, test_nodes: set[Endpoint]) -> _Inheritance:
+    """Redirect this process until it ends. The result does the same for its own children."""
+    keep_real_sleep()
+    _NODES_OF_PARENT.update(test_nodes)
+    _close_clients()
+    _begin(endpoints, ExitStack())
+    return _Inheritance()
+
+
+def _test_nodes() -> set[Endpoint]:
+    return _NODES_OF_PARENT | {endpoint for engine in RUNNING.copy() for endpoint in parse_endpoints(engine.endpoints)}
+
+
 def _is_of_application(client: Client) -> bool:
-    ours = {endpoint for engine in RUNNING for endpoint in parse_endpoints(engine.endpoints)}
-    return client._is_redirected or ours.isdisjoint(client._endpoints)
+    return client._is_redirected or _test_nodes().isdisjoint(client._endpoints)
 
 
 def _point(endpoints: tuple[Endpoint, ...], undo: ExitStack, client: Client) -> None:

@@ -110,3 +110,47 @@ def test_the_fixture_reaches_a_client_that_was_opened_at_import(real, project: P
         """
     )
     project.run("-n", workers).assert_outcomes(passed=3)
+
+
+CHILDREN = """
+import multiprocessing, sys
+import paxoskv
+
+real, method = sys.argv[1:]
+kv = paxoskv.sync.connect(real, timeout_s=60).open()
+Process = multiprocessing.get_context(method).Process
+
+def run(process):
+    process.start()
+    process.join()
+    assert process.exitcode == 0
+
+def visit():
+    kv.incr("visits")
+
+def visit_other_node_and_delegate(endpoints):
+    paxoskv.sync.connect(endpoints, timeout_s=60).incr("visits", 10)
+    run(Process(target=visit))
+
+def stay():
+    assert real in repr(kv) and "paxoskv.testing" not in sys.modules
+
+if __name__ == "__main__":
+    made_earlier = Process(target=visit)
+    with paxoskv.testing.redirect():
+        run(made_earlier)
+        assert kv.get("visits").value == b"1"
+    with paxoskv.testing.node() as other, other.client(timeout_s=60) as own, paxoskv.testing.redirect():
+        run(Process(target=visit_other_node_and_delegate, args=[other.endpoints]))
+        assert (kv.get("visits").value, own.get("visits").value) == (b"1", b"10")
+        started_later = Process(target=stay)
+    run(started_later)
+"""
+
+
+@pytest.mark.parametrize("method", ["spawn", "forkserver"])
+def test_a_child_of_multiprocessing_is_redirected_if_it_starts_within_the_block(real, tmp_path, method):
+    (program := tmp_path / "children.py").write_text(CHILDREN)
+    command = [sys.executable, program, real, method]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=110, check=False)
+    assert done.returncode == 0, done.stderr
