@@ -11,19 +11,23 @@ import contextlib
 import inspect
 import io
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import ModuleType
 from typing import Any
 
 import click
 
 import paxoskv
+import paxoskv.compat.redis
 import paxoskv.testing
+from paxoskv import pytest_plugin
 from paxoskv.cli.app import root, run
+from paxoskv.cli.common.failures import report
 from paxoskv.errors import PaxoskvError
 from paxoskv.node.config import settings
+from tests.released.sessions import SESSIONS, run_session
 
-MODULES = (paxoskv, paxoskv.sync, paxoskv.ops, paxoskv.testing)
+MODULES = (paxoskv, paxoskv.sync, paxoskv.ops, paxoskv.testing, paxoskv.compat.redis)
 
 CALLS = (
     "put greeting hello",
@@ -83,28 +87,50 @@ CALLS = (
 """Command lines for a new node, in this order. Those that a released commit was asked stay as they are."""
 
 
-def surface(lines: Iterable[str] = CALLS) -> dict[str, Any]:
-    """Return everything, as JSON has it. lines: the command lines to carry out."""
+def surface() -> dict[str, Any]:
+    """Return everything that can be listed without a node."""
     return {
         "names": {module.__name__: dict(_names(module)) for module in MODULES},
         "commands": dict(_commands(root, "paxoskv")),
         "settings": sorted(settings()),
-        "documents": documents(lines),
+        "fixtures": [name for name in dir(pytest_plugin) if name.startswith("paxoskv_")],
+        "errors": dict(_errors()),
     }
 
 
 def documents(lines: Iterable[str]) -> list[list[Any]]:
     """Run every line; return each with its exit code and the fields of its document."""
-    told = []
     with paxoskv.testing.node() as node:
-        for line in lines:
-            output = io.TextIOWrapper(io.BytesIO())
-            with contextlib.redirect_stdout(output), contextlib.redirect_stderr(io.StringIO()):
-                code = run(["--endpoints", node.endpoints, *line.split(), "-o", "json"])
-            output.flush()
-            text = output.buffer.getvalue().decode()
-            told.append([line, code, sorted(_fields(json.loads(text))) if text.startswith(("{", "[")) else []])
-    return told
+        return [
+            _outcome(line, *_captured(run, ["--endpoints", node.endpoints, *line.split(), "-o", "json"]))
+            for line in lines
+        ]
+
+
+def documents_of_session(lines: Iterable[str]) -> list[list[Any]]:
+    """Do the same for the lines of a shell session."""
+    return [_outcome(*one) for one in run_session(lines)]
+
+
+def _outcome(line: str, code: int, output: str) -> list[Any]:
+    return [line, code, sorted(_fields(json.loads(output))) if output.startswith(("{", "[")) else []]
+
+
+def _captured(function: Callable[..., int], *arguments: object) -> tuple[int, str]:
+    output = io.TextIOWrapper(io.BytesIO())
+    with contextlib.redirect_stdout(output), contextlib.redirect_stderr(io.StringIO()):
+        code = function(*arguments)
+    output.flush()
+    return code, output.buffer.getvalue().decode()
+
+
+def _errors() -> Iterator[tuple[str, list[Any]]]:
+    """Yield each public error with the exit code and the name under which a command reports it."""
+    for name in paxoskv.__all__:
+        kind = getattr(paxoskv, name)
+        if inspect.isclass(kind) and issubclass(kind, PaxoskvError):
+            code, output = _captured(report, kind.__new__(kind), True)
+            yield name, [code, json.loads(output)["code"]]
 
 
 def _names(module: ModuleType) -> Iterator[tuple[str, Any]]:
@@ -142,7 +168,8 @@ def _arguments(thing: Any) -> list[str] | None:
 
 def _commands(command: click.Command, path: str) -> Iterator[tuple[str, list[str]]]:
     """Yield each command with its flags."""
-    yield path, sorted(flag for one in command.params if isinstance(one, click.Option) for flag in one.opts)
+    options = [one for one in command.params if isinstance(one, click.Option)]
+    yield path, sorted(flag for one in options for flag in (*one.opts, *one.secondary_opts))
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
@@ -161,4 +188,5 @@ def _fields(document: Any, path: str = "") -> set[str]:
 
 
 if __name__ == "__main__":
-    print(json.dumps(surface()))  # noqa: T201 - the test reads this output
+    sessions = {name: documents_of_session(lines) for name, lines in SESSIONS.items()}
+    click.echo(json.dumps(surface() | {"documents": documents(CALLS), "sessions": sessions}))

@@ -3,26 +3,42 @@
 from __future__ import annotations
 
 import json
+import re
+from functools import cache
+from importlib import import_module
 from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from scripts.manual import reference
+from tests.manual import read
 from tests.released.history import versions
-from tests.released.surface import surface
+from tests.released.sessions import SESSIONS
+from tests.released.surface import CALLS, MODULES, documents, documents_of_session, surface
 
 HERE = Path(__file__).parent
 
 Surfaces = tuple[dict[str, Any], dict[str, Any]]
 
 
-@pytest.fixture(scope="module", params=versions())
+def record(version):
+    return json.loads((HERE / version / "surface.json").read_text())
+
+
+@cache
+def result_today(function, *arguments):
+    """Most releases were asked the same lines."""
+    return json.loads(json.dumps(function(*arguments)))
+
+
+@pytest.fixture(params=versions())
 def surfaces(request: pytest.FixtureRequest) -> Surfaces:
     """What a released commit offered, and what today's code does."""
-    released = json.loads((HERE / request.param / "surface.json").read_text())
+    released = record(request.param)
     del released["names"]["paxoskv"]["Lease"]["()"]  # `Client.lease` makes them, no program does
-    return released, json.loads(json.dumps(surface(line for line, *_ in released["documents"])))
+    return released, result_today(surface)
 
 
 def test_every_name_is_there_and_takes_the_same_arguments(surfaces: Surfaces) -> None:
@@ -40,13 +56,49 @@ def test_every_command_flag_and_setting_is_there(surfaces: Surfaces) -> None:
     assert set(released["settings"]) - set(today["settings"]) == set()
 
 
-def test_every_call_has_its_exit_code_and_the_fields_of_its_document(surfaces: Surfaces) -> None:
-    released, today = surfaces
-    for (line, code, fields), (_, code_today, fields_today) in zip(
-        released["documents"], today["documents"], strict=True
-    ):
+@pytest.mark.parametrize("version", versions("0.12.0"))
+def test_every_fixture_is_there_and_every_error_has_its_exit_code(version):
+    released, today = record(version), result_today(surface)
+    assert set(released["fixtures"]) <= set(today["fixtures"])
+    assert released["errors"] == {name: today["errors"].get(name) for name in released["errors"]}
+
+
+@pytest.mark.parametrize("version", versions())
+def test_every_call_has_its_exit_code_and_the_fields_of_its_document(version):
+    for line, fields, fields_today in _repeated(documents, record(version)["documents"]):
+        assert fields - fields_today == set(), line
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    ("version", "name"), [(version, name) for version in versions("0.12.0") for name in record(version)["sessions"]]
+)
+def test_every_session_has_its_exit_codes_and_the_fields_of_its_documents(version, name):
+    for line, fields, fields_today in _repeated(documents_of_session, record(version)["sessions"][name]):
+        # With real processes, timing decides whether a list has items, such as the open slots of a stopped node.
+        of_empty_lists = tuple(f"{field}[]" for field in fields_today if f"{field}[]" not in fields_today)
+        assert {field for field in fields - fields_today if not field.startswith(of_empty_lists)} == set(), line
+
+
+def test_the_recorder_calls_every_command_that_prints_json():
+    lines = [f"paxoskv {line} " for line in CALLS if "--help" not in line]
+    lines += [line for session in SESSIONS.values() for line in session if "-o json" in line]
+    with_json = [command for command, flags in result_today(surface)["commands"].items() if "-o" in flags]
+    assert [command for command in with_json if not any(f"{command} " in line for line in lines)] == []
+
+
+def test_the_recorder_lists_every_public_module():
+    public = {module.__name__ for module, _ in reference.contents().values()}
+    public |= {import_module(name).__name__ for name in re.findall(r"(?m)^## .* in `(.+)`$", read("docs/api.md"))}
+    assert {module.__name__ for module in MODULES} == public
+
+
+def _repeated(run, released):
+    """Run the recorded lines, compare the exit codes, and yield each line with its fields then and today."""
+    today = result_today(run, tuple(line for line, *_ in released))
+    for (line, code, fields), (_, code_today, fields_today) in zip(released, today, strict=True):
         assert code_today == code, line
-        assert set(fields) - set(fields_today) == set(), line
+        yield line, set(fields), set(fields_today)
 
 
 def _broken(old: Any, new: Any, path: str = "") -> list[str]:

@@ -2,7 +2,7 @@
 
 Run once for each release, with the package of that commit, so that later ones can be held to it (README.md here):
 
-    mkdir /tmp/released && git archive COMMIT paxoskv | tar -x -C /tmp/released
+    mkdir /tmp/released && git archive COMMIT paxoskv docs deploy README.md CHANGELOG.md | tar -x -C /tmp/released
     PYTHONPATH=/tmp/released:. python -P -m tests.released.write tests/released/VERSION
 """
 
