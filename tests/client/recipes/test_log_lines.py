@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 
 from paxoskv import Barrier, Election, LeaseLost, Lock, PeriodicJob, Queue, RWLock, Semaphore, client
+from tests.client.fake import hold
 from tests.support import eventually
 from tests.virtual_time import suspend
 
@@ -74,6 +75,43 @@ async def test_a_claim_that_cannot_be_finished_gets_one_warning(node, kv, other,
     await trouble(node, other)
     with pytest.raises(LeaseLost):
         await claim.__aexit__(None, None, None)
+    assert [message.partition(" was lost")[0] for message in caplog.messages] == [CLAIM]
+
+
+@pytest.mark.parametrize("cleanup_s", [None, 0, 5], ids=["on leaving", "in the block", "with a slow cleanup"])
+@pytest.mark.parametrize("is_applied", [False, True])
+@pytest.mark.parametrize("step", ["release", "txn"], ids=["new node", "old node"])
+async def test_a_worker_that_is_cancelled_while_it_finishes_logs_no_loss(node, caplog, step, is_applied, cleanup_s):
+    async def work(claim):
+        async with claim:
+            node.plan[step].append(hold)
+            if cleanup_s is not None:
+                try:
+                    await claim.finish()
+                finally:
+                    await asyncio.sleep(cleanup_s)
+
+    node.features = node.features if step == "release" else ()
+    async with client.connect(node.endpoint) as kv:
+        await (queue := Queue(kv, "name")).put("item")
+        worker = asyncio.create_task(work(queue.claim()))
+        await eventually(lambda: node.held)
+        worker.cancel()
+        if is_applied:
+            node.release()
+        await asyncio.sleep(20)
+        assert worker.cancelled()
+        assert (await queue.size(), node.store.machine.leases) == (0 if is_applied else 1, 0)
+    assert caplog.messages == []
+
+
+async def test_a_loss_before_a_cancelled_finish_gets_its_warning(node, kv, item, caplog):
+    node.plan["release"].append(hold)
+    await (claim := Queue(kv, "name").claim()).__aenter__()
+    suspend(15)
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0):
+            await claim.__aexit__(None, None, None)
     assert [message.partition(" was lost")[0] for message in caplog.messages] == [CLAIM]
 
 
