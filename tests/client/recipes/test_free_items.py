@@ -14,6 +14,7 @@ from paxoskv.errors import NoAnswer, PermissionDenied
 from paxoskv.net import protocol
 from tests.client import serving
 from tests.client.fake import hold, refuse, serve
+from tests.client.recipes.queues import take
 
 pytestmark = pytest.mark.usefixtures("unwatched")
 
@@ -26,13 +27,6 @@ def short_pages(monkeypatch):
 
 def slowly(connection, request):
     asyncio.get_running_loop().call_later(0.002, serve, connection, request)
-
-
-async def take(queue, how, timeout_s):
-    if how == "get":
-        return await queue.get(timeout_s)
-    async with queue.claim(timeout_s) as item:
-        return item.value
 
 
 @pytest.mark.usefixtures("short_pages")

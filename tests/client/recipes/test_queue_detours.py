@@ -11,9 +11,11 @@ from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.errors import LeaseLost, PermissionDenied
 from paxoskv.net import protocol
 from tests.client.fake import refuse, serve
-from tests.client.recipes.test_queue_retries import fail, filled
+from tests.client.recipes.queues import fail, filled
 
 pytestmark = pytest.mark.usefixtures("unwatched")
+
+BAD, GOOD = "inf", "0"
 
 
 @asynccontextmanager
@@ -45,9 +47,6 @@ async def work(queue, turns, pause_s=0, error=ValueError):
         except error:
             await asyncio.sleep(pause_s)
     return done
-
-
-BAD, GOOD = "inf", "0"
 
 
 async def on_detour(node, kv, *later, retry_delay_s=3, **options):

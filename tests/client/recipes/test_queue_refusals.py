@@ -10,7 +10,7 @@ from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.errors import PaxoskvError
 from paxoskv.net import protocol
 from tests.client.fake import refuse
-from tests.client.recipes.test_free_items import take
+from tests.client.recipes.queues import take
 
 STEPS = {"get": ["range", "watch", "txn"], "claim": ["range", "watch", "acquire", "get", "release", "release revoke"]}
 

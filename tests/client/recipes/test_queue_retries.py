@@ -14,23 +14,10 @@ from paxoskv.kv.estimates import memory_growth
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, FakeStore, hold, refuse, serve
+from tests.client.recipes.queues import fail, filled
 from tests.support import eventually
 
 pytestmark = pytest.mark.usefixtures("unwatched")
-
-
-async def fail(queue, error=ZeroDivisionError):
-    with pytest.raises(error):
-        async with queue.claim(0) as item:
-            raise error
-    return item
-
-
-async def filled(kv, *values, **options):
-    queue = Queue(kv, "name", **options)
-    for value in values:
-        await queue.put(value)
-    return queue
 
 
 async def keys_of(kv):
