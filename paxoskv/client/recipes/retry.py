@@ -70,6 +70,18 @@ async def through_outages(
         await asyncio.sleep(RETRY_S)
 
 
+async def through_refusals(work: Callable[[], Awaitable[T]], patience_s: float) -> T:
+    """Run `work` and return its result. Run it again after each refusal. Raises: a refusal after `patience_s`."""
+    until_s = until(patience_s)
+    while True:
+        try:
+            return await work()
+        except REFUSALS:
+            if is_over(until_s):
+                raise
+        await asyncio.sleep(REFUSED_PAUSE_S)
+
+
 async def put_eventually(kv: Store, key: bytes, value: Text) -> None:
     """Put a value that must not be lost. Wait through any outage, and for room in a full store.
 

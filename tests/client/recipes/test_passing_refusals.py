@@ -32,8 +32,7 @@ ANSWERS = {
     "disk": dict.fromkeys(EVERY_REQUEST, refuse(protocol.DISK_FULL, 500)),
 }
 HANDSHAKES = {"password": errors.LoginFailed, "certificate": errors.CertificateRefused}
-OF_ACCESS = {"role": errors.PermissionDenied, **HANDSHAKES}
-OF_WATCHES = {"watches": errors.Overloaded, **OF_ACCESS}
+OF_WATCHES = {"watches": errors.Overloaded, "role": errors.PermissionDenied, **HANDSHAKES}
 
 
 @dataclass
@@ -204,6 +203,23 @@ async def test_a_refused_cache_raises_and_settings_stay_and_both_load_once(node,
         assert (copy["a/rate"].value, changing.result(), config.error) == (b"3", Config(3), None)
         assert len(node.received("range")) == 2
     assert len(caplog.messages) == 1
+
+
+@pytest.mark.parametrize("refusal", ["role", "certificate"])  # A refused password cancels the work at once.
+@pytest.mark.parametrize(("refused_s", "runs"), [(2, 1), (30, 2)])
+async def test_a_refusal_at_the_end_of_a_run_repeats_it_only_after_the_ttl(
+    node, kv, refusing, refusal, refused_s, runs
+):
+    job, ended = paxoskv.PeriodicJob(kv, "name", cron="@yearly", ttl_s=10), []
+    await job.reset()
+    async with running(job.run_forever(partial(work, partial(ended.append, True)))):
+        await asyncio.sleep(0.5)
+        with refusing(refusal):
+            await asyncio.sleep(refused_s)
+        await asyncio.sleep(2)
+        node.store.pass_time(30)
+        await asyncio.sleep(30)
+    assert (len(ended), await job.is_done(job.period)) == (runs, True)
 
 
 async def test_a_cache_returns_in_a_store_that_was_never_written(node, kv):
