@@ -18,11 +18,12 @@ from paxoskv.client.recipes.job_attempt_runner import Outcome
 from paxoskv.client.recipes.job_decisions import Caller, JobDecision, decide
 from paxoskv.client.recipes.job_records import Records
 from paxoskv.client.recipes.job_schedules import Schedule
-from paxoskv.client.recipes.retry import cancel_all
-from paxoskv.client.recipes.wait_queue import described, directory, line_now, next_change
+from paxoskv.client.recipes.retry import REFUSED_PAUSE_S, cancel_all
+from paxoskv.client.recipes.wait_queue import WaitQueue, described, directory, line_now, next_change
 from paxoskv.client.recipes.work import UnusableWork
 from paxoskv.client.safe_logging import Log
 from paxoskv.client.store import Store
+from paxoskv.errors import LoginFailed, ProtocolMismatch
 from paxoskv.kv.job_runs import FOLDER
 
 log = Log(__name__)
@@ -186,14 +187,13 @@ class _Follower:
         return self._stopping.is_set() or bool(internals_for_recipes.why_closed(self._kv))
 
     async def _take_step(self) -> FinishedAttempt | None:
-        records = await Records.read(self._kv, self.job.name)
-        step = self._decide(records, clock_periods.now_s())
+        records, step, line = await self._look()
         if step.action == "store":
             await records.store(self._kv, self.job.schedule, step.record)
-        elif step.action == "wait":
+        elif line is None:
             await self._watch(self.job.name + FOLDER, records.revision, step.wait_s)
             self._problem = None
-        elif await self._has_hesitated(step):
+        elif await self._has_hesitated(records, step, line):
             try:
                 tried = await self.job.attempt(self._decide_as_holder)
             finally:
@@ -203,6 +203,23 @@ class _Follower:
             self._last = None if tried is None else tried.outcome
             return tried
         return None
+
+    async def _look(self) -> tuple[Records, JobDecision, WaitQueue | None]:
+        """Return the job's records, the next step, and the line for the lock if that step needs the lock.
+
+        Only a few jobs look at once. Every attempt follows a look, so attempts begin only as fast as answers arrive.
+        The other jobs wait here, where no timeout or lease is running.
+        """
+        readers = internals_for_recipes.job_readers(self._kv)
+        async with readers:
+            try:
+                records = await Records.read(self._kv, self.job.name)
+            except (LoginFailed, ProtocolMismatch):
+                if readers.locked():  # The next jobs would connect again at once, and be refused too.
+                    await asyncio.sleep(REFUSED_PAUSE_S)
+                raise
+            step = self._decide(records, clock_periods.now_s())
+            return records, step, None if step.action in ("store", "wait") else await line_now(self._kv, self._line)
 
     def _decide_as_holder(self, records: Records, now_s: float) -> JobDecision:
         self.is_busy = True
@@ -223,12 +240,12 @@ class _Follower:
         self._looked_s = now_s
         return decide(records, Caller(schedule, self._began_s, waited_s=clock_s - self._failure_seen_s), now_s)
 
-    async def _has_hesitated(self, step: JobDecision) -> bool:
+    async def _has_hesitated(self, records: Records, step: JobDecision, line: WaitQueue) -> bool:
         """Return True if it is time to ask for the lock. Otherwise wait a little, so that another replica can."""
-        line = await line_now(self._kv, self._line)
         clock_s = asyncio.get_running_loop().time()
         has_standby = step.action == "take over" and len(line.entries) > 1
-        situation = step.record, bool(line.entries), has_standby
+        # The step's record can change with each period, so a job that looks less often would hesitate for ever.
+        situation = records.job(self.job.schedule), bool(line.entries), has_standby
         if situation != self._hesitation:
             self._hesitation = situation
             if line.entries:
