@@ -45,6 +45,7 @@ _DECIDED = (
     "tls_ca",
     "tls_client_ca",
     "tls_client_auth",
+    "tls_revoked_keys",
     "bootstrap",
 )
 """What a local cluster decides for each of its nodes."""
@@ -208,7 +209,9 @@ def ignored(environ: Mapping[str, str], directory: Path, configs: Collection[Nod
     """Yield a line for each setting in the environment that nodes of the cluster in `directory` do not follow."""
     yield from misspelt(environ)
     for name, setting in _given(environ).items():
-        if _is_decided(setting, environ):
+        if setting.key == "tls_revoked_keys":  # No generated file sets it, because older releases would refuse that.
+            yield f"{setting.variable} is ignored: set {setting.key} in {directory}/node*.toml, and restart the nodes"
+        elif _is_decided(setting, environ):
             yield f"{setting.variable} is ignored: `paxoskv cluster` decides {setting.key} for each of its nodes"
         elif not all(_follows(config, name, setting, environ) for config in configs):
             yield (

@@ -78,6 +78,13 @@ def test_a_cluster_that_does_not_run_is_told_at_once(call: Call, tmp_path: Path,
     assert (stopped.code, "`paxoskv cluster up` starts them" in stopped.err) == (3, True)
 
 
+def test_a_list_of_revoked_keys_in_the_environment_is_referred_to_the_files_of_the_nodes(tmp_path: Path) -> None:
+    environ = {"PAXOSKV_TLS_REVOKED_KEYS": "revoked.pub"}
+    config = born(tmp_path, environ, tls=True).config(1)
+    (warning,) = ignored(environ, tmp_path, [config])
+    assert (config.tls_revoked_keys, "set tls_revoked_keys in" in warning) == (None, True)
+
+
 def test_settings_in_the_environment_count_at_the_birth_of_a_cluster(tmp_path: Path) -> None:
     environ = {"PAXOSKV_SESSIONS_MAX": "300", "PAXOSKV_LEASE_READS": "yes", "PAXOSKV_LOG_FORMAT": "json"}
     born(tmp_path, environ)
