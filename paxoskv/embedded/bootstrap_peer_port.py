@@ -50,7 +50,10 @@ class FoundingPort:
         others = {node: address for node, address in config.cluster.items() if node != config.node}
         self.members = list(others.values())
         self._revoked = RevokedKeys(config.tls_revoked_keys)
-        self._serving, dialling = (None, None) if config.tls is None else _contexts(config.tls.files, self._revoked)
+        self._serving: ssl.SSLContext | None = None
+        dialling = None
+        if config.tls is not None:
+            self._serving, dialling = _contexts(config.tls.files, self._revoked)
         self._diallers = {
             node: Dialler(*parse_address(config.routes.get(node, address)), dialling)
             for node, address in others.items()

@@ -8,6 +8,7 @@ import paxoskv
 from paxoskv.etcd import client, messages as m, methods
 from paxoskv.grpc.client import connect
 from paxoskv.grpc.status import RpcError
+from paxoskv.net import passwords
 from tests.web.nodes import config_in, running
 
 
@@ -46,6 +47,22 @@ async def error_of(call):
     with pytest.raises(RpcError) as caught:
         await call
     return f"{caught.value.code.name} {caught.value.message.removeprefix('etcdserver: ')}"
+
+
+@pytest.fixture
+def cheap_passwords(monkeypatch):
+    monkeypatch.setitem(passwords._COST, "n", 2)
+    monkeypatch.setattr("paxoskv.node.access.logins.FAILURE_PAUSE_S", 0)
+
+
+async def enable(etcd):
+    """ana may read and write a/, through a role that has the store's name for administrators."""
+    for user, role in ("root", "root"), ("ana", "admin"):
+        await etcd(methods.USER_ADD, user, "secret")
+        await etcd(methods.ROLE_ADD, role)
+        await etcd(methods.USER_GRANT, user, role)
+    await etcd(methods.ROLE_GRANT, "admin", m.Permission(m.PermissionType.READWRITE, b"a/", b"a0"))
+    await etcd(methods.AUTH_ENABLE)
 
 
 @pytest.fixture

@@ -9,30 +9,15 @@ import paxoskv
 from paxoskv.etcd import client, messages as m, methods
 from paxoskv.etcd.api import ROUTES
 from paxoskv.etcd.call_context import Context
-from paxoskv.net import passwords
 from paxoskv.node.read_executor import Reading
 from tests.certificates import Certificates
-from tests.etcd.conftest import Etcd, dial, error_of
+from tests.etcd.conftest import Etcd, dial, enable, error_of
 from tests.web.nodes import running
+
+pytestmark = pytest.mark.usefixtures("cheap_passwords")
 
 DENIED = "PERMISSION_DENIED permission denied"
 RESUME = "UNAVAILABLE paxoskv: users or permissions have changed: log in again, and resume"
-
-
-@pytest.fixture(autouse=True)
-def cheap_passwords(monkeypatch):
-    monkeypatch.setitem(passwords._COST, "n", 2)
-    monkeypatch.setattr("paxoskv.node.access.logins.FAILURE_PAUSE_S", 0)
-
-
-async def enable(etcd):
-    """ana may read and write a/, through a role that has the store's name for administrators."""
-    for user, role in ("root", "root"), ("ana", "admin"):
-        await etcd(methods.USER_ADD, user, "secret")
-        await etcd(methods.ROLE_ADD, role)
-        await etcd(methods.USER_GRANT, user, role)
-    await etcd(methods.ROLE_GRANT, "admin", m.Permission(m.PermissionType.READWRITE, b"a/", b"a0"))
-    await etcd(methods.AUTH_ENABLE)
 
 
 @pytest.fixture

@@ -12,9 +12,10 @@ from paxoskv.cli.security.users import _token
 from paxoskv.etcd import methods
 from paxoskv.node.access.logins import TOKEN_S, Logins
 from paxoskv.web import logins as cookies
-from tests.etcd.conftest import Etcd, dial, error_of
-from tests.etcd.test_auth import cheap_passwords as cheap_passwords, enable
+from tests.etcd.conftest import Etcd, dial, enable, error_of
 from tests.web.nodes import config_in, running
+
+pytestmark = pytest.mark.usefixtures("cheap_passwords")
 
 LIFETIME_S = 300
 EXPIRED = "UNAUTHENTICATED invalid auth token"

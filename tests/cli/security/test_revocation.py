@@ -10,7 +10,6 @@ from paxoskv.cli.common.failures import DONE, USAGE
 from paxoskv.cli.security.revocation import LIST_NAME, revoke
 from paxoskv.net.revoked_keys import read_list
 from tests.certificates import CLIENT, Company
-from tests.cli.security.test_certs import certs as certs
 
 
 @pytest.fixture
