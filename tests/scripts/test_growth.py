@@ -54,15 +54,18 @@ async def test_each_unit_of_a_recipe_changes_the_store(name, paxoskv_node, monke
 @pytest.mark.linux
 @pytest.mark.cluster
 def test_the_command_counts_real_requests_and_fails_for_a_recipe_that_grows_with_age(monkeypatch, tmp_path):
+    batches = []
+
     def start(clients):
         async def batch(numbers):
+            batches.append(numbers)
             for number in numbers:
                 await clients[0].put(f"litter/{number}", bytes(1000))
                 await clients[0].range("litter/")
 
         return nullcontext(batch)
 
-    monkeypatch.setitem(RECIPES, "Lock", Recipe(start, sample=10))
+    monkeypatch.setitem(RECIPES, "Lock", Recipe(start, sample=10, warm_up=3))
     arguments = ["growth", "--recipe=Lock", "--workers=2", "--workers=3", "--units=40", f"--dir={tmp_path}", "-ojson"]
     result = CliRunner().invoke(main, arguments, catch_exceptions=False)
     assert result.exit_code == 1
@@ -71,4 +74,5 @@ def test_the_command_counts_real_requests_and_fails_for_a_recipe_that_grows_with
         assert (row["workers"], row["age"], row["new"]["writes"], row["aged"]["writes"]) == (workers, 40, 1, 1)
         assert row["new"]["requests"] >= 2
         assert row["new"]["leader_us"] > 0
+    assert batches[:2] == batches[-2:] == [range(3), range(3, 13)], "each new store is warmed up before its sample"
     assert list(tmp_path.iterdir()) == []
