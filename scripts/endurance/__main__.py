@@ -1,7 +1,7 @@
 """Use every recipe for a long time, while leaders are killed: python -m scripts.endurance --help
 
-`workloads` uses the recipes, each through a `worker` in a `process`. They report `events`, which `run` collects for the
-`judge`.
+`workloads` and `bad_work` use the recipes, each through a `worker` in a `process`. They report `events`, which a `run`
+collects for the `judge`. `long_run` conducts the former, and `troubled_run` the latter.
 """
 
 from __future__ import annotations
@@ -16,17 +16,20 @@ import click
 
 from paxoskv.kv.limits import KvLimits
 from scripts.cluster import cluster
+from scripts.endurance.bad_work import BAD_WORK
 from scripts.endurance.events import Raised
+from scripts.endurance.long_run import LongRun
 from scripts.endurance.run import Run
+from scripts.endurance.troubled_run import TroubledRun
 from scripts.endurance.workloads import QUICK, WORKLOADS
 
 
 @click.command(context_settings={"show_default": True})
 @click.option(
     "--only",
-    type=click.Choice(list(QUICK)),
+    type=click.Choice([*QUICK, *BAD_WORK]),
     multiple=True,
-    help="Repeatable. Run only these workloads, beside the scheduler.",
+    help="Repeatable. Run only these workloads. The first cluster always gets the scheduler too.",
 )
 @click.option("--units", type=click.IntRange(1), default=10_000, help="Of each recipe, except the scheduler.")
 @click.option("--rounds", type=click.IntRange(1), default=20, help="The leader is killed in every second round.")
@@ -36,7 +39,7 @@ from scripts.endurance.workloads import QUICK, WORKLOADS
     default=KvLimits().session_idle_ms // 1000,
     help="How long the nodes keep an idle session. The run takes at least as long.",
 )
-@click.option("--seed", type=int, default=lambda: random.randrange(10**9), help="Chooses the moments of the kills.")
+@click.option("--seed", type=int, default=lambda: random.randrange(10**9), help="Chooses the moments of the troubles.")
 @click.option(
     "--dir",
     "parent",
@@ -49,25 +52,37 @@ def main(only: tuple[str, ...], units: int, rounds: int, session_s: int, seed: i
 
     Further clients use the recipes once at the start, and again after their sessions have ended.
 
+    A second cluster then gets the "troubled" workloads: items and jobs always fail, workers are killed, and their role
+    is taken away and given back. --units and --rounds do not change that part.
+
     The run fails on any exception while the cluster is healthy, on an undocumented one at any time, on a stall, and on
     work that is lost or doubled.
     """
     click.echo(f"seed {seed}", err=True)
     os.environ["PAXOSKV_SESSION_IDLE_S"] = str(session_s)
-    names = [name for name in WORKLOADS if name in (only or QUICK) or name not in QUICK]
-    with cluster(parent) as nodes:
-        run = Run(nodes, names, session_s, seed)
-        faults = run.faults(units, rounds)
-    click.echo(f"{'workload':<30}{'units':>8}{'exceptions':>12}{'longest pause':>15}")
-    for name, ledger in run.ledgers.items():
-        click.echo(f"{name:<30}{ledger.units:>8,}{len(ledger.of(Raised)):>12,}{ledger.pause_s:>13.1f} s")
-    outages_s = sum(outage.ended_s - outage.began_s for outage in run.outages)
-    click.echo(f"Killed leaders: {len(run.outages)}. A node was missing for {outages_s:.0f} s in all.")
-    for fault in faults:
-        click.echo(f"FAULT {fault}")
+    faults = []
+    if quick := [name for name in QUICK if name in (only or QUICK)]:
+        names = [name for name in WORKLOADS if name in quick or name not in QUICK]
+        with cluster(parent) as nodes:
+            faults += _conduct(LongRun(nodes, names, seed, session_s=session_s, units=units, rounds=rounds))
+    if troubled := [name for name in BAD_WORK if name in (only or BAD_WORK)]:
+        with cluster(parent) as nodes:
+            faults += _conduct(TroubledRun(nodes, troubled, seed))
     if faults:
         raise click.ClickException(f"the run with seed {seed} has failed; see the lines that begin with FAULT")
     click.echo("Every recipe has kept its promise.")
+
+
+def _conduct(run: Run) -> list[str]:
+    """Do a run, print its results, and return its faults."""
+    faults = run.faults()
+    click.echo(f"{'workload':<30}{'units':>8}{'exceptions':>12}{'longest pause':>15}")
+    for name, ledger in run.ledgers.items():
+        click.echo(f"{name:<30}{ledger.units:>8,}{len(ledger.of(Raised)):>12,}{ledger.pause_s:>13.1f} s")
+    click.echo(run.summary())
+    for fault in faults:
+        click.echo(f"FAULT {fault}")
+    return faults
 
 
 if __name__ == "__main__":

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
+MESSAGE = "message of "
+"""How `Raised.kind` begins for a logged error that carries no exception."""
+
 
 class _Event(msgspec.Struct, frozen=True, tag=True, array_like=True):
     workload: str
@@ -75,8 +78,14 @@ class Met(_Event, frozen=True):
     ended_s: float
 
 
+class Began(_Event, frozen=True):
+    """The worker at a place has begun some work, for which it holds a lock or a claim."""
+
+    place: int
+
+
 class Rested(_Event, frozen=True):
     """A worker has done all that it was told to do."""
 
 
-Event = Done | Raised | Counted | Owed | Due | Served | Held | Met | Rested
+Event = Done | Raised | Counted | Owed | Due | Served | Held | Met | Began | Rested

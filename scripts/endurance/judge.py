@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
-from scripts.endurance.events import Counted, Done, Due, Event, Held, Met, Owed, Raised, Rested, Served
+from scripts.endurance.events import MESSAGE, Counted, Done, Due, Event, Held, Met, Owed, Raised, Rested, Served
 
 STALL_S = 30.0
 """Three default TTLs. After a failover, a key that nobody uses any more may block the others for one of them."""
@@ -15,10 +15,26 @@ EventT = TypeVar("EventT", bound=Event)
 
 
 class Outage(NamedTuple):
-    """The time from the kill of a leader until all nodes follow a leader again."""
+    """The time from the kill of a leader until all nodes follow a leader again, or that of another trouble.
+
+    expected: the names of further exceptions, and parts of logged errors, that this trouble may cause.
+    stops_calls: whether it excuses the documented exceptions too. The kill of a worker does not.
+    """
 
     began_s: float
     ended_s: float
+    expected: tuple[str, ...] = ()
+    stops_calls: bool = True
+
+    def overlaps(self, event: Raised | Due) -> bool:
+        """Whether any part of the event lies in this time."""
+        return event.began_s <= self.ended_s and self.began_s <= event.ended_s
+
+    def excuses(self, error: Raised) -> bool:
+        """Whether programs must expect the error. A traceback is not searched, because it names earlier errors too."""
+        said = error.text if error.kind.startswith(MESSAGE) else error.kind
+        is_expected = (error.is_documented and self.stops_calls) or any(part in said for part in self.expected)
+        return is_expected and self.overlaps(error)
 
 
 class Ledger:
@@ -59,7 +75,9 @@ class Ledger:
     def faults_so_far(self, outages: Sequence[Outage], now_s: float) -> Iterator[str]:
         """Yield the faults that no later event can excuse."""
         if self.has_stalled(now_s):
-            yield f"stalled: no unit has ended for more than {STALL_S:g} s"
+            errors = [one.kind for one in self.of(Raised) if one.ended_s > self._progress_s]
+            since = f". Exceptions since the last unit: {_some(errors)}" if errors else ""
+            yield f"stalled: no unit has ended for more than {STALL_S:g} s{since}"
         yield from self._exceptions(outages)
         if twice := [one.piece for one, times in Counter(self.of(Served)).items() if times > 1]:
             yield f"doubled work: served more than once: {_some(twice)}"
@@ -89,10 +107,9 @@ class Ledger:
     def _exceptions(self, outages: Sequence[Outage]) -> Iterator[str]:
         texts = defaultdict(list)
         for one in self.of(Raised):
-            if not one.is_documented:
-                texts[f"undocumented {one.kind}"].append(one.text)
-            elif _is_healthy(one, outages):
-                texts[f"{one.kind} on a healthy cluster"].append(one.text)
+            if not any(outage.excuses(one) for outage in outages):
+                what = f"{one.kind} on a healthy cluster" if one.is_documented else f"undocumented {one.kind}"
+                texts[what].append(one.text)
         for what, alike in texts.items():
             yield f"{what} ({len(alike):,} in all). The first:\n{alike[0]}"
 
@@ -113,8 +130,8 @@ class Ledger:
             yield f"a party went on before all had arrived: {_some(early)}"
 
 
-def _is_healthy(during: Raised | Due, outages: Sequence[Outage]) -> bool:
-    return not any(during.began_s <= outage.ended_s and outage.began_s <= during.ended_s for outage in outages)
+def _is_healthy(during: Due, outages: Sequence[Outage]) -> bool:
+    return not any(outage.overlaps(during) for outage in outages)
 
 
 def _some(names: Sequence[str]) -> str:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import math
 import random
 import subprocess
 import sys
 import time
+from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -16,87 +16,79 @@ from threading import Thread
 import click
 import msgspec
 
-from paxoskv import sync
-from scripts.cluster import NODES, PATIENCE_S, Cluster, wait_for
+from scripts.cluster import NODES, Cluster, wait_for
 from scripts.endurance.events import Event
 from scripts.endurance.judge import Ledger, Outage
 from scripts.endurance.process import READY
-from scripts.endurance.worker import WORKERS, Worker
-from scripts.endurance.workloads import QUICK, idle_twins, neighbour
+from scripts.endurance.worker import WORKERS
 
 
-class Run:
-    """One run on a new cluster. names: its workloads. session_s: how long that cluster keeps an idle session."""
+class Run(ABC):
+    """One run on a new cluster. names: its workloads."""
 
-    def __init__(self, nodes: Cluster, names: Collection[str], session_s: float, seed: int) -> None:
+    def __init__(self, nodes: Cluster, names: Collection[str], seed: int) -> None:
         self.ledgers: defaultdict[str, Ledger] = defaultdict(Ledger)
         self.outages: list[Outage] = []
-        self._nodes, self._session_s, self._chance = nodes, session_s, random.Random(seed)
-        self._busy, self._idle = list(names), list(idle_twins(names))
-        self._quick = [name for name in names if name in QUICK]
+        self._nodes, self._names, self._chance = nodes, list(names), random.Random(seed)
+        self._environment: dict[str, str] | None = None
         self._events: SimpleQueue[Event] = SimpleQueue()
         self._ready: list[bytes] = []
-        self._processes: list[subprocess.Popen[bytes]] = []
+        self._programs = ExitStack()
+        self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
-    def faults(self, units: int, rounds: int) -> list[str]:
+    def faults(self) -> list[str]:
         """Do all the work, and return what went wrong. An exception does not end the run, but a stall does."""
-        with ExitStack() as programs:
+        with self._programs:
             try:
-                self._processes = [programs.enter_context(self._process(place)) for place in range(WORKERS)]
-                wait_for("the start of the workers", lambda: len(self._ready) == WORKERS)
-                with self._neighbour():
-                    self._work(units, rounds)
-                self._end()
+                self._work()
             except click.ClickException as error:
                 self._collect()
                 return [*self._faults_so_far(), f"The run ended early: {error.message}"]
         self._collect()
-        missing = [f"{name}: {one}" for name, kept in self.ledgers.items() for one in kept.faults_at_end(self.outages)]
-        if self._fewest() < units:
-            missing.append(f"A recipe has done only {self._fewest():,} of {units:,} units.")
-        return self._faults_so_far() + missing
+        return [*self._faults_so_far(), *self._faults_at_end()]
 
-    def _work(self, units: int, rounds: int) -> None:
-        """Spread the rounds over the life of a session. Within a round, all workers go as fast as they can."""
-        each = math.ceil(units / rounds / WORKERS)
-        self._round(self._idle, 1)
-        began_s = time.monotonic()
-        for number in range(1, rounds + 1):
-            self._round(self._busy, each, kills=number % 2 == 1)
-            click.echo(
-                f"round {number} of {rounds} after {time.monotonic() - began_s:.0f} s: {self._fewest():,} units of each"
-                f" recipe, {len(self.outages)} killed leaders, {len(self._faults_so_far())} faults",
-                err=True,
-            )
-            time.sleep(max(0, began_s + self._session_s * number / rounds - time.monotonic()))
-        self._collect()
-        if self._fewest() < units and not self._faults_so_far():  # Some units have failed in outages.
-            self._round(self._busy, math.ceil((units - self._fewest()) / WORKERS))
-        click.echo("waiting for the sessions of the idle clients to end", err=True)
-        wait_for("the end of the idle sessions", self._have_sessions_ended, self._session_s + PATIENCE_S)
-        # These last counts also show whether the store has kept those before them.
-        self._round(self._busy + self._idle, 1)
+    @abstractmethod
+    def summary(self) -> str:
+        """Return a line that says what the workers have had to endure."""
 
-    def _round(self, names: Collection[str], each: int, kills: bool = False) -> None:
+    @abstractmethod
+    def _work(self) -> None:
+        """Start the workers, give them their rounds, and end them. Raises: ClickException."""
+
+    def _start_workers(self) -> None:
+        """Start a process for each place that has none."""
+        self._ready.clear()
+        places = [place for place in range(WORKERS) if place not in self._processes]
+        for place in places:
+            self._processes[place] = self._programs.enter_context(self._process(place))
+
+        def are_ready() -> bool:
+            self._require_processes()
+            return len(self._ready) == len(places)
+
+        wait_for("the start of the workers", are_ready)
+
+    def _round(self, names: Collection[str], each: int) -> None:
         """Let each worker of some workloads do `each` units. 0 ends the workloads."""
+        self._order(names, each)
+        self._await_rest(names)
+
+    def _order(self, names: Collection[str], each: int) -> None:
         for name in names:
             self.ledgers[name].expect(WORKERS, time.monotonic())
         self._require_processes()
-        for process in self._processes:
+        for process in self._processes.values():
             click.echo(msgspec.json.encode(dict.fromkeys(names, each)), process.stdin)
-        if kills:  # The moment follows one workload, because the quickest ones work for only a small part of a round.
-            chosen = self.ledgers[self._chance.choice(self._quick)]
-            moment = chosen.units + self._chance.randrange(each * WORKERS)
-            self._wait(lambda: chosen.units >= moment or not chosen.busy)
-            self._kill_leader()
+
+    def _await_rest(self, names: Collection[str]) -> None:
         self._wait(lambda: not any(self.ledgers[name].busy for name in names))
 
-    def _end(self) -> None:
-        self._round(self._busy + self._idle, 0)
-        for process in self._processes:
+    def _end(self, names: Collection[str]) -> None:
+        self._round(names, 0)
+        for process in self._processes.values():
             assert process.stdin
             process.stdin.close()
-        wait_for("the workers to exit with 0", lambda: all(process.poll() == 0 for process in self._processes))
+        wait_for("the workers to exit with 0", lambda: all(one.poll() == 0 for one in self._processes.values()))
         self._leader()  # No node may have died since the last kill.
 
     def _wait(self, is_over: Callable[[], bool]) -> None:
@@ -108,7 +100,7 @@ class Run:
                 raise click.ClickException("a workload has stalled; the stacks of all workers are above")
 
     def _require_processes(self) -> None:
-        for place, process in enumerate(self._processes):
+        for place, process in self._processes.items():
             if process.poll() is not None:
                 raise click.ClickException(f"worker process {place} has ended with {process.returncode}")
 
@@ -117,14 +109,15 @@ class Run:
             event = self._events.get()
             self.ledgers[event.workload].add(event)
 
-    def _fewest(self) -> int:
-        return min(self.ledgers[name].units for name in self._quick)
+    def _faults_at_end(self) -> Iterator[str]:
+        for name, ledger in self.ledgers.items():
+            yield from (f"{name}: {fault}" for fault in ledger.faults_at_end(self.outages))
 
     def _faults_so_far(self) -> list[str]:
         now_s, ledgers = time.monotonic(), self.ledgers.items()
         return [f"{name}: {fault}" for name, ledger in ledgers for fault in ledger.faults_so_far(self.outages, now_s)]
 
-    def _kill_leader(self) -> None:
+    def _kill_leader(self, expected: tuple[str, ...] = ()) -> None:
         leader, began_s = self._leader(), time.monotonic()
         try:
             self._nodes.stop(leader)
@@ -132,7 +125,7 @@ class Run:
             self._nodes.start(leader)
             self._leader()
         finally:
-            self.outages.append(Outage(began_s, time.monotonic()))
+            self.outages.append(Outage(began_s, time.monotonic(), expected))
 
     def _leader(self, among: Collection[int] = NODES) -> int:
         """Wait until these nodes agree that one of them leads, and return it."""
@@ -143,16 +136,13 @@ class Run:
 
         return wait_for(f"a leader of the nodes {list(among)}", agreed)
 
-    def _have_sessions_ended(self) -> bool:
-        """Whether no more sessions are left than the busy clients and the neighbour have."""
-        status = self._nodes.node_status(self._leader())
-        return status is not None and status["sessions"] <= WORKERS + 1
-
     @contextmanager
     def _process(self, place: int) -> Iterator[subprocess.Popen[bytes]]:
-        arguments = [self._nodes.endpoints, str(place), str(self._chance.getrandbits(32)), *self._busy]
+        arguments = [self._nodes.endpoints, str(place), str(self._chance.getrandbits(32)), *self._names]
         command = [sys.executable, "-m", "scripts.endurance.process", *arguments]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0) as process:
+        with subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=self._environment, process_group=0
+        ) as process:
             reader = Thread(target=self._read, args=(process.stdout,))
             reader.start()
             try:
@@ -166,18 +156,5 @@ class Run:
         for line in lines:
             if line == READY:
                 self._ready.append(line)
-            else:
+            elif line.endswith(b"\n"):  # A kill may cut the last line short.
                 self._events.put(decoder.decode(line))
-
-    @contextmanager
-    def _neighbour(self) -> Iterator[None]:
-        with sync.connect(self._nodes.endpoints) as kv:
-            worker = Worker(kv, "neighbour", 0, self._events.put)
-            self.ledgers[worker.name].expect(1, time.monotonic())
-            thread = Thread(target=worker.run, args=(neighbour,), daemon=True)
-            thread.start()
-            try:
-                yield
-            finally:
-                worker.orders.put(0)
-                thread.join(PATIENCE_S)

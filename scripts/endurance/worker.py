@@ -11,7 +11,7 @@ from queue import SimpleQueue
 
 from paxoskv import LeaseLost, NotHeld, OutcomeUnknown, Overloaded, Unavailable, sync
 from paxoskv.client.transport.lease_keepalive import LOSS_LOGGER
-from scripts.endurance.events import Done, Event, Raised, Rested
+from scripts.endurance.events import MESSAGE, Done, Event, Raised, Rested
 
 WORKERS = 4
 """Each workload has one worker in each of this many processes."""
@@ -19,6 +19,10 @@ DEFAULT_TTL_S = 10.0
 RETRY_S = 0.1
 
 Report = Callable[[Event], None]
+
+
+class BadWork(Exception):
+    """An item or a job fails on purpose."""
 
 
 class StillListed(Exception):
@@ -65,6 +69,21 @@ class Worker:
         for numbers in self.rounds():
             yield from numbers
 
+    def repeat(self, unit: Callable[[], None]) -> None:
+        """Work without rest until the last order. Only units that begin in a round count, and they must succeed."""
+        missing = 0
+        while True:
+            if not missing and not self.orders.empty() and not (missing := self.orders.get()):
+                return
+            with self.attempt():
+                unit()
+                if missing:
+                    self.report(Done(self.name, time.monotonic()))
+                    missing -= 1
+                    if not missing:
+                        self.report(Rested(self.name))
+                time.sleep(RETRY_S)
+
     @contextmanager
     def attempt(self) -> Iterator[None]:
         """Report an exception of the block, and go on after a pause."""
@@ -83,6 +102,11 @@ class Worker:
             self.report(Done(self.name, time.monotonic()))
 
 
+def is_unplanned(record: logging.LogRecord) -> bool:
+    """Whether a line of the log tells of anything but the failures that the workloads cause on purpose."""
+    return BadWork not in (record.exc_info or ()) and "is parked after" not in record.getMessage()
+
+
 class LoggedErrors(logging.Handler):
     """Reports what is only logged: lost leases, and the errors of schedulers, of `lead` and of background tasks."""
 
@@ -98,4 +122,4 @@ class LoggedErrors(logging.Handler):
         if errors := [one for one in carried if isinstance(one, BaseException)]:
             self._report(raised("log", began_s, errors[0]))
         elif is_loss or record.levelno >= logging.ERROR:
-            self._report(Raised("log", began_s, now_s, f"message of {record.name}", record.getMessage(), is_loss))
+            self._report(Raised("log", began_s, now_s, f"{MESSAGE}{record.name}", record.getMessage(), is_loss))

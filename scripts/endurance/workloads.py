@@ -18,7 +18,7 @@ from paxoskv import LeaseLost, ops, sync
 from paxoskv.client.recipes.election_retry import AT_ONCE_S
 from paxoskv.sync.recipes import Holding
 from scripts.endurance.events import Counted, Done, Due, Held, Met, Owed, Served
-from scripts.endurance.worker import RETRY_S, WORKERS, StillListed, Worker
+from scripts.endurance.worker import RETRY_S, WORKERS, BadWork, StillListed, Worker
 
 PARTS = [f"feed-{number}" for number in range(WORKERS + 1)]
 SCHEDULE_S = 5
@@ -110,16 +110,12 @@ def _queue(worker: Worker, take: Callable[[Worker, sync.Queue], bytes], retry_de
             worker.report(Served(worker.name, orders.get().decode()))
 
 
-class _BadOrder(Exception):
-    """Some items fail at their first attempt."""
-
-
 def _claim(worker: Worker, orders: sync.Queue) -> bytes:
     while True:
         claim, sold = orders.claim(), ops.incr("sold")
-        with suppress(_BadOrder), claim as item:
+        with suppress(BadWork), claim as item:
             if item.number % 50 == 0 and item.attempts == 1:
-                raise _BadOrder
+                raise BadWork
             worker.report(Counted(worker.name, "sold", claim.finish([sold]).of(sold)))
             return item.value
 
@@ -164,18 +160,20 @@ def cache(worker: Worker) -> None:
 
 
 @dataclass(frozen=True)
-class _Config:
+class Config:
+    """The settings of an application."""
+
     greeting: str = "hello"
     workers: int = -1
 
 
 def settings(worker: Worker) -> None:
-    with sync.Settings(worker.kv, f"web-{worker.place}/", _Config) as config:
+    with sync.Settings(worker.kv, f"web-{worker.place}/", Config) as config:
         for number in worker.numbers():
             with worker.unit():
                 config.update(greeting=f"hi {number}", workers=number)
                 found = config.refreshed()
-                assert found == _Config(f"hi {number}", number), f"the settings are {found} after update {number}"
+                assert found == Config(f"hi {number}", number), f"the settings are {found} after update {number}"
 
 
 def registration(worker: Worker) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import faulthandler
 import logging
 import re
 import subprocess
@@ -14,16 +15,20 @@ from click.testing import CliRunner
 import paxoskv
 from paxoskv import sync
 from paxoskv.client import recipes
-from scripts.endurance import judge
+from paxoskv.client.recipes.job_decisions import VANISHED
+from scripts.endurance import bad_work, judge
 from scripts.endurance.__main__ import main
-from scripts.endurance.events import Counted, Done, Due, Held, Met, Owed, Raised, Rested, Served
+from scripts.endurance.bad_work import BAD_WORK, finished_items
+from scripts.endurance.events import MESSAGE, Counted, Done, Due, Held, Met, Owed, Raised, Rested, Served
 from scripts.endurance.judge import STALL_S, Ledger, Outage
-from scripts.endurance.worker import WORKERS, LoggedErrors, Worker, raised
+from scripts.endurance.troubled_run import AFTER_KILL, AFTER_REFUSAL
+from scripts.endurance.worker import WORKERS, BadWork, LoggedErrors, Worker, is_unplanned, raised
 from scripts.endurance.workloads import QUICK, WORKLOADS
 from scripts.measure.growth_units import RECIPES
 from scripts.release.__main__ import ROOT
 
 OUTAGES = [Outage(10, 12)]
+KILL, REFUSAL = Outage(10, 12, AFTER_KILL, stops_calls=False), Outage(10, 12, AFTER_REFUSAL)
 IN_DOUBT = Raised("w", 9, 11, "OutcomeUnknown", "", is_documented=True, is_in_doubt=True)
 NOT_APPLIED = Raised("w", 9, 11, "Unavailable", "", is_documented=True)
 
@@ -80,6 +85,44 @@ def test_the_judge_finds_a_broken_promise(events, fault):
 )
 def test_the_judge_accepts_what_the_manual_allows(events):
     assert faults_of(events) == []
+
+
+@pytest.mark.parametrize(
+    ("error", "excusing"),
+    [
+        (NOT_APPLIED, [*OUTAGES, REFUSAL]),
+        (Raised("w", 9, 11, "PermissionDenied", ""), [REFUSAL]),
+        (Raised("w", 13, 14, "PermissionDenied", ""), []),
+        (Raised("w", 9, 11, "IndexError", "while handling PermissionDenied"), []),
+        (Raised("log", 9, 11, MESSAGE + "paxoskv", f"the job failed: {VANISHED}"), [KILL, REFUSAL]),
+        (Raised("log", 9, 11, MESSAGE + "paxoskv", "the job is no longer scheduled"), []),
+    ],
+)
+def test_a_trouble_excuses_only_the_errors_that_it_causes(error, excusing):
+    assert [outage for outage in (*OUTAGES, KILL, REFUSAL) if not faults_of([error], [outage])] == excusing
+
+
+def test_a_stall_names_the_exceptions_that_came_instead_of_units():
+    ledger = Ledger()
+    ledger.expect(1, 0)
+    for event in (NOT_APPLIED, Done("w", 11), Raised("w", 11, 12, "PermissionDenied", "")):
+        ledger.add(event)
+    [fault] = ledger.faults_so_far([REFUSAL], 12 + STALL_S)
+    assert fault.endswith("since the last unit: PermissionDenied (1 in all)")
+
+
+def test_a_troubled_worker_rests_only_after_a_success_that_began_in_the_round(paxoskv_node):
+    events = []
+    with sync.connect(paxoskv_node.endpoints) as kv:
+        worker = Worker(kv, "w", 0, events.append)
+        steps = iter([lambda: worker.orders.put(1), [].pop, lambda: None, lambda: worker.orders.put(0)])
+        worker.repeat(lambda: next(steps)())
+    assert [type(event) for event in events] == [Raised, Done, Rested]
+
+
+@pytest.mark.parametrize("kind", [BadWork, IndexError])
+def test_the_log_leaves_out_only_the_failures_that_are_planned(kind):
+    assert is_unplanned(logging.makeLogRecord({"exc_info": (kind, kind(), None)})) == (kind is not BadWork)
 
 
 def test_one_stuck_worker_is_a_stall_even_if_it_goes_on_later():
@@ -174,9 +217,27 @@ def test_a_workload_notices_a_broken_recipe(name, owner, attribute, broken, faul
     assert found.startswith(fault)
 
 
+@pytest.mark.parametrize(
+    ("broken", "faults"),
+    [(lambda put: put, []), (twice, ["doubled work"]), (lambda put: lambda queue, _: put(queue, "?"), ["lost work"])],
+)
+def test_the_store_shows_how_often_the_troubled_queue_has_finished_an_item(broken, faults, paxoskv_node, monkeypatch):
+    monkeypatch.setattr(bad_work, "BAD_ITEMS", 0)
+    monkeypatch.setattr(sync.Queue, "put", broken(sync.Queue.put))
+    events = []
+    with sync.connect(paxoskv_node.endpoints) as kv:
+        worker = Worker(kv, "w", 0, events.append)
+        worker.orders.put(1)
+        worker.orders.put(0)
+        worker.run(bad_work.delayed_items)
+        events += finished_items(kv, "w")
+    assert [fault.partition(":")[0] for fault in faults_of(events)] == faults
+
+
 @pytest.mark.cluster
 @pytest.mark.long
 def test_a_short_run_uses_every_recipe_before_and_after_a_kill_and_the_end_of_sessions(tmp_path):
+    faulthandler.cancel_dump_traceback_later()  # The troubles take minutes, and each wait has its own deadline.
     options = ["--units=8", "--rounds=1", "--session-s=10", "--seed=1", f"--dir={tmp_path}"]
     done = subprocess.run(
         [sys.executable, "-m", "scripts.endurance", *options], cwd=ROOT, capture_output=True, text=True
@@ -186,7 +247,9 @@ def test_a_short_run_uses_every_recipe_before_and_after_a_kill_and_the_end_of_se
     for name in QUICK:
         assert units[name] >= 8
         assert units[f"idle {name}"] == 2 * WORKERS
+    assert all(units[name] for name in BAD_WORK)
     assert "Killed leaders: 1." in done.stdout
+    assert "Killed workers: 3. Roles taken away: 2." in done.stdout
     assert list(tmp_path.iterdir()) == []
 
 
