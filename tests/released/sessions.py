@@ -107,6 +107,7 @@ SESSIONS = {
         "paxoskv certs client ann -o json",
         "paxoskv certs renew -o json",
         "paxoskv certs show -o json",
+        "paxoskv certs revoke certs/client-ann.pem -o json",
     ),
     "tools": (
         "paxoskv docs -o json",
