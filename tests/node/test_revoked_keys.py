@@ -111,6 +111,16 @@ async def test_every_port_closes_and_refuses_a_certificate_from_before_a_renewal
         await logged("connection refused", port="for probes", reason=f"TLS: {KEY_IS_REVOKED}")
 
 
+async def test_both_clients_report_a_revoked_key_as_a_refused_certificate(config, keys):
+    keys.revoke("client-ana")
+    options = {"ssl": keys.client(), "timeout_s": PATIENCE_S}
+    async with Running(config):
+        with pytest.raises(paxoskv.CertificateRefused, match=KEY_IS_REVOKED):
+            await paxoskv.connect(config.listen_client, **options).open()
+        with pytest.raises(paxoskv.CertificateRefused, match=KEY_IS_REVOKED):
+            await asyncio.to_thread(paxoskv.sync.connect(config.listen_client, **options).open)
+
+
 async def test_the_list_is_loaded_while_the_certificate_is_damaged(config, keys, logged):
     async with Running(config):
         config.tls_cert.write_text("")

@@ -15,7 +15,15 @@ from paxoskv.client.tls import to_tls_error
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.login import PLAIN, Login, Security
 from paxoskv.client.transport.request import Parse
-from paxoskv.errors import AnotherCluster, BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
+from paxoskv.errors import (
+    AnotherCluster,
+    BadRequest,
+    CertificateRefused,
+    LoginFailed,
+    ProtocolMismatch,
+    TlsRequired,
+    Unavailable,
+)
 from paxoskv.internal.tcp_progress import progress
 from paxoskv.internal.untrusted_input import Fields, shown
 from paxoskv.net import fast_decoding, protocol
@@ -269,6 +277,9 @@ class Connection(FrameStream):
             case protocol.MAGIC, 0, _, protocol.WANTS_TLS, *_:
                 self._mismatch = TlsRequired(f"{self.endpoint} speaks TLS only: connect with ssl=, or --ca FILE")
                 self.abort("it speaks TLS only")
+            case protocol.MAGIC, 0, reason, protocol.KEY_REVOKED, *_:
+                self._mismatch = CertificateRefused(f"{self.endpoint} refused the connection: {words(reason)}")
+                self.abort("our key is revoked")
             case protocol.MAGIC, 0, reason, *_:
                 self.abort(f"refused: {words(reason)}")
             case protocol.MAGIC, protocol.PROTOCOL, cluster, node, leader, endpoint, *newer:
