@@ -78,6 +78,20 @@ async def test_good_items_pass_with_several_workers_that_make_a_queue_for_each_i
     assert sorted(number for done in results for number in done) == list(range(25, 45))
 
 
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+async def test_workers_that_share_a_client_continue_the_detour_that_has_come_furthest(node, kv, order):
+    """If it ended while a worker paused, they would start over again and again, and never reach the good items."""
+    queue = await filled(kv, BAD, BAD, GOOD, retry_delay_s=3)
+    await kv.put_many({queue._keys.attempts(number): "1" for number in (1, 2)})
+    claims = [queue.claim(0), queue.claim(0)]
+    for claim in claims:
+        await claim.__aenter__()
+    for index in order:
+        await claims[index].__aexit__(ValueError, ValueError(), None)
+    node.store.pass_time(3.01)
+    assert await work(queue, 1) == [3]
+
+
 async def test_good_items_pass_although_a_write_takes_longer_than_the_delay(node, kv):
     queue = await filled(kv, BAD, BAD, GOOD, retry_delay_s=0.1)
     node.always["revoke"] = lambda *request: asyncio.get_running_loop().call_later(0.3, serve, *request)
