@@ -1,9 +1,15 @@
-// Modal dialogs. model.dialog is {draw}, with a function that describes the content.
+// Modal dialogs. model.dialog is {draw, give_up}: functions that describe the content, and that answer Escape.
 
 import { draw, h } from "./draw.js";
 import { changed, model } from "./model.js";
 
 const box = document.getElementById("dialog");
+
+export function openDialog(dialog) {
+  model.dialog?.give_up(); // otherwise its action would wait for ever
+  model.dialog = dialog;
+  changed();
+}
 
 export function closeDialog() {
   model.dialog = null;
@@ -37,13 +43,18 @@ export function confirmed({ title, text, yes, no }) {
         h("button", { type: "button", class: "danger", onclick: say(true) }, yes),
       ),
     ];
-    model.dialog = { draw: question, give_up: say(false) };
-    changed();
+    openDialog({ draw: question, give_up: say(false) });
   });
+}
+
+// Ask whether to make a change that the node has refused, and throw unless the user confirms. A user who has moved on
+// is not asked, because the question would interrupt typing, or seem to be about another key.
+export async function insist(question, reason, isWaiting) {
+  if (!isWaiting() || model.dialog) throw new Error(`Nothing was changed, because ${reason}. Try again.`);
+  if (!(await confirmed({ ...question, no: "Cancel" }))) throw new Error("Nothing was changed");
 }
 
 box.addEventListener("cancel", (event) => {
   event.preventDefault(); // by Escape
-  if (model.dialog?.give_up) model.dialog.give_up();
-  else closeDialog();
+  model.dialog?.give_up();
 });

@@ -4,16 +4,17 @@ import { showChange } from "./answers.js";
 import { confirmed } from "./dialog.js";
 import { h } from "./draw.js";
 import { expiryOf, put } from "./expiry.js";
-import { toId } from "./ids.js";
+import { watchUser } from "./focus.js";
+import { toId, toText } from "./ids.js";
 import { isJson, jsonError } from "./json.js";
-import { changed, go, model } from "./model.js";
+import { changed, go, model, say } from "./model.js";
 import { ask } from "./node.js";
 
 export const NEW = "new";
 const EXCERPT = 60; // characters on each side of an error
 
-// id: the key's, or NEW. name: the name of a new key. user: the author. was: the key when editing began. theirs: the
-// key after another user's change made saving fail. conflicts: how often that happened.
+// id: the key's, or NEW. name: the name of a new key. user: the author. was: the key when editing began, or as it was
+// last saved. theirs: the key after another user's change made saving fail. conflicts: how often that happened.
 const drafts = new Set();
 
 export function draftOf(id) {
@@ -22,6 +23,7 @@ export function draftOf(id) {
 
 export function edit(key) {
   begin(key.id, "", key);
+  model.focus = "#draft textarea";
 }
 
 // start: how the name may begin.
@@ -32,8 +34,16 @@ export function add(start) {
 function begin(id, name, was) {
   const value = was.exists ? was.value_text : "";
   drafts.add({ id, name, user: model.user, was, value, theirs: null, conflicts: 0, isSaving: false, complaint: null });
-  model.focus = "#draft :is(input, textarea)";
   changed();
+}
+
+// Name the author of the drafts that were begun before the page knew its user.
+export function adoptDrafts(user) {
+  for (const draft of drafts) draft.user = user;
+}
+
+export function isSavingAny() {
+  return [...drafts].some((draft) => draft.isSaving);
 }
 
 export function type(draft, typed) {
@@ -64,6 +74,11 @@ function keyOf({ id, name }) {
   return id === NEW ? toId(name) : id;
 }
 
+// The version that the draft replaces. The form of a new key may have saved another key before.
+export function baseOf(draft) {
+  return draft.was.id === keyOf(draft) ? draft.was : { exists: false };
+}
+
 // The version that made saving fail, unless the user has chosen another name since.
 export function conflictOf(draft) {
   return draft.theirs?.id === keyOf(draft) ? draft.theirs : null;
@@ -74,19 +89,35 @@ export async function save(draft, isForced = false) {
   if (draft.isSaving) return;
   const { value } = draft;
   const id = keyOf(draft);
-  const seen = conflictOf(draft) ?? draft.was;
-  if (!(await acceptsJson(seen.exists ? seen : draft.was, value))) return;
+  const seen = conflictOf(draft) ?? baseOf(draft);
+  if (!(await acceptsJson(seen.exists ? seen : baseOf(draft), value))) return;
+  const isWaiting = watchUser();
   type(draft, { isSaving: true, complaint: null });
   try {
-    const { revision } = await put({ id, value, modified: isForced ? null : seen.exists ? seen.modified : 0 }, seen);
-    await finish(draft, { id, value_text: value, exists: true, modified: revision, ...expiryOf(seen) });
+    const stored = await write(id, value, seen, isForced);
+    const isSaved = stored.exists && stored.value_text === value; // also by an earlier save whose answer was lost
+    if (isSaved) await finish(draft, stored);
+    else noteConflict(draft, stored);
+    if (isWaiting()) model.focus = isSaved ? "#edit" : "#conflict";
   } catch (error) {
-    if (error.status === 409) await compare(draft, id, seen);
-    else
-      draft.complaint =
-        error.status === 0 ? `${error.message}. Perhaps it was saved: saving again does no harm.` : error.message;
+    const doubt = error.status === 0 ? ". Perhaps it was saved: saving again does no harm." : "";
+    draft.complaint = (keyOf(draft) === id ? "" : `${toText(id)}: `) + error.message + doubt;
   }
   type(draft, { isSaving: false });
+}
+
+// Return what the key holds afterwards: the value, or another user's change that has prevented the write.
+async function write(id, value, seen, isForced) {
+  try {
+    const { revision } = await put({ id, value, modified: isForced ? null : seen.exists ? seen.modified : 0 }, seen);
+    return { id, value_text: value, exists: true, modified: revision, ...expiryOf(seen) };
+  } catch (error) {
+    if (error.status !== 409) throw error;
+  }
+  const theirs = await ask(`key?id=${id}`).catch((error) => {
+    throw new Error(`Not saved: the key has changed, and its new value could not be read. ${error.message}`);
+  });
+  return { ...theirs, ...expiryOf(theirs, seen) }; // a key that has expired no longer says that it had a TTL
 }
 
 // Ask before valid JSON is replaced with something else. Return whether to save.
@@ -110,26 +141,23 @@ function showError(text, { at, expected }) {
   ];
 }
 
+// Close the form. If the user has kept typing, it stays as it is instead.
 async function finish(draft, saved) {
   await showChange(saved.modified);
-  const isOpen = model.place.key === draft.id;
-  if (isOpen) model.focus = "#edit";
-  if (draft.value === saved.value_text) discard(draft);
-  else Object.assign(draft, { id: saved.id, name: "", was: saved, theirs: null }); // the user kept typing
-  if (isOpen && model.place.key !== saved.id) go({ ...model.place, key: saved.id });
+  if (keyOf(draft) === saved.id && draft.value === saved.value_text) {
+    discard(draft);
+    if (draft.id === NEW && model.place.key === NEW) go({ ...model.place, key: saved.id });
+    return;
+  }
+  const name = draft.id === NEW ? toText(saved.id) : "";
+  Object.assign(draft, { was: { ...saved, name }, theirs: null });
+  say(`${name || "The key"} was saved, but not what you have typed since`);
 }
 
 // Show the other user's value before it can be overwritten.
-async function compare(draft, id, seen) {
-  try {
-    const theirs = await ask(`key?id=${id}`);
-    Object.assign(theirs, expiryOf(theirs, seen)); // a key that has expired no longer says that it had a TTL
-    if (theirs.exists && theirs.value_text === draft.value) return await finish(draft, theirs); // an answer was lost
-    Object.assign(draft, { theirs, conflicts: conflictOf(draft) ? draft.conflicts + 1 : 1 });
-    if (model.place.key === draft.id) model.focus = "#conflict";
-  } catch (error) {
-    draft.complaint = `Not saved: the key has changed, and its new value could not be read. ${error.message}`;
-  }
+function noteConflict(draft, theirs) {
+  if (keyOf(draft) !== theirs.id) throw new Error("Not saved, because somebody else has written that key.");
+  Object.assign(draft, { theirs, conflicts: conflictOf(draft) ? draft.conflicts + 1 : 1 });
 }
 
 addEventListener("beforeunload", (event) => {

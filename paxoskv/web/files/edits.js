@@ -1,9 +1,10 @@
 // Changes that need no typing: deleting a key or a folder, freeing a lock, and restoring an old version.
 
 import { showChange } from "./answers.js";
-import { confirmed } from "./dialog.js";
+import { confirmed, insist } from "./dialog.js";
 import { h } from "./draw.js";
 import { expiryOf, put } from "./expiry.js";
+import { watchUser } from "./focus.js";
 import { bytes, many } from "./format.js";
 import { toText } from "./ids.js";
 import { model, say } from "./model.js";
@@ -48,15 +49,17 @@ export async function restore(entry, version) {
 }
 
 async function changeKey(entry, what, write) {
+  const isWaiting = watchUser();
   const isDone = await change("key", { id: entry.id, modified: entry.exists ? entry.modified : 0, ...what }, write);
-  if (isDone) model.focus = "#entry";
+  if (isDone && isWaiting()) model.focus = "#entry";
   return isDone;
 }
 
 // Change a key or a folder if it is unchanged, or if the user confirms anyway. Return whether it was changed.
 async function change(kind, request, write = (sent) => send(kind, sent)) {
+  const isWaiting = watchUser();
   try {
-    const { revision } = await write(request).catch((error) => again(error, kind, request, write));
+    const { revision } = await write(request).catch((error) => again(error, kind, request, write, isWaiting));
     await showChange(revision);
     return true;
   } catch (error) {
@@ -65,14 +68,13 @@ async function change(kind, request, write = (sent) => send(kind, sent)) {
   }
 }
 
-async function again(error, kind, request, write) {
+async function again(error, kind, request, write, isWaiting) {
   const question = {
     title: `This ${kind} has changed`,
     text: "It is no longer as you saw it. If you continue, that change will be lost.",
     yes: "Continue",
-    no: "Cancel",
   };
   if (error.status !== 409) throw error;
-  if (!(await confirmed(question))) throw new Error("Nothing was changed");
+  await insist(question, `the ${kind} is no longer as you saw it`, isWaiting);
   return write({ ...request, modified: null });
 }

@@ -52,7 +52,7 @@ export function showEntry(place) {
 function value(entry) {
   if (!entry.exists) return h("p", {}, "This key does not exist.");
   return [
-    h("pre", { class: "value", tabindex: "0" }, (!model.isRaw && json(entry)) || bytes(entry.value)),
+    h("pre", { key: "value", class: "value", tabindex: "0" }, (!model.isRaw && json(entry)) || bytes(entry.value)),
     entry.is_cut && h("p", { class: "quiet" }, "Only the beginning is shown. Download the value to see all of it."),
   ];
 }
@@ -109,7 +109,7 @@ function facts(entry) {
   ];
   return h(
     "dl",
-    { class: "facts" },
+    { key: "facts", class: "facts" },
     rows.filter(Boolean).map(([term, fact]) => [h("dt", {}, term), h("dd", {}, fact)]),
   );
 }

@@ -1,6 +1,7 @@
 // A write keeps the TTL or lease that its key has now. If that is gone, the user decides whether to write without it.
 
-import { confirmed } from "./dialog.js";
+import { insist } from "./dialog.js";
+import { watchUser } from "./focus.js";
 import { send } from "./node.js";
 
 const PERMANENT = 412;
@@ -16,6 +17,7 @@ export function expiryOf(...versions) {
 
 // Set or restore a key, given the result of `expiryOf`. Throws as `send` does, and if the user cancels.
 export async function put(request, { expiry, is_holder }) {
+  const isWaiting = watchUser();
   try {
     return await send("key", { ...request, must_expire: Boolean(expiry || (is_holder && !request.modified)) });
   } catch (error) {
@@ -23,7 +25,7 @@ export async function put(request, { expiry, is_holder }) {
   }
   if (is_holder) throw new Error(HOLDER);
   const text = `This key had a ${expiry}, but has none now. If you write it here, it will never expire.`;
-  if (!(await confirmed({ title: "Make this key permanent?", text, yes: "Make permanent", no: "Cancel" })))
-    throw new Error("Nothing was changed");
+  const question = { title: "Make this key permanent?", text, yes: "Make permanent" };
+  await insist(question, `the key has lost its ${expiry}`, isWaiting);
   return send("key", request);
 }

@@ -2,7 +2,7 @@
 
 import { showDifference } from "./difference.js";
 import { h } from "./draw.js";
-import { conflictOf, discard, NEW, save, type } from "./drafts.js";
+import { baseOf, conflictOf, discard, NEW, save, type } from "./drafts.js";
 import { HOLDER } from "./expiry.js";
 import { bytes, prose } from "./format.js";
 import { formatted, isJson } from "./json.js";
@@ -22,7 +22,7 @@ export function showForm(draft, entry = null) {
   const hasMoved = !theirs && !draft.isSaving && entry && entry.modified !== draft.was.modified;
   return h(
     "form",
-    { id: "draft", class: "edit", onsubmit },
+    { id: "draft", key: "draft", class: "edit", onsubmit },
     draft.id === NEW && nameField(draft),
     theirs && h("div", { id: "conflict", key: "conflict", tabindex: "-1" }, conflict(draft, theirs)),
     valueField(draft),
@@ -49,12 +49,13 @@ function withEndings({ was }, text) {
   return was.value_text?.includes("\r\n") ? text.replaceAll("\n", "\r\n") : text;
 }
 
+// Nothing can stop a save that was sent, so Cancel is disabled meanwhile.
 function actions(draft, theirs) {
-  const button = (label, act, kind) => {
+  const button = (label, act, kind, disabled = draft.isSaving) => {
     const onclick = ({ detail }) => {
       if (detail < 2) act(); // a double click on Save must not reach the button that replaces it
     };
-    return h("button", { key: label, type: "button", class: kind, onclick }, label);
+    return h("button", { key: label, type: "button", class: kind, disabled, onclick }, label);
   };
   const isMainShown = draft.isSaving || !theirs?.exists;
   return h(
@@ -64,7 +65,7 @@ function actions(draft, theirs) {
     !isMainShown && button("Overwrite", () => save(draft), "danger"),
     theirs && draft.conflicts > 1 && button("Force overwrite", () => save(draft, true), "danger"),
     button(theirs ? "Discard my edit" : "Cancel", () => cancel(draft)),
-    isJson(draft.value) && button("Format JSON", () => format(draft), "aside"),
+    isJson(draft.value) && button("Format JSON", () => format(draft), "aside", false),
   );
 }
 
@@ -82,7 +83,9 @@ function format(draft) {
   type(draft, { value });
 }
 
-function conflict({ id, was }, theirs) {
+function conflict(draft, theirs) {
+  const { id } = draft;
+  const was = baseOf(draft);
   const note = (...text) => h("p", { class: "note", role: "alert" }, "Not saved: ", text);
   if (!theirs.exists) {
     const loss = theirs.expiry ? ` as a permanent key, without its ${theirs.expiry}` : "";

@@ -91,7 +91,7 @@ function typed(place) {
   );
   return h(
     "p",
-    { class: "note", role: "status" },
+    { key: "unsaved", class: "note", role: "status" },
     "Not saved yet: ",
     links.flatMap((link, index) => (index ? [", ", link] : [link])),
   );

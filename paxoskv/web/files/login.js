@@ -1,9 +1,9 @@
 // The current user and the login form. The login is a cookie for all nodes, which scripts cannot read.
 
 import { answerTo, forgetAnswers, tell } from "./answers.js";
-import { confirmed, closeDialog } from "./dialog.js";
+import { confirmed, closeDialog, openDialog } from "./dialog.js";
 import { h } from "./draw.js";
-import { discard, unsaved } from "./drafts.js";
+import { adoptDrafts, discard, isSavingAny, unsaved } from "./drafts.js";
 import { prose } from "./format.js";
 import { changed, model } from "./model.js";
 import { send } from "./node.js";
@@ -25,14 +25,17 @@ export function noticeUser() {
   const { user } = who();
   if (answerTo("who").data === null || user === model.user) return;
   const hasEnded = model.user && !user && unsaved().length > 0;
+  if (model.user === undefined) adoptDrafts(user); // the first answer only names the user who was there all along
+  else forgetAnswers();
   model.user = user;
-  forgetAnswers();
   if (hasEnded) logIn("Your login has ended. Log in again: what you have typed is kept.");
 }
 
 function logIn(why = null) {
-  model.dialog = { draw: form, why, complaint: null, isBusy: false };
-  changed();
+  const give_up = () => {
+    if (!model.dialog?.isBusy) closeDialog(); // nothing stops a login that was sent
+  };
+  openDialog({ draw: form, give_up, why, complaint: null, isBusy: false });
 }
 
 function form(dialog) {
@@ -78,7 +81,7 @@ function form(dialog) {
       "p",
       { class: "actions" },
       h("button", { class: "main" }, dialog.isBusy ? "Logging in …" : "Log in"),
-      h("button", { type: "button", onclick: closeDialog }, "Cancel"),
+      h("button", { type: "button", disabled: dialog.isBusy, onclick: dialog.give_up }, "Cancel"),
     ),
   );
 }
@@ -102,7 +105,7 @@ export function loginButton() {
   if (!has_users) return null;
   return h(
     "button",
-    { id: "who", type: "button", onclick: user ? logOut : () => logIn() },
+    { id: "who", type: "button", disabled: isSavingAny(), onclick: user ? logOut : () => logIn() },
     user ? ["Log out ", h("bdi", {}, user)] : "Log in",
   );
 }
@@ -111,7 +114,8 @@ export function loginButton() {
 export function showReadOnly(consequence = "This page is read-only") {
   const { user, has_users, may_write } = who();
   if (answerTo("who").data === null || may_write) return null;
-  const note = (...text) => h("p", { id: "read-only", class: "quiet" }, `${consequence}, because `, text);
+  const note = (...text) =>
+    h("p", { id: "read-only", key: "read-only", class: "quiet" }, `${consequence}, because `, text);
   if (!has_users)
     return note(
       "changes need a login and the cluster has no users. Create one with ",

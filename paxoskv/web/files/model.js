@@ -9,7 +9,7 @@ export const model = {
   dialog: null, // what is asked of the person: {draw, ...}
   notice: null, // what has been done last, for some seconds
   isRaw: false, // whether JSON is shown as it is stored
-  focus: null, // a selector: what gets the keyboard as soon as it is there
+  focus: null, // a selector: what gets the keyboard as soon as it is there, unless the user moves on first
   caret: null, // where the cursor goes in that field
   pointed: null, // the moment that is selected in a chart: {title, at}
 };

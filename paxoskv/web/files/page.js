@@ -4,6 +4,7 @@ import { answerTo, follow } from "./answers.js";
 import { drawDialog } from "./dialog.js";
 import { draw, h } from "./draw.js";
 import { add, draftOf, dropUntyped, NEW } from "./drafts.js";
+import { drawWithFocus, noticeMove } from "./focus.js";
 import { prose } from "./format.js";
 import { toText } from "./ids.js";
 import { jobsQuestions, showJobs } from "./jobs.js";
@@ -19,6 +20,7 @@ import { showState, showTrouble, where } from "./state.js";
 
 const SETTLE_MS = 100;
 const TICK_MS = 1000;
+const NAME_FIELD = "#draft input";
 const VIEWS = {
   overview: { title: "Overview", questions: () => [], show: showOverview },
   keys: { title: "Keys", questions: keysQuestions, show: showKeys },
@@ -30,11 +32,14 @@ const part = (id) => document.getElementById(id);
 
 function show() {
   const { place } = model;
-  const view = VIEWS[place.view];
   noticeUser();
   if (place.key === NEW && who().may_write && !draftOf(NEW)) add(toText(place.prefix) ?? "");
   ask();
-  const had = document.activeElement;
+  drawWithFocus(() => drawPage(place));
+}
+
+function drawPage(place) {
+  const view = VIEWS[place.view];
   document.title = `${view.title} · ${where()} · paxoskv`;
   draw(part("where"), where());
   draw(part("version"), answerTo("overview").data?.version);
@@ -49,30 +54,10 @@ function show() {
   draw(part("main"), view.show(place));
   draw(part("notice"), prose(model.notice));
   drawDialog();
-  moveFocus(had);
 }
 
 function ask() {
   follow(["who", "overview", ...VIEWS[model.place.view].questions(model.place)]);
-}
-
-// Move the focus to the requested element, or to the place of a focused element that was removed.
-function moveFocus(had) {
-  const wanted = model.focus && document.querySelector(model.focus);
-  if (wanted) {
-    focus(wanted, model.caret);
-    model.focus = null;
-  } else if (!had.isConnected && document.activeElement === document.body)
-    (part("entry") ?? part("main")).focus({ preventScroll: true });
-  model.caret = null;
-}
-
-function focus(element, caret) {
-  if (caret !== null) element.setSelectionRange(caret, caret);
-  element.focus({ preventScroll: caret === null });
-  element.closest("form")?.scrollIntoView({ block: "nearest" });
-  const { top } = element.getBoundingClientRect();
-  if (top < part("trouble").offsetHeight || top > innerHeight) element.scrollIntoView();
 }
 
 // The user has followed a link or gone back. The old view stays until the responses arrive, usually at once.
@@ -81,12 +66,18 @@ function arrive() {
   model.place = placeIn(location.hash);
   model.search = null;
   dropUntyped(model.place.key);
-  if (model.place.key !== before.key) model.focus = model.place.key ? "#entry" : `[data-id="${before.key}"]`;
-  else model.focus = model.place.prefix === before.prefix ? null : ".keys a";
+  noticeMove();
+  model.focus = focusAfter(before, model.place);
   if (model.place.view !== before.view) scrollTo(0, 0);
   showTop(before, model.place);
   ask();
   setTimeout(changed, SETTLE_MS);
+}
+
+function focusAfter(before, { key, prefix }) {
+  if (key === before.key) return prefix === before.prefix ? null : ".keys a";
+  if (key === NEW) return NAME_FIELD;
+  return key ? "#entry" : `[data-id="${before.key}"]`;
 }
 
 function press(event) {
@@ -119,4 +110,5 @@ part("skip").addEventListener("click", (event) => {
 });
 document.addEventListener("keydown", press);
 setInterval(() => !document.hidden && changed(), TICK_MS); // times advance even if the node is silent
+if (model.place.key === NEW) model.focus = NAME_FIELD;
 show();
