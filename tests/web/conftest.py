@@ -72,6 +72,7 @@ async def log_in(tab: Tab, user: str) -> None:
 async def standing(directory: Path, nodes: int) -> AsyncIterator[Stage]:
     """A cluster with a page on each node, its users, and a browser, until the end of the block."""
     async with AsyncExitStack() as stack:
+        chromium = await stack.enter_async_context(browser(directory / "profile"))  # first, as it may skip the test
         ports = PortLease()
         stack.callback(ports.release)
         cluster = Cluster(directory, ports, nodes)
@@ -80,7 +81,7 @@ async def standing(directory: Path, nodes: int) -> AsyncIterator[Stage]:
         await stack.enter_async_context(cluster)
         kv = await stack.enter_async_context(cluster.connect())
         await _people(kv)
-        yield Stage(cluster, kv, await stack.enter_async_context(browser(directory / "profile")))
+        yield Stage(cluster, kv, chromium)
 
 
 @pytest_asyncio.fixture(scope="session", loop_scope="session")
