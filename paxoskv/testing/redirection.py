@@ -62,8 +62,7 @@ def redirect(to: Node | AsyncNode | Cluster | AsyncCluster | None = None) -> Ite
 def _begin(endpoints: str, undo: ExitStack) -> None:
     """Redirect the clients that connect from now on, here and in new children."""
     undo.callback(_set_variable, os.environ.get(ENDPOINTS_VARIABLE))
-    # The other spelling tells a client that reads the variable from one that a test has made for this node.
-    _set_variable(endpoints.replace(LOOPBACK, "localhost"))
+    _set_variable(_in_variable(endpoints))
     REDIRECTIONS.append(partial(_point, parse_endpoints(endpoints), undo.enter_context(ExitStack())))
     undo.callback(REDIRECTIONS.pop)
     _TARGETS.append(endpoints)
@@ -77,6 +76,11 @@ def _begin(endpoints: str, undo: ExitStack) -> None:
     _revive_clients()
 
 
+def _in_variable(endpoints: str) -> str:
+    """Return another spelling, which tells a client that reads the variable from one that a test made for this node."""
+    return endpoints.replace(LOOPBACK, "localhost")
+
+
 class _Inheritance:
     """Is pickled when a child of `multiprocessing` starts, and redirects the child before its work is unpickled."""
 
@@ -88,7 +92,8 @@ def _begin_in_child(endpoints: str, test_nodes: set[Endpoint]) -> _Inheritance:
     """Redirect this process until it ends. The result does the same for its own children."""
     keep_real_sleep()
     _NODES_OF_PARENT.update(test_nodes)
-    _close_clients()
+    # A client of the main module may have found the node through the variable, and keeps its caches and locks.
+    _close_clients(except_at=parse_endpoints(_in_variable(endpoints)))
     _begin(endpoints, ExitStack())
     return _Inheritance()
 
@@ -116,8 +121,10 @@ def _configure(client: Client, endpoints: tuple[Endpoint, ...], security: Securi
         window.move(0)  # A rate limiter remembers the refusals of the previous node.
 
 
-def _close_clients() -> None:
+def _close_clients(except_at: tuple[Endpoint, ...] | None = None) -> None:
     for client in list(_OPEN._clients):
+        if client._aio._endpoints == except_at:
+            continue
         if client._aio._is_redirected or (client._is_ours() and _is_of_application(client._aio)):
             _WAS_OPEN[client] = client._is_ours()
         if client in _WAS_OPEN:

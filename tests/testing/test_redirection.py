@@ -154,3 +154,29 @@ def test_a_child_of_multiprocessing_is_redirected_if_it_starts_within_the_block(
     command = [sys.executable, program, real, method]
     done = subprocess.run(command, capture_output=True, text=True, timeout=110, check=False)
     assert done.returncode == 0, done.stderr
+
+
+CACHE_OF_CHILD = """
+import multiprocessing
+import paxoskv
+
+kv = paxoskv.sync.connect(timeout_s=60).open()
+cache = paxoskv.sync.Cache(kv, "").__enter__()
+
+def work():
+    kv.put("k", "v")
+    assert cache.refreshed()["k"].value == b"v"
+    with paxoskv.testing.redirect():
+        assert not kv.get("k")
+
+if __name__ == "__main__":
+    with paxoskv.testing.redirect(), multiprocessing.get_context("spawn").Pool(1) as pool:
+        pool.apply(work)
+        assert kv.get("k")
+"""
+
+
+def test_a_child_keeps_what_its_main_module_has_started_on_the_test_node(real, tmp_path):
+    (program := tmp_path / "cache_of_child.py").write_text(CACHE_OF_CHILD)
+    done = subprocess.run([sys.executable, program], capture_output=True, text=True, timeout=110, check=False)
+    assert done.returncode == 0, done.stderr
