@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from random import Random
 
 from paxoskv.client.arguments import to_limit_s
 from paxoskv.client.safe_logging import Log
+from paxoskv.client.transport.lease_keepalive import boot_s
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.client.warn_once import place_of
 
@@ -22,7 +22,7 @@ class Conflicts:
         self._work = work
         self._timeout_s = to_limit_s(timeout_s)
         self._warn_after_s = warn_after_s
-        self._began_s = time.monotonic()  # The blocking client's caller has no event loop to ask.
+        self._began_s = boot_s()  # A blocking caller has no event loop to ask, and a test may freeze `time.monotonic`.
         self._count = 0
         self._has_warned = False
 
@@ -31,7 +31,7 @@ class Conflicts:
         # Under contention, only one attempt at a time can succeed, so only the first repetition is immediate.
         pause_s = backoff_s(self._count, _RANDOM) if self._count else 0.0
         self._count += 1
-        elapsed_s = time.monotonic() - self._began_s
+        elapsed_s = boot_s() - self._began_s
         if self._timeout_s is not None:
             if elapsed_s >= self._timeout_s:
                 raise TimeoutError(f"not applied: {self._explained(elapsed_s)}")

@@ -42,9 +42,7 @@ _Pair = tuple[Any, Any, _Place]
 
 def warn_if_changed(kind: object, given: object, read: object) -> None:
     """Log each field that differs, once. The keys of a dict are data, and are never named."""
-    changed: dict[_Place, None] = {}
-    _compare(given, read, (None, ""), changed)
-    for owner, field in changed:
+    for owner, field in _changed_places(given, read):
         warn_once(log, _CHANGED, f"{_full_name(owner)}.{field}" if owner else f"a value of {_full_name(kind)}")
 
 
@@ -52,16 +50,24 @@ def _full_name(kind: object) -> str:
     return f"{kind.__module__}.{kind.__qualname__}" if isinstance(kind, type) else str(kind)
 
 
-def _compare(given: Any, read: Any, place: _Place, changed: dict[_Place, None]) -> None:
-    """Add the places at which two values differ to `changed`."""
-    try:
-        if (pairs := _parts(given, read, place)) is not None:
-            for one, other, inner in pairs:
-                _compare(one, other, inner, changed)
-        elif not _means_the_same(given, read):
-            changed[place] = None
-    except Exception:  # noqa: BLE001 - a write must not fail because its value cannot be compared, like numpy's arrays
-        return
+def _changed_places(given: Any, read: Any) -> Iterable[_Place]:
+    """Return the places at which two values differ."""
+    changed: dict[_Place, None] = {}
+    pairs: list[_Pair] = [(given, read, (None, ""))]
+    opened: set[tuple[int, int]] = set()  # An excluded field may refer back to the object's parent.
+    for one, other, place in pairs:  # The list grows, and keeps the parts alive, so that no `id` is used again.
+        try:
+            if _is_plainly_equal(one, other):
+                continue
+            if (parts := _parts(one, other, place)) is None:
+                if not _means_the_same(one, other):
+                    changed[place] = None
+            elif (ids := (id(one), id(other))) not in opened:
+                opened.add(ids)
+                pairs += parts
+        except Exception:  # noqa: BLE001 - a write must not fail because a part cannot be compared, like numpy's arrays
+            continue
+    return changed
 
 
 def _parts(given: Any, read: Any, place: _Place) -> Iterable[_Pair] | None:
@@ -70,24 +76,39 @@ def _parts(given: Any, read: Any, place: _Place) -> Iterable[_Pair] | None:
     if (names := _field_names(kind)) is not None:
         is_related = kind is read_kind or issubclass(kind, read_kind) or issubclass(read_kind, kind)
         return _fields(given, read, names) if is_related else None
-    with suppress(Exception):  # The other items still count if one cannot be compared.
-        if given == read:  # For a large collection, this is many times faster than a look at each item.
-            return ()
-    if isinstance(given, Mapping):
-        return _entries(given, read, place)
     if isinstance(given, _COLLECTIONS) and isinstance(read, _COLLECTIONS):
         return _items(given, read, place)
-    return None
+    return _entries(given, read, place) if isinstance(given, Mapping) else None
 
 
-def _fields(given: object, read: object, names: Iterable[str]) -> Iterator[_Pair]:
+def _is_plainly_equal(given: Any, read: Any) -> bool:
+    """Whether `==` finds two collections equal. For a large one, that is many times faster than a look at each item.
+
+    Models are not asked. Their `==` follows private attributes and excluded fields, which can take exponential time.
+    """
+    items = given.values() if isinstance(given, dict) else given if isinstance(given, _COLLECTIONS) else None
+    if items is None or any(map(_is_model, set(map(type, items)) - _SCALARS)):
+        return given is read
+    try:
+        return bool(given == read)
+    except Exception:  # noqa: BLE001 - the other items still count if one cannot be compared
+        return False
+
+
+def _is_model(kind: type) -> bool:
+    return hasattr(kind, "__pydantic_validator__")
+
+
+def _fields(given: object, read: object, names: Iterable[str]) -> list[_Pair]:
     # `getattr` is the last resort, because it warns of a field that pydantic knows as deprecated.
     ours, theirs = getattr(given, "__dict__", {}), getattr(read, "__dict__", {})
+    pairs: list[_Pair] = []
     for name in names:
         one = ours[name] if name in ours else getattr(given, name, _MISSING)
         other = theirs[name] if name in theirs else getattr(read, name, _MISSING)
         if one is not _MISSING and not (type(one) in _SCALARS and type(one) is type(other) and one == other):
-            yield one, other, (type(given), name)
+            pairs.append((one, other, (type(given), name)))
+    return pairs
 
 
 def _entries(given: Mapping[Any, Any], read: Any, place: _Place) -> Iterable[_Pair] | None:
@@ -147,6 +168,6 @@ def _field_names(kind: Any) -> tuple[str, ...] | None:
         return tuple(field.name for field in dataclasses.fields(kind))
     if hasattr(kind, "__attrs_attrs__"):
         return tuple(field.name for field in kind.__attrs_attrs__)
-    if hasattr(kind, "__pydantic_validator__"):
+    if _is_model(kind):
         return (*kind.model_fields, *(["model_extra"] if kind.model_config.get("extra") == "allow" else []))
     return getattr(kind, "__struct_fields__", None)

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import lru_cache, partial
+from itertools import count
 from types import CodeType
 
 from paxoskv.client.safe_logging import Log
 
 
-@lru_cache(maxsize=1024)
 def warn_once(log: Log, message: str, subject: str) -> None:
     """Log a warning unless it is remembered. subject: a name, so that no class or function is kept alive."""
-    log.warning(message, subject)
+    if next(occurrences(message, subject)) == 0:  # It is counted first, because a log handler may repeat the slip.
+        log.warning(message, subject)
+
+
+@lru_cache(maxsize=1024)
+def occurrences(*_warning: str) -> Iterator[int]:
+    """Return the counter of a warning."""
+    return count()
 
 
 def place_of(function: object) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import logging
 import math
 import warnings
 from collections import deque
@@ -21,14 +22,14 @@ import pytest
 from pydantic import BaseModel, Field
 
 from paxoskv.client.codecs import to_codec
-from paxoskv.client.warn_once import warn_once
+from paxoskv.client.warn_once import occurrences
 
 pytestmark = pytest.mark.core
 
 
 @pytest.fixture(autouse=True)
 def _forget_warnings():
-    warn_once.cache_clear()
+    occurrences.cache_clear()
 
 
 class Color(enum.Enum):
@@ -162,11 +163,44 @@ def test_an_object_that_compares_only_its_id_is_still_checked(caplog):
         def __eq__(self, other):
             return True
 
-    assert reported(caplog, Entity(pin="a")) == ["Entity.pin"]
+    assert reported(caplog, in_model(list[Entity], [Entity(pin="a")])) == ["Entity.pin"]
+
+
+class Step(BaseModel):
+    lost: int = Field(0, exclude=True)
+    plan: Any = Field(None, exclude=True, repr=False)
+    _earlier: object = None
+
+
+class Plan(BaseModel):
+    steps: list[Step]
+
+    def model_post_init(self, _):
+        for at, step in enumerate(self.steps):
+            step.plan = self
+            step._earlier = self.steps[:at]
+
+
+class PlanWithoutCycles(Plan):
+    def model_post_init(self, _):
+        for at, step in enumerate(self.steps):
+            step._earlier = self.steps[:at]
+
+
+@pytest.mark.parametrize("kind", [Plan, PlanWithoutCycles])
+def test_the_comparison_of_models_that_refer_to_each_other_ends(caplog, kind):
+    assert reported(caplog, kind(steps=[Step() for _ in range(50)] + [Step(lost=1)])) == ["Step.lost"]
+
+
+def test_a_log_handler_may_store_the_kind_of_value_that_is_reported(caplog, monkeypatch):
+    handler = logging.Handler()
+    handler.emit = lambda _: to_codec(OneWay).encode(OneWay(pin="a"))
+    monkeypatch.setattr(logging.getLogger("paxoskv.client.read_back"), "handlers", [handler])
+    assert reported(caplog, OneWay(pin="a")) == ["OneWay.pin"]
 
 
 def test_the_memory_of_warnings_is_bounded(caplog):
     for number in range(1100):
         kind = msgspec.defstruct(f"Box{number}", [("item", float | None)])
         to_codec(kind).encode(kind(math.inf))
-    assert warn_once.cache_info().currsize < len(caplog.messages) == 1100
+    assert occurrences.cache_info().currsize < len(caplog.messages) == 1100

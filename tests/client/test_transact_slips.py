@@ -7,11 +7,12 @@ import dataclasses
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
 from paxoskv import JSON, BadRequest, InvalidValue, testing
-from paxoskv.client.warn_once import warn_once
+from paxoskv.client.warn_once import occurrences
 
 pytestmark = [pytest.mark.core, pytest.mark.real_time]
 
@@ -24,15 +25,15 @@ def shared():
 
 @pytest.fixture
 def blocking(shared, request):
-    warn_once.cache_clear()
+    occurrences.cache_clear()
     return shared.scoped(f"{request.node.name}/")
 
 
 @pytest.fixture
 def clock(monkeypatch):
     """The time of the conflicts, which only the test moves."""
-    clock = SimpleNamespace(now_s=0, monotonic=lambda: clock.now_s)
-    monkeypatch.setattr("paxoskv.client.conflicts.time", clock)
+    clock = SimpleNamespace(now_s=0)
+    monkeypatch.setattr("paxoskv.client.conflicts.boot_s", lambda: clock.now_s)
     return clock
 
 
@@ -164,6 +165,15 @@ def test_a_call_without_a_timeout_warns_once_and_goes_on(blocking, conflicting, 
     assert "attempt 3, after 75.0 s" in warning
     assert "through the client" in warning
     assert blocking.get("n").value == b"-1"
+
+
+def test_the_timeout_passes_while_a_test_has_frozen_the_clock(blocking):
+    def change(count):
+        assert (count or 0) < 10, "the pauses alone have taken longer than the timeout"
+        return blocking.incr("n").value
+
+    with mock.patch("time.monotonic", return_value=0), pytest.raises(TimeoutError, match="not applied"):
+        blocking.typed(int).update("n", change, timeout_s=0.001)
 
 
 async def test_the_asyncio_client_times_out_and_warns_too(kv, clock, caplog):
