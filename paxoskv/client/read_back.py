@@ -72,9 +72,9 @@ def _changed_places(given: Any, read: Any) -> Iterable[_Place]:
 
 def _parts(given: Any, read: Any, place: _Place) -> Iterable[_Pair] | None:
     """Return the parts that are still to be compared, or None if the values have no matching parts."""
-    kind, read_kind = type(given), type(read)
+    kind: type = type(given)
     if (names := _field_names(kind)) is not None:
-        is_related = kind is read_kind or issubclass(kind, read_kind) or issubclass(read_kind, kind)
+        is_related = isinstance(read, kind) or isinstance(given, type(read))
         return _fields(given, read, names) if is_related else None
     if isinstance(given, _COLLECTIONS) and isinstance(read, _COLLECTIONS):
         return _items(given, read, place)
@@ -112,10 +112,11 @@ def _fields(given: object, read: object, names: Iterable[str]) -> list[_Pair]:
 
 
 def _entries(given: Mapping[Any, Any], read: Any, place: _Place) -> Iterable[_Pair] | None:
-    if (names := _field_names(type(read))) is not None:  # A dict may stand for an object.
+    kind: type = type(read)
+    if (names := _field_names(kind)) is not None:  # A dict may stand for an object.
         stored = getattr(read, "__dict__", {})
         return (
-            (given[name], stored[name] if name in stored else getattr(read, name), (type(read), name))
+            (given[name], stored[name] if name in stored else getattr(read, name), (kind, name))
             for name in names
             if name in given
         )
@@ -144,7 +145,7 @@ def _means_the_same(given: Any, read: Any) -> bool:
     if isinstance(given, datetime) and isinstance(read, datetime):
         return given.isoformat() == read.isoformat()  # In the hour in which clocks change, `==` fails across zones.
     if type(given) is type(read):
-        return type(given).__eq__ is object.__eq__ and not isinstance(given, Enum)  # No copy could be equal.
+        return given.__class__.__eq__ is object.__eq__ and not isinstance(given, Enum)  # No copy could be equal.
     if type(given) in _SCALARS:
         return _is_converted(given, read)
     return isinstance(given, Iterator) or isinstance(read, Iterator)  # Looking at its items would use them up.
