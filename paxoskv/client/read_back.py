@@ -82,21 +82,12 @@ def _parts(given: Any, read: Any, place: _Place) -> Iterable[_Pair] | None:
 
 
 def _is_plainly_equal(given: Any, read: Any) -> bool:
-    """Whether `==` finds two collections equal. For a large one, that is many times faster than a look at each item.
+    """Whether two scalars, or collections of them, are equal. This is many times faster than a look at each item.
 
-    Models are not asked. Their `==` follows private attributes and excluded fields, which can take exponential time.
+    Objects are not asked. Their `==` may ignore a field, or follow private references for an exponential time.
     """
-    items = given.values() if isinstance(given, dict) else given if isinstance(given, _COLLECTIONS) else None
-    if items is None or any(map(_is_model, set(map(type, items)) - _SCALARS)):
-        return given is read
-    try:
-        return bool(given == read)
-    except Exception:  # noqa: BLE001 - the other items still count if one cannot be compared
-        return False
-
-
-def _is_model(kind: type) -> bool:
-    return hasattr(kind, "__pydantic_validator__")
+    items = given.values() if isinstance(given, dict) else given if isinstance(given, _COLLECTIONS) else (given,)
+    return given is read or (_SCALARS.issuperset(map(type, items)) and bool(given == read))
 
 
 def _fields(given: object, read: object, names: Iterable[str]) -> list[_Pair]:
@@ -169,6 +160,6 @@ def _field_names(kind: Any) -> tuple[str, ...] | None:
         return tuple(field.name for field in dataclasses.fields(kind))
     if hasattr(kind, "__attrs_attrs__"):
         return tuple(field.name for field in kind.__attrs_attrs__)
-    if _is_model(kind):
+    if hasattr(kind, "__pydantic_validator__"):
         return (*kind.model_fields, *(["model_extra"] if kind.model_config.get("extra") == "allow" else []))
     return getattr(kind, "__struct_fields__", None)

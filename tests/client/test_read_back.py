@@ -192,6 +192,14 @@ def test_the_comparison_of_models_that_refer_to_each_other_ends(caplog, kind):
     assert reported(caplog, kind(steps=[Step() for _ in range(50)] + [Step(lost=1)])) == ["Step.lost"]
 
 
+def test_an_object_is_not_asked_for_equality_however_deep_it_lies(caplog):
+    class Entity(OneWay):
+        def __eq__(self, other):
+            pytest.fail("this may take an exponential time")
+
+    assert reported(caplog, in_model(dict[str, list[Entity]], {"a": [Entity(pin="a")]})) == ["Entity.pin"]
+
+
 def test_a_log_handler_may_store_the_kind_of_value_that_is_reported(caplog, monkeypatch):
     handler = logging.Handler()
     handler.emit = lambda _: to_codec(OneWay).encode(OneWay(pin="a"))
