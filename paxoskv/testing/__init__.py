@@ -18,7 +18,7 @@ Both use only free ports, and write and sync their journals as in production. Th
 On Linux this holds even if the tests are killed, except for the directory of an in-process node.
 
 Where to start reading: `faces` (the public API), `engine` (a cluster), `single` (a node), `redirection` (points an
-application's clients at them).
+application's clients at them), `real_sleep` (keeps a mock of `asyncio.sleep` away from paxoskv).
 """
 
 from __future__ import annotations
