@@ -106,7 +106,7 @@ def write_whole(file: Path, text: str) -> None:
     """Create or replace a file atomically and durably."""
     draft = file.with_name(f"{file.name}.new")
     draft.unlink(missing_ok=True)
-    with open(create_draft(draft, file), "w") as stream:
+    with open(create_draft(draft, file.resolve()), "w") as stream:
         stream.write(text)
         stream.flush()
         os.fsync(stream.fileno())

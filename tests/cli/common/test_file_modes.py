@@ -82,6 +82,8 @@ def test_a_link_keeps_the_mode_of_its_target(file):
     (link := file.with_name("link")).symlink_to(file)
     replace(link)
     assert mode_of(file) == 0o640
+    write_whole(link, "newer")
+    assert mode_of(link) == 0o640
 
 
 def test_a_draft_is_created_private_and_stays_so_if_the_file_system_refuses_changes(file, monkeypatch):
