@@ -70,14 +70,17 @@ async def through_outages(
         await asyncio.sleep(RETRY_S)
 
 
-async def through_refusals(work: Callable[[], Awaitable[T]], patience_s: float) -> T:
-    """Run `work` and return its result. Run it again after each refusal. Raises: a refusal after `patience_s`."""
+async def through_refusals(work: Callable[[], Awaitable[T]], patience_s: float, has_left: Callable[[], bool]) -> T:
+    """Run `work` and return its result. Run it again after each refusal.
+
+    Raises: the last refusal after `patience_s`, or once the caller has left.
+    """
     until_s = until(patience_s)
     while True:
         try:
             return await work()
         except REFUSALS:
-            if is_over(until_s):
+            if has_left() or is_over(until_s):
                 raise
         await asyncio.sleep(REFUSED_PAUSE_S)
 

@@ -135,6 +135,12 @@ class Timetable:
         self.begin_stop()
 
 
+def is_stopping() -> bool:
+    """Whether the caller runs in a timetable that has begun to stop."""
+    timetable = _WITHIN.get()
+    return timetable is not None and timetable.stopping.is_set()
+
+
 class _Follower:
     """Follows the schedule of one job on one replica. is_busy: it holds the job."""
 

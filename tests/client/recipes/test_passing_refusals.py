@@ -12,6 +12,7 @@ import pytest
 import paxoskv
 from paxoskv import Cache, Settings, errors, sync
 from paxoskv.client.recipes.retry import REFUSALS, cancel_all
+from paxoskv.compat.redis import AsyncLock
 from paxoskv.kv import replies
 from paxoskv.net import protocol
 from tests.client.fake import COMMANDS, KINDS, hold, raw, refuse, reply
@@ -150,6 +151,25 @@ async def lock(kv, tick):
     await take_turns(partial(paxoskv.Lock, kv, "name"), tick)
 
 
+async def rwlock(kv, tick):
+    shared = paxoskv.RWLock(kv, "name", ttl_s=TTL_S)
+    sides = [shared.read(), shared.write()]
+    await take_turns(lambda ttl_s: sides.pop(), tick)
+
+
+async def redis_lock(kv, tick):
+    await take_turns(lambda ttl_s: AsyncLock(kv, "name", timeout=2 * ttl_s, sleep=0.5), tick)
+
+
+async def lease(kv, tick):
+    async def use():
+        async with kv.lease(TTL_S) as held:
+            await asyncio.sleep(TTL_S + 1)
+            return await kv.put("k", "v", lease=held)
+
+    await repeat(use, tick)
+
+
 async def semaphore(kv, tick):
     await take_turns(partial(paxoskv.Semaphore, kv, "name", 1), tick)
 
@@ -159,7 +179,7 @@ async def barrier(kv, tick):
 
 
 IN_BACKGROUND = [cache, settings, registration, scheduler, periodic_job, leader]
-CALLED = [partitioner, rate_limiter, lock, semaphore, barrier]
+CALLED = [partitioner, rate_limiter, lock, rwlock, redis_lock, lease, semaphore, barrier]
 
 
 @pytest.mark.parametrize("refusal", [*ANSWERS, *HANDSHAKES])
@@ -222,6 +242,23 @@ async def test_a_refusal_at_the_end_of_a_run_repeats_it_only_after_the_ttl(
     assert (len(ended), await job.is_done(job.period)) == (runs, True)
 
 
+@pytest.mark.parametrize("fails", [False, True])
+async def test_a_refused_record_delays_neither_a_stop_nor_the_warning_after_a_failure(kv, refusing, fails, caplog):
+    async def run():
+        await asyncio.sleep(1)
+        if fails:
+            await kv.get("k")
+
+    await paxoskv.PeriodicJob(kv, "name", cron="@yearly").reset()
+    jobs = paxoskv.Scheduler(kv, stop_timeout_s=2)
+    jobs.job("name", cron="@yearly", ttl_s=120)(run)
+    async with jobs:
+        await asyncio.sleep(0.5)
+        with refusing("role"):
+            await asyncio.sleep(5)
+            assert ("cannot run until" in caplog.text, await jobs.stop()) == (fails, True)
+
+
 async def test_a_cache_returns_in_a_store_that_was_never_written(node, kv):
     node.plan["watch"].append(refuse(protocol.TOO_MANY_WATCHES))
     async with Cache(kv) as copy:
@@ -270,6 +307,24 @@ async def test_a_cache_that_was_refused_can_be_entered_again_without_leaving_it(
         async with copy:
             await asyncio.sleep(5)
             assert (len(copy), len(node.connections[0].watches)) == (0, 1)
+
+
+async def test_opening_refused_settings_again_keeps_their_values(kv, refusing):
+    await kv.put("a/rate", "2")
+    async with Settings(kv, "a/", Config) as config:
+        with refusing("role"):
+            await asyncio.sleep(1)
+            with pytest.raises(RuntimeError, match="once at a time"):
+                await config.open()
+            assert config.current == Config(2)
+
+
+async def test_settings_that_found_no_room_for_their_watch_can_be_opened_again(node, kv):
+    node.always |= ANSWERS["watches"]
+    async with Settings(kv, "a/", Config) as config:
+        await eventually(lambda: config.error)
+        await kv.put("a/rate", "2")
+        assert (await config.open()).current == Config(2)
 
 
 async def test_closing_the_client_ends_a_wait_for_settings_that_are_refused(kv, refusing):
