@@ -7,6 +7,7 @@ convert, such as a list for a set. The comparison runs the application's code, a
 from __future__ import annotations
 
 import dataclasses
+import marshal
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -31,6 +32,7 @@ _CHANGED = (
 
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _COLLECTIONS = (list, tuple, deque, set, frozenset)
+_BUILT_IN = (dict, *_COLLECTIONS, *_SCALARS)
 _MISSING = object()
 
 _Place = tuple[type | None, str]
@@ -82,12 +84,17 @@ def _parts(given: Any, read: Any, place: _Place) -> Iterable[_Pair] | None:
 
 
 def _is_plainly_equal(given: Any, read: Any) -> bool:
-    """Whether two scalars, or collections of them, are equal. This is many times faster than a look at each item.
+    """Whether two values are equal, and made of built-in types. This is many times faster than a look at each item.
 
     Objects are not asked. Their `==` may ignore a field, or follow private references for an exponential time.
     """
-    items = given.values() if isinstance(given, dict) else given if isinstance(given, _COLLECTIONS) else (given,)
-    return given is read or (_SCALARS.issuperset(map(type, items)) and bool(given == read))
+    if not isinstance(given, _BUILT_IN):
+        return given is read
+    try:
+        marshal.dumps(given)  # It refuses the application's classes at any depth.
+        return bool(given == read)
+    except ValueError:
+        return False
 
 
 def _fields(given: object, read: object, names: Iterable[str]) -> list[_Pair]:
