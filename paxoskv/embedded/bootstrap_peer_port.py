@@ -23,7 +23,7 @@ from paxoskv.net.tls_revalidation import close_if_revoked
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.members.waits import State, Unready, reminding
 from paxoskv.node.process.joining import in_words
-from paxoskv.node.runtime.certificate_reload import REVOKED_ANSWERS, log_refusal
+from paxoskv.node.runtime.certificate_reload import PLAIN_ANSWERS, REVOKED_ANSWERS, log_refusal
 from paxoskv.node.runtime.ports import bind, cannot_listen
 from paxoskv.node.settings import parse_address
 from paxoskv.storage.errors import StorageError
@@ -165,7 +165,7 @@ def _contexts(files: Files, revoked: RevokedKeys) -> tuple[ssl.SSLContext, ssl.S
     """Return the contexts for serving and for dialling. They follow the files, because a key may be replaced."""
     serving, on_failure = ReloadingContext(files, server_side), partial(log_refusal, "peers")
     return (
-        LiveServer(serving, b"", on_failure, revoked.check, REVOKED_ANSWERS["peers"]),
+        LiveServer(serving, PLAIN_ANSWERS["peers"], on_failure, revoked.check, REVOKED_ANSWERS["peers"]),
         LiveClient(ReloadingContext(files, peer_side), None, revoked.check),
     )
 

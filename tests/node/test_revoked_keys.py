@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partialmethod
 
@@ -218,3 +218,24 @@ async def test_an_empty_replica_founds_no_cluster_with_a_revoked_one_until_that_
         await logged("waiting for all members", member=pair[1].listen_peer, reason=f"TLS: {KEY_IS_REVOKED}")
         keys.replace_key(2)
         assert await founding is not None
+
+
+async def test_an_empty_replica_tells_one_without_tls_what_is_wrong(pair, logged):
+    configs = replace(pair[0], tls_revoked_keys=None), replace(pair[1], tls_ca=None, tls_cert=None, tls_key=None)
+    reason = "this port speaks TLS, and was addressed in plain text: set tls_cert, tls_key and tls_ca on every node"
+    async with asyncio.TaskGroup() as tasks:
+        told = tasks.create_task(logged("waiting for all members", reason=reason))
+        for one in configs:
+            port = FoundingPort(one, "0{:.8}".format, "", lambda nonce: None)
+            tasks.create_task(port.decide(lambda: None, lambda: not told.done()))
+
+
+async def test_a_key_that_is_revoked_while_a_node_loads_its_state_is_never_served(config, keys, logged):
+    @asynccontextmanager
+    async def slow_start(config, credentials):
+        keys.revoke("client-ana")
+        await logged("list of revoked keys loaded", count=1)
+        yield lambda node: None
+
+    async with Running(config, [slow_start]):
+        assert KEY_IS_REVOKED in (await keys.status(config))["error"]

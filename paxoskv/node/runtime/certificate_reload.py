@@ -54,6 +54,14 @@ _AUTHORITY_WARNING = (
     "a CA expires soon, which invalidates all its certificates: renew or replace it, or remove it from the file"
 )
 
+_TLS_ONLY = "this port speaks TLS, and was addressed in plain text"
+PLAIN_ANSWERS = {
+    "peers": frame(encode_refusal(f"{_TLS_ONLY}: set tls_cert, tls_key and tls_ca on every node")),
+    "clients": frame(
+        protocol.encode(protocol.MAGIC, 0, f"{_TLS_ONLY}: connect with ssl=, or --ca", protocol.WANTS_TLS)
+    ),
+}
+"""What a TLS port sends to a client that does not use TLS, before it closes the connection."""
 REVOKED_ANSWERS = {
     "peers": frame(encode_refusal(KEY_IS_REVOKED)),
     "clients": frame(protocol.encode(protocol.MAGIC, 0, KEY_IS_REVOKED, protocol.KEY_REVOKED)),
