@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.web.browser import CHROMIUM, Tab
-from tests.web.conftest import PASSWORD, Stage, place_of
+from tests.web.conftest import PASSWORD, Stage, log_in, place_of
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="session"),
@@ -170,3 +170,39 @@ async def test_a_draft_can_be_saved_after_the_login_form_has_replaced_its_questi
         await tab.press("Enter")
         await tab.sees("Discard my edit", "#draft")
         assert await buttons(tab, "#draft .actions") == ["Save", "Discard my edit"]
+
+
+async def test_a_value_that_is_typed_back_during_a_save_survives_closing_the_form(stage: Stage) -> None:
+    await stage.kv.put("late/back", "old")
+    async with stage.tab(place_of("late/back"), "ana") as tab:
+        await tab.click("#edit")
+        await begin_to_save(tab, "mistake")
+        await tab.replace("#draft textarea", "old")
+        await tab.click("#entry a", "Close")
+        await tab.until("!document.querySelector('#entry')")
+        await tab.hold("")
+        await tab.sees("was saved", "#notice")
+        assert "Not saved yet" in await tab.run("document.body.innerText")
+
+
+async def test_force_overwrite_keeps_the_focus_while_it_saves(stage: Stage) -> None:
+    await stage.kv.put("late/forced", "old")
+    async with stage.tab(place_of("late/forced"), "ana") as tab:
+        await tab.click("#edit")
+        await tab.replace("#draft textarea", "mine")
+        for button, theirs in (("Save", "second"), ("Overwrite", "third")):
+            await stage.kv.put("late/forced", theirs)
+            await tab.click("#draft button", button)
+            await tab.sees(theirs, "#conflict")
+        await tab.hold(CHANGES)
+        await tab.click("#draft button", "Force overwrite")
+        await tab.sees("Saving", "#draft")
+        assert await has_focus(tab, "#draft .danger:enabled")
+        await finish_saving(tab)
+
+
+async def test_the_form_of_a_new_key_gets_the_focus_after_a_login(stage: Stage) -> None:
+    async with stage.tab("#keys?key=new") as tab:
+        await log_in(tab, "ana")
+        await tab.sees("A new key", "#entry")
+        assert await has_focus(tab, "#draft input")

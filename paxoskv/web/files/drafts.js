@@ -67,7 +67,7 @@ function isTyped({ name, value, was }) {
 
 // An unchanged form is not kept as a draft, so the next one starts from the current value.
 export function dropUntyped(openId) {
-  for (const draft of drafts) if (draft.id !== openId && !isTyped(draft)) drafts.delete(draft);
+  for (const draft of drafts) if (draft.id !== openId && !draft.isSaving && !isTyped(draft)) drafts.delete(draft);
 }
 
 function keyOf({ id, name }) {

@@ -51,7 +51,7 @@ function withEndings({ was }, text) {
 
 // Nothing can stop a save that was sent, so Cancel is disabled meanwhile.
 function actions(draft, theirs) {
-  const button = (label, act, kind, disabled = draft.isSaving) => {
+  const button = (label, act, kind, disabled = false) => {
     const onclick = ({ detail }) => {
       if (detail < 2) act(); // a double click on Save must not reach the button that replaces it
     };
@@ -64,8 +64,8 @@ function actions(draft, theirs) {
     isMainShown && h("button", { key: "save", class: "main" }, draft.isSaving ? "Saving …" : "Save"),
     !isMainShown && button("Overwrite", () => save(draft), "danger"),
     theirs && draft.conflicts > 1 && button("Force overwrite", () => save(draft, true), "danger"),
-    button(theirs ? "Discard my edit" : "Cancel", () => cancel(draft)),
-    isJson(draft.value) && button("Format JSON", () => format(draft), "aside", false),
+    button(theirs ? "Discard my edit" : "Cancel", () => cancel(draft), null, draft.isSaving),
+    isJson(draft.value) && button("Format JSON", () => format(draft), "aside"),
   );
 }
 

@@ -46,6 +46,7 @@ function form(dialog) {
     changed();
     try {
       tell("who", await send("login", Object.fromEntries(new FormData(event.target))));
+      model.focus = "#draft :is(input, textarea)"; // a form may have waited for this login
       closeDialog();
     } catch (error) {
       dialog.complaint = error.message;
