@@ -20,10 +20,8 @@ from hypothesis import HealthCheck, settings
 from paxoskv.client.client import OPENED
 from paxoskv.internal.gc_tuning import collect_seldom
 from tests.loops import close_late_connections, close_patiently
-from tests.support import POLL_S, RESERVED_PORTS, RUNS_LONG_TESTS, PortLease, processes_with
+from tests.support import POLL_S, RESERVED_PORTS, RUNS_LONG_TESTS, SESSION_VARIABLE, PortLease, processes_with
 
-SESSION_VARIABLE = "PYTEST_SESSION_MARK"
-"""Inherited by every process that a test starts, also by those that detach; so the leftovers can be found."""
 GRACE_S = 2.0
 """A process that was killed takes a moment to vanish."""
 

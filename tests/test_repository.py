@@ -15,8 +15,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from tests.conftest import SESSION_VARIABLE
-from tests.support import PortLease, can_bind, eventually, processes_with
+from tests.support import SESSION_VARIABLE, PortLease, can_bind, eventually, processes_with
 
 ROOT = Path(__file__).parents[1]
 

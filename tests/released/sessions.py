@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 import paxoskv
-from tests.support import LOOPBACK, PortLease
+from tests.support import LOOPBACK, SESSION_VARIABLE, PortLease
 
 ONE_NODE = "paxoskv cluster up --nodes 1 --base-port $BASE --detach"
 THREE_NODES = "paxoskv cluster up --base-port $BASE --detach"
@@ -113,7 +113,8 @@ SESSIONS = {
         "paxoskv docs -o json",
         "paxoskv docs backup -o json",
         "paxoskv simulate --seeds 1 --first-seed 1 --jobs 1 -o json",
-        "paxoskv verify --seconds 1 --clients 1 --faults kill --seed 1 --dir run --history history -o json",
+        # The run fails without a kill. The first is due after 0.8 s, and later if the machine pauses.
+        "paxoskv verify --seconds 5 --clients 1 --faults kill --seed 1 --dir run --history history -o json",
         "paxoskv check history -o json",
     ),
 }
@@ -132,6 +133,7 @@ def run_session(lines: Iterable[str]) -> list[tuple[str, int, str]]:
             "PATH": f"{folder}{os.pathsep}{os.environ['PATH']}",
             "PYTHONPATH": str(Path(paxoskv.__file__).parents[1]),
             "HOME": folder,
+            SESSION_VARIABLE: os.environ.get(SESSION_VARIABLE, ""),
             "BASE": str(base),
             "PAXOSKV_ENDPOINTS": f"{LOOPBACK}:{base + 1}",
         }

@@ -15,8 +15,9 @@ import pytest
 from scripts.manual import reference
 from tests.manual import read
 from tests.released.history import versions
-from tests.released.sessions import SESSIONS
+from tests.released.sessions import SESSIONS, run_session
 from tests.released.surface import CALLS, MODULES, documents, documents_of_session, surface
+from tests.support import SESSION_VARIABLE
 
 HERE = Path(__file__).parent
 
@@ -78,6 +79,11 @@ def test_every_session_has_its_exit_codes_and_the_fields_of_its_documents(versio
         # With real processes, timing decides whether a list has items, such as the open slots of a stopped node.
         of_empty_lists = tuple(f"{field}[]" for field in fields_today if f"{field}[]" not in fields_today)
         assert {field for field in fields - fields_today if not field.startswith(of_empty_lists)} == set(), line
+
+
+def test_the_search_for_leftover_processes_covers_the_sessions(session_mark):
+    [(_, _, output)] = run_session([f"printenv {SESSION_VARIABLE}"])
+    assert output.strip() == session_mark
 
 
 def test_the_recorder_calls_every_command_that_prints_json():
