@@ -105,3 +105,12 @@ def test_both_directions_recover_from_a_longer_link_or_a_jump_of_a_clock(round_t
     link.round_trip_s, link.far.origin_s = 0.15, jump_s
     link.run(12)
     assert min(link.run(10)) > 0.5
+
+
+def test_both_directions_keep_their_rate_when_the_round_trip_grows_from_40_to_150_ms() -> None:
+    """Each direction grows by just under DELAY_S, which must not pass for a queue of the allowed length."""
+    link = Link(WIDE, 0.04)
+    link.run(3)
+    link.round_trip_s = 0.15
+    link.run(5)
+    assert min(link.run(15)) > 0.5
