@@ -8,7 +8,7 @@ import pytest
 
 import paxoskv.client as client
 from paxoskv.client.transport.connection import LOGIN_TIMEOUT_S
-from paxoskv.errors import DiskFull, PaxoskvError, Unavailable
+from paxoskv.errors import DiskFull, LoginFailed, PaxoskvError, Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse
 from tests.support import eventually
@@ -39,6 +39,15 @@ async def test_refusals_do_not_end_a_write_at_the_only_node(node: FakeNode, refu
         await put
         await eventually(lambda: len(node.connections) == 1)
     assert len(node.received("put")) == 1
+
+
+async def test_a_login_that_fails_during_a_search_is_reported_and_not_repeated(node: FakeNode) -> None:
+    node.always["login"] = raw(protocol.OK, "token")
+    async with connect([node], user="ann", password="secret") as kv:
+        node.always["login"], node.always["get"] = raw(protocol.DENIED, "wrong password", 0, 1), UNAVAILABLE
+        with pytest.raises(LoginFailed, match="wrong password"):
+            await kv.with_timeout(1).get("k")
+    assert node.accepted == 2
 
 
 async def test_a_lock_is_renewed_while_the_client_dials_silent_nodes(trio: list[FakeNode]) -> None:
