@@ -137,6 +137,16 @@ async def test_a_connection_that_is_lost_during_a_search_is_replaced_at_once(nod
         await eventually(lambda: len(node.connections) == 1)
 
 
+async def test_a_lost_connection_does_not_make_the_search_wait_for_a_silent_node_again(trio: list[FakeNode]) -> None:
+    first, silent, _ = trio
+    async with connect(trio) as kv:
+        first.always["get"], silent.greeting = UNAVAILABLE, b""
+        get = asyncio.create_task(kv.get("k"))
+        await eventually(lambda: silent.accepted)
+        first.cut()
+        await asyncio.wait_for(get, 0.1)
+
+
 async def test_a_stalled_check_does_not_delay_the_search(trio: list[FakeNode]) -> None:
     first, stalled, third = trio
 
