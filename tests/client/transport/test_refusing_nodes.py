@@ -83,6 +83,19 @@ async def test_the_client_moves_to_another_node_behind_the_same_address(node: Fa
     assert node.accepted == 2
 
 
+async def test_attempts_from_before_a_search_do_not_start_another(node: FakeNode) -> None:
+    async with connect([node]) as kv:
+        gets = []
+        for _ in range(5):
+            node.plan["get"] += [UNAVAILABLE, UNAVAILABLE, hold]
+            gets.append(asyncio.create_task(kv.get("k")))
+            await eventually(lambda: not node.plan["get"])
+        for get, attempt in zip(gets, node.held, strict=True):
+            UNAVAILABLE(*attempt)
+            await get
+    assert node.accepted == 2
+
+
 async def test_a_move_after_three_refusals_keeps_watches_and_runs_a_write_once(trio: list[FakeNode]) -> None:
     cut_off, other, _ = trio
     async with connect(trio) as kv, kv.watch("k") as watch:
