@@ -171,3 +171,26 @@ async def test_a_stalled_check_does_not_delay_the_search(trio: list[FakeNode]) -
     async with connect(trio, user="ann", password="secret") as kv:
         await asyncio.wait_for(kv.put("k", "v"), LOGIN_TIMEOUT_S / 2)
     assert third.received("put")
+
+
+async def test_a_search_that_is_cut_short_does_not_report_an_old_error(trio: list[FakeNode]) -> None:
+    """The only listed node has become incompatible, but another member would serve."""
+    listed, refusing, slow = trio
+    refusing.leader = slow.leader = 0
+    members = [node.endpoint for node in trio]
+    async with connect([listed]) as kv:
+        listed.tell(protocol.LEADER, 0, "", members)
+        await kv.get("k")
+        listed.cluster = "another"
+        listed.cut()
+        await kv.get("k")
+        refusing.tell(protocol.LEADER, 0, "", [refusing.endpoint])
+        refusing.plan["get"] += [UNAVAILABLE] * 3  # This search finds the other cluster.
+        await kv.get("k")
+        refusing.tell(protocol.LEADER, 0, "", members)
+        refusing.always["get"], slow.greeting = UNAVAILABLE, b""
+        get = asyncio.create_task(kv.get("k"))
+        await eventually(lambda: slow.accepted)
+        slow.greeting = None
+        await refusing.stop()
+        assert (await get).entry is None
