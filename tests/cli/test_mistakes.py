@@ -86,7 +86,7 @@ def test_a_word_too_many_is_named(call: Call) -> None:
     takes_any = {"lock", "elect"}  # the words belong to CMD
     outcomes = {name: call(*words_of(name, one), "surplus") for name, one in commands() if name not in takes_any}
     assert "not both" in call("txn", "--interactive", "surplus").err
-    for name in ("certs renew", "certs show"):  # they take many names
+    for name in ("certs renew", "certs revoke", "certs show"):  # they take many names
         assert outcomes.pop(name).code == failures.USAGE
     assert {name: one for name, one in outcomes.items() if one.code != failures.USAGE or "surplus" not in one.err} == {}
 

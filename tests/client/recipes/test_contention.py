@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from paxoskv import Lock, Semaphore
-from paxoskv.client import transaction
+from paxoskv.client import conflicts
 from tests.client.fake import serve
 
 
@@ -36,7 +36,7 @@ async def test_a_contended_lock_leaves_no_closed_watch_behind(kv):
 
 
 async def test_the_losers_of_a_typed_update_pause(node, kv, monkeypatch):
-    monkeypatch.setattr(transaction, "_RANDOM", Random(1))
+    monkeypatch.setattr(conflicts, "_RANDOM", Random(1))
     node.always["cas"] = lambda *request: asyncio.get_running_loop().call_later(0.001, serve, *request)
     await asyncio.gather(*(kv.typed(int).update("key", lambda count: (count or 0) + 1) for _ in range(50)))
     assert await kv.typed(int).get("key") == 50
