@@ -11,6 +11,7 @@ from statistics import median
 
 from paxoskv.client.client import Client
 from paxoskv.errors import PaxoskvError
+from paxoskv.net.protocol import UNAVAILABLE, WRITE
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
 from paxoskv.verification.simulator.faults.follower_client import Calls, through_a_follower
@@ -121,10 +122,13 @@ class _Demands:
         for link in links:
             link.set_bandwidth(BURST_BYTES_PER_S)
         before = sum(peer.traffic.sent_bytes for peer in peers)
+        refused = follower.server.service.counts.refused
+        refused_before = refused[WRITE, UNAVAILABLE]
         values = [(b"~burst%d" % number).ljust(BURST_VALUE_BYTES, b".") for number in range(BURST_PUTS)]
         await asyncio.gather(*(client.put("~forwarded", value) for value in values))
         copies = (sum(peer.traffic.sent_bytes for peer in peers) - before) / BURST_VALUE_BYTES
         self._demand(copies < BURST_PUTS + 1, f"a follower has sent {copies:.0f} values for {BURST_PUTS} puts")
+        self._demand(refused[WRITE, UNAVAILABLE] == refused_before, "a follower has taken a full link for an outage")
         await client.delete("~forwarded")
         for link in links:
             link.set_bandwidth(0)
