@@ -32,7 +32,7 @@ _CHANGED = (
 
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _COLLECTIONS = (list, tuple, deque, set, frozenset)
-_BUILT_IN: tuple[type, ...] = (dict, *_COLLECTIONS, *_SCALARS)
+_BUILT_IN: tuple[Any, ...] = (dict, *_COLLECTIONS, *_SCALARS)
 _MISSING = object()
 
 _Place = tuple[type | None, str]
