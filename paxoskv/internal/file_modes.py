@@ -1,4 +1,4 @@
-"""A draft that will replace a file gets that file's permissions, and is private until it has them."""
+"""A draft that will replace a file gets that file's permissions. It never has more readers than the file."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 PRIVATE = 0o600
+PUBLIC = 0o444
 
 _ACL = "system.posix_acl_access"
 _REFUSALS = frozenset({errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP})
@@ -19,9 +20,10 @@ _REFUSALS = frozenset({errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSYS, er
 def create_draft(draft: str | os.PathLike[str], path: str | os.PathLike[str], new_mode: int = 0o666) -> int:
     """Create the file that will replace `path`, and return its descriptor.
 
-    new_mode: applies, less the umask, if `path` does not exist. Raises: OSError, also if the draft exists.
+    new_mode: applies, less the umask, if `path` does not exist, or is public and its mode cannot be kept.
+    Raises: OSError, also if the draft exists.
     """
-    fd = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE if os.path.lexists(path) else new_mode)
+    fd = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE if _is_restricted(path) else new_mode)
     try:
         keep_mode(fd, path)
     except BaseException:
@@ -32,7 +34,7 @@ def create_draft(draft: str | os.PathLike[str], path: str | os.PathLike[str], ne
 
 
 def keep_mode(fd: int, path: str | os.PathLike[str]) -> None:
-    """Give a private draft the mode, group and owner of the file `path`, as far as the user may. Raises: OSError."""
+    """Give a draft the mode, group and owner of the file `path`, as far as the user may. Raises: OSError."""
     try:
         old = os.lstat(path)
     except FileNotFoundError:
@@ -50,6 +52,14 @@ def keep_mode(fd: int, path: str | os.PathLike[str]) -> None:
             os.fchmod(fd, (old.st_mode & stat.S_IRWXU) | (common << 3) | common)
     with _if_possible():
         os.fchown(fd, old.st_uid, -1)
+
+
+def _is_restricted(path: str | os.PathLike[str]) -> bool:
+    """Whether a file exists, and not everybody may read it."""
+    try:
+        return os.lstat(path).st_mode & PUBLIC != PUBLIC
+    except FileNotFoundError:
+        return False
 
 
 def _may_be_planted(path: str | os.PathLike[str], owner: int) -> bool:

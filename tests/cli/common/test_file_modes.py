@@ -110,6 +110,15 @@ def test_a_file_keeps_its_owner_unless_anybody_could_have_created_it(file, folde
 
 
 @as_root
+def test_a_file_that_everybody_can_read_is_replaced_like_a_new_one_if_anybody_could_have_created_it(file):
+    file.parent.chmod(0o1777)
+    os.chown(file, OTHER, OTHER)
+    file.chmod(0o666)
+    replace(file)
+    assert (file.stat().st_uid, mode_of(file)) == (0, 0o644)
+
+
+@as_root
 @pytest.mark.parametrize(("before", "after"), [(0o640, 0o600), (0o664, 0o644), (0o604, 0o600)])
 def test_nobody_gains_access_if_the_group_cannot_be_kept(file, monkeypatch, before, after):
     os.chown(file, -1, OTHER)
