@@ -194,3 +194,21 @@ async def test_a_search_that_is_cut_short_does_not_report_an_old_error(trio: lis
         slow.greeting = None
         await refusing.stop()
         assert (await get).entry is None
+
+
+async def test_a_slow_welcome_counts_in_the_next_search(trio: list[FakeNode]) -> None:
+    """A busy node accepts connections in order of arrival, so a new attempt would wait longer than the old one."""
+    full, *slow = trio
+    async with connect(trio) as kv:
+        full.always["get"] = UNAVAILABLE
+        for node in trio:
+            node.greeting = b""
+        get = asyncio.create_task(kv.get("k"))
+        await eventually(lambda: slow[0].connections)
+        [first] = slow[0].connections
+        await eventually(lambda: len(full.received("get")) > 3)
+        slow[0].greeting = None
+        slow[0].on_hello(first, protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
+        slow[0].greeting = b""
+        await asyncio.wait_for(get, 1)
+        await eventually(lambda: sum(len(node.connections) for node in trio) == 1)
