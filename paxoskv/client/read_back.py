@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import dataclasses
 import marshal
-from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from enum import Enum
@@ -127,13 +127,41 @@ def _entries(given: Mapping[Any, Any], read: Any, place: _Place) -> Iterable[_Pa
 
 def _items(given: Collection[Any], read: Collection[Any], place: _Place) -> Iterable[_Pair] | None:
     if isinstance(read, set | frozenset):
-        with suppress(TypeError):  # An item is not hashable.
-            if (given := set(given)) == read:
-                return ()
-        given, read = sorted(given, key=str), sorted(read, key=str)
+        return _members(given, read, place)
     if len(given) != len(read):
         return None
     return ((one, other, place) for one, other in zip(given, read, strict=True))
+
+
+def _members(given: Collection[Any], read: Collection[Any], place: _Place) -> Iterable[_Pair] | None:
+    """Match the items of two sets without `==` or `str` of an object. Those that look alike are passed over."""
+    key: Callable[[Any], Any] = _outline
+    with suppress(TypeError):  # An item is not hashable.
+        given = set(given)
+        if sorted(map(hash, given)) == sorted(map(hash, read)):
+            key = hash
+    if len(given) != len(read):
+        return None
+    counts = Counter(map(key, given))
+    matches = zip(sorted(given, key=key), sorted(read, key=key), strict=True)
+    return ((one, other, place) for one, other in matches if counts[key(one)] == 1)
+
+
+def _outline(item: Any) -> tuple[str, ...]:
+    """Return the text of an item's own values. That of its references to other objects can be exponentially long."""
+    kind: type = type(item)
+    values: Iterable[Any]
+    if (names := _field_names(kind)) is not None:
+        stored = getattr(item, "__dict__", {})
+        values = (stored[name] if name in stored else getattr(item, name, None) for name in names)
+    else:
+        values = item.values() if isinstance(item, Mapping) else item if isinstance(item, list | tuple) else [item]
+    return tuple(str(value) for value in values if not _has_parts(value))
+
+
+def _has_parts(value: object) -> bool:
+    kind: type = type(value)
+    return isinstance(value, (Mapping, *_COLLECTIONS)) or _field_names(kind) is not None
 
 
 def _means_the_same(given: Any, read: Any) -> bool:

@@ -98,6 +98,7 @@ def reported(caplog, value):
         (Open, Open(more=1), []),
         (list[Point], [Point(1), {"x": 2}], []),
         (set[Point], {Point(number) for number in range(9)}, []),
+        (set[tuple[Point, Point]], {(Point(number), Point(-number)) for number in range(50)}, []),
         (set[int], [3, 1, 3], []),
         (set[UUID], [str(UUID(int=number)) for number in range(9)], []),
         (list[int], {3, 1}, []),
@@ -198,6 +199,23 @@ def test_an_object_is_not_asked_for_equality_however_deep_it_lies(caplog):
             pytest.fail("this may take an exponential time")
 
     assert reported(caplog, in_model(dict[str, list[Entity]], {"a": [Entity(pin="a")]})) == ["Entity.pin"]
+
+
+def test_the_objects_in_a_set_are_neither_printed_nor_asked_for_equality(caplog):
+    class Entity(Step):
+        number: int
+
+        def __hash__(self):
+            return self.number
+
+        def __repr_args__(self):
+            pytest.fail("this may take an exponential time")
+
+        def __eq__(self, other):
+            pytest.fail("this may take an exponential time")
+
+    entities = {Entity(number=1, lost=2), Entity(number=2)}
+    assert reported(caplog, in_model(set[Entity], entities)) == ["Entity.lost"]
 
 
 def test_a_log_handler_may_store_the_kind_of_value_that_is_reported(caplog, monkeypatch):
