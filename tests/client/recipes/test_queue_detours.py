@@ -169,6 +169,12 @@ async def test_a_detour_concerns_only_its_own_queue(node, kv):
     assert await work(await filled(kv.scoped("other/"), GOOD, GOOD, retry_delay_s=3), 2) == [1, 2]
 
 
+async def test_a_detour_does_not_pass_the_new_items_of_a_queue_that_was_deleted(node, kv):
+    await on_detour(node, kv)
+    await kv.delete_range("name/")
+    assert await work(await filled(kv, GOOD, GOOD, GOOD, retry_delay_s=3), 3) == [1, 2, 3]
+
+
 async def test_nobody_times_out_beside_a_free_item(node, kv):
     async with (await on_detour(node, kv)).claim(0) as item:
         assert item.number == 1
