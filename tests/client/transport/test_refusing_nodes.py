@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -196,19 +197,54 @@ async def test_a_search_that_is_cut_short_does_not_report_an_old_error(trio: lis
         assert (await get).entry is None
 
 
-async def test_a_slow_welcome_counts_in_the_next_search(trio: list[FakeNode]) -> None:
-    """A busy node accepts connections in order of arrival, so a new attempt would wait longer than the old one."""
-    full, *slow = trio
+def after(delay_s: float, answer):
+    """Return a handler that calls `answer` later, unless the client has closed the connection by then."""
+
+    def handle(connection: FakeConnection, request) -> None:
+        loop = asyncio.get_running_loop()
+        loop.call_later(delay_s, lambda: connection.transport.is_closing() or answer(connection, request))
+
+    return handle
+
+
+@pytest.mark.parametrize("refusal_s", [0, 0.5])
+@pytest.mark.parametrize("welcome_s", [1.8, 3])
+async def test_the_client_moves_as_soon_as_a_slow_node_has_answered(trio, refusal_s: float, welcome_s: float) -> None:
+    full, *others = trio
     async with connect(trio) as kv:
-        full.always["get"] = UNAVAILABLE
+        full.always["get"], full.greeting = after(refusal_s, UNAVAILABLE), b""
+        for other in others:
+            other.on_hello = after(welcome_s, other.on_hello)
+        await asyncio.wait_for(kv.get("k"), 3 * refusal_s + welcome_s + 0.2)
+        await eventually(lambda: sum(len(node.connections) for node in trio) == 1)
+
+
+async def test_a_login_that_fails_slowly_is_reported(trio: list[FakeNode]) -> None:
+    first = trio[0]
+    first.always["login"] = raw(protocol.OK, "token")
+    async with connect(trio, user="ann", password="secret") as kv:
+        first.always["get"] = refuse(protocol.UNAVAILABLE, retry_after_ms=1000)
+        for node in trio:
+            node.always["login"] = after(5, raw(protocol.DENIED, "wrong password", 0, 1))
+        with pytest.raises(LoginFailed, match="wrong password"):
+            await kv.with_timeout(15).get("k")
+
+
+@pytest.mark.parametrize("end", ["served", "idle"])
+async def test_the_search_for_silent_nodes_ends_when_no_call_needs_it(trio: list[FakeNode], end: str) -> None:
+    first = trio[0]
+    async with connect(trio) as kv, kv.watch("k") if end == "served" else nullcontext():
         for node in trio:
             node.greeting = b""
-        get = asyncio.create_task(kv.get("k"))
-        await eventually(lambda: slow[0].connections)
-        [first] = slow[0].connections
-        await eventually(lambda: len(full.received("get")) > 3)
-        slow[0].greeting = None
-        slow[0].on_hello(first, protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
-        slow[0].greeting = b""
-        await asyncio.wait_for(get, 1)
-        await eventually(lambda: sum(len(node.connections) for node in trio) == 1)
+        if end == "served":
+            first.plan["get"] += [UNAVAILABLE] * 3
+            await kv.get("k")
+        else:
+            first.always["get"] = UNAVAILABLE
+            with pytest.raises(Unavailable):
+                await kv.with_timeout(5).get("k")
+        await asyncio.sleep(5)  # The present round of dials ends.
+        dials = [node.accepted for node in trio]
+        await asyncio.sleep(60)
+        assert [node.accepted for node in trio] == dials
+        assert [len(node.connections) for node in trio] == [1, 0, 0]
