@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import nullcontext
 
 import pytest
 
@@ -230,19 +229,26 @@ async def test_a_login_that_fails_slowly_is_reported(trio: list[FakeNode]) -> No
             await kv.with_timeout(15).get("k")
 
 
-@pytest.mark.parametrize("end", ["served", "idle"])
-async def test_the_search_for_silent_nodes_ends_when_no_call_needs_it(trio: list[FakeNode], end: str) -> None:
-    first = trio[0]
-    async with connect(trio) as kv, kv.watch("k") if end == "served" else nullcontext():
+async def test_served_writes_do_not_end_the_search_for_a_refused_read(trio: list[FakeNode]) -> None:
+    behind, *others = trio
+    async with connect(trio) as kv:
+        behind.always["get"], behind.greeting = UNAVAILABLE, b""
+        for other in others:
+            other.on_hello = after(4, other.on_hello)
+        get = asyncio.create_task(kv.with_timeout(4.5).get("k"))
+        while not get.done():
+            await kv.put("other", "v")
+            await asyncio.wait([get], timeout=0.3)
+        assert (await get).entry is None
+
+
+async def test_the_search_for_silent_nodes_ends_when_no_call_needs_it(trio: list[FakeNode]) -> None:
+    async with connect(trio) as kv:
         for node in trio:
             node.greeting = b""
-        if end == "served":
-            first.plan["get"] += [UNAVAILABLE] * 3
-            await kv.get("k")
-        else:
-            first.always["get"] = UNAVAILABLE
-            with pytest.raises(Unavailable):
-                await kv.with_timeout(5).get("k")
+        trio[0].always["get"] = UNAVAILABLE
+        with pytest.raises(Unavailable):
+            await kv.with_timeout(5).get("k")
         await asyncio.sleep(5)  # The present round of dials ends.
         dials = [node.accepted for node in trio]
         await asyncio.sleep(60)
