@@ -243,7 +243,8 @@ def test_a_short_run_uses_every_recipe_before_and_after_a_kill_and_the_end_of_se
         [sys.executable, "-m", "scripts.endurance", *options], cwd=ROOT, capture_output=True, text=True
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    units = {name: int(count) for name, count in re.findall(r"^(\D+?) +(\d+) .* s$", done.stdout, re.MULTILINE)}
+    rows = re.findall(r"^([^\d\n]+?) +(\d+) .* s$", done.stdout, re.MULTILINE)
+    units = {name: int(count) for name, count in rows}
     for name in QUICK:
         assert units[name] >= 8
         assert units[f"idle {name}"] == 2 * WORKERS
