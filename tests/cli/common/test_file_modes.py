@@ -15,7 +15,6 @@ from paxoskv.client_config.choices import write_whole
 
 OTHER = 4321
 ACL = "system.posix_acl_access"
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
 
 
 @pytest.fixture(autouse=True)
@@ -100,7 +99,7 @@ def test_a_disk_that_fails_to_store_the_mode_leaves_only_the_old_file(file, monk
     assert [one.read_text() for one in file.parent.iterdir()] == ["old"]
 
 
-@as_root
+@pytest.mark.root
 @pytest.mark.parametrize(("folder_mode", "owner", "mode"), [(0o755, OTHER, 0o640), (0o1777, 0, 0o600)])
 def test_a_file_keeps_its_owner_unless_anybody_could_have_created_it(file, folder_mode, owner, mode):
     file.parent.chmod(folder_mode)
@@ -109,7 +108,7 @@ def test_a_file_keeps_its_owner_unless_anybody_could_have_created_it(file, folde
     assert (file.stat().st_uid, file.stat().st_gid == OTHER, mode_of(file)) == (owner, owner == OTHER, mode)
 
 
-@as_root
+@pytest.mark.root
 def test_a_file_that_everybody_can_read_is_replaced_like_a_new_one_if_anybody_could_have_created_it(file):
     file.parent.chmod(0o1777)
     os.chown(file, OTHER, OTHER)
@@ -118,7 +117,7 @@ def test_a_file_that_everybody_can_read_is_replaced_like_a_new_one_if_anybody_co
     assert (file.stat().st_uid, mode_of(file)) == (0, 0o644)
 
 
-@as_root
+@pytest.mark.root
 @pytest.mark.parametrize(("before", "after"), [(0o640, 0o600), (0o664, 0o644), (0o604, 0o600)])
 def test_nobody_gains_access_if_the_group_cannot_be_kept(file, monkeypatch, before, after):
     os.chown(file, -1, OTHER)
