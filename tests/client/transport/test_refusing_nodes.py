@@ -10,6 +10,7 @@ import paxoskv.client as client
 from paxoskv.client.transport.connection import LOGIN_TIMEOUT_S
 from paxoskv.errors import DiskFull, LoginFailed, PaxoskvError, Unavailable
 from paxoskv.net import protocol
+from paxoskv.net.frames import frame
 from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse
 from tests.support import eventually
 
@@ -242,6 +243,26 @@ async def test_served_writes_do_not_end_the_search_for_a_refused_read(trio: list
         assert (await get).entry is None
 
 
+async def test_the_search_for_a_slow_node_goes_on_for_a_refused_watch(trio: list[FakeNode]) -> None:
+    behind, *others = trio
+    async with connect(trio) as kv:
+        behind.always["watch"], behind.greeting = UNAVAILABLE, b""
+        for other in others:
+            other.on_hello = after(4, other.on_hello)
+        async with asyncio.timeout(4.7), kv.watch("k"):
+            await eventually(lambda: any(other.received("watch") for other in others))
+
+
+async def test_a_search_without_an_answer_does_not_prolong_the_next_one(trio: list[FakeNode]) -> None:
+    async with connect(trio) as kv:
+        for node in trio:
+            node.greeting = b""
+        for _ in range(4):
+            trio[0].plan["get"] += [UNAVAILABLE] * 3
+            assert (await kv.with_timeout(2).get("k")).entry is None
+            await asyncio.sleep(60)
+
+
 async def test_the_search_for_silent_nodes_ends_when_no_call_needs_it(trio: list[FakeNode]) -> None:
     async with connect(trio) as kv:
         for node in trio:
@@ -254,3 +275,16 @@ async def test_the_search_for_silent_nodes_ends_when_no_call_needs_it(trio: list
         await asyncio.sleep(60)
         assert [node.accepted for node in trio] == dials
         assert [len(node.connections) for node in trio] == [1, 0, 0]
+
+
+async def test_a_watch_that_is_served_does_not_keep_the_search_going(trio: list[FakeNode]) -> None:
+    full, silent, third = trio
+    async with connect(trio) as kv, kv.watch("k"):
+        silent.greeting = b""
+        full.greeting = third.greeting = frame(protocol.encode(protocol.MAGIC, 0, "too many connections"))
+        full.plan["get"] += [UNAVAILABLE] * 3
+        await kv.get("k")
+        await asyncio.sleep(5)  # The present round of dials ends.
+        dials = [node.accepted for node in trio]
+        await asyncio.sleep(60)
+        assert [node.accepted for node in trio] == dials
