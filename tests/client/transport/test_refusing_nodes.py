@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
@@ -253,14 +254,27 @@ async def test_the_search_for_a_slow_node_goes_on_for_a_refused_watch(trio: list
             await eventually(lambda: any(other.received("watch") for other in others))
 
 
-async def test_a_search_without_an_answer_does_not_prolong_the_next_one(trio: list[FakeNode]) -> None:
+@pytest.mark.parametrize("pause_s", [0, 60])
+async def test_a_long_search_does_not_keep_a_request_from_a_node_that_serves_again(trio, pause_s: float) -> None:
     async with connect(trio) as kv:
         for node in trio:
             node.greeting = b""
         for _ in range(4):
             trio[0].plan["get"] += [UNAVAILABLE] * 3
-            assert (await kv.with_timeout(2).get("k")).entry is None
-            await asyncio.sleep(60)
+            assert (await kv.with_timeout(4).get("k")).entry is None
+            await asyncio.sleep(pause_s)
+
+
+async def test_short_calls_with_pauses_reach_a_slow_node(trio: list[FakeNode]) -> None:
+    async with connect(trio) as kv:
+        trio[0].always["get"], trio[0].greeting = UNAVAILABLE, b""
+        for other in trio[1:]:
+            other.on_hello = after(2.5, other.on_hello)
+        for _ in range(3):
+            with suppress(Unavailable):
+                await kv.with_timeout(1).get("k")
+            await asyncio.sleep(2)
+        assert (await kv.with_timeout(1).get("k")).entry is None
 
 
 async def test_the_search_for_silent_nodes_ends_when_no_call_needs_it(trio: list[FakeNode]) -> None:
