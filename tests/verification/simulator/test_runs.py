@@ -120,6 +120,7 @@ def test_several_processes_find_what_one_finds() -> None:
             },
         ),
         ("late promises", {"stale promise"}),
+        ("transfers", {"leadership not taken over"}),
         ("wrong state", {"wrong state found out", "wrong state found at a start", "wrong state replaced"}),
     ],
 )

@@ -10,7 +10,7 @@ from paxoskv.kv import commands
 from paxoskv.kv.validation import admit_own
 from paxoskv.net import paxos_codec
 from paxoskv.node.request_types import Callback, Caller, Waiter
-from paxoskv.paxos.messages import Accepted, Learn, Prepare, PreVote, Promise, TimeoutNow
+from paxoskv.paxos.messages import Accept, Accepted, Learn, Prepare, PreVote, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role
 from paxoskv.verification.simulator.fault_context import FaultTargets
 from paxoskv.verification.simulator.faults.catalogue import fault
@@ -21,6 +21,7 @@ from paxoskv.verification.simulator.machines.node import SimulatedNode
 _PAUSES = 4
 _STRANDED_WRITES = 12
 _NO_SESSION = 1 << 40
+_ACCEPT = paxos_codec.TAGS[Accept]
 _ACCEPTED = paxos_codec.TAGS[Accepted]
 _PRE_VOTE = paxos_codec.TAGS[PreVote]
 _PREPARE = paxos_codec.TAGS[Prepare]
@@ -148,7 +149,8 @@ def transfers(scene: FaultTargets, rng: Random) -> None:
     """Whatever the outcome, writes continue and no read is stale (P24).
 
     Sometimes votes reach the leader late, so that it transfers leadership while slots are open. Sometimes its
-    announcement arrives only after it has given up the transfer, and relies on a new lease.
+    announcement arrives only after it has given up the transfer, and relies on a new lease. Sometimes the
+    successor still lacks the last write.
     """
     leader = scene.leader()
     if leader is not None and rng.random() < 0.4:
@@ -160,6 +162,11 @@ def transfers(scene: FaultTargets, rng: Random) -> None:
     if leader is not None and leader.config.lease_reads and rng.random() < 0.5:
         away = [scene.network.link(leader.node, node) for node in scene.ids if node != leader.node]
         scene.while_it_lasts(away, 1.0, lambda link: _hold(link, paxos_codec.TAGS[TimeoutNow], leader.config.lease_s))
+    if leader is not None and successor != leader.node and rng.random() < 0.2:
+        behind = scene.network.link(leader.node, successor)
+        scene.while_it_lasts([behind], 1.0, lambda link: _hold(link, _ACCEPT, 2 * leader.config.heartbeat_s))
+        _submit(leader, commands.delete(_NO_SESSION, 1, 0, b"k"))
+        _want(leader, successor)
 
 
 def _hold(link: Link, tag: int, held_s: float) -> None:
