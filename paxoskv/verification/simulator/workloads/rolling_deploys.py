@@ -345,8 +345,23 @@ class Orchestrator:
         machines = [*self._running, *unlisted]
         wanted = {machine.address: VOTER for machine in machines}
         self._demand(lambda: self._members() == wanted and all(one.is_ready for one in machines), f"not {wanted}")
-        if unlisted and self._wait(lambda: self._members() != wanted, 1.5 * auto_resize_rules.GONE_S):
+        silenced: set[str] = set()
+
+        def has_changed() -> bool:
+            silenced.update(machine.address for machine in unlisted if self._is_silenced(machine))
+            return any(address not in silenced for address, _ in self._members().items() ^ wanted.items())
+
+        if unlisted and self._wait(has_changed, 1.5 * auto_resize_rules.GONE_S):
             self._world.fail("P61", f"a member that runs was removed: {self._members()} are left of {wanted}")
+
+    def _is_silenced(self, machine: Machine) -> bool:
+        """Return whether a fault keeps the leader from hearing a replica, which may then count as gone."""
+        node, leader = machine.node, self._scene.leader()
+        if node is None or node.retired:
+            return False
+        if not node.is_up:
+            return True
+        return leader is not None and leader is not node and bool(self._scene.network.link(node.node, leader.node).cut)
 
     def _demand(self, is_so: Callable[[], bool], complaint: str) -> None:
         if not self._wait(is_so, PATIENCE_S):
