@@ -233,6 +233,7 @@ class LoopThread:
 
     def _begin(self, call: Call[T], work: Coroutine[Any, Any, T], on_end: Callable[[], object]) -> None:
         """Hand a call to the loop. Raises: RuntimeError if it was not started."""
+        running = None
         try:
             if os.getpid() != self._pid:  # This comes before the lock, which a thread of the parent may have held.
                 self.refuse_fork()
@@ -241,9 +242,11 @@ class LoopThread:
                     raise self._closed()
                 running = call.run(work, threading.current_thread(), on_end)
                 self._loop.call_soon_threadsafe(self._loop.create_task, running)
-        except RuntimeError:
-            call.is_abandoned = True
-            work.close()
+        except BaseException:
+            # A signal handler can raise any error, even while the loop runs the work. Only the loop may end it then.
+            if running is None or self._loop.is_closed():
+                call.is_abandoned = True
+                work.close()
             raise
 
     def _run(self, created: Future[asyncio.AbstractEventLoop]) -> None:

@@ -70,6 +70,55 @@ def test_an_alarm_ends_a_call_whatever_its_handler_raises(node: FakeNode, raised
         signal.signal(signal.SIGALRM, before)
 
 
+@pytest.mark.parametrize("raised", [RuntimeError, KeyboardInterrupt])
+def test_an_interrupt_while_the_loop_is_woken_cancels_the_call_on_the_loop(fakes, monkeypatch, raised):
+    """A stopped loop refuses with a RuntimeError too, but this work has begun, and only the loop may end it."""
+    loop, began, ended_on = fakes._loop, threading.Event(), []
+
+    async def work():
+        began.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended_on.append(threading.get_ident())
+
+    def wake_and_interrupt(*call):
+        patch.undo()
+        loop.call_soon_threadsafe(*call)
+        assert began.wait(NOTICED_WITHIN_S)
+        raise raised("from the handler")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(loop, "call_soon_threadsafe", wake_and_interrupt)
+        with pytest.raises(raised, match="from the handler") as interrupt:
+            fakes.call(work())
+    await_true(lambda: bool(ended_on))
+    assert ended_on == [fakes._thread_id]
+    assert "a write may have been applied" in interrupt.value.__notes__[0]
+
+
+@pytest.mark.parametrize("raised", [RuntimeError, KeyboardInterrupt])
+def test_an_interrupt_reaches_a_thread_whose_closing_waits_for_a_job(kv, raised):
+    jobs, began, may_end = sync.Scheduler(kv), threading.Event(), threading.Event()
+
+    @jobs.job("often", period_s=1)
+    def work():
+        began.set()
+        may_end.wait(60)
+
+    def handler(*_):
+        may_end.set()
+        raise raised("from the handler")
+
+    signal.signal(signal.SIGINT, handler)
+    jobs.start()
+    assert began.wait(60)
+    pressing = interrupt_when(lambda: await_true(jobs._aio._timetable.stopping.is_set))
+    with pytest.raises(raised, match="from the handler"):
+        kv.close()
+    pressing.join()
+
+
 def test_an_interrupted_write_is_not_sent_again_and_the_client_goes_on(node: FakeNode, fakes: LoopThread) -> None:
     async def cut() -> None:
         node.cut()
