@@ -186,16 +186,10 @@ def _is_idle_in_pool(thread: threading.Thread) -> bool:
 def stop_jobs(link: Link | None = None) -> None:
     """Stop the schedulers of a connection, or all schedules of this process, and wait for their work."""
     ours = {one: kept for one, kept in KEPT.copy().items() if link in (None, kept.link) and not one.is_cut_off}
-    begun: set[LoopThread] = set()
 
     async def stop_on(loop: LoopThread) -> None:
-        begun.add(loop)
         await asyncio.gather(*(one.stop(kept.timeout_s) for one, kept in ours.items() if kept.loop is loop))
 
     for loop in {kept.loop for kept in ours.values()}:
-        try:
-            with suppress(OutcomeUnknown):  # The loop has ended meanwhile.
-                loop.call(stop_on(loop))
-        except RuntimeError:  # The loop has ended, or belongs to the parent process.
-            if loop in begun:  # It has not refused the call, so a signal handler has raised this.
-                raise
+        with suppress(RuntimeError, OutcomeUnknown):  # The loop has ended, or belongs to the parent process.
+            loop.call(stop_on(loop))

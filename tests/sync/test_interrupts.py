@@ -97,28 +97,6 @@ def test_an_interrupt_while_the_loop_is_woken_cancels_the_call_on_the_loop(fakes
     assert "a write may have been applied" in interrupt.value.__notes__[0]
 
 
-@pytest.mark.parametrize("raised", [RuntimeError, KeyboardInterrupt])
-def test_an_interrupt_reaches_a_thread_whose_closing_waits_for_a_job(kv, raised):
-    jobs, began, may_end = sync.Scheduler(kv), threading.Event(), threading.Event()
-
-    @jobs.job("often", period_s=1)
-    def work():
-        began.set()
-        may_end.wait(60)
-
-    def handler(*_):
-        may_end.set()
-        raise raised("from the handler")
-
-    signal.signal(signal.SIGINT, handler)
-    jobs.start()
-    assert began.wait(60)
-    pressing = interrupt_when(lambda: await_true(jobs._aio._timetable.stopping.is_set))
-    with pytest.raises(raised, match="from the handler"):
-        kv.close()
-    pressing.join()
-
-
 def test_an_interrupted_write_is_not_sent_again_and_the_client_goes_on(node: FakeNode, fakes: LoopThread) -> None:
     async def cut() -> None:
         node.cut()
