@@ -197,7 +197,8 @@ async def test_cluster_up_starts_no_node_if_a_port_is_in_use(shell: Shell) -> No
 
 
 async def test_a_start_that_fails_says_why_and_which_nodes_run(shell: Shell) -> None:
-    await shell.up()
+    born = await shell.up()
+    assert born.code == 0, born
     await shell.cluster("down")
     log = shell.directory / "node1.log"
     log.unlink()
