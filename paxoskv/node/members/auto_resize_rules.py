@@ -272,7 +272,9 @@ def _is_possible(picture: ClusterView, request: ChangeRequest) -> bool:
         planned = plan(picture.known, request)
     except Refused:  # a fixed phase-2 quorum limits the number of voters
         return False
-    return why_not_able(planned, {node: one.disk for node, one in picture.seen.items() if one.is_able}) is None
+    # A member that has decided to stop is still heard for a moment, but will be gone when the change takes effect.
+    disks = {node: one.disk for node, one in picture.seen.items() if one.is_able and one.intent != STOPS}
+    return why_not_able(planned, disks) is None
 
 
 # Shrinking
@@ -313,7 +315,8 @@ def _in_the_way(picture: ClusterView) -> list[Member]:
         return []
     unlisted = [member for member in _unlisted(picture) if member.part == VOTER]
     replaced = _replaced(picture)
-    removable = sorted(unlisted or replaced, key=lambda member: seen[member.node].runs)
+    # The silent ones come first. The others follow in the order in which `why_not_stop` lets them go.
+    removable = sorted(unlisted or replaced, key=lambda member: member.node if seen[member.node].runs else 0)
     going = {member.node for member in (*unlisted, *replaced)}  # The replaced ones go after the unlisted ones.
     rest = [seen[node] for node in voters if node not in going]
     able = [one for one in rest if one.can_vote]

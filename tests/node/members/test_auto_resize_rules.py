@@ -102,6 +102,22 @@ def test_three_replicas_can_shrink_to_one() -> None:
     assert auto_resize_rules.why_not_stop(cluster(lists(1), leaving, node=2)) is not None
 
 
+@pytest.mark.parametrize(
+    ("intents", "first"),
+    [((WANTS_TO_STOP, WANTS_TO_STOP), 2), ((STOPS, WANTS_TO_STOP), 2), ((WANTS_TO_STOP, STOPS), 3)],
+)
+def test_of_two_surplus_replicas_that_stop_together_the_first_to_go_is_removed_first(intents, first) -> None:
+    """Otherwise two voters would be left, of which one is gone, and no further change would be possible."""
+    seen = (lists(1), *[lists(1, node, intent=intent) for node, intent in enumerate(intents, start=2)])
+    assert due(cluster(*seen)) == ChangeRequest(REMOVE, first)
+    assert auto_resize_rules.why_not_stop(cluster(*seen, node=5 - first)) is not None
+
+
+def test_no_change_needs_the_vote_of_a_member_that_has_decided_to_stop() -> None:
+    assert due(cluster(lists(1), lists(1, 2, intent=STOPS), AWAY)) is None
+    assert due(cluster(lists(1), lists(1, 2, intent=STOPS), lists(1, 3, intent=STOPS))) is None
+
+
 def test_a_replaced_voter_is_removed_only_to_save_the_quorum() -> None:
     assert due(cluster(lists(*THREE), lists(*THREE), GONE, lists(1, 2, 4))) is None
     leaving = lists(*THREE, intent=WANTS_TO_STOP)
@@ -342,7 +358,7 @@ def test_a_replica_is_not_removed_if_writes_would_then_need_a_full_disk() -> Non
 def test_leaving_replicas_are_removed_at_once_if_a_full_disk_makes_them_necessary() -> None:
     staying, leaving = lists(*THREE), lists(*FIVE, intent=WANTS_TO_STOP)
     assert due(cluster(staying, staying, staying, leaving, leaving)) is None
-    assert due(cluster(staying, staying, full(staying), leaving, leaving)) == ChangeRequest(REMOVE, 5)
+    assert due(cluster(staying, staying, full(staying), leaving, leaving)) == ChangeRequest(REMOVE, 4)
 
 
 def test_a_new_replica_with_a_full_disk_gets_no_vote() -> None:
