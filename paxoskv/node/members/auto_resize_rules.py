@@ -272,9 +272,7 @@ def _is_possible(picture: ClusterView, request: ChangeRequest) -> bool:
         planned = plan(picture.known, request)
     except Refused:  # a fixed phase-2 quorum limits the number of voters
         return False
-    # A member that has decided to stop is still heard for a moment, but will be gone when the change takes effect.
-    disks = {node: one.disk for node, one in picture.seen.items() if one.is_able and one.intent != STOPS}
-    return why_not_able(planned, disks) is None
+    return why_not_able(planned, {node: one.disk for node, one in picture.seen.items() if one.is_able}) is None
 
 
 # Shrinking
@@ -315,13 +313,20 @@ def _in_the_way(picture: ClusterView) -> list[Member]:
         return []
     unlisted = [member for member in _unlisted(picture) if member.part == VOTER]
     replaced = _replaced(picture)
-    # The silent ones come first. The others follow in the order in which `why_not_stop` lets them go.
-    removable = sorted(unlisted or replaced, key=lambda member: member.node if seen[member.node].runs else 0)
+    removable = sorted(unlisted or replaced, key=lambda member: _turn_to_go(member.node, seen[member.node]))
     going = {member.node for member in (*unlisted, *replaced)}  # The replaced ones go after the unlisted ones.
     rest = [seen[node] for node in voters if node not in going]
     able = [one for one in rest if one.can_vote]
     stopping = any(one.intent != STAYS for one in able)  # They stop one at a time.
     return [member for member in removable if seen[member.node].runs or len(able) - stopping > len(rest) // 2]
+
+
+def _turn_to_go(node: int, one: MemberView) -> tuple[int, int]:
+    """Order voters as they vanish: the silent ones, those that stop, and then those that wait in `why_not_stop`.
+
+    Any other order of removals could leave a quorum that needs a voter which is about to be gone.
+    """
+    return (1 if one.intent == STOPS else 2, node) if one.runs else (0, 0)
 
 
 def _replaced(picture: ClusterView) -> list[Member]:
@@ -381,11 +386,13 @@ def why_not_stop(picture: ClusterView, expected: Collection[int] = ()) -> Wait |
         return Wait(f"node {arriving[0].node} is catching up, and has no vote yet", ARRIVAL_WAIT_S)
     if not picture.has_settled:
         return Wait("a change of members is under way", ARRIVAL_WAIT_S)
-    left = [other for other in able if seen[other].intent == STAYS or (seen[other].intent < STOPS and other > node)]
+    reports = [report for other in able if (report := seen[other].report) is not None]
+    # The leader may be removing a leaver whose own report has not arrived here yet.
+    stay = staying(picture).difference(*(report.leavers for report in reports))
+    left = [other for other in able if other in stay or (seen[other].intent < STOPS and other > node)]
     if sum(seen[voter].can_vote for voter in picture.voters) >= needed:  # Otherwise only reads are left to protect.
         left = [other for other in left if seen[other].can_vote]
     if len(left) >= needed:
-        reports = [report for other in able if (report := seen[other].report) is not None]
         is_known = all(node in report.leavers for report in reports)  # or else two could each count on the other
         return None if is_known else Wait("", ABSENCE_WAIT_S)
     if len(others) < needed and not _in_the_way(picture):

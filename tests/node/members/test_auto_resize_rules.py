@@ -37,7 +37,7 @@ AWAY = GONE._replace(silent_s=2.0)
 OLDER = MemberView(None, runs=True, is_able=True, silent_s=0.0)
 
 
-def lists(*nodes: int, intent: int = STAYS, leavers=FIVE, records=None, is_able: bool = True) -> MemberView:
+def lists(*nodes: int, intent: int = STAYS, leavers=(1,), records=None, is_able: bool = True) -> MemberView:
     report = Report(frozenset(f"a:{node}" for node in nodes), records or {}, intent, frozenset(leavers))
     return MemberView(report, runs=True, is_able=is_able, silent_s=0.0)
 
@@ -110,12 +110,7 @@ def test_of_two_surplus_replicas_that_stop_together_the_first_to_go_is_removed_f
     """Otherwise two voters would be left, of which one is gone, and no further change would be possible."""
     seen = (lists(1), *[lists(1, node, intent=intent) for node, intent in enumerate(intents, start=2)])
     assert due(cluster(*seen)) == ChangeRequest(REMOVE, first)
-    assert auto_resize_rules.why_not_stop(cluster(*seen, node=5 - first)) is not None
-
-
-def test_no_change_needs_the_vote_of_a_member_that_has_decided_to_stop() -> None:
-    assert due(cluster(lists(1), lists(1, 2, intent=STOPS), AWAY)) is None
-    assert due(cluster(lists(1), lists(1, 2, intent=STOPS), lists(1, 3, intent=STOPS))) is None
+    assert "would lose its quorum" in auto_resize_rules.why_not_stop(cluster(*seen, node=5 - first)).reason
 
 
 def test_a_replaced_voter_is_removed_only_to_save_the_quorum() -> None:
@@ -307,8 +302,15 @@ def test_a_needed_replica_outwaits_the_silence_of_a_peer(others, expected, waits
 
 
 def test_only_the_lower_of_two_stopping_nodes_may_stop() -> None:
-    seen = (lists(*THREE), *2 * [lists(*THREE, intent=WANTS_TO_STOP)])
+    seen = (lists(*THREE, leavers=(2, 3)), *[lists(*THREE, intent=WANTS_TO_STOP, leavers=[one]) for one in (3, 2)])
     assert [auto_resize_rules.why_not_stop(cluster(*seen, node=node)) is None for node in (2, 3)] == [True, False]
+
+
+@pytest.mark.parametrize(("leavers", "may_stop"), [((3,), True), ((2, 3), False)])
+def test_a_node_does_not_count_on_a_lower_one_of_whose_stop_only_a_peer_has_heard(leavers, may_stop) -> None:
+    """The leader removes the lower one first, and the link between the two may be slower than that."""
+    seen = (lists(1, leavers=leavers), lists(1, 2, leavers=[3]), lists(1, 3, intent=WANTS_TO_STOP))
+    assert (auto_resize_rules.why_not_stop(cluster(*seen, node=3)) is None) == may_stop
 
 
 def test_a_stop_waits_longer_for_a_replica_that_catches_up_unless_it_is_that_one() -> None:
