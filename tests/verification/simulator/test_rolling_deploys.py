@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import faulthandler
+import math
 from dataclasses import replace
 
 import pytest
@@ -12,6 +13,13 @@ from paxoskv.node.members.cluster_resizer import Resizer
 from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.workloads import rolling_deploys
 from scripts.deploy.seeds import draw_deploys
+
+
+def violation_of_deploy(monkeypatch, deploy) -> str:
+    """Simulate three replicas without load, with `deploy` in place of the orchestrator's random deploys."""
+    monkeypatch.setattr(rolling_deploys.Orchestrator, "run", deploy)
+    plan = draw_deploys(1, 1)
+    return run_plan(replace(plan, habits={**plan.habits, "operations_max": 0})).violation
 
 
 @pytest.mark.parametrize("replacements", [6, pytest.param(300, marks=pytest.mark.long)])
@@ -68,9 +76,7 @@ def test_a_needed_replica_gives_up_its_wait_only_if_its_last_peer_stops_too(monk
             machine.start(self._addresses)
         self._check()
 
-    monkeypatch.setattr(rolling_deploys.Orchestrator, "run", deploy)
-    plan = draw_deploys(1, 1)
-    assert run_plan(replace(plan, habits={**plan.habits, "operations_max": 0})).violation == ""
+    assert violation_of_deploy(monkeypatch, deploy) == ""
     assert times_s == [pytest.approx(waited_s, abs=0.5)]
 
 
@@ -95,7 +101,37 @@ def test_a_needed_replica_gives_up_its_wait_if_its_last_peer_is_an_ordinary_node
             machine.start([absent.address, needed.address])
         self._wait(lambda: False, 5.0)
 
-    monkeypatch.setattr(rolling_deploys.Orchestrator, "run", deploy)
-    plan = draw_deploys(1, 1)
-    assert run_plan(replace(plan, habits={**plan.habits, "operations_max": 0})).violation == ""
+    assert violation_of_deploy(monkeypatch, deploy) == ""
     assert has_left == [False, True]
+
+
+@pytest.mark.parametrize("closing_s", [0.0, 0.2])
+@pytest.mark.parametrize("kept", range(3))
+def test_a_cluster_shrinks_to_one_if_both_surplus_replicas_stop_together(monkeypatch, kept, closing_s) -> None:
+    """P61. A replica is still heard while it closes, so the leader could keep it as a voter and remove the other."""
+
+    def deploy(self, replacements):
+        for machine in self._running:
+            machine.start(self._addresses)
+        self._check()
+        surplus = self._running
+        self._running = [surplus.pop(kept)]
+        self._roll(self._running, is_fresh=False)
+        servers, left, ends_s = {machine: machine.node.server for machine in surplus}, {}, {}
+        for machine, server in servers.items():
+            machine.node.process.report(lambda one: left.update({one: one.resizer.leave()}), server)
+
+        def have_stopped():
+            for machine, server in servers.items():
+                if server in left and left[server].is_set():
+                    ends_s.setdefault(machine, self._world.now + closing_s)
+                if machine.node.server is not server or self._world.now >= ends_s.get(machine, math.inf):
+                    machine.kill()
+            return not any(machine.listed for machine in surplus)
+
+        assert self._wait(have_stopped, ABSENCE_WAIT_S / 2)
+        self._check()
+        for machine in surplus:
+            machine.wipe()
+
+    assert violation_of_deploy(monkeypatch, deploy) == ""
