@@ -26,6 +26,7 @@ from scripts.measure.results import Spread, Table, rounded, two_digits
 from scripts.measure.rigs import OPERATIONS, Work
 
 pytestmark = pytest.mark.linux
+needs_etcd = pytest.mark.skipif(not (shutil.which("etcd") and shutil.which("etcdctl")), reason="needs etcd and etcdctl")
 needs_go = pytest.mark.skipif(not (shutil.which("go") and shutil.which("etcd")), reason="needs etcd and Go")
 DISTANCE = Table(
     {"paxoskv": "paxoskv", "etcd": "etcd"}, {"far put, s": {"paxoskv": [{"value": 2}], "etcd": [{"value": 2}]}}
@@ -418,7 +419,12 @@ def test_every_operation_is_measured_beside_etcd_and_another_build(measure, comm
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "arguments", [["recovery"], ["locks", "--seconds=0.1", "--rival=etcd"], ["size", "--keys=100", "--no-rival"]]
+    "arguments",
+    [
+        ["recovery"],
+        pytest.param(["locks", "--seconds=0.1", "--rival=etcd"], marks=needs_etcd),
+        pytest.param(["size", "--keys=100", "--no-rival"], marks=needs_etcd),
+    ],
 )
 def test_single_figures_are_measured(measure, arguments):
     rows = measure(*arguments)
