@@ -18,6 +18,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from scripts.etcd.tools import Missing, etcd_source
 from scripts.measure import busy, distance, loads, locks, overload, page, recovery, size, whole_run
 from scripts.measure.__main__ import main
 from scripts.measure.chart import AXIS_LEFT, AXIS_RIGHT, chart
@@ -26,8 +27,17 @@ from scripts.measure.results import Spread, Table, rounded, two_digits
 from scripts.measure.rigs import OPERATIONS, Work
 
 pytestmark = pytest.mark.linux
-needs_etcd = pytest.mark.skipif(not (shutil.which("etcd") and shutil.which("etcdctl")), reason="needs etcd and etcdctl")
-needs_go = pytest.mark.skipif(not (shutil.which("go") and shutil.which("etcd")), reason="needs etcd and Go")
+
+
+def lacks_etcd() -> bool:
+    try:
+        etcd_source()
+    except Missing:
+        return True
+    return not all(map(shutil.which, ("etcd", "etcdctl", "go")))
+
+
+needs_etcd = pytest.mark.skipif(lacks_etcd(), reason="needs etcd, etcdctl, Go and Debian's sources of etcd")
 DISTANCE = Table(
     {"paxoskv": "paxoskv", "etcd": "etcd"}, {"far put, s": {"paxoskv": [{"value": 2}], "etcd": [{"value": 2}]}}
 )
@@ -408,7 +418,7 @@ def test_paxoskv_and_the_bare_pipeline_take_turns(measure):
     assert row["ratio"]["bare"]["ops_per_s"]["median"] == rates[0] / rates[1]
 
 
-@needs_go
+@needs_etcd
 @pytest.mark.long
 @pytest.mark.parametrize("command", ["etcd", "compare"])
 @pytest.mark.parametrize("op", OPERATIONS)
@@ -439,14 +449,14 @@ def test_every_call_from_python_is_measured_beside_nats(measure):
     assert all(row["nats"]["value"]["median"] > 0 for row in rows.values())
 
 
-@needs_go
+@needs_etcd
 @pytest.mark.long
 def test_tls_with_users_is_measured_beside_etcd(measure):
     (row,) = measure("compare", "--row=get:8:tls", "--seconds=0.1").values()
     assert row["ratio"]["etcd"]["ops_per_s"]["median"] > 0
 
 
-@needs_go
+@needs_etcd
 def test_overload_reports_the_rate_the_bytes_and_the_renewals_of_both_stores(measure):
     rows = measure("overload", "--row=put:1:100000", "--times=3", "--seconds=0.2")
     assert list(rows) == ["put:3:100000"]
