@@ -1,4 +1,4 @@
-"""The core is pure (P26), and ports do not read the store. The layers of the packages are in pyproject.toml."""
+"""The core is pure (P26), and ports do not read the store. The layers of the packages are in .importlinter."""
 
 from __future__ import annotations
 
