@@ -4,5 +4,6 @@
 - A node's time and memory: `time_budget`, `memory_budget`, `upload_budget`, `request_budgets` and `gc_tuning`.
 - Measuring: `histogram` and `tcp_progress`.
 - Starting processes: `python_command` and `launch_method`.
+- Advising commands: `command_lines`.
 - Replacing files: `file_modes`.
 """
