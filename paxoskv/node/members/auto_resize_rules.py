@@ -345,6 +345,13 @@ def _replaced(picture: ClusterView) -> list[Member]:
 # The gates of a deploy
 
 
+def omitted_voters(picture: ClusterView) -> list[str]:
+    """Return the addresses of the silent voters that this node's list omits. An ordinary node omits none."""
+    listed = picture.seen[picture.node].listed
+    silent = {one.address for one in picture.members if one.part == VOTER and not picture.seen[one.node].runs}
+    return sorted(silent - listed) if listed else []
+
+
 def why_not_arrived(picture: ClusterView) -> str | None:
     """Return what a deploy has to wait for, after it has started this node and before it stops another, or None."""
     seen = picture.seen

@@ -95,6 +95,12 @@ def test_a_stop_that_would_cost_the_quorum_does_not_wait_for_the_silence_to_last
     assert due(cluster(lists(*THREE), lists(*FIVE), leaving, GONE, GONE)) is None
 
 
+def test_only_silent_voters_that_the_own_list_lacks_count_as_omitted() -> None:
+    picture = cluster(lists(1, 2), GONE, lists(*FIVE), AWAY, GONE, learners=[5])
+    assert auto_resize_rules.omitted_voters(picture) == ["a:4"]
+    assert auto_resize_rules.omitted_voters(cluster(lists(), GONE, GONE)) == [], "an ordinary node has no list"
+
+
 def test_three_replicas_can_shrink_to_one() -> None:
     leaving = lists(*THREE, intent=WANTS_TO_STOP)
     assert due(cluster(lists(1), leaving, AWAY)) == ChangeRequest(REMOVE, 3)

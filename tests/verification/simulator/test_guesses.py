@@ -243,6 +243,24 @@ def test_a_replica_that_nobody_can_dial_and_one_without_a_quorum_say_so(play, wa
     assert play(story) == ""
 
 
+def test_a_replica_that_a_shrink_has_left_alone_names_the_voters_and_its_advice_finishes_the_shrink(play, warns):
+    def story(self):
+        _, *surplus = self._running
+        del self._running[1:]
+        self._roll(self._running, is_fresh=False)
+        for machine in surplus:
+            machine.kill()
+        warns(self, State.SHRINKING)
+        voters = ", ".join(sorted(machine.address for machine in surplus))
+        assert f"members omits the silent voters {voters}. " in waits.log.warning.call_args.args[0]
+        self._launch(*surplus)
+        for machine in surplus:
+            self._stop(machine)
+        self._spare += surplus
+
+    assert play(story) == ""
+
+
 def test_a_list_that_misspells_its_own_replica_halts_the_deploy(play, warns):
     def story(self):
         first = self._running[0]
