@@ -11,6 +11,14 @@
 # Deploy one replica at a time. Do that now too, so that a replica with an empty volume never founds a second cluster:
 #   for n in 0 1 2; do docker compose up --wait app-$n || break; done
 #
+# To shrink, take the surplus replicas out of MEMBERS and PAXOSKV_ENDPOINTS, but keep their services. Deploy that list
+# to each replica that stays, and only then stop the others. Never kill them. These commands leave only app-0:
+#   docker compose up --wait app-0 &&
+#   docker compose stop app-1 app-2 &&
+#   docker compose exec app-0 paxoskv member list
+# Keep their volumes until that list no longer shows them as voters. Then delete their services from this file, and run
+# `docker compose up --wait --remove-orphans`. A later restore must name only the replicas that are left.
+#
 # Commands in a container need no flags:
 #   docker compose exec app-0 paxoskv put greeting hello
 #
@@ -41,10 +49,11 @@
 x-replica: &replica
   image: localhost/app    # never pulled from a public registry
   pull_policy: never
-  command: [uvicorn, "app:app", --host, 0.0.0.0, --port, "8000"]
+  command: [uvicorn, "app:app", --timeout-graceful-shutdown, "10", --host, 0.0.0.0, --port, "8000"]
   restart: unless-stopped
   mem_limit: 1g
-  stop_grace_period: 30s    # a replica waits up to 25 s while the quorum needs it, and the default is 10 s
+  # uvicorn waits up to 10 s for open requests. The replica then waits up to 25 s while the quorum needs it.
+  stop_grace_period: 40s
   healthcheck:
     test: [CMD-SHELL, "python3 -c 'import urllib.request as u; u.urlopen(\"http://127.0.0.1:8000/ready\", timeout=3)'"]
     interval: 5s

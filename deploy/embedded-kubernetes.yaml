@@ -11,7 +11,8 @@
 # After the last line, a pod with an empty volume never founds a second cluster.
 #
 # To grow, extend MEMBERS and raise `replicas`.
-# To shrink, apply twice: shorten MEMBERS, wait for the rollout, and only then lower `replicas`.
+# To shrink, apply twice: shorten MEMBERS, wait for the rollout, and only then lower `replicas`. Keep the volumes of
+# the surplus pods until `paxoskv member list` no longer shows them as voters.
 # Keep PAXOSKV_CLUSTER equal to MEMBERS. Only a restore reads it, and the loop of that restore must name every pod.
 #
 # The CronJob saves a backup every day, and keeps those of 14 days. Before you enforce permissions, give it a
@@ -104,8 +105,9 @@ spec:
     metadata:
       labels: {app: app}
     spec:
-      # A replica waits up to 25 s while the quorum needs it. Add the time that your application takes to stop.
-      terminationGracePeriodSeconds: 30
+      # uvicorn waits up to 10 s for open requests. The replica then waits up to 25 s while the quorum needs it.
+      # Add the time that your application takes to stop.
+      terminationGracePeriodSeconds: 40
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -148,7 +150,7 @@ spec:
           # The prefix "localhost" prevents pulling from a public registry.
           image: localhost/app:latest
           imagePullPolicy: IfNotPresent
-          command: [uvicorn, "app:app", --host, 0.0.0.0, --port, "8000"]
+          command: [uvicorn, "app:app", --timeout-graceful-shutdown, "10", --host, 0.0.0.0, --port, "8000"]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}

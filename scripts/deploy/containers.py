@@ -58,7 +58,7 @@ def compose() -> None:
 def embedded_compose() -> None:
     """Build an image of the example application, and follow embedded-compose.yaml. Raises: ClickException."""
     with _following("embedded-compose") as trial:
-        blocks = "found.sh roll.sh use.sh copy.sh restore.sh ca.sh prometheus.yml"
+        blocks = "found.sh roll.sh shrink.sh use.sh copy.sh restore.sh ca.sh prometheus.yml"
         save_header("embedded-compose.yaml", trial / "deploy", blocks)
         machine.before_boot(trial, "pip install cryptography")
         machine.before_boot(trial, "pip install --target app fastapi uvicorn")

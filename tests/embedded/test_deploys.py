@@ -12,7 +12,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -34,6 +34,13 @@ pytestmark = [pytest.mark.cluster, pytest.mark.linux]
 
 PAUSE_S = 0.1
 DISKS = pytest.mark.parametrize("is_fresh", [False, True], ids=["kept disks", "fresh disks"])
+ENDLESS_STREAM = """
+from fastapi.responses import StreamingResponse
+
+@app.get("/stream")
+async def stream():
+    return StreamingResponse(event.value async for event in kv.watch("never written"))
+"""
 
 
 @dataclass(eq=False)
@@ -200,6 +207,22 @@ async def test_a_statefulset_shrinks_from_five_to_three_and_to_one(deploys: Orch
         await deploys.roll(pods[::-1], pods[:count], is_fresh)
         await asyncio.gather(*(deploys.stop(deploys.at(address), is_fresh) for address in pods[count:]))
         await deploys.check(pods[:count])
+
+
+@pytest.mark.long
+async def test_compose_shrinks_to_one_although_the_surplus_replicas_have_open_streams(deploys, members) -> None:
+    (deploys.root / "app.py").write_text(read("deploy/embedded-app.py") + ENDLESS_STREAM)
+    deploys.template = service
+    one, three = members[:1], members[:3]
+    await deploys.launch(three, three)
+    await deploys.roll(one, one, is_fresh=False)
+    surplus = [deploys.at(address) for address in three[1:]]
+    async with AsyncExitStack() as streams:
+        for replica in surplus:
+            url = f"http://127.0.0.1:{replica.port}/stream"
+            await streams.enter_async_context(deploys.session.get(url, raise_for_status=True))
+        await asyncio.gather(*map(deploys.stop, surplus))
+    await deploys.check(one)
 
 
 @pytest.mark.long

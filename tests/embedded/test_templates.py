@@ -3,12 +3,17 @@
 `test_rolling_deploys` runs their containers.
 """
 
+import re
+
 import kubernetes_validate
 import pytest
 
 from paxoskv.node.members.auto_resize_rules import ABSENCE_WAIT_S
 from paxoskv.node.server import DRAIN_TIMEOUT_S, HAND_OVER_TIMEOUT_S
 from tests.embedded.templates import RESOURCES, pod, service
+from tests.manual import PAGES, read
+
+SHUTDOWN_FLAG = "--timeout-graceful-shutdown"
 
 
 @pytest.mark.parametrize("state", ["new", "existing"])
@@ -24,7 +29,14 @@ def test_each_replica_has_a_listed_name_a_volume_a_probe_and_time_to_stop(templa
         ]
         assert one.environment["DATA"].startswith(f"{one.volume}/")
         assert one.command[-2:] == ["--port", str(one.probe[0])]
-        assert one.grace_s > ABSENCE_WAIT_S + HAND_OVER_TIMEOUT_S + DRAIN_TIMEOUT_S
+        requests_s = int(one.command[one.command.index(SHUTDOWN_FLAG) + 1])
+        assert one.grace_s > requests_s + ABSENCE_WAIT_S + HAND_OVER_TIMEOUT_S + DRAIN_TIMEOUT_S
+
+
+def test_every_uvicorn_command_of_the_manual_stops_although_a_stream_is_open():
+    commands = [command for page in PAGES for command in re.findall(r"uvicorn [\w.]+:\w+[^`\n]*", read(page))]
+    assert commands
+    assert [command for command in commands if SHUTDOWN_FLAG not in command] == []
 
 
 def test_the_pods_start_together_and_find_each_other_before_they_are_ready():

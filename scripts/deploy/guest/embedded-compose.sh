@@ -30,6 +30,11 @@ source restore.sh
 eventually prints hello inside app-2 get greeting
 echo "ok  a backup of the service is restored on two new volumes and an old one"
 
+sed -i 's/,app-1:7[34]01,app-2:7[34]01//' embedded-compose.yaml
+source shrink.sh
+inside app-0 --timeout 60 put greeting alone
+echo "ok  three replicas shrink to one, which takes writes"
+
 docker compose down --volumes
 has_backup_since down
 echo "ok  the backups outlast down --volumes"
