@@ -302,3 +302,34 @@ async def test_a_watch_that_is_served_does_not_keep_the_search_going(trio: list[
         dials = [node.accepted for node in trio]
         await asyncio.sleep(60)
         assert [node.accepted for node in trio] == dials
+
+
+@pytest.mark.parametrize("welcome_s", [1.5, 4])
+@pytest.mark.parametrize("login", [{}, {"user": "ann", "password": "secret"}], ids=["anonymous", "password"])
+async def test_a_nearby_node_that_is_cut_off_does_not_hide_distant_ones(trio, welcome_s: float, login) -> None:
+    near, *others = trio
+    for node in trio:
+        node.always["login"] = raw(protocol.OK, "token")
+    async with connect(trio, **login) as kv:
+        near.always["get"] = UNAVAILABLE
+        for other in others:
+            other.on_hello = after(welcome_s, other.on_hello)
+        get = asyncio.create_task(kv.get("k"))
+        await asyncio.sleep(welcome_s)
+        assert [len(other.connections) for other in others] == [1, 1], "a node with an open attempt gets no second one"
+        await asyncio.wait_for(get, 0.2)
+        assert near.accepted <= 1 + welcome_s, "nor is the present one dialled without a pause"
+
+
+@pytest.mark.parametrize("login", [{}, {"user": "ann", "password": "secret"}], ids=["anonymous", "password"])
+async def test_silent_nodes_delay_a_client_with_a_password_no_more_than_others(trio, login) -> None:
+    trio[0].greeting = trio[1].greeting = b""
+    trio[2].always["login"] = raw(protocol.OK, "token")
+    async with asyncio.timeout(1.1), connect(trio, **login) as kv:
+        assert (await kv.get("k")).entry is None
+
+
+async def test_no_other_node_is_dialled_while_one_checks_the_password(trio: list[FakeNode]) -> None:
+    trio[0].always["login"] = after(2, raw(protocol.OK, "token"))
+    async with connect(trio, user="ann", password="secret"):
+        assert [node.accepted for node in trio] == [1, 0, 0]
