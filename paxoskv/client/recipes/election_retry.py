@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Protocol
 
 from paxoskv.client.recipes.retry import RETRY_S, WAIT_ERRORS
@@ -32,16 +32,23 @@ class CanBeLost(Protocol):
 class Terms:
     """The terms of one candidate. what: the election's name in the log. is_closed: whether the client was closed.
 
-    clock: the one by which the caller sleeps.
+    clock: the one by which the caller sleeps. awaited: returns a block that a closing client waits for.
     is_over: whether no further term follows. pause_s: the pause before the next one.
     """
 
-    def __init__(self, what: str, is_closed: Callable[[], bool], clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        what: str,
+        is_closed: Callable[[], bool],
+        clock: Callable[[], float],
+        awaited: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> None:
         self.is_over = False
         self.pause_s = 0.0
         self._what = what
         self._is_closed = is_closed
         self._clock = clock
+        self._awaited = awaited
         self._began_s = 0.0
         self._is_loss_ours = False
         self._problem: type[Exception] | None = None
@@ -74,7 +81,8 @@ class Terms:
         """Wrap the leader's work. If it returns while still leading, no further term follows."""
         self._began_s, self._problem = self._clock(), None
         try:
-            yield
+            with self._awaited():
+                yield
         except LeaseLost:
             self._is_loss_ours = lead.is_lost
             raise

@@ -1,0 +1,72 @@
+"""Real programs end a blocking `Election.lead` that has a `stop_timeout_s`. None of them may wait for itself."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+START = """
+import os, signal, sys, threading, time
+from paxoskv import sync
+
+kv, leads = sync.connect(sys.argv[1], timeout_s=60).open(), threading.Event()
+
+def lead(start, stop):
+    sync.Election(kv, "name").lead(start, stop, stop_timeout_s=3600)
+
+def lead_beside(stop):
+    thread = threading.Thread(target=lead, args=(leads.set, stop), daemon=True)
+    thread.start()
+    leads.wait()
+    return thread
+
+def stop():
+    with sync.connect(sys.argv[1], timeout_s=60) as other:
+        print("held" if sync.Election(other, "name").leader() else "released")
+
+def close_in_child():
+    if not (child := os.fork()):
+        kv.get("k")
+        kv.close()
+        os._exit(0)
+    os.waitpid(child, 0)
+
+def terminate():
+    os.kill(os.getpid(), signal.SIGTERM)
+"""
+GEVENT = "import gevent.monkey; gevent.monkey.patch_all()"
+CLOSES = "signal.signal(signal.SIGTERM, lambda *_: kv.close());"
+
+PROGRAMS = {
+    "another thread closes": ("", "thread = lead_beside(stop); kv.close(); thread.join()", "held\n"),
+    "a handler closes beside it": ("", CLOSES + "thread = lead_beside(stop); terminate(); thread.join()", "held\n"),
+    "close_all": ("", "thread = lead_beside(stop); sync.close_all(); thread.join()", "held\n"),
+    "a handler interrupts it": ("", CLOSES + "lead(lambda: (terminate(), stop()), None)", "released\n"),
+    "the work closes": ("", "lead(lambda: (kv.close(), stop()), None)", "released\n"),
+    "stop closes too": (
+        "",
+        "thread = lead_beside(lambda: (kv.close(), stop())); kv.close(); thread.join()",
+        "released\n",
+    ),
+    "the process exits": ("", "lead_beside(threading.Event().wait)", ""),
+    "a forked child closes": ("", "lead_beside(list); close_in_child(); stop()", "held\n"),
+    "another greenlet closes": (GEVENT, "thread = lead_beside(stop); kv.close(); thread.join()", "held\n"),
+    "gevent's hub closes": (
+        GEVENT,
+        "thread = lead_beside(stop); gevent.get_hub().loop.run_callback(kv.close); thread.join()",
+        "released\n",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_stopping_sees_the_leadership_held_unless_it_cannot_be_waited_for(node, name: str) -> None:
+    patch, program, output = PROGRAMS[name]
+    if patch:
+        pytest.importorskip("gevent")
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", patch + START + program, node.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, output, "")
+    assert node.store.machine.keys == 0
