@@ -15,9 +15,7 @@ import re
 import shlex
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import redirect_stdout
 from doctest import ELLIPSIS, NORMALIZE_WHITESPACE, OutputChecker
 from pathlib import Path
@@ -163,16 +161,33 @@ def test_the_crontab_line_runs_its_command_once(tmp_path: Path, monkeypatch: pyt
     assert len(runs) == len(set(runs)) > 0
 
 
-def test_the_existing_scheduler_runs_until_the_client_closes() -> None:
-    scheduler = pytest.importorskip("apscheduler.schedulers.background").BackgroundScheduler(timezone="UTC")
-    (example,) = (block.text for block in blocks("docs/migrating.md") if "scheduler.pause" in block.text)
-    scheduler.add_job((has_run := threading.Event()).set, misfire_grace_time=None)
-    with testing.node() as node, ThreadPoolExecutor() as threads:
-        with node.client() as kv:
-            leading = threads.submit(exec, example, {"kv": kv, "paxoskv": paxoskv, "scheduler": scheduler})
-            assert has_run.wait(120)
-        leading.result(120)
-    scheduler.shutdown()
+WITH_SCHEDULER = """
+import signal, sys, paxoskv
+from apscheduler.schedulers.background import BackgroundScheduler
+kv, scheduler = paxoskv.sync.connect(sys.argv[1], timeout_s=60), BackgroundScheduler(timezone="UTC")
+scheduler.add_job(lambda: print("leading", flush=True), misfire_grace_time=None)
+"""
+
+
+@pytest.mark.parametrize("page", ["docs/migrating.md", "docs/recipes.md"])
+def test_the_examples_of_lead_hand_over_at_sigterm(page: str) -> None:
+    (example,) = (block.text for block in blocks(page) if ".lead(" in block.text)
+    if "scheduler.pause" in example:
+        pytest.importorskip("apscheduler")
+        program = WITH_SCHEDULER + example
+    else:
+        program = example.replace('print("leading")', 'print("leading", flush=True); await asyncio.Event().wait()')
+        program = "import sys\n" + program.replace("connect()", "connect(sys.argv[1], timeout_s=60)")
+    with testing.node() as node, node.client() as kv:
+        command = [sys.executable, "-c", program, node.endpoints]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as leader:
+            try:
+                assert leader.stdout.readline() == "leading\n"
+                leader.terminate()
+                assert (leader.communicate(timeout=120)[0], leader.returncode) == ("", 0)
+            finally:
+                leader.kill()
+        assert paxoskv.sync.Election(kv, "scheduler").leader() is None
 
 
 def test_the_store_overrides_the_environment_of_pydantic_settings(monkeypatch: pytest.MonkeyPatch) -> None:
