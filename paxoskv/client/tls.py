@@ -15,6 +15,7 @@ from paxoskv.errors import (
     UnknownAuthority,
     WrongHostName,
 )
+from paxoskv.internal.command_lines import command_line
 from paxoskv.net.tls import UNKNOWN_ISSUER, explain, is_plain_text, why_rejected
 
 _NOT_YET_VALID, _EXPIRED = 9, 10
@@ -78,7 +79,7 @@ def _untrusted(endpoint: Endpoint, error: ssl.SSLCertVerificationError) -> TlsEr
     if code in (_OTHER_HOST, _OTHER_ADDRESS):
         return WrongHostName(
             f"the certificate of {endpoint} is not for {endpoint.host}: connect to a name that it lists, or issue one"
-            f" with --host {endpoint.host}"
+            f" with {command_line('--host', endpoint.host)}"
         )
     if code in UNKNOWN_ISSUER:
         return UnknownAuthority(

@@ -25,6 +25,7 @@ from paxoskv.embedded.control import OPTIONS_VARIABLE, TLS_FILES, Greeting, Opti
 from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.restart_on_deploy import features_of
 from paxoskv.embedded.worker_connections import Workers
+from paxoskv.internal.command_lines import command_line
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig, unset_limits
 from paxoskv.node.process.main import run
@@ -123,10 +124,8 @@ def _check_members(node: NodeApi, number: int, options: Options) -> None:
     if len(members) == 1:
         return
     if options.me and members.get(number, options.me) != options.me:
-        log.warning(
-            f"other members dial this node at {members[number]}: `paxoskv member move {number}={options.me}` tells them"
-            " its new address"
-        )
+        move = command_line("paxoskv member move", f"{number}={options.me}")
+        log.warning(f"other members dial this node at {members[number]}: `{move}` tells them its new address")
     elif missing := sorted(set(members.values()) - {*options.members, members.get(number, "")}):
         log.warning(
             "members is incomplete, unless you shrink: while a majority runs, a member that is no longer listed is"

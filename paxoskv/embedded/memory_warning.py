@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from paxoskv.embedded.worker_connections import Workers
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.limits import QUOTA_BYTES_MIN
 from paxoskv.kv.quota_usage import megabytes
 from paxoskv.node.api import NodeApi
@@ -60,7 +61,7 @@ def warning(
     fitting_bytes = memory.quota_within(room_bytes) // QUOTA_BYTES_MIN * QUOTA_BYTES_MIN
     remedy = f"Pass quota_bytes={fitting_bytes} to serve, or add memory"
     if is_set:
-        remedy = f"Run `paxoskv limit set quota_bytes {fitting_bytes}`, or add memory"
+        remedy = f"Run `{command_line('paxoskv limit set quota_bytes', fitting_bytes)}`, or add memory"
     return (
         f"a full store and the application would not both fit into memory: {limit.name} is"
         f" {megabytes(limit.size_bytes)}, the application uses {megabytes(application_bytes)}, and the quota is"

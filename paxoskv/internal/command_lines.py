@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from itertools import groupby
 from typing import LiteralString
@@ -10,10 +11,10 @@ from typing import LiteralString
 Word = str | bytes | int | float | os.PathLike[str]
 
 
-def command_line(start: LiteralString, /, *operands: Word, **options: Word | None) -> str:
+def command_line(start: LiteralString | tuple[str, ...], /, *operands: Word, **options: Word | None) -> str:
     """Return a command on one printable line. A shell passes each operand and each option's value on as one word.
 
-    start: the fixed words, such as "paxoskv user password" or "rm -r". They are not quoted.
+    start: the fixed words, such as "paxoskv user password" or "rm -r". They are quoted only if they are a tuple.
     operands: give a file as a path, so that no program takes its name for an option or for standard input.
     options: `from_line=7` adds `--from-line 7`, and `drop_old=True` adds `--drop-old`. None and False add nothing.
     """
@@ -24,7 +25,8 @@ def command_line(start: LiteralString, /, *operands: Word, **options: Word | Non
     words = [_text(operand) for operand in operands]
     looks_like_option = any(word.startswith("-") and word != "-" for word in words)
     ordered = [*flags, "--", *words] if looks_like_option else [*words, *flags]
-    return " ".join([start, *map(_quoted, ordered)])
+    program = [start] if isinstance(start, str) else map(_quoted, start)
+    return " ".join([*program, *map(_quoted, ordered)])
 
 
 def _text(word: Word) -> str:
@@ -35,16 +37,20 @@ def _text(word: Word) -> str:
 
 
 def _quoted(word: str) -> str:
-    """Quote a word. What a terminal would not show is written as $'\\ooo', which bash, zsh and POSIX.1-2024 read.
+    """Quote a word. What a message cannot show is written as $'\\ooo', which bash, zsh and POSIX.1-2024 read.
 
     Only digits and backslashes stand inside $'...', so an older shell gets a wrong name, but runs no part of it.
     """
-    runs = ((is_printable, "".join(run)) for is_printable, run in groupby(word, str.isprintable))
-    return "".join(_printable(run) if is_printable else _octal(run) for is_printable, run in runs) or "''"
+    runs = ((is_shown, "".join(run)) for is_shown, run in groupby(word, _is_shown))
+    return "".join(_printable(run) if is_shown else _octal(run) for is_shown, run in runs) or "''"
+
+
+def _is_shown(character: str) -> bool:
+    return character.isprintable() and character != "`"  # In a message, a backtick ends the command.
 
 
 def _printable(text: str) -> str:
-    quoted = shlex.quote(text)
+    quoted = re.sub("(?<= )(?= )", "''", shlex.quote(text))  # Error lines and web pages merge adjacent spaces.
     return f"'{text}'" if quoted.startswith("=") else quoted  # zsh replaces =ls with the path of ls
 
 

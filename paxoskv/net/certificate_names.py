@@ -15,6 +15,7 @@ import ssl
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.net.peer_handshake import Refused
 from paxoskv.net.tls import BadCertificates
@@ -84,7 +85,7 @@ def cluster_of(certificate: Mapping[str, Any], node: int) -> str:
     if common in names and len(organizations) == 1 and organizations[0] in clusters_in([common], node):
         return organizations[0]
     wanted, named = f"node-{node or 'N'}.CLUSTER", ", ".join(filter(_NODE_NAME.fullmatch, names)) or "no node"
-    remedy = f"Issue one with that DNS name, for example with `paxoskv certs node {node or ANY}`"
+    remedy = f"Issue one with that DNS name, for example with `{command_line('paxoskv certs node', node or ANY)}`"
     if clusters:
         remedy = f"To choose among them, issue one with the common name {wanted} and the organization CLUSTER"
     raise BadCertificates(f"it has to name {wanted} once, and names {named}. {remedy}")

@@ -12,6 +12,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.limits import COUNT_MAX, LEASES_DEFAULT, QUOTA_BYTES_MIN, RULES, SESSIONS_DEFAULT, KvLimits
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX
 from paxoskv.net.tls import Files
@@ -324,7 +325,7 @@ def unset_limits(values: Mapping[str, Any]) -> Iterator[str]:
         if values.get(name) == default:
             yield (
                 f'{name} = {default} means "not set", so the cluster raises the limit to {COUNT_MAX:,}. Remove the'
-                f" setting. To get this limit, run `paxoskv limit set {name} {default}`"
+                f" setting. To get this limit, run `{command_line('paxoskv limit set', name, default)}`"
             )
 
 

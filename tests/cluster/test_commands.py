@@ -211,7 +211,7 @@ async def test_a_start_that_fails_says_why_and_which_nodes_run(shell: Shell) -> 
     wipe(shell.directory / "node1")
     outcome = await shell.up()
     assert (outcome.code, outcome.document["code"]) == (5, "corrupt")
-    assert "node 2, node 3 still run: `paxoskv cluster down` stops them" in outcome.err
+    assert f"node 2, node 3 still run: `paxoskv cluster down --dir {shell.directory}` stops them" in outcome.err
 
     outcome = await shell.cluster("start", "1")
     assert (outcome.code, outcome.document["code"]) == (5, "corrupt")

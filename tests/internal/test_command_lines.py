@@ -11,7 +11,7 @@ from hypothesis import given, settings, strategies as st
 from paxoskv.internal.command_lines import command_line
 from tests.shells import AWKWARD, pasted
 
-PRINTABLE = [AWKWARD, "", " ", "`echo x`", "~", "=ls", "a=b", "#", "!!", "{a,b}", "[::1]:7401", "a|b&c>d", "'", "\\"]
+PRINTABLE = [AWKWARD, "", " ", "a   b", "~", "=ls", "a=b", "#", "!!", "{a,b}", "[::1]:7401", "a|b&c>d", "'", "\\"]
 UNPRINTABLE = ["a\nb", "\t7", "\x1b[2J", "\r'; echo x; '", "\u202egpj", "no\xa0break", os.fsdecode(b"caf\xe9")]
 
 
@@ -35,6 +35,16 @@ def test_control_characters_reach_the_program_but_not_the_terminal(shell: str) -
     line = command_line("paxoskv get", *UNPRINTABLE)
     assert line.isprintable()
     assert pasted(line, shell) == [["paxoskv", "get", *UNPRINTABLE]]
+
+
+def test_a_command_survives_in_a_message_that_merges_spaces_and_ends_it_at_a_backtick() -> None:
+    names = ["a   b", "`echo x`", "wide\u3000space"]
+    message = " ".join(f"run `{command_line('rm', *names)}` first".split())
+    assert pasted(message.split("`")[1]) == [["rm", *names]]
+
+
+def test_the_path_of_a_program_is_quoted_and_its_options_stay_options() -> None:
+    assert command_line(("/a b/python", "-m", "pip"), "install") == "'/a b/python' -m pip install"
 
 
 def test_a_shell_without_escapes_runs_no_part_of_a_name() -> None:

@@ -12,9 +12,10 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure
 from paxoskv.cli.common.options import TIMEOUT_S, as_user, output_option
-from paxoskv.cli.common.output import OutputLost, print_message, print_result
+from paxoskv.cli.common.output import OutputLost, escape, print_message, print_result
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.diagnose import status
 from paxoskv.cli.local import create_and_preflight, directory_layout as files, members, processes
@@ -101,7 +102,7 @@ def up_command(
         runs = processes.running(layout)
         missing = [node for node in layout.nodes if node not in runs]
         if runs and not detach:
-            raise UsageFailure(f"{_already(layout, runs)}: `paxoskv cluster down` stops them")
+            raise UsageFailure(f"{_already(layout, runs)}: `{cluster_line(directory, 'down')}` stops them")
         create_and_preflight.check_ports(layout, missing)
         layout = create_and_preflight.create(layout)
         _warn_ignored(layout)
@@ -138,7 +139,8 @@ def start_command(node: int, directory: Path, as_json: bool) -> int:
         if pid is None:
             create_and_preflight.check_complete(directory)
             if not layout.choices.is_born:
-                raise UsageFailure(f"the cluster in {directory} was never up: start it with `cluster up`")
+                up = cluster_line(directory, "up")
+                raise UsageFailure(f"the cluster in {directory} was never up: start it with `{up}`")
             create_and_preflight.check_ports(layout, [node])
             files.write_configs(layout)
             _warn_ignored(layout)
@@ -236,7 +238,7 @@ def down_command(directory: Path, as_json: bool, wipe: bool) -> int:
     document = {"nodes": [{"node": node, "end": how} for node, how in ends.items()], "wiped": wipe}
     lines = [f"node {node} {how}" + " after a 25 s timeout" * (how == "killed") for node, how in ends.items()]
     lines = lines or ["no node was running"]
-    print_result(as_json, document, "\n".join(lines + [f"{directory} wiped"] * wipe))
+    print_result(as_json, document, "\n".join(lines + [escape(f"{directory} wiped")] * wipe))
     return DONE
 
 
@@ -260,7 +262,8 @@ def _number(directory: Path, named: int | str) -> int:
 def _check_runs(layout: Layout) -> None:
     """Raises: Failure if none of the nodes is running."""
     if not processes.running(layout):
-        problem = f"no node of the cluster in {layout.directory} runs: `paxoskv cluster up` starts them"
+        up = cluster_line(layout.directory, "up")
+        problem = f"no node of the cluster in {layout.directory} runs: `{up}` starts them"
         raise Failure(UNAVAILABLE, "unavailable", problem)
 
 
@@ -303,7 +306,8 @@ def _send(layout: Layout, node: int, signal_number: int) -> int:
     """Signal a node and return its pid. Raises: Failure if it does not run."""
     pid = node_process_signals.send(layout.data(node), signal_number)
     if pid is None:
-        raise Failure(NOT_MET, "not_running", f"node {node} does not run: `paxoskv cluster start {node}` starts it")
+        start = cluster_line(layout.directory, "start", node)
+        raise Failure(NOT_MET, "not_running", f"node {node} does not run: `{start}` starts it")
     return pid
 
 
@@ -319,7 +323,7 @@ def _reporting_survivors(layout: Layout) -> Iterator[list[Started]]:
         if left:
             names = ", ".join(f"node {node}" for node in left)
             verb, pronoun = ("runs", "it") if len(left) == 1 else ("run", "them")
-            print_message(f"{names} still {verb}: `paxoskv cluster down` stops {pronoun}")
+            print_message(f"{names} still {verb}: `{cluster_line(layout.directory, 'down')}` stops {pronoun}")
         raise
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Awaitable, Callable, Mapping
 
 import click
@@ -18,6 +17,7 @@ from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, MOVE, PROMOTE, QUORUM, REMOVE, Member, Membership
 from paxoskv.errors import Unavailable
+from paxoskv.internal.command_lines import command_line
 from paxoskv.net.addresses import split_address
 
 _wait_option = click.option(
@@ -187,14 +187,14 @@ async def _add_member(
     if newcomer.behind is None and not client.as_json:
         start = _how_to_start(found, newcomer)
         click.echo(f"waiting for node {found.node}. If it is not running yet: {start}", err=True)
-    with adding(found.node, "member"):
+    with adding(found.node, command_line("paxoskv member remove", found.node)):
         return await promote(kv, found.node, old, patience_s)
 
 
 def _how_to_start(found: Membership, newcomer: Member) -> str:
     voters = [member for member in found.members if member.part == "voter"]
     other = next((member for member in voters if member.behind is not None), voters[0])  # the first voter may be dead
-    return shlex.join(["paxoskv", "node", "--join", other.address, "--listen-peer", newcomer.address, "--dir", "DIR"])
+    return command_line("paxoskv node", join=other.address, listen_peer=newcomer.address, dir="DIR")
 
 
 def _print(client: ClientOptions, found: Membership, more: Mapping[str, bool] | None = None) -> int:

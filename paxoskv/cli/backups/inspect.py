@@ -17,7 +17,7 @@ from paxoskv.cli.backups.error_messages import explained
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, read_from
 from paxoskv.cli.common.failures import CORRUPT, DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import count_text, print_document, print_result, table
+from paxoskv.cli.common.output import count_text, escape, print_document, print_result, table
 from paxoskv.client_config.choices import FILE_NAME
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.process.offline_inspection import DirectoryContents, VoteFound, examine
@@ -56,7 +56,7 @@ def inspect_command(path: Path, as_json: bool, file: Path | None, votes: int | N
     check_directory(path)
     with explained(path):
         found = asyncio.run(examine(path, partial(configuration_of, path, file), votes or 0))
-    document, lines = _document(found), _lines(found)
+    document, lines = _document(found), [*map(escape, _lines(found))]
     if votes and found.journal is not None:
         document["votes"] = [asdict(vote) for vote in found.votes]
         lines += ["", f"promised: no vote in a ballot below {found.journal.promised}", _votes_table(found.votes)]
@@ -96,7 +96,7 @@ def _show_backup(path: Path, as_json: bool) -> int:
     else:
         rows = [(name, str(value), meaning) for name, value, meaning in backup.facts.rows()]
         click.echo(table([("FACT", "VALUE", "MEANING"), *rows]))
-        click.echo(f"{path} is sound: `paxoskv restore` can create a cluster from it")
+        click.echo(escape(escape(f"{path} is sound: `paxoskv restore` can create a cluster from it")))
     return DONE
 
 

@@ -18,10 +18,11 @@ from paxoskv.cli.backups.error_messages import explained
 from paxoskv.cli.common.atomic_files import FileName, read_from
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import count_text, print_document, print_message
+from paxoskv.cli.common.output import count_text, escape, print_document, print_message
 from paxoskv.cli.common.signals import interruptible
 from paxoskv.cli.local import create_and_preflight, directory_layout as files
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
+from paxoskv.internal.command_lines import command_line
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.process.founding_record import RESTORED_NAME, save_charter
 
@@ -109,7 +110,8 @@ def restore_command(
             config = create_and_preflight.read_config(layout, 1)
             count = len(layout.nodes)
             made, what = {"directory": str(layout.directory), "nodes": count}, count_text(count, "node")
-            following = f"start {'it' if count == 1 else 'them'} with: paxoskv cluster up --dir {layout.directory}"
+            up = command_line("paxoskv cluster up", dir=layout.directory)
+            following = f"start {'it' if count == 1 else 'them'} with: {up}"
     facts = backup.facts
     _warn_if_low(revision, default=first_revision(facts, None))
     if as_json:
@@ -118,7 +120,7 @@ def restore_command(
         print_document({**made, "cluster": config.cluster_id, **counted})
     else:
         keys = count_text(facts.keys, "key")
-        click.echo(f"{what} in {made['directory']} with {keys} of revision {facts.revision}; {following}")
+        click.echo(escape(f"{what} in {made['directory']} with {keys} of revision {facts.revision}; {following}"))
     return DONE
 
 

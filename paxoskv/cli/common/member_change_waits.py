@@ -68,12 +68,12 @@ async def _wait_for_links(kv: Client, node: int) -> None:
 
 
 @contextmanager
-def adding(node: int, group: str) -> Iterator[None]:
+def adding(node: int, removal: str) -> Iterator[None]:
     """Say that a new node stays a learner, if the block that makes it a voter fails or is interrupted.
 
-    group: the command that can remove it, `member` or `cluster`.
+    removal: the command that removes it.
     """
-    remedy = f"Repeat the command to continue, or remove the learner with `paxoskv {group} remove {node}`"
+    remedy = f"Repeat the command to continue, or remove the learner with `{removal}`"
     try:
         yield
     except _Unsettled:  # The node is a voter, and a repeated `cluster add` would add one more.

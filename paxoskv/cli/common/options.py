@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, TextIO, TypeVar, get_args
 
 import click
 
+from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.output import format_value
 from paxoskv.client_config.access import PASSWORD_FILE_VARIABLE, PASSWORD_VARIABLE, PLAIN_SCHEME, Access, BadEnvironment
 from paxoskv.client_config.access_fallbacks import (
@@ -25,6 +26,7 @@ from paxoskv.client_config.access_fallbacks import (
     from_environment,
     remembered,
 )
+from paxoskv.client_config.choices import DEFAULT_DIRECTORY
 from paxoskv.client_config.url import split_url
 from paxoskv.errors import LoginFailed, OutcomeUnknown, TooLarge, Unavailable
 from paxoskv.internal.durations import FORMS, parse_seconds
@@ -89,13 +91,14 @@ class ClientOptions(NamedTuple):
     access: Access
     is_local: bool = False
 
-    def remedy(self, trouble: str, remedy_if_running: str = "") -> str:
-        """Return what to do, or "". trouble: the errors of the connections to the endpoints."""
+    def remedy(self, trouble: str, remedy_if_running: str = "", directory: os.PathLike[str] | None = None) -> str:
+        """Return what to do, or "". trouble: the errors of the connections to the endpoints. directory: --dir."""
         from paxoskv.client.transport.connection import CONNECTION_REFUSED  # imported late, so that nodes start faster
 
         if not all(f"{endpoint.strip()}: {CONNECTION_REFUSED}" in trouble for endpoint in self.endpoints.split(",")):
             return remedy_if_running
-        return "Start the local cluster with `paxoskv cluster up`, or name other nodes with --endpoints" * self.is_local
+        up = cluster_line(directory or DEFAULT_DIRECTORY, "up")
+        return f"Start the local cluster with `{up}`, or name other nodes with --endpoints" * self.is_local
 
 
 def root_options(command: Command) -> Command:

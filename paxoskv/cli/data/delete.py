@@ -31,6 +31,7 @@ from paxoskv.cli.common.output import (
     print_result,
 )
 from paxoskv.client import DeleteRangeResult, DeleteResult
+from paxoskv.internal.command_lines import command_line
 
 
 @click.command("delete")
@@ -87,7 +88,8 @@ def delete_command(
     several = perform(client, lambda kv: kv.delete_range(**where, limit=limit or 0, previous=previous))
     if several.deleted and not any(where.values()):  # In a script, this is often a variable that was not set.
         what = f"the first {several.deleted} of all keys were" if several.more else "every key was"
-        earlier = f"Until the history is compacted, `get --revision {several.revision - 1}` reads the old values"
+        get = command_line("get", revision=several.revision - 1)
+        earlier = f"Until the history is compacted, `{get}` reads the old values"
         print_message(f"warning: KEY is empty, so {what} deleted. {earlier}")
     return _print_several(client, several, previous)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import sys
 from typing import Any, get_args
 
@@ -25,6 +24,7 @@ from paxoskv.client import Change, Client, Consistency
 from paxoskv.client.admin.key_sizes import Child, Sizes, largest_first, sizes
 from paxoskv.client.calls.base import read_mode
 from paxoskv.errors import BadRequest
+from paxoskv.internal.command_lines import command_line
 
 consistency_option = click.option(
     "--consistency",
@@ -72,9 +72,8 @@ def ls_command(
         size = b"" if child.size_bytes is None else f"\t{child.size_bytes:,} bytes".encode()
         click.echo(format_key(child.name) + count + size)
     if start and not is_base64 and any(child.name == start + b"/" for child in result.children):
-        print_message(
-            f"{prefix!r} is a folder. To see what is in it, add the slash: paxoskv ls {shlex.quote(prefix + '/')}"
-        )
+        listing = command_line("paxoskv ls", prefix + "/")
+        print_message(f"{prefix!r} is a folder. To see what is in it, add the slash: {listing}")
     return DONE
 
 

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import click
 
+from paxoskv.cli.common.directory_commands import with_directory
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
-from paxoskv.cli.common.output import print_document
+from paxoskv.cli.common.output import escape, print_document
 from paxoskv.cli.diagnose.status_queries import Target, directory_option, find_target, suggest_start
 from paxoskv.client import connect
 from paxoskv.client.admin import certificate_diagnosis, diagnosis, key_sizes, quota_usage
@@ -19,6 +20,7 @@ from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client.admin.diagnosis import WARNING, Problem
 from paxoskv.client.admin.jobs import job_reports
 from paxoskv.errors import PaxoskvError
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import BAD_STATES, Report
@@ -52,6 +54,8 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
         found = [one._replace(remedy=f"{largest} {one.remedy}") if one.what == use else one for one in found]
     backups, jobs = asyncio.run(_check_jobs(target, client.timeout_s)) if survey.serves else ([], [])
     found += backups
+    if directory is not None:
+        found = [one._replace(remedy=with_directory(one.remedy, directory)) for one in found]
     if client.as_json:
         problems = [problem._asdict() for problem in found]
         verdict, notes = diagnosis.verdict(survey, found, _has_bad_jobs(jobs)), _notes(survey, found)
@@ -59,7 +63,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     else:
         click.echo(text_of(survey, found, jobs))
     if not survey.serves:
-        suggest_start(client, survey)
+        suggest_start(client, survey, directory)
         return UNAVAILABLE
     return NOT_MET if found else DONE
 
@@ -101,14 +105,14 @@ def _of_backups(report: Report) -> Problem:
         what += f". The last good one was taken {(time.time() - last.started_s) / 3600:.0f} hours ago"
     remedy = (
         "Read the log of the schedule, and check its login, its certificate and its volume. If you have ended the"
-        f" schedule, run `paxoskv jobs forget {backup_job.NAME.decode()}`."
+        f" schedule, run `{command_line('paxoskv jobs forget', backup_job.NAME)}`."
     )
     return Problem(WARNING, f"The scheduled backups {what}", remedy)
 
 
 def text_of(survey: Survey, found: list[Problem], job_notes: Sequence[str] = ()) -> str:
     """Return the verdict and key facts, followed by two lines for each problem, and the notes."""
-    problems = [f"{one.severity}: {one.what}\n    {one.remedy}" for one in found]
+    problems = [f"{one.severity}: {escape(one.what)}\n    {escape(one.remedy)}" for one in found]
     notes = [f"note: {note}" for note in (*job_notes, *_notes(survey, found))]
     return "\n".join([diagnosis.heading(survey, found, _has_bad_jobs(job_notes)), *problems, *notes])
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import sys
 import textwrap
@@ -97,7 +98,10 @@ def _move_long_states(rows: list[dict[str, str]]) -> list[str]:
 
 
 def _wrapped(line: str, width: int) -> str:
-    return textwrap.fill(line, width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
+    """Break a line between words, but not within a command, which could then not be pasted."""
+    tied = re.sub("`[^`]*`", lambda command: command[0].replace(" ", "\0"), line)
+    lines = textwrap.fill(tied, width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
+    return lines.replace("\0", " ")
 
 
 def _cells(row: Mapping[str, Any], is_lonely: bool) -> dict[str, str]:

@@ -50,9 +50,10 @@ def remote_target(client: ClientOptions) -> Target:
     return Target([str(endpoint) for endpoint in parse_endpoints(client.endpoints)], client.access)
 
 
-def suggest_start(client: ClientOptions, survey: Survey) -> None:
+def suggest_start(client: ClientOptions, survey: Survey, directory: Path | None = None) -> None:
     """Say how to start the local cluster if all its addresses refuse connections."""
-    if not client.as_json and (remedy := client.remedy(" ".join(str(row["error"]) for row in survey.rows))):
+    trouble = " ".join(str(row["error"]) for row in survey.rows)
+    if not client.as_json and (remedy := client.remedy(trouble, directory=directory)):
         print_message(remedy)
 
 

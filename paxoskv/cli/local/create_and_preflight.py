@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import CORRUPT, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local import directory_layout as files
@@ -84,6 +85,8 @@ def prepare(
             print_message(f"warning: {warning}")
         return layout
     layout = files.read(directory)
+    wipe = cluster_line(directory, "down", wipe=True)
+    remedy = f"omit the flag, choose another --dir, or remove that cluster with `{wipe}`"
     for flag, given, stored in (
         ("--nodes", nodes, layout.choices.nodes),
         ("--base-port", base_port, layout.choices.base_port),
@@ -91,14 +94,10 @@ def prepare(
     ):
         if given is not None and given != stored:
             raise UsageFailure(
-                f"the cluster in {directory} was created with {flag} {stored or 'of a majority'}, not {given}: omit"
-                " the flag, choose another --dir, or remove that cluster with `paxoskv cluster down --wipe`"
+                f"the cluster in {directory} was created with {flag} {stored or 'of a majority'}, not {given}: {remedy}"
             )
     if lease_reads and not layout.choices.lease_reads:
-        raise UsageFailure(
-            f"the cluster in {directory} was created without --lease-reads: omit the flag, choose another --dir, or"
-            " remove that cluster with `paxoskv cluster down --wipe`"
-        )
+        raise UsageFailure(f"the cluster in {directory} was created without --lease-reads: {remedy}")
     return files.encrypt(layout) if tls and not layout.choices.tls else layout
 
 

@@ -13,11 +13,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.cli.security.certs import DAYS_MAX, load_authority
 from paxoskv.client_config import choices
 from paxoskv.client_config.access import Access
 from paxoskv.client_config.choices import ADMIN, CERTIFICATES, FILE_NAME, HOST, Choices
+from paxoskv.internal.command_lines import command_line
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, PEER_PORT_OFFSET
 from paxoskv.launcher.process import config_text
 from paxoskv.node.config import NodeConfig, given, made, settings
@@ -106,7 +108,8 @@ def read(directory: Path) -> Layout:
     """Return the cluster in `directory`. Raises: Failure if there is none, or its file is damaged."""
     found = choices.read(directory)
     if found is None:
-        raise UsageFailure(f"there is no cluster in {directory} (no {FILE_NAME}): start one with `paxoskv cluster up`")
+        up = cluster_line(directory, "up")
+        raise UsageFailure(f"there is no cluster in {directory} (no {FILE_NAME}): start one with `{up}`")
     return Layout(directory, found)
 
 
@@ -152,7 +155,8 @@ def write_configs(layout: Layout) -> None:
         if not layout.config_file(node).exists():
             own = {"node": node, "listen_client": f"{HOST}:{layout.client_port(node)}"}
             membership = _of_founder(layout) if node <= layout.choices.nodes else _of_later(layout, node)
-            head = f"# Node {node} of a local cluster. By hand: paxoskv node --config node{node}.toml --dir node{node}"
+            start = command_line("paxoskv node", config=layout.config_file(node).name, dir=layout.data(node).name)
+            head = f"# Node {node} of a local cluster. By hand: {start}"
             text = config_text({**own, **membership, **layout.choices.settings})
             choices.write_whole(layout.config_file(node), f"{head}\n{text}")
 
@@ -181,7 +185,7 @@ def encrypt(layout: Layout) -> Layout:
     if runs := [node for node in layout.nodes if holder(layout.data(node)) is not None]:
         raise UsageFailure(
             f"node {runs[0]} is running without TLS, and cannot communicate with nodes that use it. Stop all nodes"
-            f" with `paxoskv cluster down --dir {layout.directory}`, then start them with --tls"
+            f" with `{command_line('paxoskv cluster down', dir=layout.directory)}`, then start them with --tls"
         )
     certify(layout.directory / CERTIFICATES, layout.nodes)
     return _keep(layout, layout.choices._replace(tls=True))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shlex
 import signal
 import sys
 from collections.abc import Collection
@@ -12,12 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from paxoskv.cli.common.failures import CORRUPT, DONE, UNAVAILABLE, USAGE
-from paxoskv.cli.common.output import print_message, print_result
+from paxoskv.cli.common.output import escape, print_message, print_result
 from paxoskv.cli.local import directory_layout as files, processes
 from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.local.processes import Started, explain_exit
 from paxoskv.client.admin import cluster_status
 from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.python_command import module_command
 from paxoskv.launcher import node_process_signals
 from paxoskv.storage.data_directory import reason_of_quarantine
@@ -35,7 +35,7 @@ class EventPrinter:
 
     def print(self, text: str, event: str, **fields: Any) -> None:
         """Print an event at once."""
-        print_result(self._as_json, {"event": event, **fields}, text)
+        print_result(self._as_json, {"event": event, **fields}, escape(text))
 
     def advise(self, text: str) -> None:
         """Print advice on standard error, unless the output is for a program."""
@@ -167,15 +167,15 @@ def _kill_all(layout: Layout) -> None:
 def _first_steps(layout: Layout) -> str:
     """Return a put and a get that work in any directory, and without paxoskv in the PATH."""
     is_script = os.path.basename(sys.argv[0]) == "paxoskv"
-    program = shlex.join([os.path.abspath(sys.argv[0])] if is_script else module_command("paxoskv"))
-    options = ["--endpoints", ",".join(layout.endpoints)]
-    for flag, file in (("--ca", layout.access.ca), ("--cert", layout.access.cert), ("--key", layout.access.key)):
+    program = (os.path.abspath(sys.argv[0]),) if is_script else module_command("paxoskv")
+    options = {"endpoints": ",".join(layout.endpoints)}
+    for name, file in (("ca", layout.access.ca), ("cert", layout.access.cert), ("key", layout.access.key)):
         if file is not None:
-            options += [flag, os.path.abspath(file)]
+            options[name] = os.path.abspath(file)
     return (
         "the cluster is ready, and Ctrl-C stops it. Try these commands in another terminal:\n"
-        f"  {program} put greeting hello {shlex.join(options)}\n"
-        f"  {program} get greeting {shlex.join(options)}"
+        f"  {command_line(program, 'put', 'greeting', 'hello', **options)}\n"
+        f"  {command_line(program, 'get', 'greeting', **options)}"
     )
 
 

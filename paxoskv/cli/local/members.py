@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from paxoskv.cli.common.async_runner import perform
+from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.cli.common.member_change_waits import PATIENCE_S, adding, change, promote
 from paxoskv.cli.common.options import ClientOptions
@@ -37,7 +38,7 @@ def add(layout: Layout, access: Access, old: int = 0) -> tuple[Layout, int]:
         create_and_preflight.check_ports(layout, [node])
         _ask(layout, access, lambda kv: members.change(kv, ADD, node, _address(layout, node), old))
         layout = files.add_node(layout, node)
-    with adding(node, "cluster"):
+    with adding(node, cluster_line(layout.directory, "remove", node)):
         files.write_configs(layout)
         if processes.pid_of(layout, node) is None:
             started = processes.start(layout, node, create_and_preflight.http_address(layout, node))

@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import CORRUPT, UNAVAILABLE, Failure
 from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local.directory_layout import Layout
@@ -218,7 +219,7 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
     if failures := [exited[node] for node in sorted(exited)]:
         raise Failure(failures[0].code, failures[0].kind, "; ".join(map(str, failures)))
     if found is None:
-        remedy = f"Look at the logs in {layout.directory}, and at `paxoskv cluster status`"
+        remedy = f"Look at the logs in {layout.directory}, and at `{cluster_line(layout.directory, 'status')}`"
         raise Failure(UNAVAILABLE, "unavailable", f"no leader within {timeout_s:g} s. {remedy}")
     return found
 
@@ -233,7 +234,8 @@ async def find_leader(layout: Layout) -> int:
 
     if node := await poll(leader, _Patience((), _ELECTION_S).is_over, _WAIT_POLL_S):
         return node
-    raise Failure(UNAVAILABLE, "unavailable", "no node leads: give a number from `paxoskv cluster status`")
+    status = cluster_line(layout.directory, "status")
+    raise Failure(UNAVAILABLE, "unavailable", f"no node leads: give a number from `{status}`")
 
 
 async def wait_for_answer(layout: Layout, started: Started, timeout_s: float = READY_TIMEOUT_S) -> None:

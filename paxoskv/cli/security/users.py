@@ -11,13 +11,14 @@ import click
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import ClientOptions, client_options
-from paxoskv.cli.common.output import print_document, print_result, table
+from paxoskv.cli.common.output import escape, print_document, print_result, table
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.client import Client
 from paxoskv.client.admin import users
 from paxoskv.client_config.access import PASSWORD_VARIABLE
 from paxoskv.client_config.access_fallbacks import forget, remember
 from paxoskv.errors import LoginFailed
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv import permissions
 from paxoskv.kv.permissions import Action
 from paxoskv.net.addresses import may_hold_password, shown_address
@@ -68,7 +69,8 @@ def password_command(client: ClientOptions, name: str | None, keep_old: bool, dr
     kept = VERIFIER_BYTES if keep_old or drop_old else 0
     done = f"the password of {user} was changed"
     if keep_old:
-        done = f"{user} has a new password, and the old one stays valid until `paxoskv user password {user} --drop-old`"
+        drop = command_line("paxoskv user password", user, drop_old=True)
+        done = f"{user} has a new password, and the old one stays valid until `{drop}`"
     elif drop_old:
         done = f"only the newest password of {user} is valid"
     return change(client, done, (permissions.SET_PASSWORD, user, verifier, kept))
@@ -184,7 +186,7 @@ def change(client: ClientOptions, text: str, *actions: Action) -> int:
 
 def print_done(client: ClientOptions, text: str) -> int:
     """Print the result of a change."""
-    print_result(client.as_json, {"done": text}, text)
+    print_result(client.as_json, {"done": text}, escape(text))
     return DONE
 
 
@@ -206,5 +208,5 @@ def _ask(prompt: str, last_resort: str | None = None, is_new: bool = False) -> s
         if is_new:
             raise UsageFailure(f"{problem} {NEW_PASSWORD_VARIABLE}")
         raise LoginFailed(f"{problem} {PASSWORD_VARIABLE}")
-    answer: str = click.prompt(prompt, hide_input=True, confirmation_prompt=is_new, err=True)
+    answer: str = click.prompt(escape(prompt), hide_input=True, confirmation_prompt=is_new, err=True)
     return answer

@@ -12,7 +12,7 @@ import click
 from paxoskv.cli.common.atomic_files import FileName
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure, unwritable
 from paxoskv.cli.common.options import output_option, standard_input
-from paxoskv.cli.common.output import count_text, print_document, table
+from paxoskv.cli.common.output import count_text, escape, print_document, table
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.verification.checker import (
     BUDGET_STEPS,
@@ -99,7 +99,7 @@ def check_command(history: str, html: Path | None, budget: int | None, as_json: 
     else:
         click.echo(_text(verdict, wall_s))
         if html is not None:
-            click.echo(f"\nThe picture: {html}")
+            click.echo(f"\nThe picture: {escape(str(html))}")
     return EXIT_CODES[verdict.acceptable]
 
 

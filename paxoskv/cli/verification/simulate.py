@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -15,8 +14,9 @@ from click.core import ParameterSource
 from paxoskv.cli.common.atomic_files import FileName, replaced
 from paxoskv.cli.common.failures import DONE, NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import print_document, print_result, table
+from paxoskv.cli.common.output import escape, print_document, print_result, table
 from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.text_encoding import to_utf8
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds
 from paxoskv.verification.simulator.plans import plan_files
@@ -180,10 +180,10 @@ def _text(document: dict[str, Any], nodes: int | None, kinds: Sequence[str]) -> 
     ]
     lines += [f"seed {seed} FAILED: {violation}" for seed, violation in d["violations"].items()]
     if d["failed"]:
-        options = f" --nodes {nodes}" if nodes else ""  # with other options, a seed produces another run
-        if len(kinds) < len(CATALOGUE):
-            options += f" --faults {shlex.quote(','.join(kinds) or 'none')}"
-        lines.append(f"to trace it: paxoskv simulate --seed {d['failed'][0]}{options} --trace")
+        # With other options, a seed produces another run.
+        faults = (",".join(kinds) or "none") if len(kinds) < len(CATALOGUE) else None
+        trace = command_line("paxoskv simulate", seed=d["failed"][0], nodes=nodes, faults=faults, trace=True)
+        lines.append(f"to trace it: {trace}")
     return "\n".join(lines)
 
 
@@ -217,7 +217,7 @@ def _draw_one(as_json: bool, plan: Plan, html: Path) -> int:
         result = run_plan(plan, chronicle=chronicle)
         page.write(life_page(chronicle, result))
     document = _one(result) | {"html": str(html), "slots": sorted(chronicle.chosen)}
-    print_result(as_json, document, f"{_one_text(document)}\nThe picture: {html}")
+    print_result(as_json, document, f"{_one_text(document)}\nThe picture: {escape(str(html))}")
     return DONE if result.passed else NOT_MET
 
 
@@ -236,7 +236,7 @@ def _tell_story(as_json: bool, name: str, html: Path | None) -> int:
     else:
         with replaced(html) as page:
             page.write(story_page(story.title, stage.steps))
-        text = f"Open this file in a browser: {html}"
+        text = f"Open this file in a browser: {escape(str(html))}"
     print_result(as_json, {"story": name, "steps": told, "html": html and str(html)}, f"{story.title}\n{text}")
     return DONE
 
@@ -267,7 +267,7 @@ def _one_text(document: dict[str, Any]) -> str:
     if "shrunk" in d:
         lines.append(f"shrunk to {d['shrunk']['faults']} faults: {d['shrunk']['violation']}")
     if "saved" in d:
-        lines.append(f"saved; run it again with: paxoskv simulate --replay {d['saved']} --trace")
+        lines.append(f"saved; run it again with: {command_line('paxoskv simulate', replay=d['saved'], trace=True)}")
     return "\n".join(lines)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import shlex
 import shutil
 import sys
 import tempfile
@@ -19,10 +18,11 @@ from paxoskv.cli.common.async_runner import run_loop
 from paxoskv.cli.common.atomic_files import FileName
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import Seconds, output_option
-from paxoskv.cli.common.output import print_document, table
+from paxoskv.cli.common.output import escape, print_document, table
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.local.directory_layout import certify
 from paxoskv.client_config.choices import CERTIFICATES
+from paxoskv.internal.command_lines import command_line
 from paxoskv.launcher.process import THIS
 from paxoskv.verification.testbed.cluster import LATER_MAX
 from paxoskv.verification.testbed.node_versions import installed_for
@@ -140,8 +140,8 @@ def _verify(
     if as_json:
         print_document(document_of(evidence, verdict, figures, history_file, page_file))
     else:
-        click.echo(text_of(evidence, verdict, figures, history_file, page_file))
-        click.echo(f"again    {repeat}" + f"\nlogs     {root}" * root.is_dir())
+        click.echo(escape(text_of(evidence, verdict, figures, history_file, page_file), keep="\n"))
+        click.echo(f"again    {repeat}" + f"\nlogs     {escape(str(root))}" * root.is_dir())
     return DONE if verdict.passed else NOT_MET
 
 
@@ -153,12 +153,17 @@ def _etcd_share(clients: int, asked: int | None) -> int:
 
 def _command_line(options: Options, faults: str, other_build: str | None) -> str:
     """Return the command that repeats a run."""
-    return (
-        f"paxoskv verify --nodes {options.nodes} --seconds {options.seconds:g} --clients {options.clients} "
-        f"--etcd-clients {options.etcd_clients} --faults {faults} --seed {options.seed}"
-        + " --recipes" * options.has_recipes
-        + " --tls" * (options.certificates is not None)
-        + ("" if other_build is None else f" --other-build {shlex.quote(other_build)}")
+    return command_line(
+        "paxoskv verify",
+        nodes=options.nodes,
+        seconds=f"{options.seconds:g}",
+        clients=options.clients,
+        etcd_clients=options.etcd_clients,
+        faults=faults,
+        seed=options.seed,
+        recipes=options.has_recipes,
+        tls=options.certificates is not None,
+        other_build=other_build,
     )
 
 

@@ -31,6 +31,7 @@ from paxoskv.client.admin.member_diagnosis import (
 )
 from paxoskv.client.admin.quota_usage import quota_use
 from paxoskv.client.admin.suggested_commands import Row, named, with_restart
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv.operations import LARGE_STORE
 from paxoskv.kv.quota_usage import WARNING_SHARE
@@ -212,7 +213,8 @@ def _limits(survey: Survey) -> Iterator[Problem]:
                 yield Problem(WARNING, f"{what} on node {node}", remedy, (node,))
             else:
                 finish = " Or lift the default with `paxoskv upgrade finish`." if survey.lacks(LARGE_STORE) else ""
-                yield Problem(WARNING, what, f"Raise it with `paxoskv limit set {name} NUMBER`.{finish}")
+                command = command_line("paxoskv limit set", name, "NUMBER")
+                yield Problem(WARNING, what, f"Raise it with `{command}`.{finish}")
 
 
 def versions(survey: Survey) -> str | None:

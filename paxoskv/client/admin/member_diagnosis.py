@@ -12,6 +12,7 @@ from typing import NamedTuple
 from paxoskv.client.admin.cluster_status import MISMATCH, REFUSED, STRANGER, VOTER, Survey
 from paxoskv.client.admin.members import Member
 from paxoskv.client.admin.suggested_commands import Row, how_to, local, probe
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.net.addresses import is_name, split_address
 from paxoskv.net.dialling import NO_LOOKUP
@@ -241,10 +242,11 @@ def _about(survey: Survey, member: Member, row: Row | None) -> Problem | None:
     assert survey.witness is not None, "somebody tells who the members are"
     if not survey.reaches(member) and _hindered(survey).isdisjoint((member.node, survey.witness["node"])):
         what = f"Node {member.node} is running, but the other members cannot reach it"
+        move = command_line("paxoskv member move", f"{member.node}=HOST:PORT")
         remedy = (
             f"They connect to {member.address}. Check that node {member.node} listens for peers there, and that no"
             f" firewall blocks it: `{probe(member.address)}`. If it has moved, run"
-            f" `paxoskv member move {member.node}=HOST:PORT`."
+            f" `{move}`."
         )
         if _is_port_open(survey, member.node):
             remedy = f"They are connected to {member.address}, but get no answers in time. {_BAD_LINK}"
@@ -275,7 +277,7 @@ def _rest(survey: Survey, member: Member | None) -> str:
 def _revival(survey: Survey, row: Row) -> str:
     """Return the remedy for a node that does not answer."""
     if row.get("quarantined"):
-        replace = local(survey, "replace", row) or f"paxoskv member replace {row['node']} HOST:PORT"
+        replace = local(survey, "replace", row) or command_line("paxoskv member replace", row["node"], "HOST:PORT")
         return f"Its files are older than its peers remember. Put the original files back, or run `{replace}`."
     if row.get("process") == "paused":
         return f"Its process is paused: `{local(survey, 'resume', row)}`."

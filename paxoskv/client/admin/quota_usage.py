@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client.admin.member_diagnosis import ERROR, WARNING, Problem, answers
 from paxoskv.client.admin.suggested_commands import Row, named, with_restart
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.operations import SET_QUOTA
 from paxoskv.kv.quota_usage import WARNING_SHARE, megabytes
 
@@ -80,9 +81,13 @@ def problems(survey: Survey) -> Iterator[Problem]:
     small = {node: size for node, size in capacities(survey).items() if size is not None and size < set_bytes}
     if small and row.get("quota_is_set") is True:
         what = f"The quota of {megabytes(set_bytes)} is more than the memory of {named(small)} holds"
-        lower = f"Lower it with `paxoskv limit set quota_bytes {min(small.values()) // _MB}MB`."
+        lower = f"Lower it with `{_set_quota(min(small.values()))}`."
         remedy = f"{lower} {with_restart(survey, small, f'Or give {named(small)} more memory')}"
         yield Problem(WARNING, what, remedy, tuple(small))
+
+
+def _set_quota(quota_bytes: int) -> str:
+    return command_line("paxoskv limit set quota_bytes", f"{quota_bytes // _MB}MB")
 
 
 def _more_room(survey: Survey, quota_bytes: int) -> str:
@@ -95,7 +100,7 @@ def _more_room(survey: Survey, quota_bytes: int) -> str:
         nodes = small or list(sizes) or [row["node"] for row in survey.rows if row["node"]]
         what = "more memory" if small else "more memory or a higher quota_bytes"
         return f"A higher quota needs more memory. {with_restart(survey, nodes, f'Give {named(nodes)} {what}')}"
-    command = f"paxoskv limit set quota_bytes {min(2 * quota_bytes, *known.values()) // _MB}MB"
+    command = _set_quota(min(2 * quota_bytes, *known.values()))
     unknown = [node for node in sizes if node not in known]
     caveat = f" Check first that {named(unknown)} will have the memory for it." if unknown else ""
     caveat += " That rules out a rollback to 0.3.0." if survey.lacks(SET_QUOTA) else ""

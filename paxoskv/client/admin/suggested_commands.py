@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Mapping
 from pathlib import PurePath
 from typing import Any, Literal
 
 from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.launch_method import SERVE, SYSTEMD
-from paxoskv.internal.untrusted_input import prose
 
 Row = Mapping[str, Any]
+
+_PATH_CHARS_MAX = 4096
+"""No system has a longer path, but a status is untrusted input."""
 
 
 def named(nodes: Iterable[int]) -> str:
@@ -23,7 +25,7 @@ def named(nodes: Iterable[int]) -> str:
 def local(survey: Survey, verb: str, row: Row) -> str | None:
     """Return the command for a node of a local cluster, or None for any other node."""
     directory = str(PurePath(row["log"]).parent) if "log" in row else _reported(survey, row, "cluster_dir", "")
-    return shlex.join(["paxoskv", "cluster", verb, str(row["node"] or "N"), "--dir", directory]) if directory else None
+    return command_line("paxoskv cluster", verb, row["node"] or "N", dir=directory) if directory else None
 
 
 def how_to(survey: Survey, verb: Literal["start", "stop", "restart"], row: Row) -> str:
@@ -33,7 +35,8 @@ def how_to(survey: Survey, verb: Literal["start", "stop", "restart"], row: Row) 
         return {"start": f"`{start}`", "stop": f"`{kill}`", "restart": f"`{kill} && {start}`"}[verb]
     starter = _reported(survey, row, "started_by", SYSTEMD)  # Nodes before 0.5.0 do not report it.
     if starter == SYSTEMD:
-        return f"`systemctl {verb} paxoskv@{row['node'] or 'N'}`"
+        unit = f"paxoskv@{row['node'] or 'N'}"
+        return f"`{command_line('systemctl', verb, unit)}`"
     if starter == SERVE:
         return f"it {verb}s with the replica of your application that calls `paxoskv.serve`"
     return "use the service, container or program that runs its `paxoskv node`"
@@ -42,14 +45,14 @@ def how_to(survey: Survey, verb: Literal["start", "stop", "restart"], row: Row) 
 def _reported(survey: Survey, row: Row, field: str, default: str) -> str:
     """Return a field of a node's status. A silent node is taken to be like the others, and has "" if they differ."""
     rows = [row] if row["role"] is not None else [other for other in survey.rows if other["role"] is not None]
-    values = {prose(str(one.get(field, default))) for one in rows}
+    values = {str(one.get(field, default))[:_PATH_CHARS_MAX] for one in rows}
     return values.pop() if len(values) == 1 else ""
 
 
 def probe(address: str | None) -> str:
     """Return the command that tries whether a port can be reached."""
     host, _, port = (address or "HOST:PORT").rpartition(":")
-    return shlex.join(["nc", "-vz", host.strip("[]"), port])
+    return command_line("nc -vz", host.strip("[]"), port)
 
 
 def with_restart(survey: Survey, nodes: Iterable[int], step: str) -> str:

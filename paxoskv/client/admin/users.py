@@ -8,6 +8,7 @@ from typing import NamedTuple
 from paxoskv.client.calls.base import Calls
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import PaxoskvError, PermissionDenied, Refused
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import Fields, shown
 from paxoskv.kv import commands, permissions
 from paxoskv.kv.permissions import Action
@@ -58,10 +59,8 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
     """Return why even an administrator may not do this, or None if the caller is not one."""
     match action:
         case permissions.SET_PASSWORD, user, verifier, keeps_old, *_ if verifier and keeps_old:
-            return (
-                f"no role allows that, or {user} already has two passwords: run `paxoskv user password {user}"
-                " --drop-old` first"
-            )
+            drop = command_line("paxoskv user password", user, drop_old=True)
+            return f"no role allows that, or {user} already has two passwords: run `{drop}` first"
     try:
         now = await known(kv)
     except PaxoskvError:

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import Any, Protocol
 
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import is_wildcard
@@ -73,7 +74,7 @@ def answer(
         inbound.refuse_peer(
             Refused(
                 f"node {member.node} has already started with another directory: put that back, or replace the node"
-                f" with `paxoskv member replace {member.node} {member.address}`"
+                f" with `{command_line('paxoskv member replace', member.node, member.address)}`"
             )
         )
     elif stranger := inbound.is_not(roster.latest.highest + 1 if step is JoinDecision.RENEW else member.node):
@@ -103,7 +104,7 @@ def _answer_unknown(inbound: Inbound, request: Request, handshake: Handshake) ->
             inbound.close("it has to find out its address")
             return
     if request.node > roster.latest.highest:
-        reason = f"the number {request.node}: `paxoskv member add {request.node}={address}` adds it"
+        unknown, newcomer = f"the number {request.node}", f"{request.node}={address}"
     else:
-        reason = f"the address {request.address}: `paxoskv member add {address}` adds it"
-    inbound.refuse_peer(Refused(f"{NO_MEMBER} {reason}"))
+        unknown, newcomer = f"the address {request.address}", address
+    inbound.refuse_peer(Refused(f"{NO_MEMBER} {unknown}: `{command_line('paxoskv member add', newcomer)}` adds it"))

@@ -21,6 +21,7 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.members import VOTER
 from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.dialling import Dialler
@@ -359,8 +360,8 @@ async def _ask_as_known(member: Dialler, wanted: JoinRequest) -> Joined:
     if len(own) > 1:
         raise Refused(f"{' and '.join(own)} both lead to this machine: set listen_peer to the address of this node")
     if not own:
-        port = parse_address(wanted.address).port
-        raise Refused(f"{NO_MEMBER} an address of this machine: `paxoskv member add HOST:{port}` adds it")
+        add = command_line("paxoskv member add", f"HOST:{parse_address(wanted.address).port}")
+        raise Refused(f"{NO_MEMBER} an address of this machine: `{add}` adds it")
     try:
         return await _ask(member, wanted._replace(address=own[0]))
     except _WhichAddress:

@@ -9,6 +9,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
+from paxoskv.internal.command_lines import command_line
 from paxoskv.net.addresses import is_name
 from paxoskv.net.dialling import look_up
 from paxoskv.node.runtime.exits import NOT_YET, USAGE, NodeFailure
@@ -85,9 +86,9 @@ def warning_of(ports: Collection[int]) -> str | None:
         reserved = [range(int(low), int(high or low) + 1) for low, _, high in ranges]
         shared = [port for port in ports if first <= port <= last and not any(port in held for held in reserved)]
         if shared:
+            reserve = command_line("sysctl", f"net.ipv4.ip_local_reserved_ports={min(shared)}-{max(shared)}")
             return (
                 f"port {min(shared)} is one that the system gives to outgoing connections ({first} to {last}), "
-                "so a node may find it taken when it starts again. Choose lower ports, or reserve these: sysctl "
-                f"net.ipv4.ip_local_reserved_ports={min(shared)}-{max(shared)}"
+                f"so a node may find it taken when it starts again. Choose lower ports, or reserve these: {reserve}"
             )
     return None

@@ -75,7 +75,7 @@ def test_a_cluster_that_does_not_run_is_told_at_once(call: Call, tmp_path: Path,
     assert (nowhere.code, "there is no cluster in" in nowhere.err) == (2, True)
     born(tmp_path / "one", {})
     stopped = call("cluster", *command.split(), "--dir", str(tmp_path / "one"))
-    assert (stopped.code, "`paxoskv cluster up` starts them" in stopped.err) == (3, True)
+    assert (stopped.code, f"`paxoskv cluster up --dir {tmp_path}/one` starts them" in stopped.err) == (3, True)
 
 
 def test_a_list_of_revoked_keys_in_the_environment_is_referred_to_the_files_of_the_nodes(tmp_path: Path) -> None:

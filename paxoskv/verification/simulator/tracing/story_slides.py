@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from paxoskv.internal.command_lines import command_line
 from paxoskv.paxos.ballot import NO_BALLOT, NodeId, Slot
 from paxoskv.paxos.messages import Accept, Accepted, Message, Prepare, Promise, Rejected
 from paxoskv.verification.report.document import Element, Report, Section, Slides, Table, Text, element
@@ -35,7 +36,9 @@ _ROLE_COLOURS = {"candidate": PHASE_1, "leader": PHASE_2, "follower": "grey"}
 
 def story_page(title: str, steps: Sequence[StoryStep]) -> str:
     """Return the page of a story that has been played."""
-    commands = [(one.title, f"paxoskv simulate --story {name} --html story.html") for name, one in STORIES.items()]
+    commands = [
+        (one.title, command_line("paxoskv simulate", story=name, html="story.html")) for name, one in STORIES.items()
+    ]
     sections = [
         Section("The real Paxos code, step by step", [Slides([_slide(steps, index) for index in range(len(steps))])]),
         Section("How to read the picture", [Text(GUIDE)]),

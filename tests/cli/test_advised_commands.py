@@ -1,0 +1,243 @@
+"""A real shell reads the commands that messages advise. It finds the user's names in them, and the user's --dir."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import paxoskv.testing
+from paxoskv.cli.common.failures import Failure
+from paxoskv.cli.diagnose import status
+from paxoskv.cli.local import foreground, members, processes
+from paxoskv.cli.local.create_and_preflight import prepare
+from paxoskv.cli.local.directory_layout import Layout
+from paxoskv.cli.security import certs
+from paxoskv.cli.verification import simulate
+from paxoskv.client.admin import cluster_status, diagnosis, suggested_commands
+from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.client_config import choices
+from paxoskv.client_config.access import Access
+from paxoskv.net import passwords
+from paxoskv.storage.lockfile import DirectoryLock
+from tests.backup.making import machine_of, sent, write
+from tests.cli.conftest import Call, Outcome
+from tests.cli.directories import born
+from tests.shells import AWKWARD, pasted
+from tests.support import PortLease
+
+STEERING = "a\tb\nc\x1b[2J`d`"
+ESCAPED = r"a\tb\nc\x1b[2J`d`"
+
+
+@pytest.fixture(autouse=True)
+def own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "a password")
+    monkeypatch.setitem(passwords._COST, "n", 2)
+
+
+@pytest.fixture(params=[AWKWARD, STEERING], ids=["quotes", "controls"])
+def name(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@pytest.fixture
+def layout(name: str, ports: PortLease) -> Layout:
+    return born(Path(name), {}, base_port=ports.base(2))
+
+
+@pytest.fixture(scope="module")
+def endpoints() -> Iterator[str]:
+    with paxoskv.testing.node() as node:
+        yield node.endpoints
+
+
+def advised(message: object) -> list[list[str]]:
+    """Return the words of each command in a message, after the name of the program."""
+    text = message.out.decode() + message.err if isinstance(message, Outcome) else str(message)
+    found = re.findall(r"`(paxoskv [^`\n]*)`|: (paxoskv .*)", text)
+    return [words[1:] for lines in found for words in pasted("".join(lines))]
+
+
+@pytest.mark.parametrize(
+    ("typed", "advice"),
+    [
+        ("cluster pause 1", "cluster start 1"),
+        ("cluster add", "cluster up"),
+        ("cluster up --nodes 2", "cluster down --wipe"),
+        ("cluster up --lease-reads", "cluster down --wipe"),
+        ("doctor", "cluster start 1"),
+    ],
+)
+def test_advice_for_a_stopped_cluster(call: Call, name: str, layout: Layout, typed: str, advice: str) -> None:
+    assert [*advice.split(), "--dir", name] in advised(call(*typed.split(), "--dir", name))
+
+
+@pytest.mark.parametrize("flag", ["--tls", "--nodes=1"])
+def test_advice_for_a_running_cluster(call: Call, name: str, layout: Layout, flag: str) -> None:
+    with DirectoryLock(layout.data(1)):
+        assert advised(call("cluster", "up", flag, "--dir", name)) == [["cluster", "down", "--dir", name]]
+
+
+def test_advice_for_a_cluster_that_is_missing_or_was_never_up(call: Call, name: str) -> None:
+    assert advised(call("cluster", "status", "--dir", name)) == [["cluster", "up", "--dir", name]]
+    Path(name).mkdir()
+    choices.write(Path(name), prepare(Path(name), 1, None, None, False, {}).choices)
+    assert advised(call("cluster", "start", "1", "--dir", name)) == [["cluster", "up", "--dir", name]]
+
+
+def test_doctor_advises_to_start_the_cluster_that_it_was_given(
+    call: Call, name: str, layout: Layout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("paxoskv.cli.common.options.LOCAL_ENDPOINTS", layout.endpoints[0])
+    outcome = call("doctor", "--dir", name, "--endpoints", layout.endpoints[0])
+    assert advised(outcome.err) == [["cluster", "up", "--dir", name]]
+
+
+def test_the_diagnostic_commands_that_doctor_advises_keep_its_directory(
+    call: Call, name: str, layout: Layout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    remedy = "`paxoskv doctor`, `paxoskv top`, `paxoskv sysdump FILE`, `paxoskv doctor --endpoints HOST:PORT`"
+    monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)])
+    assert [words[-1] for words in advised(call("doctor", "--dir", name))] == [name, name, name, "HOST:PORT"]
+
+
+def test_the_default_directory_is_not_named(call: Call) -> None:
+    assert advised(call("cluster", "status")) == [["cluster", "up"]]
+    assert advised(call("cluster", "status", "--dir", "./.paxoskv/")) == [["cluster", "up"]]
+
+
+def test_a_directory_that_begins_with_a_dash_becomes_a_path(call: Call) -> None:
+    assert advised(call("cluster", "status", "--dir=-x")) == [["cluster", "up", "--dir", "./-x"]]
+
+
+async def test_advice_for_a_cluster_without_a_leader(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def nobody_answers(*_: object, **__: object) -> Survey:
+        return Survey(())
+
+    layout = await asyncio.to_thread(born, Path(name), {})
+    monkeypatch.setattr(cluster_status, "ask", nobody_answers)
+    monkeypatch.setattr(processes, "_ELECTION_S", 0.0)
+    for wait in (lambda: processes.wait_for_leader(layout, [], 0.0), lambda: processes.find_leader(layout)):
+        with pytest.raises(Failure) as raised:
+            await wait()
+        assert advised(raised.value) == [["cluster", "status", "--dir", name]]
+
+
+def test_advice_after_an_interrupted_addition(
+    name: str, layout: Layout, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(members, "_ask", lambda *_: None)
+    monkeypatch.setattr(members, "_next", lambda *_: 2)
+    monkeypatch.setattr(processes, "start", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        members.add(layout, Access())
+    assert advised(capsys.readouterr().err) == [["cluster", "remove", "2", "--dir", name]]
+
+
+def test_a_remedy_names_the_directory_that_a_node_reports(name: str) -> None:
+    row = {"node": 1, "role": "leader", "cluster_dir": f"/{name}"}
+    remedy = suggested_commands.how_to(Survey((row,)), "restart", row)
+    assert advised(remedy) == [["cluster", verb, "1", "--dir", f"/{name}"] for verb in ("kill", "start")]
+
+
+def test_the_first_steps_name_the_program_and_the_certificates(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    layout = born(Path(name), {}, tls=True)
+    monkeypatch.setattr(sys, "argv", [f"{name}/paxoskv"])
+    _, put, get = foreground._first_steps(layout).split("\n")
+    for line in (put, get):
+        [words] = pasted(f"paxoskv {line}")
+        assert (words[1], words[-1]) == (os.path.abspath(sys.argv[0]), os.path.abspath(layout.access.key or ""))
+
+
+def test_advice_after_a_restore(call: Call, name: str, tmp_path: Path) -> None:
+    backup = write(tmp_path / "backup", sent(machine_of(1)))
+    outcome = call("restore", str(backup.path), "--nodes", "1", "--dir", name)
+    assert advised(outcome) == [["cluster", "up", "--dir", name]]
+
+
+def test_advice_to_shorten_a_certificate(call: Call, name: str) -> None:
+    call("certs", "init", "--dir", name)
+    call("certs", "client", "ana", "--days", "7", "--dir", name)
+    Path(name, "client-ana.pem").rename(Path(name, f"-{name}.pem"))
+    outcome = call("certs", "renew", "--dir", name)
+    assert advised(outcome.err) == [["certs", "renew", "--days", "7", "--dir", name, "--", f"-{name}"]]
+
+
+def test_advice_to_install_a_package(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "executable", f"/{name}/python")
+    monkeypatch.delattr("paxoskv.cli.security.certificate_authority", raising=False)
+    monkeypatch.delitem(sys.modules, "paxoskv.cli.security.certificate_authority", raising=False)
+    monkeypatch.setitem(sys.modules, "cryptography", None)
+    with pytest.raises(Failure) as raised:
+        certs.load_authority()
+    line = str(raised.value).partition("package: ")[2].partition(". With")[0]
+    assert pasted(f"paxoskv {line}") == [["paxoskv", sys.executable, "-m", "pip", "install", "cryptography"]]
+
+
+@pytest.mark.parametrize("dash", ["", "-"])
+def test_advice_to_drop_a_password_works(call: Call, endpoints: str, name: str, dash: str) -> None:
+    user, where = dash + name, ("--endpoints", endpoints)
+    call(*where, "user", "add", "--", user)
+    changed, refused = (call(*where, "user", "password", "--keep-old", "--", user) for _ in range(2))
+    [words] = advised(changed)
+    assert (changed.code, refused.code, advised(refused), user in words) == (0, 77, [words], True)
+    assert call(*where, *words).out.startswith(b"only the newest password of ")
+
+
+@pytest.mark.parametrize("dash", ["", "-"])
+def test_advice_to_list_a_folder_works(call: Call, endpoints: str, name: str, dash: str) -> None:
+    folder, where = dash + name, ("--endpoints", endpoints)
+    call(*where, "put", "--", f"{folder}/key", "value")
+    [words] = advised(call(*where, "ls", "--", folder).err)
+    assert call(*where, *words).out.decode() == f"{folder}/key\n"
+
+
+def test_advice_to_replay_a_simulation(name: str) -> None:
+    figures = dict.fromkeys(("seed", "operations", "messages", "simulated_s", "wall_s", "trace_hash"), 1)
+    text = simulate._one_text({**figures, "passed": True, "faults": {}, "saved": name})
+    assert advised(text) == [["simulate", "--replay", name, "--trace"]]
+
+
+def test_a_narrow_terminal_does_not_break_a_command() -> None:
+    assert (
+        status._wrapped("then run `paxoskv upgrade finish` once", 20) == "then run\n  `paxoskv upgrade finish`\n  once"
+    )
+
+
+def test_confirmations_of_users_and_roles_escape_names_but_their_documents_do_not(call: Call, endpoints: str) -> None:
+    for verb, *rest in (
+        ("user add",),
+        ("role allow", "key"),
+        ("user grant", STEERING),
+        ("role delete",),
+        ("user delete",),
+    ):
+        outcome = call("--endpoints", endpoints, *verb.split(), STEERING, *rest)
+        line = outcome.out.decode().removesuffix("\n")
+        assert (outcome.code, ESCAPED in line, line.isprintable()) == (0, True, True), outcome
+    assert STEERING in call("--endpoints", endpoints, "user", "add", STEERING, "-o", "json").document["done"]
+
+
+def test_confirmations_escape_the_names_of_files(call: Call, tmp_path: Path) -> None:
+    write(tmp_path / f"{STEERING}.db", sent(machine_of(1)))
+    call("certs", "init")
+    call("certs", "client", "ana")
+    for words in (
+        ("inspect", f"{STEERING}.db"),
+        ("restore", f"{STEERING}.db", "--nodes", "1", "--dir", STEERING),
+        ("inspect", f"{STEERING}/node1"),
+        ("certs", "revoke", "certs/client-ana.pem", "--dir", STEERING),
+        ("cluster", "down", "--wipe", "--dir", STEERING),
+    ):
+        assert ESCAPED in call(*words).out.decode(), words
