@@ -25,7 +25,7 @@ SHOWN_CHARS_MAX = 60
 PROSE_CHARS_MAX = 1_000
 
 _TOO_DEEP = f"more than {DEPTH_MAX} arrays are nested in one another"
-_MALFORMED = (ValueError, msgpack.exceptions.UnpackException, RecursionError)
+MALFORMED = (ValueError, msgpack.exceptions.UnpackException, RecursionError)
 _CONTROL = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160))}
 
 
@@ -46,7 +46,7 @@ def unpack(payload: bytes, items_max: int) -> Fields:
             max_ext_len=0,
             ext_hook=_refuse_extension,
         )
-    except _MALFORMED as error:
+    except MALFORMED as error:
         if items_max <= SHORT_ITEMS_MAX:
             raise ValueError(_complaint(error)) from None
         found = _unpack_long(payload, items_max)
@@ -55,6 +55,16 @@ def unpack(payload: bytes, items_max: int) -> Fields:
     if len(payload) > DEPTH_MAX and (inner := get_referents(*found)) and get_referents(*inner):
         _check_depth(inner)  # few have more than two levels, and each level takes a byte
     return found
+
+
+def reader(payload: bytes) -> msgpack.Unpacker:
+    """Return a reader that takes `payload` apart item by item, and raises MALFORMED.
+
+    It can enter or skip an array of any length, but builds none, so it needs no memory for what a header claims.
+    """
+    items = msgpack.Unpacker(max_buffer_size=len(payload), max_array_len=0, max_map_len=0, max_ext_len=0)
+    items.feed(payload)
+    return items
 
 
 def _unpack_long(payload: bytes, items_max: int) -> Any:
@@ -75,7 +85,7 @@ def _unpack_long(payload: bytes, items_max: int) -> Any:
             max_ext_len=0,
             ext_hook=_refuse_extension,
         )
-    except _MALFORMED as error:
+    except MALFORMED as error:
         raise ValueError(_complaint(error)) from None
 
 

@@ -17,7 +17,7 @@ from paxoskv.internal.untrusted_input import (
     shown,
     unpack,
 )
-from paxoskv.kv import commands
+from paxoskv.kv import commands, operations
 from paxoskv.kv.limits import DEPTH_MAX as TXN_DEPTH_MAX, ITEMS_MAX, KvLimits
 from paxoskv.kv.operations import Operation, get, incr, put_with, read_range, txn
 from paxoskv.kv.state_machine import Machine
@@ -91,11 +91,20 @@ def test_lists_pass_up_to_their_limits() -> None:
     for items in (SHORT_ITEMS_MAX, SHORT_ITEMS_MAX + 1, ITEMS_MAX):
         admit(commands.keep_alive(range(1, items + 1)), limits)
         admit(commands.write(1, 1, 0, txn([], [incr(b"k", 1)] * items)), limits)
-    for command in (
-        commands.keep_alive(range(1, ITEMS_MAX + 2)),
-        commands.write(1, 1, 0, txn([], [incr(b"k", 1)] * (ITEMS_MAX + 1))),
+
+
+@pytest.mark.parametrize("count", [129, ITEMS_MAX, ITEMS_MAX + 1, 70_000])
+def test_a_list_of_any_length_is_refused_with_its_length_and_the_limit_of_the_node(count: int) -> None:
+    limits, one = KvLimits(keep_alive_leases_max=100), incr(b"k", 1)
+    absent = operations.compare(operations.ABSENT, operations.EQUAL, b"k", None)
+    for words, command in (
+        ("leases at once: at most 100", commands.keep_alive(range(1, count + 1))),
+        ("operations: at most 128", commands.write(1, 1, 0, txn([], [one] * count))),
+        ("operations: at most 128", commands.write(1, 1, 0, txn([absent], [one, one], [one] * count))),
+        ("compares: at most 128", commands.write(1, 1, 0, txn([absent] * count, [one]))),
+        ("compares: at most 128", commands.write(1, 1, 0, txn([], [one], [one, txn([absent] * count, [])]))),
     ):
-        with pytest.raises(commands.BadCommand, match=f"<= {ITEMS_MAX}"):
+        with pytest.raises(commands.CommandTooLarge, match=f"{count} {words} are allowed"):
             admit(command, limits)
 
 
