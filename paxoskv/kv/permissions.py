@@ -164,6 +164,8 @@ class Permissions:
         self._ruled: int | None = None
         """The digest of users and roles, or None until it is needed."""
         self._covered: dict[tuple[str, int], list[Interval]] = {}
+        self._covered_count = 0
+        """The number of intervals in `_covered`."""
 
     # Queries
 
@@ -231,11 +233,12 @@ class Permissions:
     def _covered_by(self, user: str, access: int) -> list[Interval]:
         """Return the intervals in which a user has an access, with adjacent ones merged."""
         if (user, access) not in self._covered:
-            if sum(map(len, self._covered.values())) > COVERED_MAX:
-                self._covered.clear()
+            if self._covered_count > COVERED_MAX:
+                self._covered, self._covered_count = {}, 0
             roles = (self.roles.get(role, {}) for role in self.users[user].roles)
             granted = [interval for role in roles for interval, allowed in role.items() if allowed & access]
-            self._covered[user, access] = _joined(granted)
+            self._covered[user, access] = joined = _joined(granted)
+            self._covered_count += len(joined)
         return self._covered[user, access]
 
     # Changes
@@ -286,7 +289,7 @@ class Permissions:
 
     def _settle(self) -> None:
         """Discard what was computed from the previous users and roles."""
-        self._covered.clear()
+        self._covered, self._covered_count = {}, 0
         self._ruled = None
 
     def _can_return(self, user: str | None, before: dict[str, User]) -> bool:

@@ -159,6 +159,22 @@ def test_the_cache_of_permissions_is_bounded(monkeypatch):
     assert len(known._covered) <= 4
 
 
+def test_the_first_request_of_a_user_does_not_measure_what_is_cached_for_the_others(monkeypatch):
+    measured = []
+
+    class Intervals(list):
+        def __len__(self):
+            measured.append(self)
+            return super().__len__()
+
+    monkeypatch.setattr(permissions, "_joined", Intervals)
+    known = permissions.Permissions()
+    known.users = {f"user{number}": permissions.User(b"", 1, ()) for number in range(100)}
+    for user in known.users:
+        known.readable_by(user)
+    assert len(measured) <= len(known.users)
+
+
 def test_a_delete_makes_up_for_one_put_only():
     first, second, restored = growths(MOVE, MOVE, ops.put(b"a", bytes(100)))
     assert first == 0

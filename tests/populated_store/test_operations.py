@@ -157,7 +157,7 @@ NOT_STORED = {
     " _segment_events_max _tail dropped_bytes holds",
     "Leases": "_walk",
     "Sessions": "_known _limits _values",
-    "Permissions": "_covered _ended _owned _owned_count _ruled",
+    "Permissions": "_covered _covered_count _ended _owned _owned_count _ruled",
 }
 """Settings, indexes, caches and work in progress, by class. No checkpoint has them."""
 
