@@ -12,12 +12,12 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table, time_text
 from paxoskv.client import Client
-from paxoskv.client.admin.jobs import change_job, job_names, job_reports
+from paxoskv.client.admin.jobs import change_job, job_names, job_reports, last_runs_of
 from paxoskv.client.recipes.wait_queue import directory
 from paxoskv.errors import BadRequest, PermissionDenied
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import Action, NotPossible, Report
-from paxoskv.kv.job_runs import LAST, JobRun, parse_run
+from paxoskv.kv.job_runs import JobRun
 
 _OUTCOMES = {"pause": "is paused", "resume": "is resumed", "rerun": "is due again", "forget": "is forgotten"}
 _BACKUP_OUTCOMES = {
@@ -39,15 +39,14 @@ _BACKUP_SCHEDULE = (
 async def last_runs(kv: Client, prefix: bytes) -> dict[bytes, JobRun]:
     """Return the last runs of the jobs whose names begin with a prefix, or say why they are left out."""
     try:
-        keys = [name + LAST for name in await job_names(kv, prefix)]
+        names = await job_names(kv, prefix)
     except BadRequest as error:
         print_message(f"last runs of jobs are not listed: {error}")
         return {}
     except PermissionDenied:
         print_message("last runs of jobs are not listed: give a PREFIX whose keys you may read")
         return {}
-    entries = (await kv.get_many(keys)).entries
-    return {key.removesuffix(LAST): run for key, entry in entries.items() if (run := parse_run(entry.value))}
+    return await last_runs_of(kv, names)
 
 
 @click.command("jobs")

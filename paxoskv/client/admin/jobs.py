@@ -13,10 +13,11 @@ from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.cluster_features import JOBS
 from paxoskv.errors import BadRequest
 from paxoskv.kv.job_reports import LINE, NEED_IDLE, Action, Report, StoredJob
-from paxoskv.kv.job_runs import FOLDER, SCANNED_KEYS_MAX
+from paxoskv.kv.job_runs import FOLDER, LAST, SCANNED_KEYS_MAX, JobRun, parse_run
 from paxoskv.net import protocol
 
 _AT_ONCE = 50
+"""The jobs that are read together. Reads that start together share one timeout, however many they are."""
 
 
 class _Page(reply_validation.Read):
@@ -51,6 +52,15 @@ async def job_reports(kv: Client, prefix: bytes) -> list[tuple[bytes, Report]]:
         for job, _ in await asyncio.gather(*(_read(kv, name) for name in names[at : at + _AT_ONCE])):
             found += [(job.name, report) for report in job.reports(time.time())]
     return found
+
+
+async def last_runs_of(kv: Client, names: list[bytes]) -> dict[bytes, JobRun]:
+    """Return the last runs of these jobs by name, without the jobs that have none."""
+    runs: dict[bytes, JobRun] = {}
+    for at in range(0, len(names), _AT_ONCE):
+        page = (await kv.get_many([name + LAST for name in names[at : at + _AT_ONCE]])).entries
+        runs |= {key.removesuffix(LAST): run for key, entry in page.items() if (run := parse_run(entry.value))}
+    return runs
 
 
 async def change_job(kv: Client, name: bytes, action: Action, schedule: str | None = None) -> None:

@@ -10,6 +10,7 @@ import pytest
 import paxoskv
 from paxoskv.cli.common import failures
 from paxoskv.cli.data.jobs import last_runs
+from paxoskv.kv.job_runs import LAST
 from tests.cli.conftest import PATIENCE_S, ending, line
 
 YEARLY = ("lock", "--cron", "@yearly", "--timezone", "Asia/Tokyo", "nightly")
@@ -31,6 +32,25 @@ async def test_a_period_runs_again_only_when_a_person_asks(shell, spawn):
     assert await ending(running) == (128 + signal.SIGTERM, b"", "")
     async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
         assert (await last_runs(kv, b"night"))[b"nightly"].error == "exit code 143"
+
+
+async def test_locks_reads_the_last_runs_of_many_jobs_in_pages(shell, monkeypatch):
+    async def work():
+        pass
+
+    async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
+        await paxoskv.PeriodicJob(kv, "job", period_s=3600).run(work)
+    shell.seed({b"job%d%s" % (number, LAST): shell.value(b"job" + LAST) for number in range(120)})
+    get_many, pages = paxoskv.Client.get_many, []
+
+    async def counting(kv, keys):
+        pages.append(len(keys))
+        return await get_many(kv, keys)
+
+    monkeypatch.setattr(paxoskv.Client, "get_many", counting)
+    async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
+        assert len(await last_runs(kv, b"")) == 121
+    assert pages == [50, 50, 21]
 
 
 async def test_a_schedule_runs_each_period_once_and_outlasts_a_failure(spawn, tmp_path):
