@@ -22,6 +22,7 @@ HOST = "kv.localhost"
 
 _SURROUNDINGS = {
     "nginx": """
+{user}
 daemon off;
 master_process off;
 pid {directory}/pid;
@@ -49,9 +50,14 @@ _FILES = {"nginx": "deploy/nginx.conf", "haproxy": "deploy/haproxy.cfg"}
 PROXIES = tuple(_COMMANDS)
 
 
+def _program(proxy: str) -> str | None:
+    """Return the path of a proxy. NGINX_PROGRAM or HAPROXY_PROGRAM names another version than the machine's own."""
+    return os.environ.get(f"{proxy.upper()}_PROGRAM") or shutil.which(proxy, path=_PATH)
+
+
 def missing(proxy: str) -> bool:
     """Whether this machine has no such proxy."""
-    return shutil.which(proxy, path=_PATH) is None
+    return _program(proxy) is None
 
 
 def shown_for(proxy: str, certificates: Path | None = None) -> str:
@@ -77,7 +83,8 @@ def _write(proxy: str, directory: Path, shown: str, changes: Mapping[str, str]) 
     for old, new in changes.items():
         shown = shown.replace(old, new)
     directory.mkdir()
-    (directory / "proxy.conf").write_text(_SURROUNDINGS[proxy].format(directory=directory, shown=shown))
+    user = "user root;" if os.geteuid() == 0 else ""  # Some builds of nginx default to a group that Debian lacks.
+    (directory / "proxy.conf").write_text(_SURROUNDINGS[proxy].format(directory=directory, shown=shown, user=user))
 
 
 @asynccontextmanager
@@ -92,9 +99,7 @@ async def standing(
     _write(proxy, directory, shown, {**listening, "kv.example": HOST, **changes})
     arguments = [argument.format(directory=directory) for argument in _COMMANDS[proxy]]
     with (directory / "log").open("wb") as log:
-        process = await asyncio.create_subprocess_exec(
-            str(shutil.which(proxy, path=_PATH)), *arguments, stdout=log, stderr=log
-        )
+        process = await asyncio.create_subprocess_exec(str(_program(proxy)), *arguments, stdout=log, stderr=log)
     try:
         await eventually(lambda: not can_bind(port) or process.returncode is not None, 20, f"{proxy} to listen")
         assert process.returncode is None, (directory / "log").read_text()

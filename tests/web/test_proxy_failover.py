@@ -31,9 +31,10 @@ class Node:
     """Answers with its number and the URL. `?slow` takes 2.5 s, `?busy` gets 503, and `?crash` gets no answer."""
 
     def __init__(self, number, state):
-        self.number, self.state, self.posts = number, state, []
+        self.number, self.state, self.posts, self.connections = number, state, [], set()
 
     async def answer(self, request):
+        self.connections.add(request.transport)
         if request.method == "POST":
             self.posts.append(request.path_qs)
         if self.state == FROZEN:
@@ -177,6 +178,16 @@ async def test_all_workers_of_nginx_avoid_a_node_that_has_failed(tmp_path, ports
         assert (await ask("/page/key?crash", "POST"))[0] == 502
         answers = await asyncio.gather(*(ask("/page/key", "POST") for _ in range(8)))
         assert answers == [(200, "2 /page/key")] * 8
+
+
+@pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
+async def test_nginx_connects_anew_for_each_request(tmp_path, ports):
+    """Only a new handshake of TLS shows it that a node has frozen. An older nginx gets the defaults of 1.30 here."""
+    header = "" if "proxy_set_header Connection" in shown_for("nginx") else 'proxy_set_header Connection "";'
+    changes = {"}\nserver {": "keepalive 32; }\nserver {", LOCATION: f"{LOCATION} proxy_http_version 1.1; {header}"}
+    async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, nodes):
+        assert [await ask("/") for _ in range(3)] == [(200, "1 /")] * 3
+        assert len(nodes[0].connections) == 3
 
 
 ROUTES = ["/", "/page/page.js", "/page/keys?text=a%26b", "/page/key", "/page/a%20b", "/metrics", "/v3/kv/put"]
