@@ -113,5 +113,7 @@ class NodeProcess:
 
 
 def config_text(values: Mapping[str, object]) -> str:
-    """Return settings as the text of a TOML configuration file."""
-    return "".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items())
+    """Return settings as the text of a TOML configuration file, in ASCII."""
+    text = "".join(f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in values.items())
+    # JSON's own escapes would write a character beyond U+FFFF as two surrogates, which TOML forbids.
+    return "".join(char if char <= "~" else f"\\U{ord(char):08x}" for char in text)

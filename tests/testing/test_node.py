@@ -60,6 +60,16 @@ def test_a_test_node_writes_its_journal_as_in_production(temporary: Path) -> Non
         assert b"the only value" in log.read_bytes()
 
 
+@pytest.mark.parametrize("start", [testing.node, lambda: testing.cluster(1)], ids=["node", "cluster"])
+def test_a_node_starts_in_a_folder_with_any_name(start, temporary: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder = temporary / "é 漢字 \U0001f600 \U00020bb7 \u2028\x7f\x85\n\"\\'%41?#"
+    folder.mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(folder))
+    with start() as started, started.client(timeout_s=PATIENCE_S) as kv:
+        assert kv.put("k", "v").revision == 1
+        assert list(folder.rglob("journal.db"))
+
+
 def test_nodes_side_by_side_are_strangers() -> None:
     with ThreadPoolExecutor(4) as threads:
 
