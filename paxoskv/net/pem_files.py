@@ -14,6 +14,8 @@ from typing import Any
 
 CERTIFICATE, KEY = "certificate", "private key"
 
+_CHECK_NAME, _CHECK_SWAPPED = "check the name of the file", "check whether two files are swapped"
+
 _CERTIFICATE = re.compile(rb"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----([^-]+)-----END")
 _BLOCK = re.compile(rb"-----BEGIN [A-Z0-9 ]+-----(?:(?!-----).)*-----END [A-Z0-9 ]+-----", re.DOTALL)
 _LABEL = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----")
@@ -41,13 +43,18 @@ _LAYOUT_MISTAKES = (
 )
 """Patterns, and what each says about a file. The byte BF ends a byte-order mark, which OpenSSL skips."""
 
-_OTHER_CONTENTS = {
-    b"PRIVATE KEY": "holds a private key, not a certificate: check whether two files are swapped",
-    b"CERTIFICATE": "holds a certificate, not a private key: check whether two files are swapped",
-    b"REQUEST": "holds a signing request: use the certificate that the CA has issued for it",
-    b"PKCS7": "is in the format PKCS #7: convert it with `openssl pkcs7 -print_certs`",
-    b"PUBLIC KEY": "holds only a public key: use the certificate and its private key",
+_KINDS = {
+    b"OPENSSH PRIVATE KEY": ("a key of SSH", "use the key that was made with the certificate"),
+    b"ATTRIBUTE CERTIFICATE": ("an attribute certificate", _CHECK_NAME),
+    b"PRIVATE KEY": (f"a {KEY}", _CHECK_SWAPPED),
+    b"CERTIFICATE": (f"a {CERTIFICATE}", _CHECK_SWAPPED),
+    b"REQUEST": ("a signing request", "use the certificate that the CA has issued for it"),
+    b"PKCS7": ("a bundle in the format PKCS #7", "convert it with `openssl pkcs7 -print_certs`"),
+    b"PUBLIC KEY": ("a public key", "use the certificate and its private key"),
+    b"CRL": ("a certificate revocation list (CRL)", "paxoskv reads no CRL, so see `paxoskv certs revoke --help`"),
+    b"PARAMETERS": ("parameters for making keys", _CHECK_NAME),
 }
+"""What a block holds, by the end of its label, and the remedy if something else is wanted. The first match counts."""
 
 
 def blocks(content: bytes) -> list[bytes]:
@@ -80,10 +87,30 @@ def mistake_in(content: bytes, wanted: str) -> str | None:
     labels = _LABEL.findall(content)
     if not labels:
         return _why_no_pem(content, wanted)
-    if not any(label.endswith(wanted.upper().encode()) for label in labels):
-        others = (words for ending, words in _OTHER_CONTENTS.items() if labels[0].endswith(ending))
-        return next(others, f"holds no {wanted}: check the name of the file")
+    if all(_kind(label)[0] != f"a {wanted}" for label in labels):
+        kind, remedy = _kind(labels[0])
+        return f"holds {kind}, not a {wanted}: {remedy}"
     return next((words for pattern, words in _LAYOUT_MISTAKES if re.search(pattern, content)), None)
+
+
+def why_no_certificate(content: bytes) -> str:
+    """Return why a library could not read the certificates in a file, in words that follow its name."""
+    if mistake := mistake_in(content, CERTIFICATE):
+        return mistake
+    if b"TRUSTED CERTIFICATE" in _LABEL.findall(content):
+        return "holds a certificate with OpenSSL's trust settings: remove them with `openssl x509`"
+    return "contains a damaged certificate: copy it again"
+
+
+def kind_of_first(content: bytes) -> str | None:
+    """Return what the complete block at the very beginning holds, such as "a certificate". None if there is none."""
+    label = _LABEL.match(content)
+    return _kind(label[1])[0] if label and _BLOCK.match(content) else None
+
+
+def _kind(label: bytes) -> tuple[str, str]:
+    known = (kind for ending, kind in _KINDS.items() if label.endswith(ending))
+    return next(known, (f"a block of the kind {label.decode():.60}", _CHECK_NAME))
 
 
 def _why_no_pem(content: bytes, wanted: str) -> str:

@@ -11,6 +11,8 @@ import re
 from hashlib import sha256
 from typing import NamedTuple
 
+from paxoskv.net.pem_files import kind_of_first
+
 _BIT_STRING, _OBJECT_IDENTIFIER, _SEQUENCE, _VERSION = 0x03, 0x06, 0x30, 0xA0
 _FIELDS_BEFORE_KEY = 5
 """A certificate's serial number, signature algorithm, issuer, validity and subject."""
@@ -98,6 +100,8 @@ def fingerprints_in(content: bytes) -> frozenset[bytes]:
 
 def _mistake_at(text: bytes, at: int) -> str:
     line = 1 + text.count(b"\n", 0, at)
-    if text.startswith(b"-----BEGIN CERTIFICATE", at):
-        return f"has a certificate in line {line}, not a public key: remove it, and use `paxoskv certs revoke`"
+    if text.startswith(b"-----BEGIN RSA PUBLIC KEY", at):
+        return f"has a key in the format PKCS #1 in line {line}: convert it with `openssl rsa -RSAPublicKey_in -pubout`"
+    if (kind := kind_of_first(text[at:])) and not text.startswith(b"-----BEGIN PUBLIC KEY", at):
+        return f"has {kind} in line {line}, not a public key: remove it, and use `paxoskv certs revoke`"
     return f"is damaged at line {line}: copy it again. It may hold only whole PUBLIC KEY blocks, and comments after #"

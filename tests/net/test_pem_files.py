@@ -13,7 +13,8 @@ from hypothesis import given, strategies as st
 
 from paxoskv import BadRequest, tls_context
 from paxoskv.net import pem_files
-from paxoskv.net.tls import Files
+from paxoskv.net.revoked_keys import read_list
+from paxoskv.net.tls import BadCertificates, Files
 from tests.certificates import Company
 
 
@@ -65,6 +66,36 @@ def test_a_file_of_another_kind_is_called_by_its_kind(files: Files) -> None:
     assert refusal(files._replace(key=files.cert)).startswith(f"{files.cert} holds a certificate")
     files.cert.write_text(files.cert.read_text().replace("CERTIFICATE", "CERTIFICATE REQUEST"))
     assert "holds a signing request" in refusal(files)
+
+
+@pytest.mark.parametrize(
+    ("label", "kind"),
+    [
+        ("X509 CRL", "a certificate revocation list (CRL)"),
+        ("CERTIFICATE REQUEST", "a signing request"),
+        ("OPENSSH PRIVATE KEY", "a key of SSH"),
+        ("ATTRIBUTE CERTIFICATE", "an attribute certificate"),
+        ("DH PARAMETERS", "parameters for making keys"),
+        ("PKCS7", "a bundle in the format PKCS #7"),
+        ("CMS", "a block of the kind CMS"),
+    ],
+)
+def test_an_intact_file_of_the_wrong_kind_is_named_in_every_place(files: Files, label: str, kind: str) -> None:
+    other = files.ca.with_name("other.pem")
+    other.write_text(f"-----BEGIN {label}-----\nMIIB\n-----END {label}-----\n")
+    for which in Files._fields:
+        assert refusal(files._replace(**{which: other})).startswith(f"{other} holds {kind}, not a ")
+    with pytest.raises(BadCertificates) as caught:
+        read_list(other)
+    assert f"{other} has {kind} in line 1, not a public key" in str(caught.value)
+
+
+def test_a_list_of_revoked_keys_names_a_key_of_another_form(files: Files) -> None:
+    with pytest.raises(BadCertificates, match="has a private key in line 1"):
+        read_list(files.key)
+    files.key.write_text("# old\n-----BEGIN RSA PUBLIC KEY-----\nMIIB\n-----END RSA PUBLIC KEY-----\n")
+    with pytest.raises(BadCertificates, match="PKCS #1 in line 2"):
+        read_list(files.key)
 
 
 def test_files_from_windows_and_with_comments_have_no_mistake(files: Files) -> None:

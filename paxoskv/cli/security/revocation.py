@@ -69,7 +69,7 @@ def _keys_in(file: Path) -> list[bytes]:
         first, *others = pem_files.certificates(content)
         keys = [_key_of(one) for one in (first, *others) if not pem_files.as_authority(one)]
     except (ssl.SSLError, ValueError):
-        raise BadCertificates(f"{file} contains a damaged certificate: copy it again") from None
+        raise BadCertificates(f"{file} {pem_files.why_no_certificate(content)}") from None
     if pem_files.as_authority(first):
         raise BadCertificates(
             f"{file} begins with a CA, which cannot be revoked: see “Replacing the CA” in `paxoskv docs repairs`"
