@@ -8,17 +8,19 @@ import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import paxoskv.testing
+from paxoskv.cli.admin import member
 from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.diagnose import status
 from paxoskv.cli.local import foreground, members, processes
 from paxoskv.cli.local.create_and_preflight import prepare
 from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.security import certs
-from paxoskv.cli.verification import simulate
+from paxoskv.cli.verification import simulate, verify
 from paxoskv.client.admin import cluster_status, diagnosis, suggested_commands
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config import choices
@@ -149,6 +151,22 @@ def test_a_remedy_names_the_directory_that_a_node_reports(name: str) -> None:
     row = {"node": 1, "role": "leader", "cluster_dir": f"/{name}"}
     remedy = suggested_commands.how_to(Survey((row,)), "restart", row)
     assert advised(remedy) == [["cluster", verb, "1", "--dir", f"/{name}"] for verb in ("kill", "start")]
+
+
+def test_advice_names_the_address_of_a_member(name: str) -> None:
+    assert pasted(suggested_commands.probe(f"{name}:1")) == [["nc", "-vz", name, "1"]]
+    one = SimpleNamespace(address=f"{name}:1", part="voter", behind=0)
+    start = member._how_to_start(SimpleNamespace(members=[one]), one)
+    assert pasted(start) == [["paxoskv", "node", "--join", one.address, "--listen-peer", one.address, "--dir", "DIR"]]
+
+
+def test_advice_to_repeat_a_verification(name: str) -> None:
+    options = SimpleNamespace(
+        nodes=3, seconds=1.0, clients=4, etcd_clients=0, seed=0, has_recipes=True, certificates=None
+    )
+    fixed = ["paxoskv", "verify", "--nodes", "3", "--seconds", "1", "--clients", "4", "--etcd-clients", "0", "--faults"]
+    expected = [*fixed, "kill, pause", "--seed", "0", "--recipes", "--other-build", name]
+    assert pasted(verify._command_line(options, "kill, pause", name)) == [expected]
 
 
 def test_the_first_steps_name_the_program_and_the_certificates(name: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -96,7 +96,7 @@ def _show_backup(path: Path, as_json: bool) -> int:
     else:
         rows = [(name, str(value), meaning) for name, value, meaning in backup.facts.rows()]
         click.echo(table([("FACT", "VALUE", "MEANING"), *rows]))
-        click.echo(escape(escape(f"{path} is sound: `paxoskv restore` can create a cluster from it")))
+        click.echo(escape(f"{path} is sound: `paxoskv restore` can create a cluster from it"))
     return DONE
 
 
