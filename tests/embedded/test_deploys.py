@@ -88,7 +88,12 @@ class Orchestrator:
         node = holder(replica.directory)
         self.replicas.remove(replica)
         (os.killpg if how == signal.SIGKILL else os.kill)(replica.process.pid, how)
-        await eventually(lambda: replica.process.poll() is not None, replica.template.grace_s, "it stops in time")
+        try:
+            await eventually(lambda: replica.process.poll() is not None, replica.template.grace_s, "it stops in time")
+        finally:
+            if replica.process.poll() is None:
+                os.killpg(replica.process.pid, signal.SIGKILL)
+                replica.process.wait()
         if all(other.directory != replica.directory for other in self.replicas):
             if (node := holder(replica.directory) or node) is not None:
                 with suppress(ProcessLookupError):
