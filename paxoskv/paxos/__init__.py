@@ -4,6 +4,21 @@ A `Replica` is one node's part of the algorithm. It takes messages, timer ticks,
 current time. It returns `Effects`: messages to send, records to store, chosen values, and reads that may be answered.
 It has no I/O, clock or randomness of its own, so the same object runs in the server, the simulator and unit tests.
 
+This package is no public interface. Its caller is called the runtime: `paxoskv.node.replication.engine` in the server,
+and scripts/tiny_node.py, which is much shorter. A runtime has these duties:
+
+1. Pass every message to `Replica.on_message`, and call `Replica.on_timer` every few milliseconds, with the time of a
+   monotonic clock. Messages may be lost, repeated or reordered, but not changed. Propose only if `Replica.can_propose`.
+2. Store `Effects.persist` in the order of the steps, and call `Replica.on_written` when the records are durable.
+3. Send `Effects.send_synced` only when the records of that step and of all earlier steps are durable (P64).
+4. Deliver the messages that a node addresses to itself. Its own promises and votes count only then.
+5. Answer each `Load` with a `Learn` that has the first of those slots, or more of them, from the journal.
+6. Apply `Effects.chosen` in order, and then call `Replica.on_applied`, which may return further effects. Without that
+   call, a leader stops proposing. A proposal may lose its slot, so check the chosen value before answering a client.
+7. Answer the reads of `Effects.reads_ready` only after applying all that is chosen up to that step.
+8. After a restart, give the new `Replica` the same founding members, the stored commit slot, the votes above it, and
+   the highest ballot of any stored promise or vote. A node that has lost those must never vote again (P3).
+
 Where to start reading: `messages`, `replica` (follows a put and an election), `effects`.
 
 - Paxos: `acceptor` (promises and votes), `candidate` (phase 1), `leader` (phase 2), `learner` (chosen values).
