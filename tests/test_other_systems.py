@@ -83,8 +83,8 @@ def test_macos_reports_its_send_queue_through_a_socket_option(monkeypatch) -> No
 
 def test_the_storage_has_one_way_to_flush() -> None:
     package = Path(node_process_signals.__file__).parents[1]
-    files = [*package.glob("storage/*.py"), *package.glob("backup/*.py")]
-    assert [file.name for file in files if "os.fsync(" in file.read_text()] == ["data_directory.py"]
+    files = [*package.glob("storage/*.py"), *package.glob("backup/*.py"), *package.glob("internal/*.py")]
+    assert [file.name for file in files if "os.fsync(" in file.read_text()] == ["flushing.py"]
 
 
 def test_a_port_is_not_held_where_that_would_keep_its_server_out(monkeypatch: pytest.MonkeyPatch) -> None:

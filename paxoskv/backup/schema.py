@@ -15,7 +15,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-from paxoskv.storage.data_directory import flush
+from paxoskv.internal.flushing import flush
 
 FORMAT = 1
 NEWER_FORMAT = 2

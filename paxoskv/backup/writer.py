@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from errno import EEXIST, EINTR, EIO, EISDIR, ENOSPC
 from pathlib import Path
@@ -23,7 +22,9 @@ from paxoskv.backup.schema import (
     is_text,
     seal,
 )
-from paxoskv.internal.file_modes import keep_mode
+from paxoskv.internal import draft_names
+from paxoskv.internal.file_modes import Content
+from paxoskv.internal.file_replacement import Draft, replacing
 from paxoskv.kv.key_records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.limits import COUNT_MAX, Caps
 from paxoskv.kv.permissions import Permissions
@@ -41,13 +42,11 @@ from paxoskv.kv.snapshots.snapshot import (
 from paxoskv.kv.validation import FEATURES
 from paxoskv.storage.async_files import FLUSH_BYTES
 from paxoskv.storage.checkpoint_framing import PiecesDamaged, Unframer
-from paxoskv.storage.data_directory import FILE_MODE, create_marker, has_room, sync, write_through
+from paxoskv.storage.data_directory import has_room, sync, write_through
 from paxoskv.storage.identity import software
-from paxoskv.storage.lockfile import try_lock
 
 SUFFIX = ".part"
-LOCK_SUFFIX = ".part.lock"
-"""The lock has its own file. On NFS, SMB and macOS, an flock on the draft would keep SQLite out of it."""
+LOCK_SUFFIX = SUFFIX + draft_names.LOCK_SUFFIX
 
 LARGE_BYTES_MAX = 1 << 30
 """Size limit for a piece from an older node, which sends all of a client's cached replies in one piece."""
@@ -74,14 +73,16 @@ class StateTooNew(StateDamaged):
 class BackupWriter:
     """A backup that is being written to `path` plus SUFFIX. overwrite: whether `path` may be replaced.
 
-    Make all calls from one thread, `begin` first and `discard` last.
+    Make all calls from one thread, `begin` first and `discard` last. After `finish`, show the user `warnings`.
     """
 
     def __init__(self, path: Path, overwrite: bool) -> None:
+        self.warnings: list[str] = []
         self._path = path
         self._overwrite = overwrite
-        self._draft = path.with_name(path.name + SUFFIX)
+        self._draft = _draft_of(path)
         self._held = ExitStack()
+        self._begun: Draft | None = None
         self._row = Unframer(takes_large=True, takes_crc=True)
         self._reading = SnapshotReader()
         self._leases = 0
@@ -98,8 +99,7 @@ class BackupWriter:
         Raises: FileExistsError, also if another process is writing it; OSError.
         """
         self._check_name()
-        self._held.enter_context(_reserved(self._path))
-        create_marker(self._draft)
+        self._begun = self._held.enter_context(replacing(self._path, Content.CONFIDENTIAL, name=self._draft))
 
     def give_up(self) -> None:
         """Ask the running call to stop soon. This may be called from any thread."""
@@ -143,6 +143,7 @@ class BackupWriter:
         cluster, node: the source of the state. padding_bytes: zeros between the database and its checksum.
         Raises: StateDamaged, BackupDamaged, FileExistsError, OSError.
         """
+        assert self._begun is not None, "`begin` comes first"
         with self._understood():
             self._reading.end()
             self._add("facts", self._facts(cluster, node).rows())
@@ -162,11 +163,8 @@ class BackupWriter:
             self._check_version()
             raise
         self._check_name()
-        with self._draft.open("rb") as draft:  # Only now, because the mode may forbid writing.
-            keep_mode(draft.fileno(), self._path)
-        self._draft.rename(self._path)
+        self.warnings = self._begun.publish()
         backup.path = self._path
-        sync(self._path.parent)
         return backup
 
     def discard(self) -> None:
@@ -280,37 +278,8 @@ class BackupWriter:
 
 def remove_abandoned(path: Path) -> None:
     """Delete what a killed process has left of the backup `path`. Raises: FileExistsError if it lives; OSError."""
-    if any(path.with_name(path.name + suffix).exists() for suffix in (SUFFIX, LOCK_SUFFIX)):
-        with _reserved(path):
-            pass
+    draft_names.remove_if_abandoned(_draft_of(path))
 
 
-@contextmanager
-def _reserved(path: Path) -> Iterator[None]:
-    """Let only this block write the draft of `path`. None exists before or after. Raises: FileExistsError, OSError."""
-    draft, lock = path.with_name(path.name + SUFFIX), path.with_name(path.name + LOCK_SUFFIX)
-    fd = _locked(lock, draft)
-    try:
-        draft.unlink(missing_ok=True)
-        yield
-    finally:
-        for file in (draft, lock):
-            with suppress(OSError):
-                file.unlink()
-        os.close(fd)
-
-
-def _locked(lock: Path, draft: Path) -> int:
-    """Open and lock the file `lock`, and return its descriptor. Raises: FileExistsError, OSError."""
-    while True:
-        fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
-        try:
-            if not try_lock(fd, fcntl.LOCK_EX):
-                raise FileExistsError(EEXIST, "another process is writing it", str(draft))
-            with suppress(FileNotFoundError):  # its last holder may have just deleted it
-                if os.path.samestat(os.fstat(fd), lock.stat()):
-                    return fd
-        except BaseException:
-            os.close(fd)
-            raise
-        os.close(fd)
+def _draft_of(path: Path) -> Path:
+    return path.parent / (path.name + SUFFIX)

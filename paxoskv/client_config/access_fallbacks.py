@@ -11,7 +11,6 @@ from contextlib import contextmanager, suppress
 from paxoskv.client_config import choices
 from paxoskv.client_config.access import SECRET_VARIABLE, VARIABLES, Access, BadEnvironment
 from paxoskv.client_config.url import split_url
-from paxoskv.internal.file_modes import PRIVATE, create_draft
 from paxoskv.internal.text_encoding import to_utf8
 
 ENDPOINTS_VARIABLE = "PAXOSKV_ENDPOINTS"
@@ -110,19 +109,21 @@ def _changed() -> Iterator[dict[str, tuple[str, str]]]:
 
     A file lock keeps concurrent logins from overwriting each other.
     """
-    file = _file()
-    stem = file.removesuffix(".json")
-    os.makedirs(os.path.dirname(file), mode=0o700, exist_ok=True)
-    with open(f"{stem}.lock", "w") as lock:
+    from pathlib import Path  # These imports are slow, and most commands only read the tokens.
+
+    from paxoskv.internal.file_modes import Content
+    from paxoskv.internal.file_replacement import replacing
+    from paxoskv.internal.symbolic_links import open_or_create
+
+    file = Path(_file())
+    os.makedirs(file.parent, mode=0o700, exist_ok=True)
+    with open(open_or_create(file.with_suffix(".lock")), "rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         known = _read()
         yield known
-        draft = f"{stem}.{os.getpid()}"
-        with suppress(FileNotFoundError):
-            os.unlink(draft)
-        with open(create_draft(draft, file, PRIVATE), "w") as stream:
-            json.dump(known, stream)
-        os.replace(draft, file)
+        with replacing(file, Content.SECRET) as draft:
+            draft.stream.write(json.dumps(known).encode())
+            draft.publish()
 
 
 def _file() -> str:

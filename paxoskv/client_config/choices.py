@@ -11,7 +11,6 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.client_config.access import Access, BadEnvironment
-from paxoskv.internal.file_modes import create_draft
 from paxoskv.internal.text_encoding import to_utf8
 
 if TYPE_CHECKING:
@@ -104,18 +103,13 @@ def write(directory: Path, choices: Choices) -> None:
 
 def write_whole(file: Path, text: str) -> None:
     """Create or replace a file atomically and durably."""
-    draft = file.with_name(f"{file.name}.new")
-    draft.unlink(missing_ok=True)
-    with open(create_draft(draft, file.resolve()), "w") as stream:
-        stream.write(text)
-        stream.flush()
-        os.fsync(stream.fileno())
-    draft.replace(file)
-    fd = os.open(file.parent, os.O_RDONLY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
+    from paxoskv.internal.file_modes import Content
+    from paxoskv.internal.file_replacement import replacing
+    from paxoskv.internal.symbolic_links import followed
+
+    with replacing(file, Content.ORDINARY, mode_of=followed(file)) as draft:
+        draft.stream.write(text.encode())
+        draft.publish()
 
 
 def _checked(file: str, stored: Any) -> Choices:

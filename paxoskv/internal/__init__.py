@@ -5,5 +5,5 @@
 - Measuring: `histogram` and `tcp_progress`.
 - Starting processes: `python_command` and `launch_method`.
 - Advising commands: `command_lines`.
-- Replacing files: `file_modes`.
+- Replacing files: `file_replacement`, which uses `draft_names`, `file_modes`, `symbolic_links` and `flushing`.
 """

@@ -8,6 +8,8 @@ import stat
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
+from pathlib import Path
 
 PRIVATE = 0o600
 PUBLIC = 0o444
@@ -17,44 +19,57 @@ _REFUSALS = frozenset({errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSYS, er
 """The errors of a user who may not make a change, and of a file system that cannot store it."""
 
 
-def create_draft(draft: str | os.PathLike[str], path: str | os.PathLike[str], new_mode: int = 0o666) -> int:
-    """Create the file that will replace `path`, and return its descriptor.
+class Content(Enum):
+    """What a file holds. It decides the mode of a new file, and how far the mode of an old one is kept."""
 
-    new_mode: applies, less the umask, if `path` does not exist, or is public and its mode cannot be kept.
-    Raises: OSError, also if the draft exists.
-    """
-    fd = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE if _is_restricted(path) else new_mode)
-    try:
-        keep_mode(fd, path)
-    except BaseException:
-        os.close(fd)
-        os.unlink(draft)
-        raise
-    return fd
+    ORDINARY = auto()
+    """A new file gets the mode that the umask allows. For all other contents, it is private."""
+    CONFIDENTIAL = auto()
+    """A backup or a dump. The user is warned if everybody can read it, or if it replaces a link."""
+    SECRET = auto()
+    """A key or a token. If everybody could read the old file, the new one is private."""
+    CERTIFICATE = auto()
+    """It becomes public if its owner or group cannot be kept, because a node may read it as either."""
 
 
-def keep_mode(fd: int, path: str | os.PathLike[str]) -> None:
+def create_draft(draft: Path, path: Path, content: Content) -> int:
+    """Create the file that will replace `path`, and return its descriptor. Raises: OSError, also if it exists."""
+    is_private = content is not Content.ORDINARY or _is_restricted(path)
+    return os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE if is_private else 0o666)
+
+
+def keep_mode(fd: int, path: Path, content: Content) -> None:
     """Give a draft the mode, group and owner of the file `path`, as far as the user may. Raises: OSError."""
     try:
         old = os.lstat(path)
     except FileNotFoundError:
         return
-    if not stat.S_ISREG(old.st_mode) or _may_be_planted(path, old.st_uid):
+    if not stat.S_ISREG(old.st_mode):
         return
-    with _if_possible():
-        os.fchown(fd, -1, old.st_gid)
-    with _if_possible():
-        if os.fstat(fd).st_gid == old.st_gid:
-            _keep_acl(fd, path)
-            os.fchmod(fd, old.st_mode & 0o777)
-        else:  # Another group must get no more than everybody had.
-            common = old.st_mode & (old.st_mode >> 3) & stat.S_IRWXO
-            os.fchmod(fd, (old.st_mode & stat.S_IRWXU) | (common << 3) | common)
-    with _if_possible():
-        os.fchown(fd, old.st_uid, -1)
+    if not _may_be_planted(path, old.st_uid):
+        with _if_possible():
+            os.fchown(fd, -1, old.st_gid)
+        with _if_possible():
+            _copy_mode(fd, path, old, content)
+        with _if_possible():
+            os.fchown(fd, old.st_uid, -1)
+    new = os.fstat(fd)
+    if content is Content.CERTIFICATE and (new.st_uid, new.st_gid) != (old.st_uid, old.st_gid):
+        os.fchmod(fd, stat.S_IMODE(new.st_mode) | PUBLIC)
 
 
-def _is_restricted(path: str | os.PathLike[str]) -> bool:
+def _copy_mode(fd: int, path: Path, old: os.stat_result, content: Content) -> None:
+    if content is Content.SECRET and old.st_mode & stat.S_IROTH:
+        os.fchmod(fd, old.st_mode & PRIVATE)
+    elif os.fstat(fd).st_gid == old.st_gid:
+        _keep_acl(fd, path)
+        os.fchmod(fd, old.st_mode & 0o777)
+    else:  # Another group must get no more than everybody had.
+        common = old.st_mode & (old.st_mode >> 3) & stat.S_IRWXO
+        os.fchmod(fd, (old.st_mode & stat.S_IRWXU) | (common << 3) | common)
+
+
+def _is_restricted(path: Path) -> bool:
     """Whether a file exists, and not everybody may read it."""
     try:
         return os.lstat(path).st_mode & PUBLIC != PUBLIC
@@ -62,13 +77,13 @@ def _is_restricted(path: str | os.PathLike[str]) -> bool:
         return False
 
 
-def _may_be_planted(path: str | os.PathLike[str], owner: int) -> bool:
+def _may_be_planted(path: Path, owner: int) -> bool:
     """In a folder such as /tmp, another user could create the file first, in order to read what replaces it."""
-    folder = os.stat(os.path.dirname(path) or os.curdir)
+    folder = path.parent.stat()
     return bool(folder.st_mode & stat.S_ISVTX) and owner not in (os.geteuid(), folder.st_uid)
 
 
-def _keep_acl(fd: int, path: str | os.PathLike[str]) -> None:
+def _keep_acl(fd: int, path: Path) -> None:
     """With an ACL, the group's bits of a mode stand for other users. The draft may have inherited its folder's ACL."""
     if sys.platform == "linux":
         old_names, new_names = [], []

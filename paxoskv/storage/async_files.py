@@ -9,8 +9,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Thread
 
+from paxoskv.internal.flushing import flush
 from paxoskv.storage.bad_sectors import UNREADABLE
-from paxoskv.storage.data_directory import FILE_MODE, drop_cache, flush, sync, write_through
+from paxoskv.storage.data_directory import FILE_MODE, drop_cache, sync, write_through
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.sqlite_connection import translated_os
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import logging
 import os
 import sys
@@ -11,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from paxoskv.internal.flushing import flush
 from paxoskv.storage.errors import DirectoryUnfinished, DirectoryUnusable, DiskFull, JournalCorrupt
 
 DIRECTORY_MODE = 0o700
@@ -19,9 +19,6 @@ FILE_MODE = 0o600
 _PROBE_NAME = "room.probe"
 _PROBE_BYTES = 64 << 10
 """More than the space that can remain after a page did not fit."""
-
-_NO_FULL_FLUSH = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY)
-"""How a file system of macOS says that it offers only fsync. Any other error may mean lost data (P6)."""
 
 UNFINISHED_NAME = "unfinished"
 """A marker that exists while a command fills the directory in several steps. The command removes it last."""
@@ -84,19 +81,6 @@ def directory_id(directory: Path) -> tuple[int, int] | None:
     return found.st_dev, found.st_ino
 
 
-def flush(fd: int) -> None:
-    """Flush an open file or directory to the disk, as fully as SQLite flushes the journal. Raises: OSError."""
-    if sys.platform == "darwin":  # its fsync leaves the data in the drive's cache
-        try:
-            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
-        except OSError as error:
-            if error.errno not in _NO_FULL_FLUSH:
-                raise
-        else:
-            return
-    os.fsync(fd)
-
-
 def sync(path: Path) -> None:
     """Flush a file, or the names in a directory, to the disk. Raises: OSError."""
     fd = os.open(path, os.O_RDONLY)
@@ -153,7 +137,8 @@ def has_room(directory: Path) -> bool:
     """Whether a file in `directory` can grow now. True if that cannot be determined. Leaves no file behind."""
     probe = directory / _PROBE_NAME
     try:
-        with probe.open("wb", buffering=0) as file:
+        # The folder of a backup may be shared, and hold another user's link of this name.
+        with open(os.open(probe, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, FILE_MODE), "wb", 0) as file:
             return file.write(os.urandom(_PROBE_BYTES)) == _PROBE_BYTES  # compressible data may need no space
     except OSError as error:
         return not is_full(error)

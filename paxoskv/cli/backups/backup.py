@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import socket
 import time
@@ -22,6 +23,7 @@ from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.client import Client, internals_for_recipes
+from paxoskv.client.admin.backup import LOGGER
 from paxoskv.client.results import BackupResult
 from paxoskv.errors import DiskFull, NoAnswer, PaxoskvError
 from paxoskv.net import protocol
@@ -82,7 +84,7 @@ def backup_command(
         return await (_recorded(kv, rotate(file, keep_days, save, warn), warn) if keep_days else save())
 
     try:
-        with _explained(path, consistency), written_to(path, client.as_json) as file:
+        with _warnings_to(warn), _explained(path, consistency), written_to(path, client.as_json) as file:
             made = run_loop(connected(client, partial(back_up, file)))
     finally:
         progress.end()
@@ -92,6 +94,22 @@ def backup_command(
         keys = count_text(made.keys, "key")
         print_written(path, f"revision {made.revision}, {keys}, {made.size_bytes:,} bytes, from node {made.node}")
     return DONE
+
+
+@contextmanager
+def _warnings_to(warn: Callable[[str], None]) -> Iterator[None]:
+    """Show what `Client.backup` logs about its file like the command's other warnings."""
+
+    class Handler(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            warn(record.getMessage())
+
+    logger, handler = logging.getLogger(LOGGER), Handler()
+    logger.addHandler(handler)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
 
 
 @contextmanager

@@ -16,7 +16,7 @@ from paxoskv.cli.backups.inspect import check_directory, configuration_of
 from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
 from paxoskv.cli.common.failures import CORRUPT, DONE, Failure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import count_text, print_document
+from paxoskv.cli.common.output import count_text, print_document, print_message
 from paxoskv.cli.common.signals import interruptible
 from paxoskv.kv.snapshots.snapshot import SnapshotKind
 from paxoskv.node.process.state_salvage import NothingLeft, Rescued, rescue
@@ -42,7 +42,10 @@ def recover_command(directory: Path, path: Path, as_json: bool, file: Path | Non
     """
     found = _rescued(directory, file)
     with interruptible(), explained(path), written_to(path, as_json) as whole:
-        facts = _write(found, BackupWriter(whole, overwrite))
+        draft = BackupWriter(whole, overwrite)
+        facts = _write(found, draft)
+    for warning in draft.warnings:
+        print_message(f"warning: {warning}")
     if as_json:
         counted = {"revision": facts.revision, "keys": facts.keys, "leases": facts.leases}
         slots = {"commit_slot": found.chosen_slot, "open_slots": found.kept}

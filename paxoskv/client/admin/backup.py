@@ -16,6 +16,7 @@ from paxoskv.backup.writer import BackupWriter, StateDamaged, StateTooNew
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.native_threads import Outcome, start_real_thread, user_code
 from paxoskv.client.results import BackupResult
+from paxoskv.client.safe_logging import Log
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.connection import Connection, LoginDoubted
 from paxoskv.client.transport.login import Security
@@ -24,6 +25,9 @@ from paxoskv.errors import BadRequest, DiskFull, LoginFailed, Overloaded, Paxosk
 from paxoskv.net import protocol
 
 T = TypeVar("T")
+
+LOGGER = "paxoskv.client.backups"  # The manual names it.
+log = Log(LOGGER)
 
 Progress = Callable[[int, int], object]
 """Called with the bytes received and the total."""
@@ -77,7 +81,10 @@ class _Drafting:
 
     async def finish(self, connection: Connection) -> Backup:
         """Verify the draft from this node, and give it its final name. Raises: as `BackupWriter.finish`."""
-        return await self._do(self._draft.finish, connection.cluster, connection.node)
+        backup = await self._do(self._draft.finish, connection.cluster, connection.node)
+        for warning in self._draft.warnings:
+            await user_code(partial(log.warning, "%s", warning))  # A handler may be slow, or call the blocking client.
+        return backup
 
     async def _do(self, work: Callable[..., T], *args: Any) -> T:
         """Run `work` after all earlier work. It completes even if the caller is cancelled."""

@@ -81,6 +81,8 @@ def test_recover_makes_a_backup_from_a_single_surviving_node(call: Call, crashed
     assert picture(crashed) == before
     assert call("recover", str(crashed), str(path)).code == 2, "the file exists"
     assert "chosen: slots up to" in call("recover", str(crashed), str(path), "--overwrite").out.decode()
+    path.chmod(0o644)
+    assert f"warning: everybody can read {path}" in call("recover", str(crashed), str(path), "--overwrite").err
 
 
 def test_inspect_describes_the_data_directory_of_an_earlier_release(call: Call) -> None:

@@ -1,0 +1,103 @@
+"""Reserves the names of drafts, and removes the drafts of killed processes.
+
+A process owns the draft NAME while it holds an flock on the file NAME.lock. The kernel releases that lock when the
+process dies, whereas a process id proves nothing in containers. The lock has its own file, because on NFS, SMB and
+macOS an flock on the draft would keep SQLite out of it.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import re
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from paxoskv.internal.file_modes import PRIVATE
+from paxoskv.internal.symbolic_links import open_or_create
+
+LOCK_SUFFIX = ".lock"
+
+_RANDOM_NAME = re.compile(r"(\.paxoskv-[0-9a-f]{16}\.new)(\.lock)?")
+"""It does not match the drafts of 0.13.0. Those have a process id and no lock, so their command may still run."""
+
+_NO_LOCKS = frozenset({errno.ENOLCK, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP})
+"""The errors of a file system that has no flock."""
+
+
+@contextmanager
+def reserved(draft: Path) -> Iterator[Path]:
+    """Let only this block use the name `draft`. No such file exists before or after.
+
+    Raises: FileExistsError if another process has the name; OSError.
+    """
+    fd = _locked(draft)
+    try:
+        draft.unlink(missing_ok=True)
+        yield draft
+    finally:
+        _remove(draft)
+        os.close(fd)
+
+
+@contextmanager
+def reserved_beside(path: Path) -> Iterator[Path]:
+    """Reserve a hidden, random name in the folder of `path`. Raises: OSError, which names `path`."""
+    while True:
+        draft = path.parent / f".paxoskv-{os.urandom(8).hex()}.new"
+        with ExitStack() as held:
+            held.callback(_remove, draft)  # A signal can arrive when the lock's file exists but is not locked yet.
+            try:
+                held.enter_context(reserved(draft))
+            except FileExistsError:  # Another process has taken the lock's file for abandoned in that same moment.
+                continue
+            except OSError as error:
+                if error.errno not in _NO_LOCKS:  # Without locks, no process can take the draft for abandoned.
+                    raise OSError(error.errno, error.strerror, str(path)) from None
+            yield draft
+            return
+
+
+def remove_if_abandoned(draft: Path) -> None:
+    """Delete what a killed process has left of a draft. Raises: FileExistsError if the process lives; OSError."""
+    if draft.exists() or _lock_of(draft).exists():
+        with reserved(draft):
+            pass
+
+
+def remove_abandoned_in(folder: Path) -> None:
+    """Delete the abandoned drafts with random names, as far as the user may. Those that stay block nobody."""
+    with suppress(OSError):
+        for name in {found[1] for file in os.listdir(folder) if (found := _RANDOM_NAME.fullmatch(file))}:
+            with suppress(OSError):
+                remove_if_abandoned(folder / name)
+
+
+def _locked(draft: Path) -> int:
+    """Take the lock of a draft, and return its descriptor. Raises: FileExistsError, OSError."""
+    lock = _lock_of(draft)
+    while True:
+        fd = open_or_create(lock, PRIVATE)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            with suppress(FileNotFoundError):  # Its last holder may have just deleted it.
+                if os.path.samestat(os.fstat(fd), lock.stat()):
+                    return fd
+        except BaseException as error:
+            os.close(fd)
+            if isinstance(error, BlockingIOError):
+                raise FileExistsError(errno.EEXIST, "another process is writing it", str(draft)) from None
+            raise
+        os.close(fd)
+
+
+def _remove(draft: Path) -> None:
+    for file in (draft, _lock_of(draft)):
+        with suppress(OSError):
+            file.unlink()
+
+
+def _lock_of(draft: Path) -> Path:
+    return draft.with_name(draft.name + LOCK_SUFFIX)
