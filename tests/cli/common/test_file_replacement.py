@@ -17,6 +17,7 @@ from paxoskv.client_config.access_fallbacks import remember
 from paxoskv.client_config.choices import write_whole
 from paxoskv.storage.data_directory import has_room
 from tests.cli.conftest import Call, Shell, Spawn, ending
+from tests.client.admin.backups import give
 from tests.client.fake import hold
 from tests.shells import AWKWARD, pasted
 from tests.support import eventually
@@ -196,6 +197,22 @@ async def test_the_draft_of_an_export_stays_while_it_runs_and_goes_once_it_is_ki
     assert sorted(os.listdir()) == ["tuesday", "wednesday"]
 
 
+async def test_the_next_backup_removes_the_draft_of_a_killed_one(shell: Shell, spawn: Spawn) -> None:
+    for node in shell.nodes:
+        give(node)
+        node.always["part"] = hold
+    running = await spawn(*BACKUP, "db")
+    await eventually(lambda: any(node.held for node in shell.nodes), within_s=60)
+    running.kill()
+    await ending(running)
+    assert sorted(os.listdir()) == ["db.part", "db.part.lock"]
+    for node in shell.nodes:
+        del node.always["part"]
+        give(node)
+    code, _, err = await ending(await spawn(*BACKUP, "db"))
+    assert (code, err, os.listdir()) == (0, "", ["db"])
+
+
 @pytest.mark.parametrize("second", ["first", "second"])
 def test_commands_with_the_same_process_id_write_into_one_folder_at_once(second: str) -> None:
     with replaced(Path("first")) as file:
@@ -253,10 +270,12 @@ def test_nobody_can_change_a_draft_who_cannot_change_the_file(folder: Path) -> N
 
 
 def test_the_advice_of_certs_keeps_the_directory(call: Call) -> None:
-    def advised(*words: str) -> list[list[str]]:
-        return pasted(call("certs", *words, "--dir", AWKWARD).err.split("`")[1])
+    directory = ["--dir", "Ana's $(echo x)"]
 
-    assert advised("show") == advised("client", "ana") == [["paxoskv", "certs", "init", "--dir", AWKWARD]]
-    assert call("certs", "init", "--dir", AWKWARD).code == 0
-    assert advised("init") == [["paxoskv", "certs", "renew", "ca", "--dir", AWKWARD]]
-    assert advised("renew", "nobody") == [["paxoskv", "certs", "show", "--dir", AWKWARD]]
+    def advised(*words: str) -> list[list[str]]:
+        return pasted(call("certs", *words, *directory).err.split("`")[1])
+
+    assert advised("show") == advised("client", "ana") == [["paxoskv", "certs", "init", *directory]]
+    assert call("certs", "init", *directory).code == 0
+    assert advised("init") == [["paxoskv", "certs", "renew", "ca", *directory]]
+    assert advised("renew", "nobody") == [["paxoskv", "certs", "show", *directory]]
