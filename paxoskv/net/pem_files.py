@@ -120,8 +120,8 @@ def _why_no_pem(content: bytes, wanted: str) -> str:
         if b"\0" in content:
             return "is saved as UTF-16: save it as ASCII or UTF-8"
     elif content.startswith(_DER_SEQUENCES):
-        tool = "x509" if wanted == CERTIFICATE else "pkey"
-        return f"is binary, not PEM: convert it with `openssl {tool} -inform der`, or a .p12 file with `openssl pkcs12`"
+        convert = "openssl x509 -inform der" if wanted == CERTIFICATE else "openssl pkey -inform der"
+        return f"is binary, not PEM: convert it with `{convert}`, or a .p12 file with `openssl pkcs12`"
     elif content.lstrip().startswith(_BEGIN_IN_BASE64):
         return "is encoded in base64, as in a secret of Kubernetes: decode it with `base64 -d`"
     return f"contains no {wanted} in PEM, which begins with a line -----BEGIN: check the name of the file"

@@ -114,6 +114,9 @@ def test_the_diagnostic_commands_that_doctor_advises_keep_its_directory(
 def test_the_default_directory_is_not_named(call: Call) -> None:
     assert advised(call("cluster", "status")) == [["cluster", "up"]]
     assert advised(call("cluster", "status", "--dir", "./.paxoskv/")) == [["cluster", "up"]]
+    assert advised(call("certs", "show")) == [["certs", "init"]]
+    call("certs", "init")
+    assert advised(call("certs", "init")) == [["certs", "renew", "ca"]]
 
 
 def test_a_directory_that_begins_with_a_dash_becomes_a_path(call: Call) -> None:
@@ -247,12 +250,13 @@ def test_confirmations_of_users_and_roles_escape_names_but_their_documents_do_no
     assert STEERING in call("--endpoints", endpoints, "user", "add", STEERING, "-o", "json").document["done"]
 
 
-def test_confirmations_escape_the_names_of_files(call: Call, tmp_path: Path) -> None:
+def test_confirmations_escape_the_names_of_files(call: Call, endpoints: str, tmp_path: Path) -> None:
     write(tmp_path / f"{STEERING}.db", sent(machine_of(1)))
     call("certs", "init")
     call("certs", "client", "ana")
     for words in (
         ("inspect", f"{STEERING}.db"),
+        ("backup", f"{STEERING}.new", "--endpoints", endpoints),
         ("restore", f"{STEERING}.db", "--nodes", "1", "--dir", STEERING),
         ("inspect", f"{STEERING}/node1"),
         ("certs", "revoke", "certs/client-ana.pem", "--dir", STEERING),

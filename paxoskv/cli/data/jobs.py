@@ -15,6 +15,7 @@ from paxoskv.client import Client
 from paxoskv.client.admin.jobs import change_job, job_names, job_reports, last_runs_of
 from paxoskv.client.recipes.wait_queue import directory
 from paxoskv.errors import BadRequest, PermissionDenied
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import Action, NotPossible, Report
 from paxoskv.kv.job_runs import JobRun
@@ -76,7 +77,7 @@ def jobs_command(client: ClientOptions, action: Action | Literal["list"], name: 
         raise click.UsageError("--schedule works only with `forget`.")
     if action != "list":
         if not name:
-            raise click.UsageError(f"Name the job: `paxoskv jobs {action} NAME`.")
+            raise click.UsageError(f"Name the job: `{command_line('paxoskv jobs', action, 'NAME')}`.")
         return _change(client, name, action, schedule)
     found = perform(client, lambda kv: job_reports(kv, os.fsencode(name)))
     if client.as_json:
