@@ -7,23 +7,31 @@ import math
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import NamedTuple
+from dataclasses import dataclass
 
-from paxoskv.client.native_threads import Outcome
 from paxoskv.client.safe_logging import Log
 from paxoskv.client.transport.lease_keepalive import KeptLease, LeaseKeepalive
 from paxoskv.errors import LeaseLost
 
 log = Log("paxoskv.client.recipes.terms")  # Users filter the lines of `lead` by this name.
 
-_AROUND: ContextVar[tuple[Outcome[None], ...]] = ContextVar("paxoskv_terms", default=())
-"""The ends of the terms that wait for the present code: their work, or a signal handler that has interrupted it."""
+_POLL_S = 0.005
 
 
-class _Term(NamedTuple):
+@dataclass(eq=False)
+class _Term:
     keeper: LeaseKeepalive
     lease: KeptLease
-    ended: Outcome[None]
+    has_ended: bool = False
+
+    @property
+    def is_worth_a_wait(self) -> bool:
+        """Whether it still runs, and no other closing has released it."""
+        return not (self.has_ended or self.keeper.is_closed)
+
+
+_AROUND: ContextVar[tuple[_Term, ...]] = ContextVar("paxoskv_terms", default=())
+"""The terms that wait for the present code, which is their work or a signal handler that has interrupted it."""
 
 
 class Handover:
@@ -41,24 +49,23 @@ class Handover:
     @contextmanager
     def term(self, keeper: LeaseKeepalive, lease: KeptLease) -> Iterator[None]:
         """Wrap a leader's work and its `stop`. Raises: LeaseLost instead of beginning, if the client is closing."""
-        ended: Outcome[None] = Outcome()
+        term = _Term(keeper, lease)
         # The variable is never reset, because the garbage collector may end a coroutine in another context.
-        _AROUND.set((*(outer for outer in _AROUND.get() if not outer.done()), ended))
+        _AROUND.set((*(outer for outer in _AROUND.get() if not outer.has_ended), term))
         try:
             # `ask` writes and reads these two in the other order, so at least one side sees the other.
-            self._term = _Term(keeper, lease, ended)
+            self._term = term
             if self.is_asked:
                 raise LeaseLost("the client is closing")
             yield
         finally:
-            self._term = None
-            ended.set_result(None)
+            term.has_ended = True
 
     def ask(self) -> _Term | None:
         """Tell the term to end, and return it, unless there is none that the caller could wait for."""
         self.is_asked = True
         term = self._term
-        if term is None or term.ended in _AROUND.get() or term.keeper.is_closed:
+        if term is None or term in _AROUND.get() or not term.is_worth_a_wait:
             return None
         self._until_s = min(self._until_s, asyncio.get_running_loop().time() + self._timeout_s)
         term.keeper.begin_releasing(term.lease)
@@ -66,16 +73,11 @@ class Handover:
 
     async def wait(self, term: _Term) -> None:
         """Wait for the end of a term, until the timeout has passed since it was first asked for."""
-        loop = asyncio.get_running_loop()
-        woken: asyncio.Future[None] = loop.create_future()
-
-        def wake(_: object) -> None:
-            with suppress(RuntimeError):  # A late term can outlast the loop.
-                loop.call_soon_threadsafe(woken.set_result, None)
-
-        term.ended.add_done_callback(wake)
-        await asyncio.wait([woken], timeout=self._until_s - loop.time())
-        if not term.ended.done():
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(self._until_s):
+                while term.is_worth_a_wait:  # noqa: ASYNC110 - another thread or greenlet may end it
+                    await asyncio.sleep(_POLL_S)
+        if term.is_worth_a_wait:
             message = "%s: the term has not ended within stop_timeout_s (%g s), so the next leader may start beside it"
             term.keeper.warnings.warn(log, message, term.lease.lease_owner.what, self._timeout_s)
 

@@ -163,6 +163,20 @@ async def test_work_that_closes_the_client_is_not_waited_for(node: FakeNode, kv)
     assert node.store.machine.keys == 0
 
 
+async def test_a_close_inside_stop_ends_the_wait_of_the_first_close(kv, caplog) -> None:
+    leader = Leader(9)
+
+    async def stop() -> None:
+        await kv.close()
+        await leader.stop()
+
+    leading = asyncio.create_task(Election(kv, "name").lead(leader.start, stop, stop_timeout_s=5))
+    await eventually(lambda: leader.calls)
+    await asyncio.wait_for(kv.close(), 1)
+    await leading
+    assert not caplog.text
+
+
 @pytest.mark.parametrize(("given", "error"), [(-1, BadRequest), (math.nan, BadRequest), ("1", TypeError)])
 async def test_a_wrong_timeout_is_refused_by_its_name(kv, given, error) -> None:
     with pytest.raises(error, match="stop_timeout_s"):
