@@ -8,5 +8,6 @@ supports, and `outage_detection` whether it serves. A write waits in `write_wind
 - In the background: `background_tasks` (tasks and cleanups), `lease_keepalive` (renews leases), `hold_limit` (ends
   those that are held too long), `lease_notifications` (notices their lost keys), `watch_streams` (resumes watches), and
   `background_warnings` (logs for all of them).
+- `handover` lets a closing client wait for the terms of `Election.lead`.
 - `probe` is a separate connection to one given node. `routes` lets an embedded client reach its nodes.
 """
