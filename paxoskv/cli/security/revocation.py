@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from paxoskv.cli.common.atomic_files import replaced
 from paxoskv.cli.common.failures import UsageFailure
+from paxoskv.internal.symbolic_links import open_or_create
 from paxoskv.net import pem_files
 from paxoskv.net.public_keys import fingerprint, key_in, to_pem
 from paxoskv.net.revoked_keys import RevokedKeys, read_list
@@ -94,7 +95,7 @@ def _locked(directory: Path) -> Iterator[None]:
     """Make commands take turns, so that none drops the keys of another. Raises: BadCertificates."""
     with ExitStack() as stack:
         try:
-            lock = stack.enter_context((directory / f".{LIST_NAME}.lock").open("a"))
+            lock = stack.enter_context(open(open_or_create(directory / f".{LIST_NAME}.lock"), "rb"))
             fcntl.flock(lock, fcntl.LOCK_EX)
         except OSError as error:
             raise BadCertificates(

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv.cli.common.atomic_files import replaced
+from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client_config.access_fallbacks import remember
 from paxoskv.client_config.choices import write_whole
 from paxoskv.storage.data_directory import has_room
@@ -162,6 +163,14 @@ def test_the_lock_of_the_logins_is_not_opened_through_a_planted_link(folder: Pat
     assert target.read_bytes() == b"old"
 
 
+@pytest.mark.root
+def test_the_lock_of_the_revoked_keys_is_not_created_through_a_planted_link(call: Call, target: Path) -> None:
+    certificate = Authority.found(Path("pki"), "prod", days=1).client("ana", days=1).file
+    plant(".revoked.pub.lock", missing := target.with_name("missing"))
+    outcome = call("certs", "revoke", str(certificate), "--dir", os.curdir)
+    assert (outcome.code, "another user's symbolic link" in outcome.err, missing.exists()) == (2, True, False)
+
+
 def test_a_dump_does_not_replace_a_pipe(run: Call) -> None:
     os.mkfifo("pipe")
     assert "it is not a regular file" in run(*SYSDUMP, "pipe").err
@@ -276,6 +285,6 @@ def test_the_advice_of_certs_keeps_the_directory(call: Call) -> None:
         return pasted(call("certs", *words, *directory).err.split("`")[1])
 
     assert advised("show") == advised("client", "ana") == [["paxoskv", "certs", "init", *directory]]
-    assert call("certs", "init", *directory).code == 0
-    assert advised("init") == [["paxoskv", "certs", "renew", "ca", *directory]]
+    Authority.found(Path(directory[1]), "expired", days=0)
+    assert advised("init") == advised("client", "ana") == [["paxoskv", "certs", "renew", "ca", *directory]]
     assert advised("renew", "nobody") == [["paxoskv", "certs", "show", *directory]]
